@@ -36,7 +36,7 @@ pub enum ObjectError {
     Forked,
     /// The replayed state is not the one that the cluster had.
     #[error(
-        "the state after it has another hash than the cluster's had: the state machine is not deterministic, or has changed"
+        "the state hash after it differs from the cluster's: the state machine is not deterministic, or has changed"
     )]
     Diverged,
 }
@@ -57,7 +57,7 @@ pub enum ArchiveError {
         after: Option<Box<Moment>>,
     },
     /// Several timelines contain the target. These are their newest states.
-    #[error("several timelines fit, so one must be chosen; they end at {}", list(.0))]
+    #[error("several timelines match, so one must be chosen; they end at {}", list(.0))]
     Ambiguous(Vec<Moment>),
     /// An object that is needed cannot be used.
     #[error("cannot use the object {name}: {why}{}", nearest(.before.as_deref(), .after.as_deref()))]

@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_printed_can_be_given_as_a_target() {
+    fn printed_points_parse_as_targets() {
         let (time, point) = (Timestamp(1_798_466_700_000_120), Point { timeline: Timeline(0xab), index: 7 });
         assert_eq!(time.to_string(), "2026-12-28T14:05:00.000120Z");
         assert_eq!("2026-12-28T15:05:00.00012+01:00".parse(), Ok(time));

@@ -54,7 +54,7 @@ pub struct RangeArguments {
 /// The arguments of `bench mixed`.
 #[derive(Debug, Args)]
 pub struct MixedArguments {
-    /// How many of a hundred requests are puts
+    /// The percentage of requests that are puts
     #[arg(long, value_name = "PERCENT", default_value_t = 20, value_parser = clap::value_parser!(u32).range(..=100))]
     pub(crate) puts: u32,
     #[command(flatten)]
@@ -105,7 +105,7 @@ pub struct LockArguments {
 /// Whether the load is a closed loop or an open one.
 #[derive(Debug, Args)]
 pub(crate) struct RateArguments {
-    /// An open loop: the requests of all clients in a second. The latency counts from the moment when a request was due
+    /// Open loop: total requests per second. The latency counts from the moment when a request was due
     /// [default: a closed loop, in which each client waits for its response]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub(crate) rate: Option<u32>,

@@ -50,23 +50,23 @@ use tenure_ctl::stdout::tell;
 /// What to measure.
 #[derive(Debug, Subcommand)]
 pub enum BenchCommand {
-    /// Put keys of a key space, again and again
+    /// Put random keys of a key space
     Put(PutArguments),
     /// Get keys of a key space, after putting them all
     Get(GetArguments),
-    /// Read many keys in a row with each request, after putting them all
+    /// Read a range of keys with each request, after putting them all
     Range(RangeArguments),
     /// Get and put keys, after putting them all
     Mixed(MixedArguments),
     /// Put keys in transactions that compare them first, after putting them all
     Txn(TxnArguments),
-    /// Put random keys that are watched, and measure how their events arrive
+    /// Put random keys that are watched, and measure the latency of their events
     Watch(WatchArguments),
     /// Keep leases alive
     Lease(LeaseArguments),
     /// Contend for one lock
     Lock(LockArguments),
-    /// Kill, pause and stop the leader of a cluster on this machine, and measure how long nothing is written; also for etcd
+    /// Kill, pause and stop the leader of a cluster on this machine, and measure how long writes are unavailable; also for etcd
     Failover(FailoverArguments),
 }
 

@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_stat_is_refused() {
+    fn a_malformed_stat_is_refused() {
         for stat in ["", "42 (name", "42 (name) S 1", "42 (n) S 1 42 42 0 -1 4194560 100 0 0 0 x 25"] {
             assert_eq!(ticks(stat), None, "{stat}");
         }
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn work_and_memory_are_seen() {
+    fn work_and_memory_are_detected() {
         let own = [std::process::id()];
         let before = Usage::of(&own).expect("this process");
         let memory = vec![1_u8; 20 << 20];

@@ -17,13 +17,13 @@ const MAX_PAGE_BYTES: usize = 1 << 30;
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BoltError {
     /// Neither of the two first pages describes a database.
-    #[error("this is no database of bbolt, or a damaged one")]
+    #[error("not a bbolt database, or a corrupt one")]
     NoMeta,
     /// A page is not where it should be, or not what it should be.
     #[error("page {0} is damaged")]
     Page(u64),
     /// The file is shorter than the database in it.
-    #[error("the file is cut off: it should have {0} bytes")]
+    #[error("the file is truncated: it should have {0} bytes")]
     CutOff(u64),
 }
 

@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_call_ends_at_its_timeout_though_the_attempt_could_go_on() {
+    async fn a_call_ends_at_its_timeout_though_the_attempt_could_continue() {
         let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let client =
             Client::new([silent.local_addr().expect("an address").to_string()]).expect("an endpoint");
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_no_endpoint_is_named() {
+    async fn an_invalid_endpoint_is_named() {
         let refused = Client::new(["not an address"]).expect_err("it has spaces");
         assert!(matches!(refused, ClientError::Endpoint(which) if which == "not an address"));
     }

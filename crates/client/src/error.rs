@@ -7,7 +7,7 @@ use tonic::{Code, Status};
 #[non_exhaustive]
 pub enum ClientError {
     /// An endpoint is not a valid address.
-    #[error("{0:?} is no endpoint: expected host:port, http://host:port or unix://path")]
+    #[error("{0:?} is not an endpoint: expected host:port, http://host:port or unix://path")]
     Endpoint(String),
     /// No member responded before the timeout. A write in a session may have been executed, or may still be executed;
     /// the session is over.
@@ -21,7 +21,7 @@ pub enum ClientError {
     #[error("the session has ended")]
     SessionEnded,
     /// Another process now holds the lock or the leadership: nothing was written.
-    #[error("another process holds this now")]
+    #[error("it is now held by another process")]
     Fenced,
     /// The write was executed (for a transaction, one of its branches), but its response was lost in transit, and was
     /// too large for the cluster to cache.

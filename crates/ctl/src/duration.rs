@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_duration_is_refused() {
+    fn an_invalid_duration_is_refused() {
         for text in ["", "5", "s", "5 s", "-5s", "5d", "1.2.3s", "99999999999999999999h", "5s3"] {
             assert!(parse(text).is_err(), "{text}");
         }

@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_cannot_be_played_is_said() {
+    fn an_invalid_run_is_reported() {
         let error = |fields: &[(&str, &str)]| {
             Order::parse(fields.iter().copied()).err().map(|error| error.to_string())
         };

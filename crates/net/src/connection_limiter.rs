@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_asked_for_nothing_goes_first_and_only_for_others_who_is_served() {
+    fn connections_without_requests_are_evicted_first() {
         let limiter = Arc::new(ConnectionLimiter::default());
         let mut greedy = connect(&limiter, 1, 20, true);
         greedy.extend(connect(&limiter, 1, 2, false));

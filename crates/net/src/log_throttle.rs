@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn what_happens_often_is_said_once_a_minute_with_how_often() {
+    async fn frequent_events_are_logged_once_a_minute_with_a_count() {
         let mut throttle = LogThrottle::default();
         assert_eq!(throttle.again(), Some(1));
         assert_eq!((throttle.again(), throttle.again()), (None, None));

@@ -42,7 +42,7 @@ pub enum DecodeError {
     #[error("not a message: {0}")]
     Protobuf(prost::DecodeError),
     /// The bytes are not even a list of protobuf fields.
-    #[error("not a message: a field of an unknown form")]
+    #[error("malformed message: unknown wire type")]
     Malformed,
     /// A part is missing, or has a kind that this version does not know.
     #[error("{0} is missing or unknown")]

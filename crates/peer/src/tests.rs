@@ -566,7 +566,7 @@ fn lists_are_counted_before_they_are_decoded() {
 }
 
 #[test]
-fn what_could_break_the_core_is_refused() {
+fn messages_that_could_break_the_core_are_refused() {
     use pb::raft::Message as Pb;
 
     let missing = |what| Err(DecodeError::Missing(what));

@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_runs_only_while_this_server_leads_and_goes_on_from_the_largest_value_heard() {
+    fn it_advances_only_on_the_leader_and_resumes_from_the_latest_time() {
         let mut clock = ClusterClock::new(Term(1), ClusterTime(100));
         clock.hear(Term(1), ClusterTime(250));
         clock.hear(Term(1), ClusterTime(200));

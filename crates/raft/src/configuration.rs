@@ -187,8 +187,8 @@ pub enum InvalidConfiguration {
     },
     /// The quorums cannot be reached, or two of them could decide against each other.
     #[error(
-        "{} votes to elect and {} to commit of {total_votes} in all: two election quorums must meet, and an election \
-         quorum every commit quorum",
+        "{} votes to elect and {} to commit of {total_votes} in all: any two election quorums must intersect, and so must an \
+         election quorum and a commit quorum",
         quorums.election_votes, quorums.commit_votes
     )]
     QuorumsDoNotMeet {

@@ -69,7 +69,7 @@ pub enum SliceError {
         found: EntryId,
     },
     /// A term is smaller than the one before it: terms in a log never decrease.
-    #[error("entry {found} is of an older term than {before}")]
+    #[error("entry {found} has an earlier term than {before}")]
     TermRegression {
         /// The entry before.
         before: EntryId,
@@ -77,7 +77,7 @@ pub enum SliceError {
         found: EntryId,
     },
     /// A time is smaller than the one before it, or too large: times in a log never decrease.
-    #[error("the time of entry {found} is before that of {before}, or beyond all bounds")]
+    #[error("the time of entry {found} is before that of {before}, or out of range")]
     TimeRegression {
         /// The entry before.
         before: EntryId,

@@ -40,10 +40,10 @@ pub enum ChangeError {
     #[error("the leader is new: its first entry is not committed yet")]
     TooEarly,
     /// Another change is not committed yet.
-    #[error("another change of the members is in progress")]
+    #[error("another membership change is in progress")]
     InProgress,
     /// The cluster already has these members.
-    #[error("the members are these already")]
+    #[error("the configuration is unchanged")]
     Unchanged,
     /// The configuration could not decide safely.
     #[error(transparent)]

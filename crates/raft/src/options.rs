@@ -127,6 +127,6 @@ pub enum OptionsError {
     #[error("the heartbeat interval must not be zero, nor more than half of the election timeout")]
     HeartbeatTooSlow,
     /// A bound of zero would block forever.
-    #[error("bounds must not be zero")]
+    #[error("limits must not be zero")]
     ZeroBound,
 }

@@ -40,7 +40,7 @@ pub(crate) type Decoded<C> = Option<(ProposalId, Body<C>)>;
 /// this member's state differ from the others'.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
-    "entry {id} of the log was made by a newer version, or by one with other commands: {why}. Start this member with that version"
+    "entry {id} of the log was written by a newer version, or by one with other commands: {why}. Start this member with that version"
 )]
 pub struct NotUnderstood {
     /// The entry.

@@ -42,7 +42,7 @@ pub enum Incompatible {
     },
     /// Its types do not follow from those of the cluster's feature level.
     #[error(
-        "this release does not fit the cluster's feature level {cluster}: {why}. Start a release that the other members run"
+        "this release is incompatible with the cluster's feature level {cluster}: {why}. Start a release that the other members run"
     )]
     Types {
         /// The cluster's level.

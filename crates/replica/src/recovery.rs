@@ -59,7 +59,7 @@ pub enum RecoveryError {
     #[error(transparent)]
     Apply(#[from] ApplyError),
     /// Each part is intact, but they do not belong together.
-    #[error("the parts of the data directory do not fit together: {0}")]
+    #[error("the data directory is inconsistent: {0}")]
     Mismatch(String),
     /// A checkpoint that the start needs does not fit on the disk. Nothing has changed.
     #[error("the disk has no space for a checkpoint: {why}")]
@@ -69,8 +69,8 @@ pub enum RecoveryError {
     },
     /// Only a member can become the only member.
     #[error(
-        "as far as its log goes, this server is not a member of the cluster: it was removed, or had not caught up when it \
-         was added. It cannot go on alone"
+        "according to its log, this server is not a member of the cluster: it was removed, or had not caught up when it \
+         was added. It cannot form a new cluster"
     )]
     NotAMember,
 }

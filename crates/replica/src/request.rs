@@ -86,7 +86,7 @@ pub enum Failure {
     #[error("the member stopped while the request was in flight")]
     Interrupted,
     /// Not executed now, but perhaps earlier: the session has expired, or has gone on to a later sequence number.
-    #[error("the session has expired, or has gone on to a later command")]
+    #[error("the session has expired, or has already executed a later command")]
     SessionExpired,
     /// Executed earlier: its session has no output for it that this release can decode.
     #[error("the command was applied, but its stored output cannot be decoded")]

@@ -95,7 +95,7 @@ pub enum StartError {
     Tls(#[from] TlsError),
     /// An address cannot be bound.
     #[error(
-        "cannot listen for peers at {url}: {source}. Is another process running there? Options::listen_peer_urls takes another address"
+        "cannot listen for peers at {url}: {source}. Is another process running there? Options::listen_peer_urls sets another address"
     )]
     Listen {
         /// The address.
@@ -163,9 +163,7 @@ pub enum StartError {
         r#source: io::Error,
     },
     /// The disk is full, and no reserve is left to release.
-    #[error(
-        "there is no space to start, though very little is needed ({why}): free a megabyte on the volume of Options::data_dir"
-    )]
+    #[error("not enough disk space to start ({why}): free a megabyte on the volume of Options::data_dir")]
     DiskFull {
         /// The operation, and the system's error.
         why: String,
@@ -183,7 +181,7 @@ pub enum StartError {
         members: String,
     },
     /// An earlier start has found that the data directory must not act as its member.
-    #[error("{fault}. (An earlier start on {data_dir} has found this.)")]
+    #[error("{fault}. (An earlier start on {data_dir} detected this.)")]
     Refused {
         /// What it has found.
         fault: IdentityFault,

@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_list_of_members_is_refused() {
+    fn an_invalid_member_list_is_refused() {
         for text in ["a", "a=", "a=h:1", "a=http://h", "a=http://h:1/"] {
             assert!(parse(text).is_err(), "{text}");
         }

@@ -37,7 +37,7 @@ pub struct Options {
     pub name: String,
     /// Where it keeps its log and its snapshots. Created if it does not exist.
     pub data_dir: PathBuf,
-    /// Another directory for the log, as on a disk of its own. It must be given at every start.
+    /// A separate directory for the WAL, such as on a dedicated disk. It must be given at every start.
     pub log_dir: Option<PathBuf>,
     /// The members of the cluster as `name=URL,name=URL`, with the schemes `http`, `https`, `unix` or `unixs`. (The protocol is
     /// not HTTP; the scheme only selects TLS.) None for this member alone. After the first start the log knows the members.

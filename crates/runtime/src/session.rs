@@ -14,7 +14,7 @@ const BACKOFF: Duration = Duration::from_millis(20);
 #[non_exhaustive]
 pub enum SessionError {
     /// The session has expired, or has gone on to a later sequence number. An earlier attempt may have been applied.
-    #[error("the session has expired, or has gone on to a later command")]
+    #[error("the session has expired, or has already executed a later command")]
     Expired,
     /// The command was applied, once, but its output is not available: another release stored it, and this one cannot decode that.
     #[error("the command was applied, but its stored output cannot be decoded")]

@@ -238,7 +238,7 @@ mod tests {
 
     /// A run that demands immediate progress fails whatever else is in it: all of that can be removed.
     #[test]
-    fn what_has_no_part_in_a_failure_goes() {
+    fn shrinking_removes_irrelevant_faults() {
         let mut plan = Plan::of_seed(1);
         (plan.progress_within_us, plan.faults_us) = (0, 1_000_000);
         let failure = run(plan.clone()).unwrap_err();

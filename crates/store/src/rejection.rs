@@ -17,19 +17,19 @@ pub enum Rejection {
     #[error("the key does not exist")]
     KeyNotFound,
     /// A value is given although the present one should be kept.
-    #[error("a value is given although the present one is to be kept")]
+    #[error("a value is given although the current one is to be kept")]
     ValueProvided,
     /// A lease is given although the present one should be kept.
-    #[error("a lease is given although the present one is to be kept")]
+    #[error("a lease is given although the current one is to be kept")]
     LeaseProvided,
     /// The lease does not exist.
     #[error("the lease does not exist")]
     LeaseNotFound,
     /// A lease with this id exists already.
-    #[error("the lease exists already")]
+    #[error("the lease already exists")]
     LeaseExists,
     /// The lease would exceed the maximum duration.
-    #[error("the lease would last too long")]
+    #[error("the lease TTL is too large")]
     TtlTooLarge,
     /// A transaction has more operations, is nested deeper, or compares more keys than allowed.
     #[error("the transaction has too many operations")]
@@ -41,7 +41,7 @@ pub enum Rejection {
     #[error("the revision has been compacted")]
     Compacted,
     /// The revision has not been reached yet.
-    #[error("the revision lies in the future")]
+    #[error("the revision is in the future")]
     FutureRevision,
     /// A sort order or a sort target is unknown.
     #[error("the sort option is unknown")]
@@ -68,7 +68,7 @@ pub enum Rejection {
     #[error("there is no space for more data")]
     NoSpace,
     /// An alarm says that the data cannot be trusted.
-    #[error("the data cannot be trusted")]
+    #[error("the data is corrupt")]
     Corrupt,
     /// So many responses are kept for all sessions that there is no space for another.
     #[error("too many responses are kept for sessions")]

@@ -8,10 +8,10 @@ use thiserror::Error;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum DecodeError {
     /// The bytes end in the middle.
-    #[error("the bytes end in the middle of a {0}")]
+    #[error("unexpected end of input in a {0}")]
     Truncated(&'static str),
     /// Bytes are left after the end.
-    #[error("{0} bytes are left after the end")]
+    #[error("{0} trailing bytes")]
     TrailingBytes(usize),
     /// A number is longer than ten bytes or above 64 bits.
     #[error("a number does not fit in 64 bits")]
@@ -23,7 +23,7 @@ pub enum DecodeError {
     #[error("{1} is no {0}")]
     UnknownTag(&'static str, u8),
     /// Transactions are nested too deep.
-    #[error("transactions are nested too deep")]
+    #[error("transactions are nested too deeply")]
     TooDeep,
     /// A name is not UTF-8.
     #[error("a name is not UTF-8")]

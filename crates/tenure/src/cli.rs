@@ -45,11 +45,11 @@ pub(crate) enum Command {
     /// Check a data directory of etcd before Tenure takes it over, clean up afterwards, or go back to etcd
     #[command(subcommand)]
     Migrate(crate::migrate::MigrateCommand),
-    /// Save what can be read of a stopped member's data as a snapshot, and name the keys whose values are lost
+    /// Save the readable data of a stopped member as a snapshot, and list the keys whose values are lost
     Salvage(crate::salvage::SalvageArguments),
-    /// Look at the znodes of ZooKeeper's clients and change them, or import ZooKeeper's data
+    /// Read and change znodes, or import ZooKeeper's data
     Zk(crate::zk::ZkArguments),
-    /// Open the console: see a living cluster and its keys in the browser, and change them
+    /// Open the web console, to inspect a running cluster and edit its keys
     Console {
         #[command(flatten)]
         arguments: Box<ConsoleArguments>,

@@ -11,8 +11,8 @@ use std::path::PathBuf;
 pub enum WalError {
     /// Synced data was changed: the log is damaged. Nothing was modified on the disk.
     #[error(
-        "{} is damaged at byte {offset}: {why}. Nothing was changed. This member cannot vouch for what it \
-         acknowledged, so it must not start from this log: move its data directory away, remove the member \
+        "{} is damaged at byte {offset}: {why}. Nothing was changed. This member may have lost \
+         acknowledged entries, so it must not start from this log: move its data directory away, remove the member \
          from the cluster and add it as a new one, and it will be sent the state by its peers", segment.display()
     )]
     Corrupt {
@@ -77,7 +77,7 @@ pub enum WalError {
         last_index: u64,
     },
     /// An earlier write or sync failed. What is on the disk is unknown until the log is opened again.
-    #[error("an earlier write or sync of the log failed, which is final: the member must stop")]
+    #[error("an earlier write or sync of the log failed: the member must stop")]
     Poisoned,
 }
 

@@ -47,7 +47,7 @@ pub struct FailoverArguments {
     /// How often each system is started and measured, in turn
     #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
-    /// Let each sync of the disk take so much longer, as on a slower disk (needs strace)
+    /// Delay each fsync by this much, to model a slower disk (needs strace)
     #[arg(long, value_name = "MILLISECONDS", default_value_t = 0, value_parser = clap::value_parser!(u32).range(..=1000))]
     sync_delay_ms: u32,
     /// Where the members keep their data, in a new directory that is removed at the end

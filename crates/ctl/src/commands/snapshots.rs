@@ -182,8 +182,8 @@ mod tests {
         let wrong = ("no revision".into(), Bytes::new());
         for (bytes, said) in [
             (file(&[("key", vec![wrong])]), "a record in the bucket key is invalid"),
-            (file(&[]).slice(..4096 * 3), "cut off"),
-            (Bytes::from_static(b"text"), "no database of bbolt"),
+            (file(&[]).slice(..4096 * 3), "truncated"),
+            (Bytes::from_static(b"text"), "not a bbolt database"),
         ] {
             let error = status_of(&bytes).expect_err(said);
             assert!(error.contains(said), "{error}");

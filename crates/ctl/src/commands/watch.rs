@@ -231,7 +231,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stream_that_breaks_goes_on_behind_what_was_told() {
+    fn a_broken_stream_resumes_after_the_last_event() {
         let header = Some(ResponseHeader { revision: 30, ..ResponseHeader::default() });
         let created = WatchResponse { header, created: true, ..WatchResponse::default() };
         assert_eq!(next_revision(0, &created), 31);

@@ -89,7 +89,7 @@ async fn the_first_endpoint_that_can_be_reached_is_taken() {
 }
 
 #[tokio::test]
-async fn a_read_goes_on_to_the_next_endpoint_and_a_write_does_not() {
+async fn a_read_continues_to_the_next_endpoint_and_a_write_does_not() {
     let (leaderless, _) = Member::start(Behaviour::Refuse(ApiError::Timeout)).await;
     let (member, requests) = Member::start(Behaviour::Respond).await;
     let options = options_for(&[&leaderless, &member]);
@@ -162,7 +162,7 @@ async fn an_endpoint_that_nobody_listens_on_is_named() {
 }
 
 #[tokio::test]
-async fn an_endpoint_without_a_port_is_told_so() {
+async fn an_endpoint_without_a_port_is_an_error() {
     for endpoint in ["127.0.0.1", "http://localhost/", "127.0.0.1:99999", "127.0.0.1:", "127.0.0.1:0"] {
         let failure = request(&options_for(&[endpoint]), Kind::Read, async |_| Ok(())).await;
         let text = failure.expect_err(endpoint).to_string();

@@ -71,7 +71,7 @@ pub enum RestoreError {
     #[error("--bump-revision is too large: the revision must stay at or below {MAX_BUMPED_REVISION}")]
     Bump,
     /// The keys could not have come about so.
-    #[error("the keys do not fit together: {0}")]
+    #[error("the keys are inconsistent: {0}")]
     Keys(CheckpointError),
 }
 

@@ -298,7 +298,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn who_reads_no_snapshot_leaves_some_to_others() {
+    async fn a_stalled_snapshot_reader_does_not_block_others() {
         let mut store = Store::new();
         let put = PutRequest { key: "k".into(), value: vec![7; 1_000_000].into(), ..PutRequest::default() };
         assert!(store.apply(1, &Command::put(put)).result.is_ok());

@@ -42,7 +42,7 @@ pub(crate) fn to_status(error: Error) -> Status {
     }
 }
 
-/// The status for an error in the response to a write that was executed. It is never `Unavailable`: that means a refused write, which
+/// The status for an error in the response to a write that was executed. `Unavailable` would mean a refused write, which
 /// clients retry.
 pub(crate) fn executed_status(error: Error) -> Status {
     let Error::Rejected(Rejection::Unreadable(error)) = error else { return to_status(error) };
@@ -176,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_that_is_refused_for_its_quorum_has_etcds_text_and_the_numbers_beside_it() {
+    fn a_quorum_refusal_has_etcds_text_and_the_vote_counts() {
         let refusal = ChangeRefusal::WouldLoseQuorum { needed: 3, of: 4, reachable: 2 };
         let status = refused_change(&refusal);
         assert_eq!(ApiError::from_message(status.message()), Some(ApiError::Unhealthy));

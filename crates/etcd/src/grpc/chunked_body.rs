@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_goes_away_gives_its_turn_back() {
+    async fn a_cancelled_request_releases_its_permit() {
         let pool = BlockingPool::start().expect("threads");
         let mut body = body(&pool, MAX_STALL).await;
         assert!(frame(&mut body).await.is_some_and(|prefix| prefix.is_ok()));

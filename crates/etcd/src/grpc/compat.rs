@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_there_is_named_as_grpc_go_names_it() {
+    fn unknown_methods_get_the_errors_of_grpc_go() {
         for (path, of_service, of_method) in [
             (
                 "/etcdserverpb.KV/Nope",

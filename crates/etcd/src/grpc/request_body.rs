@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_compressed_counts_for_what_it_may_become() {
+    fn compressed_messages_count_at_their_maximum_size() {
         let (_, client) = clients();
         for (bytes, counts) in [(100, 100 * MAX_EXPANSION), (100_000, MAX_MESSAGE_BYTES)] {
             let mut body = counted(&client, Body::empty());

@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_leaves_too_much_unread_gets_no_more() {
+    async fn unread_responses_apply_backpressure() {
         let all = Arc::new(MemoryBudget::default());
         let (greedy, honest) = (all.client(None), all.client(Some([10, 0, 0, 2].into())));
         let mut unsent = Vec::new();

@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_is_small_waits_for_the_flush_and_memory_is_given_back() {
+    async fn small_writes_wait_for_the_flush_and_memory_is_released() {
         let (mut client, server) = duplex(1 << 20);
         let mut server = Coalescing::new(server);
         for _ in 0..100 {

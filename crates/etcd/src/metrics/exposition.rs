@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_the_newer_format_knows_is_said_in_the_older_ones_words() {
+    fn newer_fields_are_converted_to_the_older_format() {
         let mut registry = Registry::default();
         registry.register("build", "About this build", Info::new(vec![("os", "linux")]));
         registry.register_with_unit("waited", "A path: C:\\", Unit::Seconds, Counter::<u64>::default());

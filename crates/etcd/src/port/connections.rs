@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn who_says_nothing_at_first_is_given_up_and_who_has_spoken_may_be_silent() {
+    async fn only_a_connection_without_a_first_request_times_out() {
         for said_bytes in [0, FIRST_BYTES - 1] {
             let (mut client, server) = duplex(64);
             let mut server = FirstBytesTimeout::new(server);

@@ -22,7 +22,7 @@ fn put_some(cluster: &mut Cluster, at: u64) {
 }
 
 #[test]
-fn members_with_the_same_state_go_on() {
+fn members_with_the_same_state_continue() {
     let mut cluster = Cluster::new(options());
     let told = Rc::new(RefCell::new(0));
     let count = told.clone();

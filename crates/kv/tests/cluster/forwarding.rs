@@ -164,7 +164,7 @@ fn a_lost_forward_costs_a_retry_and_not_the_whole_timeout() {
 
 /// A slow leader has lost nothing: it is rarely asked, only by numbers, and nothing is sent to it twice.
 #[test]
-fn what_is_merely_slow_is_not_sent_twice() {
+fn a_slow_request_is_not_sent_twice() {
     let mut cluster = Cluster::new(Options { forward_repeat_us: 200_000, ..Options::default() });
     let leader = cluster.await_leader();
     let follower = leader % 3 + 1;
@@ -263,7 +263,7 @@ fn a_message_that_was_given_back_is_offered_again_soon() {
 }
 
 #[test]
-fn a_write_that_no_leader_ever_answers_is_unknown_and_one_that_was_always_given_back_is_not() {
+fn an_unanswered_write_is_unknown_but_a_rejected_one_is_not() {
     let mut cluster = Cluster::new(Options::default());
     let leader = cluster.await_leader();
     let follower = leader % 3 + 1;

@@ -69,7 +69,7 @@ fn wait(cluster: &mut Cluster, milliseconds: u64) {
 }
 
 #[test]
-fn members_on_full_disks_read_delete_compact_restart_and_go_on() {
+fn members_on_full_disks_read_delete_compact_restart_and_continue() {
     for size in [1, 3] {
         let mut cluster = Cluster::of(size, options());
         (1..=size).for_each(|number| limit(&cluster, number));

@@ -107,7 +107,7 @@ fn large_files_are_written_again_less_often() {
 }
 
 #[test]
-fn what_lies_on_the_disk_is_in_proportion_to_the_state() {
+fn disk_usage_is_proportional_to_the_state() {
     let mut machine = Machine::new(0);
     let mut whole = 0;
     for _ in 0..300 {

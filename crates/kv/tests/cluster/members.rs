@@ -368,7 +368,7 @@ fn cluster_with_a_dead_member() -> (Cluster, [u64; 3]) {
 }
 
 #[test]
-fn a_change_that_leaves_too_few_who_answer_is_refused_with_the_numbers_unless_it_is_forced() {
+fn a_change_without_a_reachable_quorum_is_refused_unless_forced() {
     let (mut cluster, [leader, alive, _]) = cluster_with_a_dead_member();
     let refused = ChangeRefusal::WouldLoseQuorum { needed: 2, of: 2, reachable: 1 };
     assert_eq!(change(&mut cluster, leader, remove(alive), false), Err(refused));

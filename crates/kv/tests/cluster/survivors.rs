@@ -132,7 +132,7 @@ fn the_power_may_fail_while_a_member_becomes_the_only_one() {
 }
 
 #[test]
-fn a_server_that_is_not_a_member_yet_does_not_go_on_alone() {
+fn a_server_that_is_not_a_member_yet_does_not_continue_alone() {
     let mut cluster = Cluster::new(options());
     let disks = Disks::default();
     cluster.boot(4, disks.clone()).unwrap();

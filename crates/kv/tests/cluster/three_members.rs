@@ -87,7 +87,7 @@ fn e8_a_write_at_a_cut_off_leader_is_not_answered_as_done_and_ends_up_nowhere() 
 }
 
 #[test]
-fn q3_without_a_majority_a_write_is_answered_as_unknown_or_certainly_not_done_but_never_as_done() {
+fn q3_without_a_majority_no_write_is_acknowledged() {
     let mut cluster = Cluster::new(Options::default());
     let leader = cluster.await_leader();
     cluster.cut_off = Some(leader);
@@ -130,7 +130,7 @@ fn p2_a_member_far_behind_is_sent_the_state() {
 }
 
 #[test]
-fn p1_only_who_has_acknowledged_is_said_to_have() {
+fn p1_only_acknowledged_entries_are_reported() {
     let mut cluster = Cluster::new(Options::default());
     let old = cluster.await_leader();
     let [silent, next] = [old % 3 + 1, (old + 1) % 3 + 1];
@@ -157,7 +157,7 @@ fn p1_only_who_has_acknowledged_is_said_to_have() {
 }
 
 #[test]
-fn who_is_told_that_it_acknowledged_more_than_it_has_knows_its_loss() {
+fn a_member_detects_that_it_has_lost_acknowledged_entries() {
     let mut cluster = Cluster::new(Options::default());
     let leader = cluster.await_leader();
     let [follower, other] = [leader % 3 + 1, (leader + 1) % 3 + 1];
@@ -191,7 +191,7 @@ fn who_is_told_that_it_acknowledged_more_than_it_has_knows_its_loss() {
 }
 
 #[test]
-fn l4_leadership_is_handed_over_and_writes_go_on() {
+fn l4_leadership_is_handed_over_and_writes_continue() {
     let mut cluster = Cluster::new(Options::default());
     let old = cluster.await_leader();
     let target = old % 3 + 1;
@@ -391,7 +391,7 @@ fn p2_what_is_kept_of_the_log_for_a_follower_is_bounded_in_bytes() {
 
 /// 5,000 entries may be gigabytes.
 #[test]
-fn p3_what_is_kept_of_the_log_for_everybody_is_bounded_in_bytes_and_not_read_at_a_start() {
+fn p3_catch_up_entries_are_bounded_in_bytes_and_not_read_at_start() {
     const MOST_BYTES: u64 = 50_000;
     let mut cluster =
         Cluster::new(Options { checkpoint_entries: 100, catch_up_bytes: MOST_BYTES, ..Options::default() });

@@ -122,7 +122,7 @@ fn an_unknown_peer_changes_nothing_where_there_is_a_leader() {
 /// Thesis §4.2.2: a member may be so far behind that it knows none of the remaining members. It must still be
 /// able to catch up.
 #[test]
-fn who_has_had_no_leader_for_long_hears_unknown_peers_of_consensus_alone() {
+fn a_leaderless_member_accepts_only_raft_messages_from_unknown_peers() {
     let mut cluster = Cluster::new(Options::default());
     let leader = cluster.await_leader();
     let alone = leader % 3 + 1;

@@ -476,7 +476,7 @@ D   [ak0j1    ]
 }
 
 #[test]
-fn a_violation_says_what_fits_nowhere_and_after_what() {
+fn a_violation_names_the_operation_and_its_predecessor() {
     let (history, words) = draw(
         "
 A  [wk1]  [wk2]      [wk3]

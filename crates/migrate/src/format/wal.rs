@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_torn_write_is_told_from_damage() {
+    fn a_torn_write_is_distinguished_from_damage() {
         let segment = [encode_segment(&entries()), vec![0; 2_000]].concat();
         assert!(matches!(read(&segment), (records, Ok(End::Clean)) if records == entries()));
         let with = |range: std::ops::Range<usize>, byte| {

@@ -91,7 +91,7 @@ fn connect(client: &Arc<ClientConfig>, server: Option<&Arc<ServerConfig>>) -> Ha
 }
 
 #[test]
-fn who_needs_a_certificate_shows_it_on_every_connection() {
+fn a_required_certificate_is_presented_on_every_connection() {
     let (directory, authority) = (TempDir::new().expect("a directory"), Authority::new());
     let (certificate, key) = authority.issue(1);
     let without_authority = TlsSettings {

@@ -19,7 +19,7 @@ pub enum ReadError {
     #[error("no leader")]
     NoLeader,
     /// Too many reads wait.
-    #[error("more than {limit} reads wait")]
+    #[error("more than {limit} reads are pending")]
     TooManyReads {
         /// The bound.
         limit: usize,

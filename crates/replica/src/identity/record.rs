@@ -71,7 +71,7 @@ pub struct BootstrapFlags {
 pub enum IdentityError {
     /// It was written by another version of the program.
     #[error(
-        "{path} has format version {found}; this program knows version {}: use the version that has written it", FORMAT.version
+        "{path} has format version {found}; this program knows version {}: use the version that wrote it", FORMAT.version
     )]
     Version {
         /// The file.
@@ -81,7 +81,7 @@ pub enum IdentityError {
     },
     /// It is damaged.
     #[error(
-        "{path} is damaged: this member no longer knows who it is. Remove it from the cluster, empty its data \
+        "{path} is damaged: the member's identity is lost. Remove it from the cluster, empty its data \
          directory and add it again"
     )]
     Damaged {

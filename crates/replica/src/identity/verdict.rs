@@ -100,7 +100,7 @@ pub enum IdentityFault {
     /// The member has applied entries that the leader does not have.
     #[error(
         "this member has applied other entries than its leader, member {:x}: some member was put back to an older copy of its data, and \
-         has formed a quorum. Each of the two may have acknowledged writes that the other lacks, so keep both data directories. To go on \
+         has formed a quorum. Each of the two may have acknowledged writes that the other lacks, so keep both data directories. To continue \
          with this member's data, stop all members, and restart it with Options::forces_new_cluster. {REPLACE}", .0.as_u64()
     )]
     OtherLog(NodeId),

@@ -24,16 +24,16 @@ const MAX_CONFIGURATION_BYTES: usize = 512 << 10;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RecordError {
     /// A kind that this version does not know.
-    #[error("an entry of the unknown kind {0}")]
+    #[error("unknown entry kind {0}")]
     UnknownKind(u8),
     /// A configuration that cannot be read.
-    #[error("a configuration that cannot be read")]
+    #[error("malformed configuration")]
     Configuration,
     /// An index or a term that is zero or too large.
-    #[error("an entry without a place")]
+    #[error("an entry's index or term is out of range")]
     Place,
     /// A time that is too large.
-    #[error("an entry of a time beyond all bounds")]
+    #[error("an entry's timestamp is out of range")]
     Time,
 }
 

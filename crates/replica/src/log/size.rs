@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_weighs_no_more_than_asked_for_and_little_less() {
+    fn retained_entries_stay_just_below_the_limit() {
         let weight = log(1_000);
         for covered in [1, 99, 100, 101, 555, 1_000] {
             for max_bytes in [0, 1, 50, 999, 1_500, 4_000, 1_000_000] {

@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_without_space_waits_and_a_compaction_overtakes_it_and_gives_the_space() {
+    fn a_write_without_space_waits_until_a_later_compaction_frees_some() {
         let disk = MemoryDisk::new();
         let mut worker = LogWorker::new(Wal::open(disk.clone(), SMALL).unwrap().0);
         let command = Bytes::from(vec![7; 1500]);

@@ -78,7 +78,7 @@ pub enum ChangeRefusal {
     #[error("another member has one of the peer URLs")]
     PeerUrlExists,
     /// The member is already a voter.
-    #[error("the member is no learner")]
+    #[error("the member is not a learner")]
     NotALearner,
     /// The learner has not caught up, so as a voter it would delay commits.
     #[error("the learner has not caught up with the leader")]

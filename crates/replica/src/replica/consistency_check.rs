@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn if_all_voters_differ_nobody_knows_who_is_right() {
+    fn if_all_voters_differ_no_state_has_a_quorum() {
         assert_eq!(verdict_of(&[(1, 5), (2, 6), (4, 5)]), Verdict::Nothing, "the third is missing");
         assert_eq!(verdict_of(&[(1, 5), (2, 6), (3, 7)]), Verdict::Disagreement);
     }

@@ -109,7 +109,7 @@ async fn a_snapshot_from_the_leader_that_does_not_load_stops_the_follower() {
 }
 
 #[tokio::test]
-async fn a_member_that_diverges_stops_and_the_others_go_on() {
+async fn a_member_that_diverges_stops_and_the_others_continue() {
     let cluster = Cluster::new(3);
     let sound = [cluster.start(0, with(Bug::None)).await, cluster.start(1, with(Bug::None)).await];
     let faulty = cluster.start(2, with(Bug::Miscounts)).await;

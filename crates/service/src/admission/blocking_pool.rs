@@ -247,7 +247,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn work_in_steps_is_told_when_nobody_waits_for_it_any_more_or_it_takes_too_long() {
+    async fn work_in_steps_stops_when_it_is_cancelled_or_times_out() {
         let pool = BlockingPool::start().expect("threads");
         let until_told = |is_over: &dyn Fn() -> bool| while !is_over() {};
         run_on(&pool.work, Duration::from_millis(20), until_told).await.expect("it ends");

@@ -23,8 +23,8 @@ const ENOUGH: u64 = 1 << 20;
 /// The limit is too low.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
-    "this process may open {limit} files and sockets, and a member needs {LEAST} at least: raise the limit \
-     (`ulimit -n`, LimitNOFILE= in a unit of systemd)"
+    "this process may open {limit} files and sockets, and a member needs at least {LEAST}: raise the limit \
+     (`ulimit -n`, LimitNOFILE= in a systemd unit)"
 )]
 pub struct TooFewDescriptors {
     limit: u64,

@@ -476,7 +476,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn nobody_has_much_more_than_it_leaves_to_others_and_all_have_a_little() {
+    fn every_client_gets_a_fair_share_and_a_minimum() {
         let all = Arc::new(MemoryBudget::default());
         let greedy: Vec<_> = (0..8).map(|host| client(&all, host)).collect();
         let held: Vec<_> = greedy.iter().map(|client| hold(client, 1000)).collect();

@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_would_keep_too_much_of_an_old_state_is_given_up() {
+    async fn a_reader_that_pins_too_much_old_state_is_cancelled() {
         let (pool, clients) = (BlockingPool::start().expect("threads"), Arc::new(MemoryBudget::default()));
         let client = client(&clients, 1);
         let mut chunks = client.serve(|| send(Mebibytes(1000), &pool, None, MAX_STALL));

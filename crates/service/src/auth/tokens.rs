@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_says_who_signed_in_and_is_worth_nothing_if_it_was_altered() {
+    fn a_token_names_its_user_and_is_invalid_if_altered() {
         let text = token().sign(b"secret");
         assert_eq!(Token::parse(&text), Some(token()));
         assert!(is_signed(&text, b"secret") && !is_signed(&text, b"another"));

@@ -52,7 +52,7 @@ pub(crate) enum Outcome {
     NothingToKeep {
         revision: i64,
     },
-    /// A delete of a part of the keys, with the deleted key-values.
+    /// A delete of some keys, and how many it has deleted.
     DeletedSome {
         revision: i64,
         count: i64,

@@ -48,7 +48,7 @@ fn l2_a_write_that_is_repeated_until_it_is_answered_is_executed_once() {
 }
 
 #[test]
-fn z1_z2_who_compares_first_wins_and_nobody_else() {
+fn z1_z2_only_the_first_compare_and_swap_wins() {
     let coverage = play(32_000, 15, |plan| {
         plan.clients.keys = 2;
         plan.clients.weights.compare_and_swap = 10 * plan.clients.weights.put.max(1);

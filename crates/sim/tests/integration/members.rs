@@ -29,7 +29,7 @@ fn assert_reached(coverage: &Coverage, marks: &[Mark]) {
 }
 
 #[test]
-fn c1_a_change_is_joint_and_goes_on_under_another_leader() {
+fn c1_a_change_is_joint_and_continues_under_another_leader() {
     let (coverage, _) = changing(1_000, 30, |plan| plan.faults.targeted_ppm = 600_000);
     assert_reached(&coverage, &[Mark::Joint, Mark::ElectedWhileJoint]);
 }
@@ -54,7 +54,7 @@ fn c3_no_two_leaders_are_elected_in_a_term_during_a_change() {
 }
 
 #[test]
-fn c4_who_is_removed_goes_and_disturbs_nobody() {
+fn c4_a_removed_member_stops_and_does_not_disrupt() {
     let (coverage, _) = changing(4_000, 25, |plan| plan.spares = 3);
     assert_reached(&coverage, &[Mark::LeaderRemoved, Mark::Recycled]);
 }
@@ -70,7 +70,7 @@ fn c5_the_service_runs_on_while_members_change() {
 }
 
 #[test]
-fn c5_operators_may_ask_any_member_and_are_told_the_truth() {
+fn c5_any_member_reports_the_true_result_of_a_change() {
     let (coverage, _) = changing(7_000, 50, |plan| {
         plan.faults.asks_any_member = true;
         plan.faults.disk_loss_us = None;

@@ -50,7 +50,7 @@ fn p1_nothing_is_said_that_the_disk_does_not_hold() {
 }
 
 #[test]
-fn p2_who_comes_back_catches_up_by_the_log_or_by_a_checkpoint() {
+fn p2_a_restarted_member_catches_up_by_the_log_or_by_a_checkpoint() {
     let (coverage, _) = play(12_000, 10, |plan| {
         plan.faults = FaultPlan {
             process_crash_us: Some(3 * SECOND_US),

@@ -16,7 +16,7 @@ pub enum CheckpointError {
         why: &'static str,
     },
     /// The blocks are intact, but their content is contradictory.
-    #[error("the checkpoint contradicts itself: {why}")]
+    #[error("the checkpoint is inconsistent: {why}")]
     Invalid {
         /// What is wrong.
         why: &'static str,
@@ -28,7 +28,7 @@ pub enum CheckpointError {
     #[error("checkpoint format version {0} is not known to this version of Tenure")]
     UnknownVersion(u8),
     /// The bytes end in the middle of a part.
-    #[error("the checkpoint ends in the midst of a part")]
+    #[error("the checkpoint is truncated")]
     Truncated,
 }
 

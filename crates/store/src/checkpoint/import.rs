@@ -78,7 +78,7 @@ mod tests {
     use crate::{EventKind, KeyValue, RangeRequest};
 
     #[test]
-    fn what_is_imported_is_there_with_its_past() {
+    fn imported_keys_keep_their_history() {
         let put = |main: i64, version: i64| {
             let (key, value) = ("k".into(), version.to_string().into());
             let kv = KeyValue { key, value, create_revision: 2, mod_revision: main, version, lease: 0 };

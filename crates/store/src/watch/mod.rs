@@ -123,7 +123,7 @@ pub enum WatchRefusal {
     #[error("the range is empty")]
     EmptyRange,
     /// The start revision is negative.
-    #[error("the start is before all revisions")]
+    #[error("the start revision is out of range")]
     NegativeStart,
     /// The client may not read the range.
     #[error("{0}")]

@@ -329,7 +329,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 1_500, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn every_watch_is_told_everything_once_and_in_order(
+    fn every_watch_gets_each_event_once_and_in_order(
         steps in proptest::collection::vec(step(), 1..120),
         revision_changes in 1..5_usize,
     ) {
@@ -408,7 +408,7 @@ fn many_slow_readers_queue_no_more_than_a_few_and_miss_nothing() {
 }
 
 #[test]
-fn what_watches_take_is_known() {
+fn the_memory_of_watches_is_accounted_for() {
     let store = Store::new();
     let mut watches = Watches::new(WatchBounds::default(), store.changes());
     watches.open(STREAMS[0]);
@@ -422,7 +422,7 @@ fn what_watches_take_is_known() {
 }
 
 #[test]
-fn who_is_behind_gets_one_response_for_each_watch_and_each_revision_in_the_order_of_the_watches() {
+fn a_lagging_stream_gets_one_response_per_watch_and_revision_in_order() {
     let mut store = Store::new();
     let mut watches = Watches::new(WatchBounds::default(), store.changes());
     watches.open(STREAMS[0]);
@@ -485,7 +485,7 @@ fn progress_does_not_pile_up_for_a_client_that_reads_nothing() {
 }
 
 #[test]
-fn whoever_starts_at_the_compaction_sees_the_delete_there() {
+fn a_watch_from_the_compacted_revision_sees_its_delete() {
     let mut store = store_of(1);
     let delete = DeleteRangeRequest { key: key(0), ..DeleteRangeRequest::default() };
     let _ = store.apply(2, &Command::Keys(KeyCommand::DeleteRange(delete)));
@@ -506,7 +506,7 @@ fn whoever_starts_at_the_compaction_sees_the_delete_there() {
 }
 
 #[test]
-fn a_state_that_was_installed_tells_watchers_neither_backwards_nor_around_what_lay_between() {
+fn snapshot_install_keeps_watch_order() {
     let mut watches = Watches::new(WatchBounds::default(), store_of(5).changes());
     watches.open(STREAMS[0]);
     watches.create(STREAMS[0], &watch(0));
@@ -526,7 +526,7 @@ fn a_state_that_was_installed_tells_watchers_neither_backwards_nor_around_what_l
 }
 
 #[test]
-fn progress_is_answered_when_all_are_told_and_not_before_a_future_start() {
+fn progress_waits_for_all_watches_and_for_a_future_start() {
     let mut watches = Watches::new(WatchBounds::default(), store_of(3).changes());
     watches.open(STREAMS[0]);
     // Without watches there is no response.

@@ -51,7 +51,7 @@ pub(super) async fn restore(arguments: RestoreArguments) -> Result<(), String> {
         .iter()
         .try_for_each(|config| tenure_server::check_restorable(config).map_err(|error| error.to_string()))?;
     if let Some(output) = output.as_ref().filter(|output| output.exists()) {
-        return Err(format!("{} exists already", output.display()));
+        return Err(format!("{} already exists", output.display()));
     }
     let destination = config.as_ref().map(|config| &*config.data_dir).or(output.as_deref());
     let work_dir =

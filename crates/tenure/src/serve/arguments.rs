@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn a_variable_that_nobody_knows_only_warns() {
+    fn an_unknown_variable_only_warns() {
         let environment = [
             ("ETCD_FROBNICATE", "1"),
             ("ETCD_UNSUPPORTED_ARCH", "arm"),
@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn what_kubernetes_says_of_its_services_is_only_warned_of() {
+    fn service_variables_of_kubernetes_only_warn() {
         let environment = [
             ("ETCD_CLIENT_SERVICE_HOST", "10.0.0.1"),
             ("ETCD_CLIENT_SERVICE_PORT", "2379"),
@@ -447,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_flag_is_refused() {
+    fn an_unknown_flag_is_refused() {
         for (words, text) in [
             ("--frob", "flag provided but not defined: -frob"),
             ("serve", "\"serve\" is not a valid flag"),

@@ -218,7 +218,7 @@ discovery-config: {client: {auth: {username: ann}}}
     }
 
     #[test]
-    fn what_is_no_configuration_is_refused() {
+    fn an_invalid_configuration_file_is_refused() {
         let two_lists = "{PeerTLSInfo: {AllowedCN: a}, peer-transport-security: {allowed-cn: [b]}}";
         for text in ["- a", "text", "name: {b: c}", "a: [", "peer-transport-security: 1", two_lists] {
             assert!(settings(text).is_err(), "{text}");

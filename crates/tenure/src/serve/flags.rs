@@ -40,7 +40,7 @@ pub(crate) struct ServeArguments {
     /// Where this member keeps its data [default: NAME.etcd]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
-    /// Another directory for the log, as on a disk of its own [default: member/wal in the data directory]
+    /// A separate directory for the WAL, such as on a dedicated disk [default: member/wal in the data directory]
     #[arg(long, value_name = "DIR", default_value = "", hide_default_value = true)]
     wal_dir: String,
     /// Where to listen for clients, separated by commas [default: http://localhost:2379]
@@ -50,10 +50,10 @@ pub(crate) struct ServeArguments {
     /// http://localhost:2379]
     #[arg(long, value_name = "URLS")]
     advertise_client_urls: Option<Urls>,
-    /// Where to listen for HTTP and JSON alone, separated by commas; --listen-client-urls then serves gRPC alone
+    /// URLs for HTTP and JSON only, separated by commas; --listen-client-urls then serves only gRPC
     #[arg(long, value_name = "URLS")]
     listen_client_http_urls: Option<Urls>,
-    /// Where to listen for scrapers and probes alone (/metrics, /health, /livez, /readyz), separated by commas
+    /// URLs for metrics and health probes only (/metrics, /health, /livez, /readyz), separated by commas
     #[arg(long, value_name = "URLS")]
     listen_metrics_urls: Option<Urls>,
     /// Where to listen for the other members
@@ -87,7 +87,7 @@ pub(crate) struct ServeArguments {
     /// How long a follower waits for the leader, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 1000)]
     election_timeout: u64,
-    /// Wait only a third of that, and at least three heartbeats, for a leader that has been punctual
+    /// Campaign after a third of the election timeout (at least three heartbeats) if the leader's heartbeats were regular
     #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set)]
     suspect_silent_leader: bool,
     /// After a start, wait only one or two heartbeat intervals for a leader
@@ -124,7 +124,7 @@ pub(crate) struct ServeArguments {
     /// The cost of hashing a password with bcrypt; each step doubles the time
     #[arg(long, value_name = "COST", default_value_t = 10, value_parser = clap::value_parser!(u32).range(4..=31))]
     bcrypt_cost: u32,
-    /// What users get for their password: `simple`, or tokens that are signed with keys, as
+    /// The token type: `simple`, or
     /// jwt,sign-method=METHOD,priv-key=FILE,pub-key=FILE,ttl=DURATION. If it is empty, no password is accepted
     #[arg(long, value_name = "KIND", default_value = "simple")]
     auth_token: AuthToken,
@@ -134,7 +134,7 @@ pub(crate) struct ServeArguments {
     /// Origins that CORS allows, separated by commas: http://host:port, or * for all
     #[arg(long, value_name = "ORIGINS", default_value = "*", value_parser = origins)]
     cors: Urls,
-    /// Names by which this member can be called over HTTP without a certificate, separated by commas; * for all
+    /// Host headers accepted on HTTP requests without TLS, separated by commas; * for all
     #[arg(long, value_name = "HOSTS", default_value = "*")]
     host_whitelist: String,
     /// Serve the JSON gateway (grpc-gateway) at etcd's paths

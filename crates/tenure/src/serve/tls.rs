@@ -18,7 +18,7 @@ pub(crate) struct TlsArguments {
     /// Key of --cert-file (PEM)
     #[arg(long, value_name = "FILE", default_value = "", hide_default_value = true)]
     key_file: String,
-    /// Another certificate for connections that this member opens to its own port for clients; not needed
+    /// Accepted for compatibility with etcd, which uses it to connect to its own client port
     #[arg(long, value_name = "FILE", default_value = "", hide_default_value = true)]
     client_cert_file: String,
     /// Key of --client-cert-file
@@ -33,10 +33,10 @@ pub(crate) struct TlsArguments {
     /// Certificate revocation list (CRL) for clients (DER or PEM)
     #[arg(long, value_name = "FILE", default_value = "", hide_default_value = true)]
     client_crl_file: String,
-    /// Common names of which a client's certificate must have one, separated by commas
+    /// Allowed common names of client certificates, separated by commas
     #[arg(long, value_name = "NAMES", default_value = "", hide_default_value = true)]
     client_cert_allowed_cn: String,
-    /// Host names of which a client's certificate must have one, separated by commas
+    /// Allowed host names of client certificates, separated by commas
     #[arg(long, value_name = "HOSTS", default_value = "", hide_default_value = true)]
     client_cert_allowed_hostname: String,
     /// Serve client TLS with a generated self-signed certificate
@@ -48,7 +48,7 @@ pub(crate) struct TlsArguments {
     /// Key of --peer-cert-file (PEM)
     #[arg(long, value_name = "FILE", default_value = "", hide_default_value = true)]
     peer_key_file: String,
-    /// Another certificate to show to the other members when this one connects to them
+    /// A separate client certificate for outgoing peer connections
     #[arg(long, value_name = "FILE", default_value = "", hide_default_value = true)]
     peer_client_cert_file: String,
     /// Key of --peer-client-cert-file
@@ -63,13 +63,13 @@ pub(crate) struct TlsArguments {
     /// Certificate revocation list (CRL) for peers (DER or PEM)
     #[arg(long, value_name = "FILE", default_value = "", hide_default_value = true)]
     peer_crl_file: String,
-    /// Common names of which a member's certificate must have one, separated by commas
+    /// Allowed common names of peer certificates, separated by commas
     #[arg(long, value_name = "NAMES", default_value = "", hide_default_value = true)]
     peer_cert_allowed_cn: String,
-    /// Host names of which a member's certificate must have one, separated by commas
+    /// Allowed host names of peer certificates, separated by commas
     #[arg(long, value_name = "HOSTS", default_value = "", hide_default_value = true)]
     peer_cert_allowed_hostname: String,
-    /// Name for which the other members need a certificate when this one connects to them [default: the host in their URL]
+    /// Server name to verify in peer certificates on outgoing connections [default: the host in their URL]
     #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
     peer_server_name: String,
     /// Accept a member from an address that its certificate does not name, as behind NAT

@@ -35,10 +35,7 @@ async fn a_directory_of_a_later_version_is_refused() {
     let later = SmallFile { magic: b"TENUREID", version: 3 };
     fs::write(&path, later.encode(b"what version 2 cannot know")).expect("a write");
     let said = refused(&mut cluster, 0).await;
-    assert!(
-        said.contains("format version 3") && said.contains("use the version that has written it"),
-        "{said}"
-    );
+    assert!(said.contains("format version 3") && said.contains("use the version that wrote it"), "{said}");
     let mut damaged = original.clone();
     damaged[20] ^= 1;
     fs::write(&path, &damaged).expect("a write");

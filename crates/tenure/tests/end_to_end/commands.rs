@@ -31,7 +31,7 @@ fn tenure_at(endpoints: &str, words: &[&str], input: &str) -> String {
 }
 
 #[test]
-fn whoever_reads_may_close_the_output() {
+fn a_closed_output_is_not_an_error() {
     for words in [&["completions", "bash"][..], &["sim", "--seed", "7", "--short", "--seconds", "1"]] {
         let mut command = tenure();
         command.args(words).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -201,7 +201,7 @@ async fn a_command_under_a_lock_ends_when_its_lease_may_have() {
 }
 
 #[tokio::test]
-async fn a_watch_goes_on_when_its_member_is_killed() {
+async fn a_watch_continues_when_its_member_is_killed() {
     let mut cluster = Cluster::with_default_timeout().await;
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut command = tenure();

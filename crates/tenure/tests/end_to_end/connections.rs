@@ -57,13 +57,13 @@ async fn a_limit_that_cannot_work_is_refused_with_a_sentence() {
     assert_eq!(cluster.members[0].ended().await.code(), Some(1));
     let log = cluster.members[0].log();
     assert!(
-        log.contains("this process may open 100 files and sockets, and a member needs 192 at least"),
+        log.contains("this process may open 100 files and sockets, and a member needs at least 192"),
         "{log}"
     );
 }
 
 #[tokio::test]
-async fn whoever_only_looks_whether_a_member_listens_is_no_line_of_its_log() {
+async fn port_probes_are_not_logged() {
     let mut cluster = Cluster::of_three().await;
     let port = cluster.members[0].peer_port;
     for _ in 0..10 {
@@ -134,7 +134,7 @@ async fn read_frame(connection: &mut TcpStream) -> (u8, u8, u32) {
 
 /// The rest of refused uploads arrives when their streams are already forgotten.
 #[tokio::test]
-async fn what_comes_too_late_for_its_request_takes_no_others_with_it() {
+async fn late_frames_of_one_request_do_not_affect_others() {
     const DATA: u8 = 0;
     const GOAWAY: u8 = 7;
     let cluster = Cluster::with_flags(1, &["--max-concurrent-streams", "2000"]).await;

@@ -50,7 +50,7 @@ impl Console {
 }
 
 #[tokio::test]
-async fn the_console_adds_encryption_and_a_user_for_who_knows_its_secret() {
+async fn the_console_uses_tls_and_credentials_only_with_its_secret() {
     let directory = TempDir::new().expect("a directory");
     let mut cluster = Cluster::of(1, &[]);
     let command =

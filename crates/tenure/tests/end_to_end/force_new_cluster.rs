@@ -52,7 +52,7 @@ async fn add_again(cluster: &mut Cluster, at: &str, position: usize) {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_survivor_goes_on_with_everything_and_others_join_it() {
+async fn a_survivor_continues_with_everything_and_others_join_it() {
     let mut cluster =
         Cluster::with_flags(3, &["--bcrypt-cost", "4", "--snapshot-count", "100", DEFAULT_TIMEOUT]).await;
     let leader = cluster.leader().await;
@@ -154,7 +154,7 @@ async fn a_survivor_may_move_to_the_address_of_a_lost_member() {
 }
 
 #[tokio::test]
-async fn members_that_all_have_the_flag_do_not_go_on_separately() {
+async fn members_that_all_have_the_flag_do_not_continue_separately() {
     let mut cluster = Cluster::with_flags(2, &[]).await;
     cluster.members.iter_mut().for_each(Member::kill);
     // A member that is still reading its data is one that listens and does not respond yet.

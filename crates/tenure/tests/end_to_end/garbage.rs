@@ -180,7 +180,7 @@ async fn a_connection_that_says_nothing_is_closed() {
 }
 
 #[tokio::test]
-async fn unknown_peers_who_say_nothing_keep_no_member_out() {
+async fn silent_unknown_peers_do_not_block_members() {
     /// More than twice as many as are accepted at a time.
     const UNKNOWN_PEERS: usize = 600;
     let cluster = Cluster::of_three().await;

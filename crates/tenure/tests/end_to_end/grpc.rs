@@ -171,7 +171,7 @@ async fn a_request_waits_no_longer_than_its_client() {
 }
 
 #[tokio::test(flavor = "local", start_paused = true)]
-async fn a_large_response_that_is_read_slowly_ends_when_the_time_of_its_request_is_over() {
+async fn a_slowly_read_response_ends_at_its_deadline() {
     const VALUE_BYTES: usize = 1 << 20;
     let cluster = Cluster::in_process(1, |_| ()).await;
     let port = cluster.members[0].client_port;

@@ -94,7 +94,7 @@ async fn at_a_restart_the_disk_counts_and_what_differs_is_named() {
 }
 
 #[tokio::test]
-async fn members_that_have_begun_and_never_met_find_each_other_by_what_they_were_told_then() {
+async fn members_that_never_met_use_the_peer_urls_of_their_first_start() {
     let mut cluster = Cluster::of(3, &[]);
     for position in 0..3 {
         cluster.launch(position);

@@ -208,7 +208,7 @@ async fn impatient_clients_never_hold_a_lock_together() {
 }
 
 #[tokio::test]
-async fn a_leader_whose_lease_ends_is_followed_by_the_next_who_campaigned() {
+async fn when_a_leaders_lease_expires_the_next_candidate_leads() {
     let cluster = Cluster::of_three().await;
     let ports: Vec<u16> = cluster.members.iter().map(|member| member.client_port).collect();
     let client = cluster.members[0].client();

@@ -55,7 +55,7 @@ async fn restored(file: &str) -> Cluster {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_write_that_needs_a_lost_value_is_refused_and_apply_goes_on() {
+async fn a_write_that_needs_a_lost_value_is_refused_and_apply_continues() {
     let cluster = Cluster::with_flags(3, SMALL_BUDGET).await;
     fill(&cluster, 0).await;
     let client = cluster.members[0].client();

@@ -23,7 +23,7 @@ async fn await_value(client: &Client, key: &str, value: Option<&str>) {
 }
 
 #[tokio::test]
-async fn a_mirror_goes_on_when_members_on_both_sides_are_killed() {
+async fn a_mirror_continues_when_members_on_both_sides_are_killed() {
     let mut from = Cluster::with_default_timeout().await;
     let mut to = Cluster::with_flags(1, &[]).await;
     let (source, destination) = (from.members[2].client(), to.members[0].client());
@@ -49,7 +49,7 @@ async fn a_mirror_goes_on_when_members_on_both_sides_are_killed() {
 }
 
 #[tokio::test]
-async fn a_mirror_of_a_quiet_prefix_goes_on_after_a_compaction_and_a_restart() {
+async fn a_mirror_of_a_quiet_prefix_continues_after_a_compaction_and_a_restart() {
     let mut from = Cluster::with_flags(1, &["--watch-progress-notify-interval", "100ms"]).await;
     let to = Cluster::with_flags(1, &[]).await;
     let (source, destination) = (from.members[0].client(), to.members[0].client());

@@ -59,7 +59,7 @@ async fn each_metric_of_etcd_is_there_as_in_etcd_or_left_out_for_a_reason() {
 }
 
 #[tokio::test]
-async fn a_call_counts_by_its_end_so_that_open_streams_are_seen() {
+async fn a_call_counts_by_its_end_so_that_open_streams_are_detected() {
     let cluster = Cluster::with_flags(1, &[]).await;
     let (port, client) = (cluster.members[0].client_port, cluster.members[0].client());
     let mut watcher = Watcher::open(port).await.expect("a stream");

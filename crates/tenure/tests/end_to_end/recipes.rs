@@ -265,7 +265,7 @@ async fn under_compactions<T>(cluster: &Cluster, work: impl Future<Output = T>) 
 
 /// A recipe that waits reads first, and then asks for the changes since: they may be compacted by then.
 #[tokio::test]
-async fn who_waits_for_a_value_or_another_chain_goes_on_after_a_compaction() {
+async fn waiting_for_a_value_or_a_chain_survives_a_compaction() {
     let cluster = Cluster::with_flags(1, &[]).await;
     let (taker, giver) = (session(&cluster).await, session(&cluster).await);
     let (queue, chain) = (Queue::new("queue"), Chain::new("chain"));
@@ -342,7 +342,7 @@ fn repeatable<T>(message: T, session: &Session, serial: &str) -> Request<T> {
 }
 
 #[tokio::test]
-async fn what_is_wrong_with_a_session_is_said_and_nothing_is_executed() {
+async fn an_invalid_session_is_reported_and_nothing_is_executed() {
     let cluster = Cluster::with_flags(1, &[]).await;
     let (session, client) = (session(&cluster).await, cluster.members[0].client());
     let put = || PutRequest { key: "k".into(), value: "v".into(), ..PutRequest::default() };

@@ -8,7 +8,7 @@ use crate::eventually;
 use crate::load::Load;
 
 #[tokio::test(flavor = "local", start_paused = true)]
-async fn a_restart_of_all_goes_on_with_the_same_data() {
+async fn a_restart_of_all_continues_with_the_same_data() {
     let mut cluster = Cluster::in_process(3, |_| ()).await;
     let client = cluster.members[0].client();
     let mut revision = 0;

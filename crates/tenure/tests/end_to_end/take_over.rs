@@ -124,8 +124,8 @@ async fn what_cannot_be_taken_over_is_named_and_left_alone() {
         ),
         (SEGMENT, None, "give the same --wal-dir"),
         (DATABASE, None, "the database is missing"),
-        (DATABASE, Some(|bytes| bytes.truncate(10_000)), "cut off"),
-        (DATABASE, Some(|bytes| bytes.fill(7)), "no database of bbolt"),
+        (DATABASE, Some(|bytes| bytes.truncate(10_000)), "truncated"),
+        (DATABASE, Some(|bytes| bytes.fill(7)), "not a bbolt database"),
     ];
     for (name, damage, expected) in cases {
         let (path, original) = (data_dir.join(name), fs::read(data_dir.join(name)).expect("a file"));

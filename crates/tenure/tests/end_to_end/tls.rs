@@ -109,7 +109,7 @@ pub(crate) async fn run(port: u16, words: &[&str], flags: &[String]) -> Result<S
 }
 
 #[tokio::test]
-async fn members_and_clients_need_certificates_of_their_authorities_and_a_common_name_can_be_a_user() {
+async fn mutual_tls_requires_trusted_certificates_and_maps_common_names_to_users() {
     let directory = TempDir::new().expect("a directory");
     let directory = directory.path();
     let (clients, peers, others) = (
@@ -236,7 +236,7 @@ async fn certificates_and_revocations_are_read_again_when_their_files_change() {
 }
 
 #[tokio::test]
-async fn a_cluster_can_make_up_its_certificates_and_who_speaks_plainly_gets_no_response() {
+async fn auto_tls_works_and_plaintext_gets_no_response() {
     let mut cluster = Cluster::of(3, &[]);
     let flags = ["--auto-tls".to_owned(), "--peer-auto-tls".to_owned()];
     for position in 0..3 {
@@ -267,7 +267,7 @@ async fn a_cluster_can_make_up_its_certificates_and_who_speaks_plainly_gets_no_r
 }
 
 #[tokio::test]
-async fn what_is_wrong_with_a_certificate_is_said_at_the_start() {
+async fn an_invalid_certificate_is_reported_at_startup() {
     let directory = TempDir::new().expect("a directory");
     let directory = directory.path();
     let authority = Authority::new(directory, "authority");

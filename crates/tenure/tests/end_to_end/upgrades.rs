@@ -47,7 +47,7 @@ async fn what_an_older_member_does_not_know_waits_until_all_are_upgraded() {
 }
 
 #[tokio::test]
-async fn no_older_member_goes_on_where_newer_commands_are_in_the_log() {
+async fn no_older_member_continues_where_newer_commands_are_in_the_log() {
     let mut cluster = Cluster::of_three().await;
     eventually("leases are granted", async || grant(&cluster.members[0].client(), 0, 60).await.ok()).await;
     let follower = (cluster.leader().await + 1) % 3;

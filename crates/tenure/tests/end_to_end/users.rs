@@ -79,7 +79,7 @@ pub(crate) fn refused<T: std::fmt::Debug>(result: Result<T, Status>) -> ApiError
 }
 
 #[tokio::test(flavor = "local", start_paused = true)]
-async fn a_token_opens_every_member_for_what_its_user_may_do_and_outlasts_all_processes() {
+async fn a_token_is_valid_on_every_member_and_survives_restarts() {
     let mut cluster = Cluster::in_process(3, |_| ()).await;
     let ports: Vec<u16> = cluster.members.iter().map(|member| member.client_port).collect();
     assert_eq!(refused(sign_in(ports[0], "root", "root's").await), ApiError::AuthNotEnabled);
@@ -281,7 +281,7 @@ async fn a_token_that_is_not_used_ends() {
 
 /// A member that has just been started does not know yet that users were enabled: that is in its log, or still elsewhere.
 #[tokio::test(flavor = "local", start_paused = true)]
-async fn a_member_that_starts_lets_nobody_in_before_it_knows_its_users() {
+async fn a_starting_member_admits_no_client_before_it_knows_its_users() {
     let mut cluster = Cluster::in_process(3, |_| ()).await;
     enable(cluster.members[0].client_port).await;
     for _ in 0..3 {

@@ -268,7 +268,7 @@ async fn the_smallest_memory_budget_limits_the_index_on_all_members() {
 }
 
 #[tokio::test]
-async fn a_lost_value_fails_a_sort_in_a_transaction_and_apply_goes_on() {
+async fn a_lost_value_fails_a_sort_in_a_transaction_and_apply_continues() {
     let cluster = Cluster::with_flags(1, SMALL_BUDGET).await;
     fill(&cluster, 0).await;
     flip_a_bit(&cluster.members[0]);

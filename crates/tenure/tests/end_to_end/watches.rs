@@ -127,7 +127,7 @@ async fn watchers_of_every_member_see_each_change_once_while_leaders_are_killed(
 }
 
 #[tokio::test(flavor = "local", start_paused = true)]
-async fn a_stream_is_told_what_becomes_of_its_watches() {
+async fn a_stream_reports_the_state_of_its_watches() {
     let cluster = Cluster::in_process(1, |_| ()).await;
     let client = cluster.members[0].client();
     let first = client.put("w/a", "1").await.expect("a put");
@@ -197,7 +197,7 @@ async fn streams_end_with_a_status_when_their_member_stops() {
 }
 
 #[tokio::test(flavor = "local", start_paused = true)]
-async fn a_stream_that_needs_a_leader_ends_without_one_and_others_go_on() {
+async fn a_stream_that_needs_a_leader_ends_without_one_and_others_continue() {
     let mut cluster = Cluster::in_process(3, |_| ()).await;
     let port = cluster.members[0].client_port;
     let mut patient = Watcher::open(port).await.expect("a stream");

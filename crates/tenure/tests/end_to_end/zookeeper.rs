@@ -140,7 +140,7 @@ async fn a_session_survives_a_restart_of_all_members_and_then_expires_with_its_z
 }
 
 #[tokio::test]
-async fn bad_frames_get_an_error_or_a_closed_connection_and_the_session_goes_on() {
+async fn bad_frames_get_an_error_or_a_closed_connection_and_the_session_continues() {
     let (mut cluster, port) = (Cluster::of(1, &[]), free_ports(1));
     start(&mut cluster, port).await;
     let mut session = Session::open(port, 40_000, None).await;

@@ -208,7 +208,7 @@ fn every_source_file_says_first_what_it_is() {
 /// of causes. Ours contain it, because they are often converted to text; `r#source` is a field that `thiserror` does
 /// not treat as the source.
 #[test]
-fn an_error_says_its_cause_once() {
+fn an_error_names_its_cause_once() {
     let mut found = Vec::new();
     for (file, source) in rust_files_below(&root().join("crates")) {
         let lines: Vec<(usize, &str)> = code_lines(&source).map(|(at, line)| (at, line.trim())).collect();

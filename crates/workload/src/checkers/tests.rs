@@ -89,7 +89,7 @@ const CHANGES: &str = "each revision is one change";
 const LINEAR: &str = "linearizability";
 
 #[test]
-fn what_is_right_passes() {
+fn a_valid_history_passes() {
     let mut books = Books::default();
     let first = books.put(0, None, 2);
     let lost = books.call(Ask::Put(0));
@@ -109,7 +109,7 @@ fn what_is_right_passes() {
 }
 
 #[test]
-fn a_write_that_was_lost_is_seen() {
+fn a_write_that_was_lost_is_detected() {
     let mut books = Books::default();
     books.put(0, None, 2);
     books.get(0, None, 2);
@@ -117,7 +117,7 @@ fn a_write_that_was_lost_is_seen() {
 }
 
 #[test]
-fn a_write_that_was_lost_with_its_revision_is_seen() {
+fn a_write_that_was_lost_with_its_revision_is_detected() {
     let mut books = Books::default();
     books.put(0, None, 2);
     books.put(1, None, 3);
@@ -126,7 +126,7 @@ fn a_write_that_was_lost_with_its_revision_is_seen() {
 }
 
 #[test]
-fn a_stale_read_is_seen() {
+fn a_stale_read_is_detected() {
     let mut books = Books::default();
     let first = books.put(0, None, 2);
     books.put(0, pair(first, 2), 3);
@@ -135,7 +135,7 @@ fn a_stale_read_is_seen() {
 }
 
 #[test]
-fn a_stale_value_under_a_new_revision_is_seen() {
+fn a_stale_value_under_a_new_revision_is_detected() {
     let mut books = Books::default();
     let first = books.put(0, None, 2);
     books.put(0, pair(first, 2), 3);
@@ -144,7 +144,7 @@ fn a_stale_value_under_a_new_revision_is_seen() {
 }
 
 #[test]
-fn a_revision_that_was_given_twice_is_seen() {
+fn a_revision_that_was_given_twice_is_detected() {
     let mut books = Books::default();
     let (first, second) = (books.call(Ask::Put(0)), books.call(Ask::Put(1)));
     books.told(first, 2, true, one(0, None));
@@ -153,7 +153,7 @@ fn a_revision_that_was_given_twice_is_seen() {
 }
 
 #[test]
-fn a_write_that_was_done_twice_is_seen() {
+fn a_write_that_was_done_twice_is_detected() {
     let mut books = Books::default();
     let first = books.put(0, None, 2);
     books.get(0, again(pair(first, 2), first, 3), 3);
@@ -161,7 +161,7 @@ fn a_write_that_was_done_twice_is_seen() {
 }
 
 #[test]
-fn a_write_that_was_refused_and_done_is_seen() {
+fn a_write_that_was_refused_and_done_is_detected() {
     let mut books = Books::default();
     let refused = books.call(Ask::Put(0));
     books.operations[refused as usize].outcome = Outcome::Refused;
@@ -179,7 +179,7 @@ fn members_that_differ_are_seen_by_serializable_reads() {
 }
 
 #[test]
-fn a_process_that_goes_backwards_is_seen() {
+fn a_process_that_goes_backwards_is_detected() {
     let mut books = Books::default();
     let first = books.put(0, None, 2);
     books.get_serializable(0, pair(first, 2), 2);
@@ -188,7 +188,7 @@ fn a_process_that_goes_backwards_is_seen() {
 }
 
 #[test]
-fn half_a_transaction_is_seen() {
+fn half_a_transaction_is_detected() {
     let mut books = Books::default();
     let swap = books.call(Ask::Swap { key: 0, guard: Guard::ModRevision(0), also: 1 });
     books.told(swap, 2, true, [one(0, None), one(1, None)].concat());
@@ -198,7 +198,7 @@ fn half_a_transaction_is_seen() {
 }
 
 #[test]
-fn a_swap_that_should_have_failed_is_seen() {
+fn a_swap_that_should_have_failed_is_detected() {
     let mut books = Books::default();
     let first = books.put(0, None, 2);
     let second = books.put(0, pair(first, 2), 3);
@@ -208,7 +208,7 @@ fn a_swap_that_should_have_failed_is_seen() {
 }
 
 #[test]
-fn a_deleted_key_that_comes_back_is_seen() {
+fn a_deleted_key_that_comes_back_is_detected() {
     let mut books = Books::default();
     let first = books.put(0, None, 2);
     let delete = books.call(Ask::Delete(Scope::One(0)));

@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_little_is_made_up_for() {
+    fn catching_up_is_bounded() {
         let mut turns = Turns::new(&load(10, Stop::AfterPuts(2)));
         turns.began -= Duration::from_secs(1);
         turns.next.set(turns.began);

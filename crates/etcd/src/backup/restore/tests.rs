@@ -108,7 +108,7 @@ fn a_lease_gets_its_full_ttl_and_is_no_session_any_more() {
 }
 
 #[test]
-fn permissions_that_would_be_refused_today_are_loaded_and_allow_no_more_than_they_did() {
+fn invalid_stored_permissions_load_and_grant_no_more() {
     let reads = |key: &'static str, range_end: &'static str| Permission {
         reads: true,
         writes: false,

@@ -62,7 +62,7 @@ fn writes() -> impl Strategy<Value = Vec<Write>> {
 
 proptest! {
     #[test]
-    fn a_merged_write_leaves_the_same_on_the_disk_and_acknowledges_only_what_is_there(writes in writes()) {
+    fn merged_writes_store_the_same_and_acknowledge_only_what_is_stored(writes in writes()) {
         let mut expected = Disk::default();
         for write in &writes {
             expected.write(write);

@@ -147,7 +147,7 @@ fn what_was_not_sent_is_sent_again_alone() {
 
 /// Refilling a gap is not counted twice.
 #[test]
-fn what_is_sent_again_is_booked_once() {
+fn a_retransmission_is_counted_once() {
     let mut progress = Progress::new(Time(0), Index(1));
     progress.accept(Time(9), Index(0));
     progress.sent(Time(0), Index(5), 50);
@@ -171,7 +171,7 @@ fn a_snapshot_ends_when_the_follower_is_there() {
 /// Thesis §4.2.1: a follower has caught up if its last round took no longer than a timeout. It must keep answering to
 /// stay caught up.
 #[test]
-fn who_has_caught_up_once_and_then_stands_still_has_not() {
+fn a_follower_that_stalls_is_no_longer_caught_up() {
     const LIMIT_US: u64 = 1_000;
     let mut progress = Progress::new(Time(0), Index(6));
     // It hears the leader, but accepts no entries.

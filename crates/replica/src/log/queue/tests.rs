@@ -40,7 +40,7 @@ fn ids(places: &[(u64, u64)]) -> Vec<EntryId> {
 }
 
 #[test]
-fn what_gathers_behind_a_write_goes_into_the_next_one_whole() {
+fn entries_that_queue_behind_a_write_form_one_batch() {
     let mut queue = LogQueue::default();
     assert!(queue.is_idle());
     queue.push(ask(1, Some(1), vec![entry(1, 1)], vec![accepted(1, 1)]));

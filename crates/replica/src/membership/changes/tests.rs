@@ -101,7 +101,7 @@ fn what_a_change_would_make_wrong_is_refused() {
         (add(5, Learner::Waits), "there are too many learners"),
         (add(6, Learner::Joins { votes: 1 }), "{n1 n2 n3 + n4 n6!}"),
         (promote(4, None, Some(9)), "there is no such member"),
-        (promote(1, None, Some(2)), "the member is no learner"),
+        (promote(1, None, Some(2)), "the member is not a learner"),
         (remove(6), "{n1 n2 n3 + n4}"),
         (add(6, Learner::Waits), "there is no such member"),
         (update(6, 6), "there is no such member"),
@@ -143,7 +143,7 @@ fn a_promoted_learner_has_one_vote_or_as_many_as_it_is_given() {
 }
 
 #[test]
-fn nobody_is_without_a_voter_and_quorums_that_were_set_still_meet() {
+fn changes_keep_a_voter_and_intersecting_quorums() {
     let refused = |changed: &Configuration| match changed.check() {
         Ok(()) => None,
         Err(invalid) => Some(ChangeRefusal::from(invalid)),

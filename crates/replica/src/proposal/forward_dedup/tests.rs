@@ -43,7 +43,7 @@ fn only_the_latest_term_that_was_led_is_spoken_of() {
 }
 
 #[test]
-fn what_an_earlier_start_left_on_the_way_is_dropped() {
+fn messages_of_an_earlier_start_are_dropped() {
     let mut forwards = leading();
     forwards.take(id(2), 10);
     assert!(forwards.begin(Term(5), id(2), 2, 1));

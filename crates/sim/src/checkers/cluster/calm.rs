@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_said_twice_is_seen() {
+    fn a_second_response_is_detected() {
         let to_say = ToSay { members: 3, heartbeats: 10, entries: 5, reads: 2, elections: 1 };
         check_budget(Said { messages: 100, entries: 10 }, to_say).unwrap();
         assert_eq!(check_budget(Said { messages: 100, entries: 11 }, to_say).unwrap_err().checker, CALM);

@@ -334,7 +334,7 @@ mod tests {
     const JOINS: Learner = Learner::Joins { votes: 2 };
 
     #[test]
-    fn what_nobody_asked_for_is_seen() {
+    fn what_nobody_asked_for_is_detected() {
         let replaced = MemberChange::Promote { id: node(4), votes: None, replaces: Some(node(3)) };
         let before = of(&[(1, 1), (2, 1), (3, 2)], &[(4, Learner::Waits)]);
         let checker = |next: &Configuration, term: u64| {
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn a_learner_too_many_is_seen() {
+    fn a_learner_too_many_is_detected() {
         let one = of(&[(1, 1)], &[(2, Learner::Waits)]);
         let two = of(&[(1, 1)], &[(2, Learner::Waits), (3, Learner::Waits)]);
         let none = of(&[(1, 1)], &[]);
@@ -392,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_that_lacks_what_was_long_committed_is_seen() {
+    fn a_voter_that_lacks_what_was_long_committed_is_detected() {
         let (before, next) = (of(&[(1, 1)], &[(2, JOINS)]), of(&[(1, 1), (2, 2)], &[]));
         let committed = vec![(100, Index(5)), (200, Index(9))];
         let mut provenance = ChangeProvenance { committed, ..ChangeProvenance::default() };
@@ -413,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_that_nobody_asked_for_in_this_term_are_seen() {
+    fn addresses_that_nobody_asked_for_in_this_term_are_detected() {
         let peer_urls = vec!["http://2.example:1".to_owned()];
         let provenance =
             provenance(MemberChange::Update { id: node(2), peer_urls: peer_urls.clone() }, false);
@@ -428,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_member_has_not_said_of_itself_is_seen() {
+    fn what_a_member_has_not_said_of_itself_is_detected() {
         let said = MemberInfo { name: "m2".into(), directory_id: Some(7), ..MemberInfo::default() };
         let peer_urls = vec!["http://2.example:1".to_owned()];
         let known = MemberInfo { peer_urls, ..MemberInfo::default() };

@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_without_its_joint_configuration_is_seen() {
+    fn a_change_without_its_joint_configuration_is_detected() {
         committed(&[joint(&[1, 4], &[1, 2, 3]), plain(&[1, 4]), joint(&[4], &[1, 4]), plain(&[4])]).unwrap();
         for wrong in [
             vec![plain(&[1, 4])],
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_before_its_time_is_seen() {
+    fn a_change_before_its_time_is_detected() {
         let [leader, follower] = [1, 2].map(|id| NodeId::new(id).unwrap());
         let sent = |configuration: Configuration, committed: u64| {
             let id = EntryId::new(Index(7), Term(3));

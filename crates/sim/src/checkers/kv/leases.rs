@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lease_that_ends_early_is_seen() {
+    fn a_lease_that_ends_early_is_detected() {
         let checker = |ended_at_us, jumped_us| {
             let mut leases = Leases::default();
             let asked = |at_us| Asked { action: LeaseAction::Renew { id: 7 }, at_us, jumped_us: 0 };
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn two_holders_are_seen() {
+    fn two_holders_are_detected() {
         let mut leases = Leases::default();
         let look = |id| LeaseAction::Lock { id, step: LockStep::Look };
         let asked = |id, at_us| Asked { action: look(id), at_us, jumped_us: 0 };

@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_user_may_not_do_and_a_false_refusal_are_seen() {
+    fn what_a_user_may_not_do_and_a_false_refusal_are_detected() {
         let mut checker = Permissions::default();
         users(&mut checker);
         let id = OperationId(1);

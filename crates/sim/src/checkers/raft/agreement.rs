@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn acknowledging_more_than_was_shown_is_seen() {
+    fn acknowledging_more_than_was_shown_is_detected() {
         let (mut agreement, node) = (Agreement::default(), follower());
         agreement.on_arrival(&node, &append(EntryId::ZERO, &[id(1, 1)], 0));
         agreement.on_send(&accepted(1)).unwrap();
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn committing_more_than_was_shown_is_seen() {
+    fn committing_more_than_was_shown_is_detected() {
         let (mut agreement, mut node) = (Agreement::default(), follower());
         let before = Before::of(&node);
         let envelope = append(EntryId::ZERO, &[id(1, 1), id(2, 1)], 2);
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_an_earlier_term_moves_is_seen() {
+    fn a_server_that_an_earlier_term_moves_is_detected() {
         let (agreement, mut node) = (Agreement::default(), follower());
         let before = Before::of(&node);
         agreement.on_handled(&before, &node, arriving(2, true, false)).unwrap();
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_does_not_learn_of_a_later_term_is_seen() {
+    fn a_server_that_does_not_learn_of_a_later_term_is_detected() {
         let (agreement, node) = (Agreement::default(), follower());
         let before = Before::of(&node);
         agreement.on_handled(&before, &node, arriving(4, true, true)).unwrap();
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_counts_what_is_on_no_disk_is_seen() {
+    fn a_leader_that_counts_what_is_on_no_disk_is_detected() {
         let mut node = follower();
         let step = |node: &mut Node, from: u64, term: u64, message: Message| {
             node.step(

@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn two_leaders_of_one_term_are_seen() {
+    fn two_leaders_of_one_term_are_detected() {
         let mut elections = Elections::default();
         elections.on_leader(id(1), Term(2)).unwrap();
         elections.on_leader(id(2), Term(3)).unwrap();
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn who_speaks_as_a_leader_and_is_none_is_seen() {
+    fn a_false_leader_is_detected() {
         let mut elections = Elections::default();
         elections.on_leader(id(1), Term(2)).unwrap();
         let message = Message::Heartbeat { commit_index: Index(0), round: Round(0), time: ClusterTime(0) };

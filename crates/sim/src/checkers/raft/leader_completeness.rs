@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_without_a_committed_entry_is_seen() {
+    fn a_leader_without_a_committed_entry_is_detected() {
         let id = NodeId::new(1).unwrap();
         let snapshot = Snapshot { configuration: Configuration::of_voters([id]), ..Snapshot::default() };
         let restored = Restored { snapshot, ..Restored::default() };
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_committed_later_and_was_not_inherited_is_seen() {
+    fn what_is_committed_later_and_was_not_inherited_is_detected() {
         let entry = |id| Entry { id, time: ClusterTime(0), payload: Payload::Empty };
         let mut entries = Entries::default();
         entries.learn(EntryId::ZERO, &[id(1, 1), id(2, 1), id(3, 2)].map(entry));

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn one_place_and_term_with_two_commands_is_seen() {
+    fn one_place_and_term_with_two_commands_is_detected() {
         let mut log = Entries::default();
         written(&mut log, 0, &[entry(1, 1, "a"), entry(2, 1, "b")]).unwrap();
         written(&mut log, 1, &[entry(2, 2, "c")]).unwrap();
@@ -124,14 +124,14 @@ mod tests {
     }
 
     #[test]
-    fn one_entry_with_two_pasts_is_seen() {
+    fn one_entry_with_two_pasts_is_detected() {
         let mut log = Entries::default();
         written(&mut log, 0, &[entry(1, 1, "a"), entry(2, 3, "b")]).unwrap();
         assert!(written(&mut log, 2, &[entry(2, 3, "b")]).is_err());
     }
 
     #[test]
-    fn a_gap_is_seen() {
+    fn a_gap_is_detected() {
         let entries = [entry(3, 1, "a"), entry(5, 1, "b")];
         assert!(check(&Entries::default(), EntryId::new(Index(2), Term(1)), &entries).is_err());
     }

@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn an_earlier_term_that_is_counted_is_seen() {
+    fn an_earlier_term_that_is_counted_is_detected() {
         let id = NodeId::new(1).unwrap();
         let commit = EntryId::new(Index(2), Term(2));
         assert!(check_term(id, Term(2), commit).is_ok());

@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_index_from_before_the_question_is_seen() {
+    fn an_index_from_before_the_question_is_detected() {
         let [follower, leader] = [1, 2].map(|number| NodeId::new(number).unwrap());
         let mut reads = Reads::default();
         let mut send = |from, to, message, committed| {
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_of_an_earlier_start_is_seen() {
+    fn a_number_of_an_earlier_start_is_detected() {
         let [follower, leader] = [1, 2].map(|number| NodeId::new(number).unwrap());
         let message = Message::ReadIndex { read: ReadId(7) };
         let question = Envelope { from: follower, to: leader, term: Term(3), message };

@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_without_a_quorum_of_both_halves_is_seen() {
+    fn a_leader_without_a_quorum_of_both_halves_is_detected() {
         let id = |number| NodeId::new(number).unwrap();
         let mut votes = Votes::default();
         votes.on_self_vote(id(1), Term(5)).unwrap();

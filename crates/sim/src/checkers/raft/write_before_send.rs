@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn votes_terms_and_acknowledgements_that_are_not_on_disk_are_seen() {
+    fn votes_terms_and_acknowledgements_that_are_not_on_disk_are_detected() {
         let granted = || Message::RequestVoteReply { granted: true };
         assert!(may_send(3, 2, granted()) && !may_send(3, 3, granted()) && !may_send(4, 2, granted()));
         assert!(may_send(2, 3, granted()), "an older term is over anyway");

@@ -258,7 +258,7 @@ mod tests {
     use crate::{Command, Store};
 
     #[test]
-    fn what_touches_many_keys_is_heavy_and_nothing_else() {
+    fn only_commands_on_many_keys_are_heavy() {
         let mut store = Store::new();
         for index in 1..=10 {
             let key = Bytes::from(format!("key{index:02}"));

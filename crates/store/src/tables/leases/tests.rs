@@ -44,7 +44,7 @@ impl Log {
 }
 
 #[test]
-fn a_lease_ends_at_its_time_and_not_before_whoever_says_so() {
+fn no_command_expires_a_lease_early() {
     let mut log = Log::new();
     log.grant(100, 7, 10);
     log.put("a", 7).expect("the lease is there");
@@ -65,7 +65,7 @@ fn a_lease_ends_at_its_time_and_not_before_whoever_says_so() {
 }
 
 #[test]
-fn what_hangs_on_a_lease_goes_in_one_revision_in_the_order_of_the_keys() {
+fn keys_of_a_lease_are_deleted_in_one_revision_in_key_order() {
     let mut log = Log::new();
     log.grant(0, 1, 5);
     log.grant(0, 2, 5);

@@ -149,7 +149,7 @@ fn while_users_are_enabled_nothing_is_done_without_one() {
 
 /// With a permission to write, and none to read, nothing can be learnt.
 #[test]
-fn whoever_may_only_write_learns_nothing() {
+fn write_permission_reveals_no_values() {
     let mut cluster = Cluster::with_ann(&[("w", "a", "")]);
     assert_eq!(cluster.as_ann(Command::put(put("a"))), ALLOWED);
     assert_eq!(cluster.as_ann(Command::delete_range(delete("a", ""))), ALLOWED);

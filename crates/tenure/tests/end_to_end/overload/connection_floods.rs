@@ -144,7 +144,7 @@ async fn silent_connections_make_space_for_clients_and_probes() {
 
 #[tokio::test]
 #[ignore = "overload"]
-async fn a_log_that_nobody_reads_holds_up_neither_requests_nor_the_end() {
+async fn an_unread_log_delays_neither_requests_nor_the_exit() {
     let cluster = Cluster::of(1, &[]);
     let mut command = cluster.command(0);
     let mut child = command.stderr(Stdio::piped()).spawn().expect("the binary starts");
@@ -175,7 +175,7 @@ async fn besiege(port: u16, header: ResponseHeader, number: u64) {
 
 #[tokio::test]
 #[ignore = "overload"]
-async fn unknown_peers_who_come_back_again_and_again_keep_no_member_out() {
+async fn reconnecting_unknown_peers_do_not_block_members() {
     /// More than the slots of members and unknown peers together.
     const UNKNOWN_PEERS: u64 = 300;
     let mut cluster = Cluster::of_three().await;

@@ -127,7 +127,7 @@ async fn assert_unimpressed(cluster: &mut Cluster, greed: Greed, connections: us
 
 #[tokio::test]
 #[ignore = "overload"]
-async fn requests_that_are_never_complete_keep_nobody_from_being_served() {
+async fn requests_that_are_never_complete_do_not_starve_other_clients() {
     let mut cluster = Cluster::with_flags(1, &[]).await;
     let mut data = framed(&PutRequest { value: vec![7; 1_500_000].into(), ..PutRequest::default() });
     data.truncate(data.len() - 1);
@@ -137,7 +137,7 @@ async fn requests_that_are_never_complete_keep_nobody_from_being_served() {
 
 #[tokio::test]
 #[ignore = "overload"]
-async fn idle_streams_keep_nobody_from_being_served() {
+async fn idle_streams_do_not_starve_other_clients() {
     let mut cluster = Cluster::with_flags(1, &[]).await;
     let create = WatchCreateRequest { key: "k".into(), ..WatchCreateRequest::default() };
     let data = framed(&WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) });
@@ -147,7 +147,7 @@ async fn idle_streams_keep_nobody_from_being_served() {
 
 #[tokio::test]
 #[ignore = "overload"]
-async fn small_responses_that_nobody_reads_keep_nobody_from_being_served() {
+async fn small_responses_that_nobody_reads_do_not_starve_other_clients() {
     let mut cluster = Cluster::with_flags(1, &[]).await;
     cluster.members[0].client().put("k", &"v".repeat(200_000)).await.expect("a put");
     let data = framed(&RangeRequest { key: "k".into(), ..RangeRequest::default() });
@@ -157,7 +157,7 @@ async fn small_responses_that_nobody_reads_keep_nobody_from_being_served() {
 
 #[tokio::test]
 #[ignore = "overload"]
-async fn large_reads_of_one_client_keep_nobody_from_reading_much() {
+async fn large_reads_of_one_client_do_not_starve_other_large_reads() {
     const KEYS: usize = 1500;
     let mut cluster = Cluster::with_flags(1, &[]).await;
     let member = &mut cluster.members[0];
@@ -179,7 +179,7 @@ async fn large_reads_of_one_client_keep_nobody_from_reading_much() {
 
 #[tokio::test]
 #[ignore = "overload"]
-async fn long_lists_of_one_client_keep_nobody_from_being_served() {
+async fn long_lists_of_one_client_do_not_starve_other_clients() {
     const KEYS_OF_TXN: usize = 100;
     let mut cluster = Cluster::with_flags(1, &[]).await;
     let member = &mut cluster.members[0];
@@ -207,7 +207,7 @@ async fn long_lists_of_one_client_keep_nobody_from_being_served() {
 /// Each stream is held up, because nobody reads its responses, and its further requests stay in the member's memory.
 #[tokio::test]
 #[ignore = "overload"]
-async fn requests_behind_unread_responses_keep_nobody_from_being_served() {
+async fn requests_behind_unread_responses_do_not_starve_other_clients() {
     let mut cluster = Cluster::with_flags(1, &[]).await;
     let data = framed(&LeaseKeepAliveRequest { id: 1 }).repeat(150_000).into();
     let greed = Greed { path: "/etcdserverpb.Lease/LeaseKeepAlive", data, is_whole: false, requests: 4 };
@@ -238,7 +238,7 @@ async fn renewals_of_one_client_do_not_get_those_of_others_refused() {
 
 #[tokio::test]
 #[ignore = "overload"]
-async fn large_writes_of_one_client_keep_nobody_from_writing() {
+async fn large_writes_of_one_client_do_not_starve_other_writes() {
     // Without compaction, a fast disk would let the history reach the quota.
     let cluster = Cluster::with_flags(3, &["--auto-compaction-retention=1s"]).await;
     let put = PutRequest { key: "greedy".into(), value: vec![7; 1_400_000].into(), ..PutRequest::default() };
@@ -291,7 +291,7 @@ async fn a_large_write_that_could_not_wait_is_refused_before_it_has_arrived() {
 
 #[tokio::test]
 #[ignore = "overload"]
-async fn who_tries_passwords_keeps_nobody_from_signing_in() {
+async fn password_guessing_does_not_starve_other_logins() {
     let cluster = Cluster::with_flags(1, &[]).await;
     let port = cluster.members[0].client_port;
     enable(port).await;

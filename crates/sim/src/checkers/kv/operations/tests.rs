@@ -61,7 +61,7 @@ fn rule(verdict: Verdict) -> &'static str {
 }
 
 #[test]
-fn an_acknowledgement_of_what_is_not_committed_is_seen() {
+fn an_acknowledgement_of_what_is_not_committed_is_detected() {
     let mut fixture = Fixture::new();
     let (id, command) = fixture.put();
     let response = fixture.store.apply(1, &command);
@@ -69,7 +69,7 @@ fn an_acknowledgement_of_what_is_not_committed_is_seen() {
 }
 
 #[test]
-fn a_second_execution_is_seen() {
+fn a_second_execution_is_detected() {
     let mut fixture = Fixture::new();
     let (_, command) = fixture.put();
     fixture.commit(&command).0.unwrap();
@@ -77,7 +77,7 @@ fn a_second_execution_is_seen() {
 }
 
 #[test]
-fn an_execution_after_a_refusal_and_a_refusal_after_an_execution_are_seen() {
+fn an_execution_after_a_refusal_and_a_refusal_after_an_execution_are_detected() {
     let mut fixture = Fixture::new();
     let (id, command) = fixture.put();
     fixture.checker.on_failed(id, Failure::NoLeader).unwrap();
@@ -91,7 +91,7 @@ fn an_execution_after_a_refusal_and_a_refusal_after_an_execution_are_seen() {
 }
 
 #[test]
-fn another_clients_response_is_seen() {
+fn another_clients_response_is_detected() {
     let mut fixture = Fixture::new();
     let ((one, first), (_, second)) = (fixture.put(), fixture.put());
     fixture.commit(&first).0.unwrap();
@@ -114,7 +114,7 @@ fn a_stale_read_is_seen_and_one_that_began_before_is_none() {
 }
 
 #[test]
-fn a_state_that_the_log_does_not_give_is_seen() {
+fn a_state_that_the_log_does_not_give_is_detected() {
     let mut fixture = Fixture::new();
     fixture.done();
     let mut other = Store::new();
@@ -127,7 +127,7 @@ fn a_state_that_the_log_does_not_give_is_seen() {
 }
 
 #[test]
-fn a_compaction_that_is_acknowledged_and_not_committed_is_seen() {
+fn a_compaction_that_is_acknowledged_and_not_committed_is_detected() {
     let mut fixture = Fixture::new();
     fixture.done();
     let (id, command) = fixture.begin(Action::Compact { revision: 2 });
@@ -140,7 +140,7 @@ fn a_compaction_that_is_acknowledged_and_not_committed_is_seen() {
 }
 
 #[test]
-fn a_command_that_nobody_sent_is_seen() {
+fn a_command_that_nobody_sent_is_detected() {
     let mut fixture = Fixture::new();
     let command = Action::Put { key: 1 }.to_command(OperationId(9), 8).unwrap();
     assert_eq!(rule(fixture.commit(&command).0), ACKNOWLEDGED);
