@@ -10,6 +10,7 @@ use tenure_api::ApiError;
 use tenure_api::error::REASON;
 use tenure_api::pb::etcdserverpb::AuthenticateRequest;
 use tenure_api::pb::etcdserverpb::auth_client::AuthClient;
+use tokio::sync::oneshot;
 use tonic::codegen::http::Uri;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::service::Interceptor;
@@ -26,6 +27,7 @@ use super::{Failure, exit};
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 mod lasting;
+mod preface;
 
 pub(crate) use lasting::Lasting;
 
@@ -175,7 +177,7 @@ pub(super) async fn with_deadline<T>(
     tokio::time::timeout(timeout, call).await.map_err(too_late)?
 }
 
-/// A connection, or why there is none.
+/// A connection on which the server has begun to speak HTTP/2, or why there is none.
 async fn connect(options: &Options, endpoint: &str) -> Result<Channel, String> {
     let dialer = Dialer::new(options, endpoint, b"h2")?;
     // The connection, including TLS, is established below HTTP, which is unaware of it.
@@ -184,15 +186,23 @@ async fn connect(options: &Options, endpoint: &str) -> Result<Channel, String> {
         .map_err(|error| root_cause(&error))?
         .http2_keep_alive_interval(options.keepalive_time)
         .keep_alive_timeout(options.keepalive_timeout);
+    let (sender, preface) = oneshot::channel();
+    let mut sender = Some(sender);
     let dial = move |_: Uri| {
-        let dialer = dialer.clone();
-        async move { dialer.dial().await.map(TokioIo::new) }
+        let (dialer, sender) = (dialer.clone(), sender.take());
+        async move { dialer.dial().await.map(|stream| TokioIo::new(preface::observe(stream, sender))) }
     };
     let connect = Box::pin(builder.connect_with_connector(service_fn(dial)));
-    match tokio::time::timeout(options.dial_timeout, connect).await {
-        Ok(Ok(channel)) => Ok(channel),
-        Ok(Err(error)) => Err(root_cause(&error)),
-        Err(_) => Err(format!("no connection within {:?}", options.dial_timeout)),
+    let channel = match tokio::time::timeout(options.dial_timeout, connect).await {
+        Ok(channel) => channel.map_err(|error| root_cause(&error))?,
+        Err(_) => return Err(format!("no connection within {:?}", options.dial_timeout)),
+    };
+    // A busy server gets as much time for this as for a request.
+    let timeout = options.dial_timeout.max(options.command_timeout);
+    match tokio::time::timeout(timeout, preface).await {
+        Ok(Ok(result)) => result.map(|()| channel),
+        Ok(Err(_)) => Err(preface::CLOSED.to_owned()),
+        Err(_) => Err(format!("context deadline exceeded (no response within {timeout:?})")),
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tenure_api::pb::etcdserverpb::kv_client::KvClient;
 use tenure_api::pb::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeResponse};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tonic::body::Body;
 use tonic::codegen::{BoxFuture, http};
@@ -112,20 +113,39 @@ async fn a_response_that_does_not_come_is_given_up() {
     assert!(failure.contains("may have been done"), "{failure}");
 }
 
-#[tokio::test]
-async fn a_connection_that_breaks_leaves_a_write_unknown() {
+/// A server that is not one of HTTP/2: it sends these bytes, and then waits for the client to leave.
+async fn other_server(response: &'static [u8]) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address").to_string();
     tokio::spawn(async move {
-        while let Ok((connection, _)) = listener.accept().await {
-            drop(connection);
+        while let Ok((mut connection, _)) = listener.accept().await {
+            let _ = connection.write_all(response).await;
+            let _ = connection.read_to_end(&mut Vec::new()).await;
         }
     });
-    let failure = put(&options_for(&[&address])).await.expect_err("nobody answers").to_string();
-    // It is a race whether the end of the connection is noticed before or after the request is
-    // sent.
-    let never_connected = failure.starts_with("Error: no endpoint answers");
-    assert!(never_connected || failure.contains("may have been done"), "{failure}");
+    address
+}
+
+#[tokio::test]
+async fn commands_that_retry_fail_if_no_endpoint_speaks_http2() {
+    const TLS_ALERT: &[u8] = &[21, 3, 3, 0, 2, 2, 50];
+    for (response, reason) in [(TLS_ALERT, "expects TLS"), (b"HTTP/1.1 400 Bad Request\r\n\r\n", "HTTP/2")] {
+        let options = options_for(&[&other_server(response).await]);
+        let call = async |channel| KvClient::new(channel).range(RangeRequest::default()).await;
+        let failure = tokio::time::timeout(Duration::from_secs(30), persist(&options, call)).await;
+        let failure = failure.expect("it gives up").expect_err("nobody responds").to_string();
+        assert!(failure.contains(reason), "{failure}");
+        assert!(Lasting::begin(&options).await.is_err());
+    }
+}
+
+#[tokio::test]
+async fn a_write_skips_a_frozen_endpoint() {
+    let (member, requests) = Member::start(Behaviour::Respond).await;
+    let timeout = Duration::from_secs(1);
+    let options = options_for(&[&other_server(b"").await, &member]);
+    put(&Options { dial_timeout: timeout, command_timeout: timeout, ..options }).await.expect("a response");
+    assert_eq!(requests.load(Ordering::Relaxed), 1);
 }
 
 #[test]

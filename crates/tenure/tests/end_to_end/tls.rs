@@ -165,7 +165,7 @@ async fn mutual_tls_requires_trusted_certificates_and_maps_common_names_to_users
     let deceived = files(directory, &[("cacert", "others.pem"), ("cert", "ann.pem"), ("key", "ann.key")]);
     for flags in [trusting, of("untrusted"), deceived] {
         let error = run(ports[1], &["get", "a"], &flags).await.expect_err("refused");
-        assert!(error.contains("no endpoint answers") || error.contains("connection was lost"), "{error}");
+        assert!(error.contains("no endpoint answers"), "{error}");
     }
     // Without a token, the common name is the user.
     for words in ["user add root --no-password", "role add root", "user grant-role root root", "auth enable"]
