@@ -57,7 +57,7 @@ table! {
     Compacted, OutOfRange, "etcdserver: mvcc: required revision has been compacted";
     FutureRevision, OutOfRange, "etcdserver: mvcc: required revision is a future revision";
     NoSpace, ResourceExhausted, "etcdserver: mvcc: database space exceeded";
-    NotCaughtUp, Unavailable, "tenure: this member has not caught up with a leader since it started, so its data may be incomplete: start a majority of the members, or, if they are lost for good, restart this one with --force-new-cluster";
+    NotCaughtUp, Unavailable, "tenure: this member has not caught up with a leader since it started, so its data may be incomplete: start a majority of the members and check their logs for connection errors, or, if they are lost for good, restart this one with --force-new-cluster";
     RangeStreamSortOrder, Unimplemented, "RangeStream does not support custom sort orders";
     RangeStreamRevisionFilter, Unimplemented, "RangeStream does not support revision filters";
 

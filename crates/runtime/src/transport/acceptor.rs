@@ -44,6 +44,7 @@ pub(crate) async fn accept(
         std::array::from_fn(|_| Arc::new(ConnectionLimiter::default()));
     let mut members = BTreeMap::<_, VecDeque<AbortHandle>>::new();
     let (mut evictions, mut failed) = (LogThrottle::default(), LogThrottle::default());
+    let mut rejections = BTreeMap::new();
     loop {
         tokio::select! {
             accepted = socket.accept() => match accepted {
@@ -57,7 +58,7 @@ pub(crate) async fn accept(
                         let _slot = slot;
                         tokio::select! {
                             connection = shaking => connection,
-                            () = evicted => None,
+                            () = evicted => Ok(None),
                         }
                     };
                     handshakes.spawn_on(task, &handshake_runtime);
@@ -70,8 +71,15 @@ pub(crate) async fn accept(
                     tokio::time::sleep(ACCEPT_RETRY).await;
                 }
             },
-            // The others were rejected or closed.
-            Some(done) = handshakes.join_next() => if let Ok(Some(accepted)) = done {
+            Some(done) = handshakes.join_next() => {
+                let accepted = match done {
+                    Ok(Ok(Some(accepted))) => accepted,
+                    Ok(Err((remote, error))) => {
+                        log_rejection(&mut rejections, remote, &error);
+                        continue;
+                    }
+                    Ok(Ok(None)) | Err(_) => continue,
+                };
                 let connection = match accepted {
                     Accepted::Peer(connection) => connection,
                     Accepted::Http(remote, serving) => {
@@ -100,6 +108,17 @@ pub(crate) async fn accept(
     }
 }
 
+/// Peers retry several times a second. Each reason has a throttle of its own, so that a frequent one does not hide the others.
+fn log_rejection(throttles: &mut BTreeMap<String, LogThrottle>, remote: RemoteAddr, error: &io::Error) {
+    const MAX_REASONS: usize = 64;
+    if throttles.len() > MAX_REASONS {
+        throttles.clear();
+    }
+    if let Some(times) = throttles.entry(error.to_string()).or_default().again() {
+        tracing::warn!(address = %remote, %error, times, "rejected connection on peer endpoint");
+    }
+}
+
 async fn until_evicted(
     serving: impl Future<Output = ()>,
     _slot: Arc<ConnectionSlot>,
@@ -117,14 +136,14 @@ enum Accepted {
     Http(RemoteAddr, Pin<Box<dyn Future<Output = ()> + Send>>),
 }
 
-/// Runs the handshake with a new connection; `None` if it was not accepted.
+/// Runs the handshake with a new connection; `None` if it was not accepted, and an error if that is worth a warning.
 async fn handshake(
     stream: Socket,
     remote: RemoteAddr,
     tls: Option<Arc<Tls>>,
     http: Option<HttpHandler>,
     transport: Arc<Transport>,
-) -> Option<Accepted> {
+) -> Result<Option<Accepted>, (RemoteAddr, io::Error)> {
     let mut decoder = FrameDecoder::new();
     let handshake = async {
         prepare(&stream)?;
@@ -147,17 +166,16 @@ async fn handshake(
         }))
     };
     let error = match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await {
-        Ok(Ok(accepted)) => return accepted,
+        Ok(Ok(accepted)) => return Ok(accepted),
         Ok(Err(error)) => error,
         Err(_) => io::Error::new(io::ErrorKind::TimedOut, "no handshake in time"),
     };
     if decoder.buffer().is_empty() && is_end(&error) {
         // Probes and scans only check whether the port is open.
         tracing::debug!(address = %remote, %error, "a connection at the peer port said nothing");
-    } else {
-        tracing::warn!(address = %remote, %error, "rejected connection on peer endpoint");
+        return Ok(None);
     }
-    None
+    Err((remote, error))
 }
 
 /// Whether a connection was closed or timed out.

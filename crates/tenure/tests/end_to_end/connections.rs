@@ -63,16 +63,18 @@ async fn a_limit_that_cannot_work_is_refused_with_a_sentence() {
 }
 
 #[tokio::test]
-async fn port_probes_are_not_logged() {
+async fn port_probes_are_not_logged_and_repeated_rejections_only_once() {
     let mut cluster = Cluster::of_three().await;
     let port = cluster.members[0].peer_port;
     for _ in 0..10 {
         drop(TcpStream::connect(("127.0.0.1", port)).await.expect("it listens"));
     }
-    // The log gets a line about this connection, and still has none about the earlier ones.
-    let mut noise = TcpStream::connect(("127.0.0.1", port)).await.expect("it listens");
-    noise.write_all(b"no handshake").await.expect("it reads");
-    let _ = noise.read_to_end(&mut Vec::new()).await;
+    // The log gets one line about these connections, and still has none about the earlier ones.
+    for _ in 0..10 {
+        let mut noise = TcpStream::connect(("127.0.0.1", port)).await.expect("it listens");
+        noise.write_all(b"no handshake").await.expect("it reads");
+        let _ = noise.read_to_end(&mut Vec::new()).await;
+    }
     let line = "rejected connection on peer endpoint";
     let log =
         eventually("a line", async || Some(cluster.members[0].log()).filter(|log| log.contains(line))).await;

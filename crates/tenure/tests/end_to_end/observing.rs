@@ -184,15 +184,15 @@ async fn every_member_counts_the_operations_that_it_applies() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_blocked_log_delays_neither_requests_nor_the_exit_and_dropped_lines_are_counted() {
-    let cluster = Cluster::of(1, &[]);
+    let cluster = Cluster::of(1, &["--log-level=debug"]);
     let (mut process, pipe) = Process::start_piped(cluster.command(0));
     let member = &cluster.members[0];
     let overflow = async || {
         eventually("a put", async || member.client().put("k", "v").await.ok()).await;
-        // Each is logged. Together they are more than the pipe and the queue hold.
+        // Each probe is logged. Together they are more than the pipe and the queue hold.
         for _ in 0..5_000 {
             let mut stream = TcpStream::connect(("127.0.0.1", member.peer_port)).await.expect("it listens");
-            stream.write_all(b"neither a member nor HTTP").await.expect("it is sent");
+            stream.shutdown().await.expect("it is open");
             let _ = stream.read_to_end(&mut Vec::new()).await;
         }
         member.client().put("k", "v").await.expect("a put");
