@@ -110,7 +110,9 @@ impl World {
         it.disks.disarm();
         self.show_started(member, is_torn);
         self.crash_again(member);
-        if self.members[member].troubles.change_retries > 0 && !self.nemesis.is_over {
+        // With damaged value files, a removal could leave the cluster without an intact copy of a value.
+        let may_change = self.plan.faults.bad_sectors_ppm == 0 && !self.nemesis.is_over;
+        if self.members[member].troubles.change_retries > 0 && may_change {
             self.ask_for_change(Some(member));
         }
         self.drain(member);

@@ -149,3 +149,8 @@ fn a_member_is_not_blamed_for_a_change_that_waits_for_its_slow_disk() {
 fn members_behind_slow_links_catch_up_from_the_log_that_was_held() {
     run(Plan::of_seed(9_300_014_154)).unwrap_or_else(|failure| panic!("{failure}"));
 }
+
+#[test]
+fn operators_do_not_remove_the_intact_copies_of_damaged_values() {
+    run(Plan::of_seed(579_673_334)).unwrap_or_else(|failure| panic!("{failure}"));
+}
