@@ -23,7 +23,7 @@ const HEADER_BYTES: usize = 4;
 struct Pki {
     /// The signed parts of two intermediates and a leaf, each with the key of its issuer.
     templates: Vec<(Vec<u8>, KeyPair)>,
-    stranger: KeyPair,
+    forger: KeyPair,
     lenient: Verifier,
     strict: Verifier,
 }
@@ -63,7 +63,7 @@ static PKI: LazyLock<Pki> = LazyLock::new(|| {
     };
     Pki {
         templates: (1..=3).map(template).collect(),
-        stranger: key(9),
+        forger: key(9),
         lenient: verifier(false),
         strict: verifier(true),
     }
@@ -84,7 +84,7 @@ fuzz_target!(|bytes: &[u8]| {
     for (link, ((template, issuer), edits)) in PKI.templates.iter().zip([first, second, third]).enumerate() {
         chain.push(sign(
             &tenure_fuzz::edited(template, edits),
-            if link == forged { &PKI.stranger } else { issuer },
+            if link == forged { &PKI.forger } else { issuer },
         ));
     }
     let leaf = chain.pop().expect("there are three");
