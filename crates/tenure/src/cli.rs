@@ -156,8 +156,10 @@ fn version_lines() -> String {
         "aarch64" => "arm64",
         other => other,
     };
+    // Set by `packaging/build`. Asking Git from a build script would relink the binary after every commit.
+    let commit = option_env!("TENURE_GIT_SHA").unwrap_or("none");
     format!(
-        "etcd Version: {}\nGit SHA: none\nGo Version: none\nGo OS/Arch: {os}/{architecture}\nTenure Version: {}\n",
+        "etcd Version: {}\nGit SHA: {commit}\nGo Version: none\nGo OS/Arch: {os}/{architecture}\nTenure Version: {}\n",
         tenure_server::API_VERSION,
         tenure_server::VERSION
     )
