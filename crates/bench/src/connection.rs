@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_are_spelled_out() {
+    fn grpc_messages_are_percent_decoded() {
         for (text, expected) in [
             ("etcdserver:%20server%20stopped", "etcdserver: server stopped"),
             ("%C3%A9", "é"),

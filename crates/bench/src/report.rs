@@ -171,7 +171,7 @@ put: clients 4, value bytes 64-256, connections 8, endpoints 2
     }
 
     #[test]
-    fn a_program_reads_the_same() {
+    fn json_report_has_rates_latencies_cpu_and_errors() {
         let json = json(&example());
         assert_eq!(json["clients"], 4);
         assert_eq!(json["value_bytes"], "64-256");

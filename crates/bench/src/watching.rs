@@ -182,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_watches_of_all_keys_are_all_watches() {
+    fn watches_per_key_add_up_to_the_total() {
         let target = Target {
             endpoints: Vec::new(),
             connections: 1,

@@ -290,7 +290,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_that_is_not_kept_says_nothing_about_earlier_attempts() {
+    fn errors_that_sessions_do_not_store_leave_earlier_attempts_unknown() {
         for error in [ApiError::NoSpace, ApiError::NotSupportedForLearner, ApiError::PermissionDenied] {
             assert!(!covers_all_attempts(&error.into()), "{error}");
         }

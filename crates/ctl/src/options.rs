@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_that_are_no_client_do_without_the_environment() {
+    fn non_client_commands_ignore_environment_variables() {
         let bench = Command::new("bench").arg(clap::Arg::new("endpoints").long("endpoints"));
         let bench = with_variables(bench, &|_| true);
         let mut options = bench.get_arguments();

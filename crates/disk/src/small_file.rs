@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_comes_back_and_a_directory_without_the_file_has_none() {
+    fn body_round_trips_and_a_missing_file_loads_as_none() {
         let disk = MemoryDisk::new();
         assert_eq!(KIND.load(&disk, NAME).unwrap(), None);
         for body in [&b""[..], b"body", &vec![0; SmallFile::MAX_BODY_BYTES]] {
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn another_version_is_refused_by_its_number_and_another_file_is_no_such_file() {
+    fn unknown_version_and_wrong_magic_are_rejected() {
         let newer = SmallFile { version: 4, ..KIND };
         let refused = FrameError::UnknownVersion { found: 4, supported: 3 };
         assert_eq!(KIND.decode(&newer.encode(b"body")), Err(refused));

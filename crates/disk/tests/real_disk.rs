@@ -30,7 +30,7 @@ fn the_directory_is_for_this_user_only() {
 }
 
 #[test]
-fn a_directory_that_cannot_be_is_an_error_with_its_path() {
+fn failure_to_create_the_directory_names_its_path() {
     let directory = tempfile::tempdir().expect("a directory");
     std::fs::write(directory.path().join("file"), b"").expect("nothing fails");
     let error =

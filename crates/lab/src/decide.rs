@@ -89,7 +89,7 @@ mod tests {
 
     /// Each member says yes, and may give up before it hears the decision: here it gets lost on its way to one of them.
     #[test]
-    fn what_chance_has_decided_is_decided_in_all_later_futures() {
+    fn late_branches_of_a_failing_run_all_fail() {
         let order = order(&[("scene", "two-phase"), ("set", "impatient:1,loss:10,seed:3")]);
         let rounds: Vec<Branches> = (0..20).map(|round| decide(&order, round).expect("it fails")).collect();
         let share = |from: usize, to: usize| {
@@ -103,12 +103,12 @@ mod tests {
     }
 
     #[test]
-    fn what_breaks_no_rule_was_not_decided() {
+    fn passing_run_has_no_branch_analysis() {
         assert!(decide(&order(&[("scene", "old-leader")]), 0).is_none());
     }
 
     #[test]
-    fn no_course_of_chance_makes_raft_fail() {
+    fn raft_passes_on_every_random_branch() {
         let order = order(&[("scene", "old-leader"), ("set", "loss:20")]);
         let branches = of_raft(&order, 900_000, (0..9).map(|moment| moment * 100_000), |at_us| at_us);
         let expected: Vec<(u64, bool)> = (0..9).map(|moment| (moment * 100_000, false)).collect();

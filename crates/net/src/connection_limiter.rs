@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn the_probe_that_was_silent_for_the_longest_time_has_to_go() {
+    fn least_recently_used_probe_connection_is_evicted() {
         let limiter = Arc::new(ConnectionLimiter::for_probes());
         let mut probes: Vec<_> = (1..=3).flat_map(|from| connect(&limiter, from, 1, true)).collect();
         probes[0].slot.on_request();

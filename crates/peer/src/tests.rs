@@ -519,7 +519,7 @@ proptest! {
 }
 
 #[test]
-fn a_promotion_to_no_vote_is_refused() {
+fn promotion_with_zero_votes_is_rejected() {
     let promote = pb::PromoteMember { id: 1, votes: Some(0), replaces: None };
     let change = Some(pb::change_members::Change::Promote(promote));
     let asked = pb::ChangeMembers { term: 1, boot: 1, number: 1, force: false, change, caller: Bytes::new() };
@@ -594,7 +594,7 @@ fn messages_that_could_break_the_core_are_refused() {
 }
 
 #[test]
-fn entries_that_make_no_log_are_refused() {
+fn invalid_log_slices_are_rejected() {
     let append_at = |prev, entries: &[(u64, u64, u32)]| {
         let entry = |&(term, time, kind)| pb::Entry { term, time, kind, data: Bytes::new() };
         let entries = entries.iter().map(entry).collect();

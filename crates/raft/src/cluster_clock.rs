@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_said_in_another_term_than_the_last_entrys_does_not_count() {
+    fn time_from_another_term_than_the_last_entry_is_ignored() {
         let mut clock = ClusterClock::new(Term(1), ClusterTime(0));
         clock.start(Time(0), Term(2), Term(1), ClusterTime(0));
         clock.stop(Time(900));
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn it_never_goes_beyond_its_scale() {
+    fn cluster_time_saturates_instead_of_overflowing() {
         let mut clock = ClusterClock::new(Term(0), ClusterTime(u64::MAX - 1));
         clock.start(Time(0), Term(1), Term(0), ClusterTime(0));
         assert_eq!(clock.at(Time(1_000)), ClusterTime(u64::MAX));

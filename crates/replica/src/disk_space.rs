@@ -204,7 +204,7 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     #[test]
-    fn only_a_disk_that_refuses_space_is_short() {
+    fn low_space_is_reported_only_after_a_failed_reservation() {
         let options = Options::default();
         let mut space = DiskSpace::default();
         let at = Time(1);

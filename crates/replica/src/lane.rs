@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_are_bounded_and_what_finds_no_space_is_given_back() {
+    fn full_lane_returns_the_message() {
         let mut lane = Lane::new(BOUNDS);
         assert_eq!(lane.push(Time(0), append(1, 900)), None);
         assert_eq!(lane.push(Time(0), append(1, 900)), None, "one more than there is space for");
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_taken_behind_what_has_waited_too_long() {
+    fn lane_rejects_messages_while_its_oldest_is_overdue() {
         let mut lane = Lane::new(BOUNDS);
         assert_eq!(lane.push(Time(0), heartbeat(1)), None);
         assert_eq!(lane.push(Time(100), heartbeat(1)), None);

@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lowest_limit_above_the_process_counts() {
+    fn lowest_cgroup_limit_among_ancestors_applies() {
         let read = |path: &Path| {
             let text = match path.to_str()? {
                 "/sys/fs/cgroup/pods/a/memory.max" => "max\n",

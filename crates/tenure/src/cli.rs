@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_words_exit_as_etcdctl_does() {
+    fn usage_errors_have_etcdctl_exit_codes() {
         for (words, code) in [
             ("tenure", exit::SUCCESS),
             ("tenure --help", exit::SUCCESS),

@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn who_can_still_work_together_is_seen() {
+    fn leaves_a_majority_accounts_for_kills_pauses_and_cuts() {
         let leaves = |actions: &[Action]| round(actions).leaves_a_majority(3);
         assert!(leaves(&[Action::Garbage]));
         assert!(leaves(&[Action::Kill(vec![1])]));
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_is_dealt_and_nobody_comes_to_harm_twice_at_a_time() {
+    fn plan_draws_every_fault_kind_and_hits_a_member_once_per_round() {
         let mut plan = Plan::new(Random::new(1), 3, vec![0], Kind::ALL.to_vec());
         let mut kinds = BTreeSet::new();
         for _ in 0..200 {

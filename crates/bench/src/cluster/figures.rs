@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_divided_by_nothing() {
+    fn ratio_is_none_without_a_nonzero_baseline() {
         let mut figures = Figures::of(vec!["a", "b"]);
         figures.book(0, 0).add("puts", "errors", 0.0);
         assert_eq!(figures.rows[0].ratio(), None);

@@ -197,7 +197,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_gap_is_the_longest_silence_that_ends_after_the_blow() {
+    fn gap_is_the_longest_interval_without_writes_after_the_fault() {
         let start = Instant::now();
         let at = |ms: u64| start + Duration::from_millis(ms);
         let times: Vec<Instant> = [0, 500, 501, 640, 700, 701].into_iter().map(at).collect();

@@ -121,7 +121,7 @@ SIGSTOP to the leader
     }
 
     #[test]
-    fn one_system_has_none() {
+    fn table_of_one_system_has_no_ratio_column() {
         let text = text(&example(vec!["tenure"]));
         assert!(text.contains("  throughput, /s                                  15,000\n"), "{text}");
         assert!(!text.contains("ratio"), "{text}");

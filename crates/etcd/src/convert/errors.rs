@@ -210,7 +210,7 @@ mod tests {
     /// Everything that the lower layers can refuse or fail with becomes a row of etcd's table, with
     /// no text appended.
     #[test]
-    fn whatever_is_refused_leaves_with_a_text_that_clients_find_in_their_table() {
+    fn every_refusal_maps_to_an_etcd_error_text_and_code() {
         let refusals = [
             ChangeRefusal::MemberNotFound,
             ChangeRefusal::PeerUrlExists,

@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn an_operation_that_is_none_is_refused_as_a_key_not_found() {
+    fn empty_txn_operation_is_rejected_with_key_not_found() {
         let nothing = pb::RequestOp { request: None };
         let request = pb::TxnRequest { success: vec![nothing], ..Default::default() };
         let refused = store::check_txn(&request.into_store(), &Limits::default());
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_streamed_range_has_no_order_and_no_bounds_of_its_own() {
+    fn range_stream_rejects_custom_sorting_and_revision_filters() {
         let key = || store::RangeRequest { key: "k".into(), ..Default::default() };
         let ascending = store::RangeRequest { sort_order: store::SortOrder::Ascend, ..key() };
         let descending = store::RangeRequest { sort_order: store::SortOrder::Descend, ..key() };

@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_rest_of_a_response_that_is_not_read_is_dropped_and_its_turn_given_back() {
+    async fn unread_response_times_out_and_releases_its_permit() {
         let pool = BlockingPool::start().expect("threads");
         let mut body = body(&pool, SOON).await;
         assert!(frame(&mut body).await.is_some_and(|prefix| prefix.is_ok()));

@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_message_that_stops_coming_is_given_up_and_a_stream_that_rests_is_not() {
+    async fn stalled_message_times_out_but_an_idle_stream_does_not() {
         let (_, client) = clients();
         let of = |chunks| counted(&client, Chunks(chunks));
         let mut stopped = of(vec![vec![1; 3], prefix(false, 4)]);

@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn only_names_of_the_list_reach_a_member_without_a_certificate() {
+    fn host_whitelist_applies_only_without_tls() {
         let cors = Cors::new(&[], &["a.org", "::1", "127.0.0.1"].map(str::to_owned));
         for (host, status) in [
             ("a.org", None),

@@ -224,7 +224,7 @@ fn a_member_whose_log_has_no_segment_left_does_not_start() {
 }
 
 #[test]
-fn a_time_that_starts_anew_with_the_process_does_no_harm() {
+fn restart_tolerates_a_reset_monotonic_clock() {
     let disks = Disks::default();
     let mut cluster = Cluster::of(0, options());
     cluster.resize(1);

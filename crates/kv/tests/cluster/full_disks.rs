@@ -123,7 +123,7 @@ fn a_checkpoint_without_space_is_removed_and_taken_when_there_is_some() {
 }
 
 #[test]
-fn one_member_without_space_is_borne_and_catches_up_when_it_has_some() {
+fn one_full_disk_does_not_block_writes_and_its_member_catches_up() {
     let mut cluster = Cluster::new(options());
     let leader = cluster.await_leader();
     let full = leader % 3 + 1;
@@ -142,7 +142,7 @@ fn one_member_without_space_is_borne_and_catches_up_when_it_has_some() {
 }
 
 #[test]
-fn what_is_said_of_a_member_that_is_gone_comes_to_an_end() {
+fn low_disk_space_reports_expire_unless_repeated() {
     let mut cluster = Cluster::new(options());
     let leader = cluster.await_leader();
     let [one, other] = [leader % 3 + 1, (leader + 1) % 3 + 1];
@@ -188,7 +188,7 @@ fn newest_segment(disk: &MemoryDisk) -> String {
 }
 
 #[test]
-fn a_rotten_checkpoint_is_not_sent_for_ever_but_written_anew() {
+fn corrupt_checkpoint_is_rewritten_instead_of_resent() {
     assert_a_follower_gets_over(|disk| {
         for name in disk.names().iter().filter(|name| name.ends_with(".segment")) {
             disk.rot(name, 8 * 300);
@@ -197,7 +197,7 @@ fn a_rotten_checkpoint_is_not_sent_for_ever_but_written_anew() {
 }
 
 #[test]
-fn a_checkpoint_that_cannot_be_read_for_once_stops_nobody() {
+fn transient_checkpoint_read_error_does_not_stop_a_member() {
     use tenure_disk::{Fault, FaultKind, Operation};
     for kind in [FaultKind::InputOutput, FaultKind::TooManyFiles] {
         // The first read may be of the reserve file.
@@ -235,7 +235,7 @@ fn too_many_open_files_while_a_checkpoint_is_taken_stop_nobody() {
 }
 
 #[test]
-fn a_short_member_may_not_be_told_to_have_space_by_what_others_take() {
+fn other_files_cannot_use_the_reserved_space() {
     // The reserved space is real: other files cannot take it.
     let mut cluster = Cluster::of(1, options());
     cluster.await_leader();

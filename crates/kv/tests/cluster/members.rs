@@ -381,7 +381,7 @@ fn a_change_without_a_reachable_quorum_is_refused_unless_forced() {
 }
 
 #[test]
-fn a_dead_member_can_go_so_that_two_are_left_who_decide() {
+fn dead_member_can_be_removed_and_the_other_two_commit() {
     let (mut cluster, [leader, alive, dead]) = cluster_with_a_dead_member();
     assert_eq!(change(&mut cluster, leader, remove(dead), false), Ok(()));
     put(&mut cluster, alive, "decided");
@@ -403,7 +403,7 @@ fn a_learner_that_goes_while_voters_change_is_remembered_as_removed() {
 }
 
 #[test]
-fn where_a_member_is_reached_can_change_and_no_two_share_an_address() {
+fn peer_urls_can_be_updated_but_must_be_unique() {
     let (mut cluster, leader) = cluster();
     let (at, other) = (follower_of(leader), leader);
     let update = |to: u64| MemberChange::Update { id: id(at), peer_urls: url(to) };
@@ -414,7 +414,7 @@ fn where_a_member_is_reached_can_change_and_no_two_share_an_address() {
 }
 
 #[test]
-fn of_two_that_are_to_be_reached_at_one_address_one_is() {
+fn only_one_of_two_concurrent_updates_to_the_same_url_succeeds() {
     let (mut cluster, leader) = cluster();
     let update = |number| MemberChange::Update { id: id(number), peer_urls: url(9) };
     let asked = [1, 2].map(|number| cluster.change_members(leader, update(number), false));
@@ -429,7 +429,7 @@ fn of_two_that_are_to_be_reached_at_one_address_one_is() {
 
 /// A deposed leader that does not know yet that it was deposed has stale state.
 #[test]
-fn a_deposed_leader_does_not_say_that_what_was_so_once_is_done() {
+fn deposed_leader_does_not_confirm_a_change_from_stale_state() {
     let (mut cluster, old) = cluster();
     let new = follower_of(old);
     put(&mut cluster, old, "all are equal");
@@ -487,7 +487,7 @@ fn a_follower_that_is_asked_to_remove_itself_answers_under_load() {
 
 /// A restarted leader leads before it has applied its log: its flags must not undo what is in the log.
 #[test]
-fn where_a_member_is_reached_is_not_undone_by_the_flags_of_a_later_start() {
+fn peer_url_update_survives_a_restart_with_the_old_flags() {
     let (mut cluster, leader) = cluster();
     let at = follower_of(leader);
     let update = MemberChange::Update { id: id(at), peer_urls: url(9) };
@@ -501,7 +501,7 @@ fn where_a_member_is_reached_is_not_undone_by_the_flags_of_a_later_start() {
 
 /// The same holds for a change that was requested before there was a leader.
 #[test]
-fn where_a_member_is_reached_is_not_undone_by_what_it_publishes_at_first() {
+fn peer_url_update_survives_the_first_publish() {
     let mut cluster = Cluster::new(Options::default());
     publish(&mut cluster);
     let update = |number| MemberChange::Update { id: id(number), peer_urls: url(10 + number) };

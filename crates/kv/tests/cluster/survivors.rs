@@ -143,7 +143,7 @@ fn a_server_that_is_not_a_member_yet_does_not_continue_alone() {
 
 /// Otherwise the member would begin without the state that it was given.
 #[test]
-fn a_state_that_does_not_fit_on_the_disk_is_no_beginning() {
+fn restore_fails_if_the_state_does_not_fit_on_disk() {
     let disk = MemoryDisk::new();
     disk.set_capacity_bytes(Some(10));
     let mut store = Store::new();

@@ -227,7 +227,7 @@ fn p2_a_crash_between_an_installed_checkpoint_and_the_log_does_no_harm() {
 }
 
 #[test]
-fn p3_what_is_new_is_put_behind_a_checkpoint_that_was_received() {
+fn p3_incremental_parts_are_appended_to_a_received_checkpoint() {
     let mut cluster =
         Cluster::new(Options { checkpoint_entries: 5, catch_up_entries: 0, ..Options::default() });
     let leader = cluster.await_leader();

@@ -76,7 +76,7 @@ fn a_seed_is_the_run_of_the_simulator() {
 }
 
 #[test]
-fn the_page_has_all_its_files_and_can_be_one() {
+fn all_page_files_are_served_and_a_recording_is_self_contained() {
     assert!(catalogue().contains("figure-8"));
     let index = page_file("").expect("the page").content;
     assert!(index.contains("src=\"main.js\"") && page_file("main.js").is_some());

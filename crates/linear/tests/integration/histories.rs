@@ -26,7 +26,7 @@ fn wrong(stuck: &str, drawing: &str) {
 }
 
 #[test]
-fn nothing_asked_is_right() {
+fn empty_history_is_linearizable() {
     right("");
     right("A");
 }
@@ -368,7 +368,7 @@ E        [rk4]
 /// The write of 0 changes nothing at the beginning, where it is also possible: it explains the read only after the
 /// other write.
 #[test]
-fn a_write_of_what_is_there_may_be_needed_later() {
+fn write_of_the_current_value_may_linearize_later() {
     right(
         "
 A  [wk1]      [rk0]

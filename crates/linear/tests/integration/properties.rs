@@ -187,7 +187,7 @@ proptest! {
     /// A history of a correct register is linearizable, however long it is; with one read of a value that was never
     /// written it is not.
     #[test]
-    fn what_a_register_has_answered_is_right(
+    fn register_histories_pass_and_an_invented_read_fails(
         sketches in proptest::collection::vec(sketch_with(&['k'], 0..4, 0.95), 20..200),
         moments in proptest::collection::vec(0_u64..6, 200),
         spoiled in any::<proptest::sample::Index>(),
@@ -251,7 +251,7 @@ fn the_generated_histories_are_of_both_kinds() {
 }
 
 #[test]
-fn the_second_version_knows_right_from_wrong() {
+fn brute_force_reference_classifies_known_histories() {
     let model = Numbers { partitioned: true };
     for (expected, drawing) in [
         (true, "A [wk1] [rk1]"),

@@ -181,7 +181,7 @@ fn a_leader_that_has_forgotten_the_commit_index_gets_acknowledgements_first() {
 }
 
 #[test]
-fn without_etcd_they_wait_for_it_or_for_its_database() {
+fn followers_stuck_on_an_unknown_entry_wait_for_etcd_or_its_database() {
     for returns in [true, false] {
         let mut world = led_by_three();
         world.replace(1);

@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_peer_needs_its_address_or_a_name_of_it() {
+    async fn peer_address_must_match_a_san_of_its_certificate() {
         let loopback = IpAddr::from([127, 0, 0, 1]);
         for (names, is_accepted) in [
             (&[][..], true),

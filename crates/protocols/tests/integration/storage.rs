@@ -11,7 +11,7 @@ fn run(protocol: Protocol, servers: usize, mistakes: &[Mistake], steps: &[(u64, 
 
 /// n3 has a write that the tail, n4, does not have yet.
 #[test]
-fn craq_reads_anywhere_what_the_tail_has() {
+fn craq_reads_return_only_values_committed_at_the_tail() {
     let steps = [
         (200, Act::Put(Id(1), 'a')),
         (300, Act::Put(Id(1), 'a')),

@@ -121,7 +121,7 @@ fn votes_are_counted_as_by_hand() {
 /// The entries up to the commit index are on a set of servers that could win an election: so the winner of any later
 /// election has the vote of one of them (paper §5.4.3).
 #[test]
-fn what_is_reached_is_held_by_a_quorum_and_nothing_higher_is() {
+fn quorum_value_matches_the_reference() {
     for configuration in configurations() {
         for values in (0..3_u64.pow(4)).map(|code| (0..4).map(move |digit| code / 3_u64.pow(digit) % 3)) {
             let values: BTreeMap<NodeId, u64> = (1..=4).map(n).zip(values).collect();
@@ -166,7 +166,7 @@ proptest! {
 
 /// Behaviour Q5: whichever voter is added or removed, with any number of votes, the configured quorums still overlap.
 #[test]
-fn quorums_that_meet_still_do_when_a_voter_comes_or_goes() {
+fn quorums_still_intersect_after_adding_or_removing_a_voter() {
     let is_safe =
         |voters: &Voters| Configuration { voters: voters.clone(), ..Configuration::default() }.check();
     let mut tried = 0;

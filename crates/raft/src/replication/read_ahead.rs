@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn two_reads_are_kept_and_leave_in_appends() {
+    fn two_reads_are_buffered_and_split_into_appends() {
         let (mut ahead, entry_bytes) = (ReadAhead::default(), entries(1..2)[0].size_bytes());
         for read in [1..4, 9..12, 4..6, 6..9] {
             ahead.extend(Index(1), entries(read));
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_that_has_gone_elsewhere_reads_from_there() {
+    fn buffer_is_discarded_when_next_index_moves() {
         for next_index in [Index(2), Index(7)] {
             let mut ahead = ReadAhead::default();
             ahead.extend(Index(5), entries(5..9));

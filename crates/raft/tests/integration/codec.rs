@@ -66,7 +66,7 @@ proptest! {
 }
 
 #[test]
-fn no_server_is_zero() {
+fn zero_node_id_is_rejected() {
     assert_eq!(postcard::from_bytes::<NodeId>(&[1]), Ok(NodeId::new(1).expect("not zero")));
     assert!(postcard::from_bytes::<NodeId>(&[0]).is_err());
 }

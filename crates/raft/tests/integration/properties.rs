@@ -67,7 +67,7 @@ proptest! {
     /// M3, M4: each proposal has exactly one outcome. Its own entry was applied: committed. Another entry at
     /// its index: certainly not committed. Covered by a snapshot: unknown.
     #[test]
-    fn each_proposal_has_one_fate(
+    fn each_proposal_gets_exactly_one_outcome(
         proposed in proptest::collection::btree_map((1_u64..12, 1_u64..4), Just(()), 0..12),
         history in proptest::collection::vec(1_u64..4, 12),
         snapshot_at in proptest::option::of(0_usize..12),

@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_urgent_or_unreadable_is_written_as_soon_as_it_brings_anything() {
+    fn urgent_or_requested_checkpoints_are_due_immediately() {
         let options = Options::default();
         let urgent = Due { is_urgent: true, ..NOW };
         let mut applied = Index(0);

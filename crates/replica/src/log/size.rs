@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_forgotten_is_not_kept() {
+    fn forgotten_entries_are_not_counted_as_retained() {
         let mut weight = log(1_000);
         weight.forget_through(700);
         assert!((690..=700).contains(&weight.start_of(1_000, u64::MAX)));

@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn one_entry_fits_however_large_and_none_of_none() {
+    fn batch_takes_at_least_one_entry_however_large() {
         let small = entry(1, &Bytes::from_static(b"x"));
         let large = entry(2, &Bytes::from(vec![7; MAX_APPEND_BYTES]));
         assert_eq!(fitting(&[]), 0);

@@ -126,7 +126,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_comes_back_also_from_a_later_version(info in info(), later in ".{0,9}") {
+        fn member_info_round_trips_and_ignores_trailing_bytes(info in info(), later in ".{0,9}") {
             let bytes = [&info.encode()[..], later.as_bytes()].concat();
             prop_assert_eq!(MemberInfo::decode(&bytes), Some(info.clone()));
             for length in 0..info.encode().len() - 4 {

@@ -22,7 +22,7 @@ fn with_reads(requests: impl IntoIterator<Item = u64>) -> PendingReads {
 }
 
 #[test]
-fn reads_that_wait_share_a_question_and_those_that_come_later_share_the_next() {
+fn waiting_reads_share_a_read_index_and_later_ones_get_the_next() {
     let mut reads = with_reads([1, 2]);
     assert!(reads.wants_to_ask());
     reads.asked(Time(0), ReadId(10));
@@ -57,7 +57,7 @@ fn a_slow_request_is_overlapped_and_a_response_confirms_the_earlier_ones_only() 
 }
 
 #[test]
-fn a_response_to_a_question_that_was_given_up_confirms_nothing() {
+fn reply_to_a_timed_out_read_index_is_ignored() {
     let mut reads = with_reads([1]);
     reads.asked(Time(0), ReadId(10));
     assert_eq!(reads.next_deadline(RETRY_US), Time(RETRY_US));

@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_election_counts_by_what_came_before_it() {
+    fn campaigns_are_counted_by_cause() {
         let term = Term(1);
         let events = [
             Event::BecamePreCandidate { proposed_term: term },

@@ -420,7 +420,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn when_all_is_taken_the_largest_connections_of_the_largest_host_have_to_go() {
+    fn exhausted_budget_evicts_the_largest_connections_of_the_largest_host() {
         let all = Arc::new(MemoryBudget::default());
         let connect = |host: u8| all.connect(Some([10, 0, 0, host].into()));
         // The largest connection is not one of the largest host.

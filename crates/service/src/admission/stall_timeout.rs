@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_trickle_lasts_only_without_a_minimum_rate() {
+    fn slow_progress_times_out_only_with_a_minimum_rate() {
         let (start, after) = (Instant::now(), GRACE_PERIOD + Duration::from_secs(10));
         let deadline = |mut timeout: StallTimeout| {
             timeout.on_progress(start + GRACE_PERIOD, 10 * MIN_BYTES_PER_S);

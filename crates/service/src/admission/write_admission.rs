@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_transaction_that_compares_much_is_as_dear_as_a_large_one() {
+    fn range_comparisons_add_to_the_cost_of_a_transaction() {
         let range = Compare {
             key: "a".into(),
             range_end: "b".into(),

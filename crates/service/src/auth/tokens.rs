@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_recalled_while_it_is_used_and_its_secret_lasts() {
+    fn cached_token_expires_when_idle_or_when_the_secret_changes() {
         let (secret, other): (Bytes, Bytes) = ("secret".into(), "other".into());
         let caller = token().caller();
         let tokens = AcceptedTokens::new(Duration::from_mins(1));

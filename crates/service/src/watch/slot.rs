@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_missing_between_what_is_taken_though_all_was_compacted() {
+    fn dispatcher_misses_no_revision_across_compactions() {
         let mut store = Store::new();
         let (slot, mut changes) = ChangesSlot::new(store.changes());
         for _ in 0..2 {
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_is_taken_only_with_what_is_published_after_it() {
+    fn retained_history_is_delivered_only_with_the_next_publish() {
         let mut store = Store::new();
         let (slot, mut changes) = ChangesSlot::new(store.changes());
         put(&mut store);
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_that_does_not_run_costs_a_limited_number_of_histories() {
+    fn stalled_dispatcher_retains_a_bounded_number_of_histories() {
         let mut store = Store::new();
         let (slot, mut changes) = ChangesSlot::new(store.changes());
         let mut surplus = 0;

@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn relations_are_of_what_is_there_to_what_is_given() {
+    fn comparisons_have_the_stored_value_on_the_left() {
         let pair = Pair { writer: OperationId(5), create_revision: 2, mod_revision: 7, version: 3 };
         let fits = |relation, side| Expected { relation, side }.fits(Some(pair));
         for (less, equal, greater) in [

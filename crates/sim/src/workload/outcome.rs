@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_or_compared_with_many_is_read_back() {
+    fn touch_and_range_compare_outcomes_are_decoded() {
         let mut store = Store::new();
         let mut run = |action, number| execute(&mut store, action, number);
         let touch = Action::Touch { key: 1, other: 2 };

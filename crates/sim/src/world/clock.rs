@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_deadline_has_come_when_it_is_said_to_come_and_not_before() {
+    fn when_returns_the_first_moment_that_reaches_a_deadline() {
         for rate_ppm in [900_000, 999_999, 1_000_000, 1_000_001, 1_100_000] {
             let mut clock = Clock::new(77, rate_ppm);
             for step in 1..50 {

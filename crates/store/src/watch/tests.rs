@@ -356,7 +356,7 @@ fn watch(start_revision: i64) -> WatchRequest {
 }
 
 #[test]
-fn a_slow_reader_costs_a_number_and_no_memory() {
+fn slow_watcher_keeps_a_cursor_instead_of_queued_events() {
     let mut store = Store::new();
     let mut watches = Watches::new(WatchBounds::default(), store.changes());
     watches.open(STREAMS[0]);

@@ -60,7 +60,7 @@ fn compare_all(store: &Store, model: &Model) {
 proptest! {
     /// The state is the same whether the response is needed or not.
     #[test]
-    fn whether_somebody_waits_changes_no_state(commands in vec(command(), 0..60)) {
+    fn state_is_the_same_whether_or_not_responses_are_built(commands in vec(command(), 0..60)) {
         let [mut all, mut lazy, mut unheard] = [Store::new(), Store::new(), Store::new()];
         for (index, command) in (1..).zip(&commands) {
             let heard = all.apply(index, command);

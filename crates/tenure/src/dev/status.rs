@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn where_lines_stay_only_news_is_written() {
+    fn without_a_terminal_only_status_changes_are_printed() {
         let mut display = Display { is_terminal: false, shown: None };
         let seen = summarize(&NAMES, &[Some(respond(1, 2, 5, 10)), Some(respond(2, 2, 5, 10)), None]);
         assert!(display.is_news(&seen));

@@ -506,7 +506,7 @@ mod tests {
     }
 
     #[test]
-    fn values_that_are_none_are_refused() {
+    fn invalid_flag_values_are_rejected() {
         for words in [
             "--listen-peer-urls foo:1",
             "--listen-peer-urls http://h:1,",

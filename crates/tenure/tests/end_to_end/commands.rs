@@ -86,7 +86,7 @@ fn a_comparison_with_a_program_that_is_not_there_does_not_begin() {
 }
 
 #[tokio::test]
-async fn the_environment_speaks_to_the_client_commands_alone() {
+async fn etcdctl_variables_affect_only_client_commands() {
     let cluster = Cluster::with_flags(1, &[]).await;
     let with = |name: &str, value: &str, words: &[&str]| {
         let mut command = tenure();

@@ -50,7 +50,7 @@ async fn headers_without_end_are_refused_soon() {
 }
 
 #[tokio::test]
-async fn a_limit_that_cannot_work_is_refused_with_a_sentence() {
+async fn too_low_descriptor_limit_is_reported_at_startup() {
     let mut cluster = Cluster::of(1, &[]);
     let command = with_limit(100, &cluster.command(0));
     cluster.members[0].launch(command);

@@ -25,7 +25,7 @@ fn launch(member: &mut Member, flags: &[String]) {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn at_a_restart_the_disk_counts_and_what_differs_is_named() {
+async fn changed_initial_flags_are_ignored_with_a_warning() {
     let mut cluster = Cluster::with_flags(1, &["--initial-cluster-token", "first"]).await;
     let client = cluster.members[0].client();
     client.put("k", "v").await.expect("a put");

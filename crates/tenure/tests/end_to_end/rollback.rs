@@ -54,7 +54,7 @@ async fn put_back(cluster: &mut Cluster, position: usize, older: &Path) -> Strin
 
 /// The next start from the copy has a number that the member has already used since.
 #[tokio::test]
-async fn a_backup_that_is_put_back_is_refused_with_a_sentence() {
+async fn rolled_back_data_directory_is_refused_with_advice() {
     let mut cluster = Cluster::of_three().await;
     let leader = cluster.leader().await;
     let follower = (leader + 1) % 3;

@@ -303,7 +303,7 @@ fn what_was_cut_off_never_comes_back() {
 }
 
 #[test]
-fn a_sound_record_behind_the_cut_is_not_read_on_from_a_new_one() {
+fn stale_record_after_a_truncated_tail_is_not_recovered() {
     let disk = MemoryDisk::new();
     let (mut wal, _) = Wal::open(disk.clone(), SMALL).expect("nothing fails");
     wal.append(Some(hard_state(1, 0)), &[record(1, 1, vec![1; 1088])]).expect("nothing fails");

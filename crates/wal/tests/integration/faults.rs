@@ -176,7 +176,7 @@ fn a_log_without_space_for_another_segment_can_say_what_it_no_longer_needs() {
 }
 
 #[test]
-fn space_for_the_next_segment_is_had_whole_or_not_at_all() {
+fn next_segment_is_allocated_in_full_before_it_is_filled() {
     let disk = MemoryDisk::new();
     let mut pair = pair(&disk);
     disk.set_capacity_bytes(Some(2 * SMALL.segment_bytes));
@@ -189,7 +189,7 @@ fn space_for_the_next_segment_is_had_whole_or_not_at_all() {
 }
 
 #[test]
-fn that_too_many_files_are_open_is_no_reason_to_stop_or_to_give_a_spare_back() {
+fn emfile_neither_stops_the_log_nor_releases_a_spare() {
     let disk = MemoryDisk::new();
     let mut pair = pair(&disk);
     let fault = |operation| Fault { operation, after: 0, kind: FaultKind::TooManyFiles };
@@ -247,7 +247,7 @@ fn spares_are_given_up_but_the_next_segment_is_not() {
 }
 
 #[test]
-fn a_spare_that_was_not_to_be_had_and_cannot_be_given_back_is_used_later() {
+fn spare_left_by_a_failed_allocation_is_reused() {
     let disk = MemoryDisk::new();
     let mut pair = pair(&disk);
     pair.apply(&append(3000)).expect("there is space in the first segment");

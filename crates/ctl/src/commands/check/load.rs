@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn puts_have_their_times_and_end() {
+    fn puts_are_paced_and_stop_after_the_duration() {
         // So many that no delay of this test matters.
         let load = load(1_000_000, Stop::After(Duration::from_secs(2)));
         let turns = Turns::new(&load);

@@ -36,7 +36,7 @@ fn action() -> impl Strategy<Value = Action> {
 proptest! {
     /// Kept slices are returned once, the lowest first, and their size never exceeds the bound.
     #[test]
-    fn what_is_kept_comes_back_in_order(actions in proptest::collection::vec(action(), 1..60)) {
+    fn buffered_appends_are_returned_in_order(actions in proptest::collection::vec(action(), 1..60)) {
         let mut kept = OutOfOrderAppends::default();
         let mut list: Vec<LogSlice> = Vec::new();
         for action in actions {

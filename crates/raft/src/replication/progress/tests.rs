@@ -43,7 +43,7 @@ fn inflight(progress: &Progress) -> (usize, usize) {
 
 proptest! {
     #[test]
-    fn what_is_known_never_goes_back(actions in proptest::collection::vec(action(), 1..60)) {
+    fn match_index_is_monotonic_and_inflight_is_bounded(actions in proptest::collection::vec(action(), 1..60)) {
         let mut progress = Progress::new(Time(0), Index(5));
         let mut now = Time(0);
         for action in actions {
@@ -108,7 +108,7 @@ fn the_window_closes_and_opens() {
 /// The age of the oldest append does not matter: while others are answered, the link is only slow. A follower that
 /// answers nothing is asked, and the wait is doubled each time.
 #[test]
-fn lost_is_what_is_not_answered_since_the_last_response() {
+fn retransmission_timeout_counts_from_the_last_response() {
     const TIME_LIMIT_US: u64 = 100;
     let mut progress = Progress::new(Time(0), Index(1));
     progress.accept(Time(0), Index(0));
@@ -158,7 +158,7 @@ fn a_retransmission_is_counted_once() {
 
 /// Entries are sent again once the follower has reached the snapshot's end, not before.
 #[test]
-fn a_snapshot_ends_when_the_follower_is_there() {
+fn snapshot_state_ends_when_the_follower_reaches_its_index() {
     let mut progress = Progress::new(Time(0), Index(1));
     progress.become_snapshot(Time(0), snapshot(7, 2));
     progress.accept(Time(9), Index(6));

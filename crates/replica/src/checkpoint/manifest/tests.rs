@@ -71,7 +71,7 @@ fn with_checksum(body: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn bytes_with_a_right_checksum_need_not_make_sense_either() {
+fn truncated_manifest_with_a_valid_checksum_is_rejected() {
     let bytes = manifest().encode();
     for length in 0..bytes.len() {
         let decoded = Manifest::decode(&with_checksum(&bytes[..length]));

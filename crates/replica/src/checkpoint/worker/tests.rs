@@ -31,7 +31,7 @@ fn take(worker: &mut CheckpointWorker<MemoryDisk>, state: &State<Text>) -> Check
 
 /// Whatever is removed to free space, the files that a manifest lists stay.
 #[test]
-fn a_checkpoint_that_there_is_hardly_space_for_is_whole_or_not_there() {
+fn checkpoint_is_atomic_on_a_nearly_full_disk() {
     let mut taken = 0;
     for space in 0..2_000 {
         let disk = MemoryDisk::new();

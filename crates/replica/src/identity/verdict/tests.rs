@@ -46,7 +46,7 @@ fn restored(hello: &Hello, hash: u64) -> Hello {
 }
 
 #[test]
-fn a_peer_of_another_cluster_or_for_another_member_has_no_say() {
+fn peer_with_a_wrong_cluster_or_member_id_cannot_stop_a_member() {
     let (own, peer) = pair(None, HistoryId::new(5));
     assert_eq!(judge(&own, NEW, &peer), Accept);
     let peer = Hello { is_removed: true, ..accusing(&peer) };
@@ -101,7 +101,7 @@ fn a_member_with_a_history_stops_only_on_the_word_of_a_peer_with_one() {
 }
 
 #[test]
-fn of_two_clusters_only_an_accident_or_one_that_was_left_behind_stops() {
+fn history_mismatch_stops_only_an_accidental_or_superseded_cluster() {
     let (first, other) = (HistoryId::first(5), HistoryId::first(6));
     let (own, peer) = pair(Some(first), Some(other));
     let (undecided, removed) = (Refuse(Mismatch::History), Stop(IdentityFault::Removed(id(2))));

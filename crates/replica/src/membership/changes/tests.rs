@@ -85,7 +85,7 @@ fn a_member_is_added_with_its_addresses_by_one_entry() {
 }
 
 #[test]
-fn what_a_change_would_make_wrong_is_refused() {
+fn invalid_membership_changes_are_rejected() {
     let mut leader = Leader::new();
     for (change, shown) in [
         (remove(9), "there is no such member"),
@@ -114,7 +114,7 @@ fn what_a_change_would_make_wrong_is_refused() {
 }
 
 #[test]
-fn one_is_replaced_by_another_in_one_step_and_leaves_it_its_votes() {
+fn replacement_is_one_step_and_inherits_the_votes() {
     let mut leader = Leader::new();
     leader.configuration.voters = Voters::weighted([(id(1), 1), (id(2), 3), (id(3), 1)]);
     assert_eq!(leader.make(&add(4, Learner::Waits)), Ok(()));

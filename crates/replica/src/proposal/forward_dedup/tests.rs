@@ -17,7 +17,7 @@ fn leading() -> ForwardDedup {
 }
 
 #[test]
-fn a_second_copy_is_known_by_what_became_of_the_first() {
+fn duplicate_forward_gets_the_outcome_of_the_first() {
     let mut forwards = leading();
     forwards.take(id(2), 10);
     forwards.refuse(id(2), 11, ForwardRefusal::NotLeader);
@@ -29,7 +29,7 @@ fn a_second_copy_is_known_by_what_became_of_the_first() {
 }
 
 #[test]
-fn only_the_latest_term_that_was_led_is_spoken_of() {
+fn only_forwards_of_the_latest_led_term_are_accepted() {
     let mut forwards = leading();
     assert!(!forwards.begin(Term(4), id(2), 1, 10));
     assert!(!forwards.begin(Term(6), id(2), 1, 10));
@@ -52,7 +52,7 @@ fn messages_of_an_earlier_start_are_dropped() {
 }
 
 #[test]
-fn space_is_for_gaps_not_for_attempts() {
+fn dedup_capacity_counts_gaps_not_attempts() {
     let mut forwards = leading();
     for attempt in 10..1_000 {
         forwards.take(id(2), attempt);

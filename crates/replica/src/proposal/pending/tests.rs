@@ -105,7 +105,7 @@ fn an_attempt_is_repeated_to_the_leader_of_its_term_only() {
 }
 
 #[test]
-fn any_end_of_an_attempt_shows_that_the_leader_is_at_work() {
+fn any_completed_attempt_postpones_the_next_probe() {
     let mut writes = one_write();
     writes.insert(Time(0), Time(TIMEOUT_US), RequestId(2), command());
     writes.offer(Time(0), Term(2), usize::MAX);
@@ -119,7 +119,7 @@ fn any_end_of_an_attempt_shows_that_the_leader_is_at_work() {
 }
 
 #[test]
-fn so_many_bytes_are_offered_and_the_rest_waits() {
+fn proposed_bytes_are_limited_and_further_writes_wait() {
     let mut writes = one_write();
     for number in 2..=5 {
         writes.insert(Time(0), Time(TIMEOUT_US), RequestId(number), command());
@@ -149,7 +149,7 @@ fn how_a_write_expires_says_what_is_known_of_it() {
 }
 
 #[test]
-fn of_what_a_snapshot_may_contain_nothing_is_known() {
+fn snapshot_install_makes_covered_proposals_unknown() {
     let mut writes = one_write();
     writes.offer(Time(0), Term(2), usize::MAX);
     assert!(writes.on_snapshot_installed(Term(1)).is_empty(), "it was offered after all of that");

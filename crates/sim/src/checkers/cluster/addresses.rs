@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_another_member_has_had_was_taken() {
+    fn url_once_used_by_another_member_counts_as_taken() {
         let past = [(Index(0), reached_at(&[(1, 1), (2, 2)])), (Index(5), reached_at(&[(2, 2)]))];
         assert!(were_taken(&past, &urls(1), node(2)));
         assert!(!were_taken(&past, &urls(1), node(1)));

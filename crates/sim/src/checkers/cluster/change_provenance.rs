@@ -428,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_member_has_not_said_of_itself_is_detected() {
+    fn member_info_that_was_not_published_is_detected() {
         let said = MemberInfo { name: "m2".into(), directory_id: Some(7), ..MemberInfo::default() };
         let peer_urls = vec!["http://2.example:1".to_owned()];
         let known = MemberInfo { peer_urls, ..MemberInfo::default() };

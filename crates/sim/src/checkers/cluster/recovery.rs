@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_a_simulated_disk_says_is_a_cause() {
+    fn only_injected_disk_errors_count_as_planned() {
         let error = |code| MemberError::Directory(io::Error::from_raw_os_error(code));
         assert!(is_planned(&error(EIO)) && is_planned(&error(ENOSPC)));
         assert!(

@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn one_entry_with_two_pasts_is_detected() {
+    fn same_entry_with_different_prefixes_is_detected() {
         let mut log = Entries::default();
         written(&mut log, 0, &[entry(1, 1, "a"), entry(2, 3, "b")]).unwrap();
         assert!(written(&mut log, 2, &[entry(2, 3, "b")]).is_err());

@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_index_from_before_the_question_is_detected() {
+    fn stale_read_index_is_detected() {
         let [follower, leader] = [1, 2].map(|number| NodeId::new(number).unwrap());
         let mut reads = Reads::default();
         let mut send = |from, to, message, committed| {

@@ -56,19 +56,19 @@ fn what_the_reader_refuses_is_not_written() {
 
 #[test]
 #[should_panic(expected = "a record follows from the one before it")]
-fn a_pair_that_was_not_created_is_not_taken_up() {
+fn appending_an_update_of_a_missing_key_panics() {
     let _ = state_of(FIRST, b"key", 1, 1);
 }
 
 #[test]
 #[should_panic(expected = "a record follows from the one before it")]
-fn a_pair_of_a_later_version_than_the_next_is_not_taken_up() {
+fn appending_a_skipped_version_panics() {
     let _ = state_of(FIRST, b"key", 2, 2);
 }
 
 #[test]
 #[should_panic(expected = "a record follows from the one before it")]
-fn a_delete_of_what_is_not_there_is_not_taken_up() {
+fn appending_a_delete_of_a_missing_key_panics() {
     let mut state = State::default();
     state.tables.keys.append(Record::new(FIRST, b"key", Change::Delete, None));
 }

@@ -138,7 +138,7 @@ fn commands_on_leases_are_read_as_they_were_written() {
 }
 
 #[test]
-fn a_checkpoint_has_the_leases_and_what_hangs_on_them() {
+fn checkpoint_restores_leases_and_their_keys() {
     let mut log = Log::new();
     for id in [3, -4, 9] {
         log.grant(10, id, 60 + id.abs());

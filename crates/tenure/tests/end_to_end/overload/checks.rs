@@ -9,7 +9,7 @@ use crate::process::{Process, tenure};
 
 #[tokio::test]
 #[ignore = "overload"]
-async fn a_check_checkers_and_leaves_no_keys() {
+async fn check_commands_print_a_verdict_and_leave_no_keys() {
     let cluster = Cluster::of_three().await;
     let client = cluster.members[0].client();
     let directory = TempDir::new().expect("a directory");

@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_forgotten_is_not_claimed() {
+    fn forgotten_tombstones_are_not_reported_as_covered() {
         let mut tombstones = with_deletes(5..10);
         assert!(tombstones.reaches_back_to(-1, 20));
         tombstones.forget_through(6);

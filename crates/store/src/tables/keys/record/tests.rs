@@ -65,7 +65,7 @@ proptest! {
 }
 
 #[test]
-fn a_first_put_is_small_and_can_still_be_told_what_came_before() {
+fn first_put_is_compact_and_can_be_linked_to_a_previous_record() {
     let before = Record::new(Revision { main: 1, sub: u32::MAX }, b"key", Change::Delete, None);
     for (lease, bytes) in [(0, 11), (7, 21)] {
         let change =
