@@ -12,7 +12,7 @@ use tenure_api::pb::etcdserverpb::response_op::Response;
 use tenure_api::pb::etcdserverpb::{PutRequest, RangeRequest};
 
 use crate::session::{has_value, revision};
-use crate::{Change, ClientError, Pair, Session};
+use crate::{Change, ClientError, KeyValue, Session};
 
 const ENTERED: Bytes = Bytes::from_static(b"entered");
 const LEFT: Bytes = Bytes::from_static(b"left");
@@ -39,9 +39,9 @@ impl Barrier {
         let (look, enter) = (self.look(session), self.put(session, ENTERED));
         let entered = self.step(session, look, enter).await?.ok_or(ClientError::SessionEnded)?;
         self.wait(session, |there| {
-            let is_inside = |pair: &&Pair| pair.value == ENTERED;
+            let is_inside = |pair: &&KeyValue| pair.value == ENTERED;
             // A session that has since left had seen that all had entered.
-            let has_left = |pair: &Pair| pair.value == LEFT && pair.mod_revision > entered;
+            let has_left = |pair: &KeyValue| pair.value == LEFT && pair.mod_revision > entered;
             there.values().filter(is_inside).count() >= self.count || there.values().any(has_left)
         })
         .await
@@ -89,12 +89,12 @@ impl Barrier {
     async fn wait(
         &self,
         session: &Session,
-        is_over: impl Fn(&BTreeMap<Bytes, Pair>) -> bool,
+        is_over: impl Fn(&BTreeMap<Bytes, KeyValue>) -> bool,
     ) -> Result<(), ClientError> {
         let wait = async {
             loop {
                 let (pairs, now) = session.client().get_all(self.prefix.clone()).await?;
-                let mut there: BTreeMap<Bytes, Pair> =
+                let mut there: BTreeMap<Bytes, KeyValue> =
                     pairs.into_iter().map(|pair| (pair.key.clone(), pair)).collect();
                 let mut changes = session.client().watch_all(self.prefix.clone(), now + 1);
                 loop {

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 
-use crate::{Client, ClientError, Pair, Session};
+use crate::{Client, ClientError, KeyValue, Session};
 
 /// A chain.
 #[derive(Clone, Debug)]
@@ -69,7 +69,7 @@ impl Chain {
     /// The revision of the read is the epoch: two reads of different chains never have the same one.
     async fn replicas(&self, client: &Client) -> Result<(Replicas, i64), ClientError> {
         let (pairs, epoch) = client.get_all(self.prefix.clone()).await?;
-        let replica = |pair: Pair| Replica { address: pair.value, joined: pair.create_revision };
+        let replica = |pair: KeyValue| Replica { address: pair.value, joined: pair.create_revision };
         Ok((Replicas { epoch, replicas: pairs.into_iter().map(replica).collect() }, epoch))
     }
 }

@@ -9,7 +9,7 @@ use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb::kv_client::KvClient;
 use tenure_api::pb::etcdserverpb::range_request::{SortOrder, SortTarget};
 use tenure_api::pb::etcdserverpb::{PutRequest, RangeRequest, RangeResponse};
-use tenure_api::pb::mvccpb::KeyValue;
+use tenure_api::pb::mvccpb;
 use tokio::time::Instant;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Endpoint;
@@ -38,7 +38,7 @@ pub struct Client {
 
 /// A key and its value.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Pair {
+pub struct KeyValue {
     /// The key.
     pub key: Bytes,
     /// The value.
@@ -49,10 +49,10 @@ pub struct Pair {
     pub mod_revision: i64,
 }
 
-impl From<KeyValue> for Pair {
-    fn from(pair: KeyValue) -> Pair {
-        let KeyValue { key, value, create_revision, mod_revision, .. } = pair;
-        Pair { key, value, create_revision, mod_revision }
+impl From<mvccpb::KeyValue> for KeyValue {
+    fn from(pair: mvccpb::KeyValue) -> KeyValue {
+        let mvccpb::KeyValue { key, value, create_revision, mod_revision, .. } = pair;
+        KeyValue { key, value, create_revision, mod_revision }
     }
 }
 
@@ -129,15 +129,15 @@ impl Client {
     }
 
     /// A serializable read of a key: it is served from one member's local state, which may be stale.
-    pub async fn get_local(&self, key: impl Into<Bytes>) -> Result<Option<Pair>, ClientError> {
+    pub async fn get_local(&self, key: impl Into<Bytes>) -> Result<Option<KeyValue>, ClientError> {
         let request = RangeRequest { key: key.into(), serializable: true, ..RangeRequest::default() };
-        Ok(self.range(request).await?.kvs.into_iter().next().map(Pair::from))
+        Ok(self.range(request).await?.kvs.into_iter().next().map(KeyValue::from))
     }
 
     /// A linearizable read of a key, if it exists: it sees every write that completed before this call.
-    pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Pair>, ClientError> {
+    pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<KeyValue>, ClientError> {
         let request = RangeRequest { key: key.into(), ..RangeRequest::default() };
-        Ok(self.range(request).await?.kvs.into_iter().next().map(Pair::from))
+        Ok(self.range(request).await?.kvs.into_iter().next().map(KeyValue::from))
     }
 
     /// Sets the value of a key, and returns the revision of the write.
@@ -163,7 +163,7 @@ impl Client {
     }
 
     /// All key-values whose keys begin with `prefix`, oldest first, and the revision of the read.
-    pub async fn get_all(&self, prefix: impl Into<Bytes>) -> Result<(Vec<Pair>, i64), ClientError> {
+    pub async fn get_all(&self, prefix: impl Into<Bytes>) -> Result<(Vec<KeyValue>, i64), ClientError> {
         self.get_oldest(prefix, 0, 0).await
     }
 
@@ -173,7 +173,7 @@ impl Client {
         prefix: impl Into<Bytes>,
         limit: i64,
         revision: i64,
-    ) -> Result<(Vec<Pair>, i64), ClientError> {
+    ) -> Result<(Vec<KeyValue>, i64), ClientError> {
         let key = prefix.into();
         let range_end = end_of_prefix(&key);
         let request = RangeRequest {
@@ -187,7 +187,7 @@ impl Client {
         };
         let response = self.range(request).await?;
         let revision = response.header.map_or(0, |header| header.revision);
-        Ok((response.kvs.into_iter().map(Pair::from).collect(), revision))
+        Ok((response.kvs.into_iter().map(KeyValue::from).collect(), revision))
     }
 
     /// Sends an arbitrary range request.

@@ -5,7 +5,7 @@ use tenure_api::pb::etcdserverpb::PutRequest;
 use tenure_api::pb::etcdserverpb::request_op::Request as Operation;
 
 use crate::session::changed_at;
-use crate::{Client, ClientError, Pair, Session};
+use crate::{Client, ClientError, KeyValue, Session};
 
 /// A counter that starts at 0.
 #[derive(Clone, Debug)]
@@ -43,7 +43,7 @@ impl Counter {
         }
     }
 
-    fn number(&self, pair: &Pair) -> Result<i64, ClientError> {
+    fn number(&self, pair: &KeyValue) -> Result<i64, ClientError> {
         let number = std::str::from_utf8(&pair.value).ok().and_then(|text| text.parse().ok());
         number.ok_or_else(|| ClientError::Value(self.key.escape_ascii().to_string()))
     }

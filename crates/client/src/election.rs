@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::claim::prefix;
-use crate::{Claim, Client, ClientError, Pair, Session};
+use crate::{Claim, Client, ClientError, KeyValue, Session};
 
 /// An election.
 #[derive(Clone, Debug)]
@@ -24,7 +24,7 @@ impl Election {
     }
 
     /// The leader's value and, as the create revision, its term; `None` if there is no leader.
-    pub async fn leader(&self, client: &Client) -> Result<Option<Pair>, ClientError> {
+    pub async fn leader(&self, client: &Client) -> Result<Option<KeyValue>, ClientError> {
         let (claims, _) = client.get_all(prefix(&self.name)).await?;
         Ok(claims.into_iter().next())
     }

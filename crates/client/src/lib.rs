@@ -24,7 +24,7 @@ pub use barrier::Barrier;
 pub use bytes::Bytes;
 pub use chain::{Chain, Replica, Replicas};
 pub use claim::Claim;
-pub use client::{Client, Pair};
+pub use client::{Client, KeyValue};
 pub use counter::Counter;
 pub use credentials::Credentials;
 pub use election::Election;

@@ -14,13 +14,13 @@ use tonic::metadata::AsciiMetadataValue;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::client::{end_of_prefix, may_pass};
-use crate::{Client, ClientError, Pair};
+use crate::{Client, ClientError, KeyValue};
 
 /// A change of a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Change {
     /// The key was put.
-    Put(Pair),
+    Put(KeyValue),
     /// The key was deleted.
     Delete {
         /// The key.

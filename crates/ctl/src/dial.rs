@@ -19,13 +19,13 @@ pub type Stream = Either<Socket, TlsStream<Socket>>;
 /// Connects to one endpoint.
 #[derive(Clone)]
 pub struct Dialer {
-    place: Place,
+    place: Address,
     /// For a TLS connection: the connector, and the name that the server's certificate must have.
     tls: Option<(TlsConnector, ServerName<'static>)>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum Place {
+enum Address {
     Network(Authority),
     /// The path of a Unix socket.
     File(String),
@@ -50,8 +50,8 @@ impl Dialer {
     /// The HTTP authority of requests.
     pub fn authority(&self) -> &str {
         match &self.place {
-            Place::Network(authority) => authority.as_str(),
-            Place::File(_) => "localhost",
+            Address::Network(authority) => authority.as_str(),
+            Address::File(_) => "localhost",
         }
     }
 
@@ -63,13 +63,13 @@ impl Dialer {
     /// Connects, and verifies the server's certificate.
     pub async fn dial(self) -> io::Result<Stream> {
         let socket = match &self.place {
-            Place::Network(authority) => {
+            Address::Network(authority) => {
                 let port = authority.port_u16().unwrap_or_default();
                 let stream = TcpStream::connect((self.place.host(), port)).await?;
                 stream.set_nodelay(true)?;
                 Either::Left(stream)
             }
-            Place::File(path) => Either::Right(UnixStream::connect(path).await?),
+            Address::File(path) => Either::Right(UnixStream::connect(path).await?),
         };
         match self.tls {
             None => Ok(Either::Left(socket)),
@@ -89,12 +89,12 @@ fn explain(error: io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{error} (--cacert names the CA to trust)"))
 }
 
-impl Place {
+impl Address {
     /// The host, as certificates name it. For a Unix socket, as in etcd, the file's name up to a colon.
     fn host(&self) -> &str {
         match self {
-            Place::Network(authority) => authority.host().trim_matches(['[', ']']),
-            Place::File(path) => {
+            Address::Network(authority) => authority.host().trim_matches(['[', ']']),
+            Address::File(path) => {
                 let name = path.rsplit('/').next().unwrap_or_default();
                 name.rsplit_once(':').map_or(name, |(host, _)| host)
             }
@@ -104,12 +104,12 @@ impl Place {
 
 /// The address of an endpoint, and whether it uses TLS: `host:port`, `http://host:port`, `https://host:port`,
 /// `unix://path` or `unixs://path`.
-fn place(endpoint: &str, is_tls_wanted: bool) -> Result<(Place, bool), String> {
+fn place(endpoint: &str, is_tls_wanted: bool) -> Result<(Address, bool), String> {
     let endpoint = endpoint.trim();
     for (scheme, is_encrypted) in [("unix:", false), ("unixs:", true)] {
         if let Some(path) = endpoint.strip_prefix(scheme) {
             let path = path.strip_prefix("//").unwrap_or(path);
-            return Ok((Place::File(path.to_owned()), is_encrypted));
+            return Ok((Address::File(path.to_owned()), is_encrypted));
         }
     }
     let (is_encrypted, address) = match endpoint.split_once("://") {
@@ -126,7 +126,7 @@ fn place(endpoint: &str, is_tls_wanted: bool) -> Result<(Place, bool), String> {
     if authority.port_u16().is_none_or(|port| port == 0) {
         return Err("the port is missing: expected host:port".to_owned());
     }
-    Ok((Place::Network(authority), is_encrypted))
+    Ok((Address::Network(authority), is_encrypted))
 }
 
 #[cfg(test)]
@@ -148,7 +148,7 @@ mod tests {
             let (place, found) = place(endpoint, false).expect(endpoint);
             assert_eq!((place.host(), found), (host, is_encrypted), "{endpoint}");
         }
-        assert_eq!(place("unix://a:1", true), Ok((Place::File("a:1".to_owned()), false)));
+        assert_eq!(place("unix://a:1", true), Ok((Address::File("a:1".to_owned()), false)));
         assert!(place("a:1", true).expect("an address").1, "with certificates, TLS is meant");
         assert!(place("ftp://a:1", false).is_err());
     }

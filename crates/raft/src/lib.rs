@@ -53,7 +53,7 @@ pub use message::{AppendReply, Envelope, Message, ReadId, Round, SnapshotReply};
 pub use node::{Node, ProposeError, Restored};
 pub use options::{Options, OptionsError};
 pub use persistence::write::{Write, WriteToken};
-pub use proposals::{Fate, Pending};
+pub use proposals::{Pending, ProposalOutcome};
 pub use read::read_index::ReadError;
 pub use role::RoleKind;
 pub use snapshot::metadata::{Snapshot, SnapshotChunk};

@@ -11,7 +11,7 @@ use crate::{EntryId, Index};
 
 /// How a proposal ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Fate {
+pub enum ProposalOutcome {
     /// Its entry is committed, and is being applied.
     Committed,
     /// Another entry is committed in its place: it will never be executed.
@@ -47,19 +47,19 @@ impl<T> Pending<T> {
 
     /// The committed entry `id` is applied. Returns the outcomes that this decides, in order. Every applied
     /// entry must be reported, in order.
-    pub fn on_applied(&mut self, id: EntryId) -> Vec<(Fate, T)> {
+    pub fn on_applied(&mut self, id: EntryId) -> Vec<(ProposalOutcome, T)> {
         let mut ends = Vec::new();
         while let Some(entry) = self.proposals.first_entry()
             && entry.key().index <= id.index
         {
-            let fate = if entry.key().index < id.index {
-                Fate::Unknown
+            let outcome = if entry.key().index < id.index {
+                ProposalOutcome::Unknown
             } else if entry.key().term == id.term {
-                Fate::Committed
+                ProposalOutcome::Committed
             } else {
-                Fate::NotCommitted
+                ProposalOutcome::NotCommitted
             };
-            ends.push((fate, entry.remove()));
+            ends.push((outcome, entry.remove()));
         }
         ends
     }

@@ -52,7 +52,7 @@ pub use plan::{ClientPlan, DiskPlan, Disturbance, FaultPlan, NetworkPlan, Plan, 
 pub use run::{Failure, Report, Run, Sink, run, run_traced};
 pub use shrink::{Setting, Shrunk, UnknownSetting, shrink};
 pub use workload::{
-    Action, ClientResponse, Content, Expected, Filter, Frame, LeaseAction, LockStep, OperationId, Pair,
+    Action, ClientResponse, Content, Expected, Filter, Frame, KeyState, LeaseAction, LockStep, OperationId,
     Response, Selection, Side, ZooKeeperAction,
 };
 pub use world::machine_of;

@@ -18,7 +18,7 @@ pub struct Applied {
 /// The result of a command whose response is not needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use]
-pub struct Unheard {
+pub struct AppliedSummary {
     /// Whether it succeeded, the same on all members.
     pub result: Result<(), Rejection>,
     /// The store's revision after the command.

@@ -40,7 +40,7 @@ mod store;
 pub mod checkpoint;
 pub mod watch;
 
-pub use applied::{Applied, OperationCounts, Unheard};
+pub use applied::{Applied, AppliedSummary, OperationCounts};
 pub use garbage::Garbage;
 pub use hash::StateHash;
 pub use operation::Operation;
@@ -55,7 +55,7 @@ pub use tables::keys::check::{Limits, MAX_TXN_DEPTH, check_delete_range, check_p
 pub use tables::keys::command::{KeyCommand, KeyResponse};
 pub use tables::keys::hash_kv::HashKv;
 pub use tables::keys::lost::LostValue;
-pub use tables::keys::read::deferred_range::Later;
+pub use tables::keys::read::deferred_range::DeferredRange;
 pub use tables::keys::read::selection::{Budget, KeyValueRef, Pairs, Selection};
 pub use tables::keys::request::{
     Compare, DeleteRangeRequest, Operand, PutRequest, RangeRequest, Relation, RequestOp, SortOrder,

@@ -10,8 +10,8 @@ use crate::tables::leases::MAX_LEASES_IN_ENTRY;
 use crate::tables::znodes::{Outcome, Tree};
 use crate::watch::Changes;
 use crate::{
-    Alarm, ApiVersion, Applied, Command, Cursor, Limits, OperationCounts, Rejection, Revision, StateHash,
-    Unheard, Users, ValueError, ValueView, Values, check,
+    Alarm, ApiVersion, Applied, AppliedSummary, Command, Cursor, Limits, OperationCounts, Rejection,
+    Revision, StateHash, Users, ValueError, ValueView, Values, check,
 };
 
 /// The replicated state, changed by one entry after another.
@@ -107,7 +107,7 @@ impl Store {
         self.run(index, command, Responses::All)
     }
 
-    /// Like [`Self::apply`], but large reads of a transaction are deferred ([`crate::ResponseOp::Later`]): a large response must not
+    /// Like [`Self::apply`], but large reads of a transaction are deferred ([`crate::ResponseOp::Deferred`]): a large response must not
     /// delay the following entries.
     pub fn apply_lazily(&mut self, index: u64, command: &Command) -> Applied {
         self.run(index, command, Responses::Small)
@@ -115,9 +115,9 @@ impl Store {
 
     /// Like [`Self::apply`], but without creating a response. Almost all entries are applied this way: by the members that did not take
     /// the request, and at a restart. The resulting state is the same.
-    pub fn apply_without_response(&mut self, index: u64, command: &Command) -> Unheard {
+    pub fn apply_without_response(&mut self, index: u64, command: &Command) -> AppliedSummary {
         let Applied { result, revision, changes } = self.run(index, command, Responses::None);
-        Unheard { result: result.map(drop), revision, changes }
+        AppliedSummary { result: result.map(drop), revision, changes }
     }
 
     /// Like [`Self::apply_lazily`] if the response `is_awaited`; otherwise it is incomplete. It may wait for a disk. If a value

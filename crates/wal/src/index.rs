@@ -8,9 +8,9 @@ use std::collections::VecDeque;
 
 use crate::types::{Position, Record};
 
-/// The place of a record.
+/// The location of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct Location {
     pub(crate) segment: u64,
     pub(crate) offset: u64,
     pub(crate) length: u32,
@@ -22,7 +22,7 @@ pub(crate) struct Span {
     pub(crate) first_index: u64,
     pub(crate) last_index: u64,
     pub(crate) term: u64,
-    pub(crate) place: Place,
+    pub(crate) location: Location,
 }
 
 /// The log as positions: `start`, then the spans, without gaps.
@@ -65,22 +65,24 @@ impl LogIndex {
 
     /// The oldest segment that holds an entry of the log.
     pub(crate) fn oldest_segment(&self) -> Option<u64> {
-        self.spans.front().map(|span| span.place.segment)
+        self.spans.front().map(|span| span.location.segment)
     }
 
     /// Puts `entries` after `previous`, and removes all old entries after it.
-    pub(crate) fn append(&mut self, previous: Position, entries: &[Record], place: Place) {
+    pub(crate) fn append(&mut self, previous: Position, entries: &[Record], location: Location) {
         assert_eq!(self.term_at(previous.index), Some(previous.term), "entries follow an entry of the log");
         self.truncate_after(previous.index);
         for (entry, expected_index) in entries.iter().zip(previous.index + 1..) {
             assert_eq!(entry.index, expected_index, "the log has no holes");
             match self.spans.back_mut() {
-                Some(span) if span.place == place && span.term == entry.term => span.last_index = entry.index,
+                Some(span) if span.location == location && span.term == entry.term => {
+                    span.last_index = entry.index
+                }
                 Some(_) | None => self.spans.push_back(Span {
                     first_index: entry.index,
                     last_index: entry.index,
                     term: entry.term,
-                    place,
+                    location,
                 }),
             }
         }

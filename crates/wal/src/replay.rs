@@ -7,7 +7,7 @@
 use bytes::Bytes;
 
 use crate::format::{BatchHeader, BatchKind, Seed, SegmentHeader};
-use crate::index::{LogIndex, Place};
+use crate::index::{Location, LogIndex};
 use crate::types::{HardState, Position, Record};
 
 /// The log as read so far.
@@ -93,7 +93,7 @@ impl Replay {
             return Err(Rejected::NotNext);
         }
         let Some(entries) = header.parse_body(body, seed) else { return Err(Rejected::NotNext) };
-        // In one epoch every place is written only once. So this is not an old record, and the record before
+        // In one epoch every location is written only once. So this is not an old record, and the record before
         // it is not the one that was there when this one was written.
         if header.chain != self.chain {
             return Err(Rejected::Impossible("the record does not continue the one before it"));
@@ -148,8 +148,8 @@ impl Replay {
         if self.index.term_at(previous.index) != Some(previous.term) {
             return Err("the entries do not follow an entry of the log");
         }
-        let place = Place { segment: header.segment, offset: header.offset, length: header.length };
-        self.index.append(previous, &entries, place);
+        let location = Location { segment: header.segment, offset: header.offset, length: header.length };
+        self.index.append(previous, &entries, location);
         if let Some(first) = self.entries.first() {
             let kept = (previous.index + 1).saturating_sub(first.index);
             self.entries.truncate(kept as usize);

@@ -9,7 +9,7 @@ use crate::format::{
     BATCH_HEADER_BYTES, BatchBuffer, BatchHeader, BatchKind, MAX_BATCH_BYTES, SEGMENT_HEADER_BYTES, Seed,
     SegmentHeader, batch_length,
 };
-use crate::index::{LogIndex, Place};
+use crate::index::{Location, LogIndex};
 use crate::recovery::{Found, recover};
 use crate::replay::{check_entry_terms, check_succession};
 use crate::segments::Segments;
@@ -241,7 +241,7 @@ impl<D: Disk> Wal<D> {
                 break;
             }
             let wanted = span.first_index.max(first_index)..=span.last_index.min(last_index);
-            for entry in self.read_record(span.place)? {
+            for entry in self.read_record(span.location)? {
                 if !wanted.contains(&entry.index) {
                     continue;
                 }
@@ -256,17 +256,21 @@ impl<D: Disk> Wal<D> {
         Ok(entries)
     }
 
-    fn read_record(&self, place: Place) -> Result<Vec<Record>, WalError> {
-        let segment = self.segments.segment(place.segment);
-        let mut bytes = vec![0; place.length as usize];
-        read_exact_at(&segment.file, place.offset, &mut bytes)
-            .map_err(|source| self.segments.segment_io("read", place.segment, source))?;
-        let header = BatchHeader::parse(&bytes, self.seed, place.segment, place.offset);
+    fn read_record(&self, location: Location) -> Result<Vec<Record>, WalError> {
+        let segment = self.segments.segment(location.segment);
+        let mut bytes = vec![0; location.length as usize];
+        read_exact_at(&segment.file, location.offset, &mut bytes)
+            .map_err(|source| self.segments.segment_io("read", location.segment, source))?;
+        let header = BatchHeader::parse(&bytes, self.seed, location.segment, location.offset);
         let entries = header.and_then(|(header, _)| {
             header.parse_body(Bytes::from(bytes).slice(BATCH_HEADER_BYTES..), self.seed)
         });
         entries.ok_or_else(|| {
-            self.segments.corrupt(place.segment, place.offset, "the record is not the one that was written")
+            self.segments.corrupt(
+                location.segment,
+                location.offset,
+                "the record is not the one that was written",
+            )
         })
     }
 
@@ -364,7 +368,7 @@ impl<D: Disk> Wal<D> {
         spans.map(move |span| Run {
             first: Position { index: span.first_index, term: span.term },
             last_index: span.last_index.min(last_index),
-            bytes: u64::from(span.place.length),
+            bytes: u64::from(span.location.length),
         })
     }
 
@@ -430,17 +434,17 @@ impl<D: Disk> Wal<D> {
             self.tail.began_at = self.tail.began_at.or(now);
         }
         let epoch = self.epoch + u64::from(kind == BatchKind::Open);
-        let (place, checksum) = self.write_at_tail(kind, epoch, position, hard_state, entries)?;
+        let (location, checksum) = self.write_at_tail(kind, epoch, position, hard_state, entries)?;
         self.epoch = epoch;
         self.hard_state = hard_state;
         self.tail.chain = checksum;
         self.tail.named_offset = self.tail.synced_offset;
-        self.tail.offset += u64::from(place.length);
-        self.appended_bytes += u64::from(place.length);
+        self.tail.offset += u64::from(location.length);
+        self.appended_bytes += u64::from(location.length);
         match kind {
             BatchKind::Open => {}
             BatchKind::Full => unreachable!("written by begin_segment alone"),
-            BatchKind::Append => self.index.append(position, entries, place),
+            BatchKind::Append => self.index.append(position, entries, location),
             BatchKind::Compact => self.index.compact(position),
             BatchKind::Reset => self.index.reset(position),
         }
@@ -454,7 +458,7 @@ impl<D: Disk> Wal<D> {
         position: Position,
         hard_state: Option<HardState>,
         entries: &[Record],
-    ) -> Result<(Place, u32), WalError> {
+    ) -> Result<(Location, u32), WalError> {
         let Tail { segment, offset, synced_offset, chain, .. } = self.tail;
         let header = BatchHeader {
             kind,
@@ -474,7 +478,7 @@ impl<D: Disk> Wal<D> {
         let written = self.segments.segment_mut(segment).file.append_at(offset, bytes);
         let length = bytes.len() as u32;
         written.map_err(|source| self.segments.segment_io("write", segment, source))?;
-        Ok((Place { segment, offset, length }, checksum))
+        Ok((Location { segment, offset, length }, checksum))
     }
 
     /// Continues in a new segment. The old one is synced first: the existence of the new one proves that all of the old

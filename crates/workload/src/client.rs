@@ -26,7 +26,7 @@ use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint, Uri};
 
-use crate::history::{Ask, ClientResponse, Guard, KEYS, Operation, Pair, Scope, Seen};
+use crate::history::{Ask, ClientResponse, Guard, KEYS, KeyState, Operation, Scope, Seen};
 
 /// A few values are long, so that the log and the checkpoints grow.
 const LONG_VALUE_EVERY: u64 = 40;
@@ -347,10 +347,10 @@ fn pairs_of(group: u32, scope: Scope, found: &[KeyValue]) -> Result<Vec<Seen>, F
     rest.next().map_or(Ok(seen), |_| Err(nonsense("only what was asked for, in order")))
 }
 
-fn parse(pair: &KeyValue) -> Result<Pair, Failure> {
+fn parse(pair: &KeyValue) -> Result<KeyState, Failure> {
     let &KeyValue { create_revision, mod_revision, version, ref value, .. } = pair;
     let writer = writer(value).ok_or_else(|| nonsense("a value that a client wrote"))?;
-    Ok(Pair { writer, create_revision, mod_revision, version })
+    Ok(KeyState { writer, create_revision, mod_revision, version })
 }
 
 #[cfg(test)]

@@ -84,7 +84,7 @@ impl Ask {
 
 /// A key-value pair in a response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Pair {
+pub(crate) struct KeyState {
     /// The operation that the value names.
     pub(crate) writer: u64,
     pub(crate) create_revision: i64,
@@ -92,9 +92,9 @@ pub(crate) struct Pair {
     pub(crate) version: i64,
 }
 
-impl fmt::Display for Pair {
+impl fmt::Display for KeyState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Pair { writer, create_revision, mod_revision, version } = self;
+        let KeyState { writer, create_revision, mod_revision, version } = self;
         write!(f, "op {writer} @{mod_revision} (created @{create_revision}, version {version})")
     }
 }
@@ -103,7 +103,7 @@ impl fmt::Display for Pair {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Seen {
     pub(crate) key: u8,
-    pub(crate) pair: Option<Pair>,
+    pub(crate) pair: Option<KeyState>,
 }
 
 /// A response.

@@ -71,8 +71,8 @@ enum Segment {
         pairs: store::Pairs,
     },
     /// A range's message, whose length was computed by running the range once.
-    Later {
-        later: store::Later,
+    Deferred {
+        deferred: store::DeferredRange,
         len: usize,
     },
 }
@@ -181,8 +181,8 @@ impl Chunks {
                         }
                     }
                 }
-                Segment::Later { later, len } => {
-                    let range = Chunks::of_later(later).map_err(store::Rejection::from)?;
+                Segment::Deferred { deferred, len } => {
+                    let range = Chunks::of_deferred(deferred).map_err(store::Rejection::from)?;
                     assert_eq!(range.len, *len, "a state that is kept shows the same again");
                     self.segments.pop_front();
                     range.segments.into_iter().rev().for_each(|segment| self.segments.push_front(segment));
@@ -210,22 +210,22 @@ impl Chunks {
         }
     }
 
-    fn of_later(later: &store::Later) -> Result<Chunks, ValueError> {
-        let selection = later.select()?;
+    fn of_deferred(deferred: &store::DeferredRange) -> Result<Chunks, ValueError> {
+        let selection = deferred.select()?;
         let header = pb::ResponseHeader { revision: selection.revision, ..Default::default() };
         Ok(Chunks::of_selection(header, selection))
     }
 
     /// The pairs themselves if they are few: to find them may have taken a look at many.
-    fn of_later_or_few(later: store::Later) -> Result<Chunks, ValueError> {
-        let chunks = Chunks::of_later(&later)?;
+    fn of_deferred_or_few(deferred: store::DeferredRange) -> Result<Chunks, ValueError> {
+        let chunks = Chunks::of_deferred(&deferred)?;
         let is_many =
             |segment: &Segment| matches!(segment, Segment::Pairs { pairs, .. } if pairs.len() > FEW_PAIRS);
         if !chunks.segments.iter().any(is_many) {
             return Ok(chunks);
         }
         let len = chunks.len;
-        Ok(Chunks { segments: VecDeque::from([Segment::Later { later, len }]), len })
+        Ok(Chunks { segments: VecDeque::from([Segment::Deferred { deferred, len }]), len })
     }
 
     fn of_selection(header: pb::ResponseHeader, selection: store::Selection) -> Chunks {
@@ -284,9 +284,9 @@ impl Chunks {
             store::ResponseOp::Range(response) => {
                 Chunks::of_range(header(response.revision), response).within(OP_RANGE)
             }
-            store::ResponseOp::Later(_) if is_over() => return Err(EncodeError::TooMuchWork),
-            store::ResponseOp::Later(later) => {
-                Chunks::of_later_or_few(later).map_err(EncodeError::Unreadable)?.within(OP_RANGE)
+            store::ResponseOp::Deferred(_) if is_over() => return Err(EncodeError::TooMuchWork),
+            store::ResponseOp::Deferred(deferred) => {
+                Chunks::of_deferred_or_few(deferred).map_err(EncodeError::Unreadable)?.within(OP_RANGE)
             }
             store::ResponseOp::Put(response) => {
                 Chunks::of_put(header(response.revision), response).within(OP_PUT)
@@ -449,7 +449,7 @@ mod tests {
         let store::Response::Keys(store::KeyResponse::Txn(response)) = apply(&mut store, &command) else {
             panic!("of a transaction")
         };
-        assert!(matches!(response.responses[1], store::ResponseOp::Later(_)));
+        assert!(matches!(response.responses[1], store::ResponseOp::Deferred(_)));
         let whole = RESPONDER.txn(response.clone().settled().expect("nothing is read")).encode_to_vec();
         let over = Chunks::txn(RESPONDER, response.clone(), &|| true).map(drop);
         assert_eq!(over, Err(EncodeError::TooMuchWork));

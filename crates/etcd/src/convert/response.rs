@@ -98,7 +98,7 @@ fn response_op(response: store::ResponseOp) -> pb::ResponseOp {
         store::ResponseOp::Range(response) => {
             Response::ResponseRange(range(header(response.revision), response))
         }
-        store::ResponseOp::Later(_) => unreachable!("a response with deferred reads is sent in chunks"),
+        store::ResponseOp::Deferred(_) => unreachable!("a response with deferred reads is sent in chunks"),
         store::ResponseOp::Put(response) => Response::ResponsePut(put(header(response.revision), response)),
         store::ResponseOp::DeleteRange(response) => {
             Response::ResponseDeleteRange(delete_range(header(response.revision), response))

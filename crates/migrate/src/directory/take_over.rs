@@ -17,7 +17,7 @@ use tenure_kv::Kv;
 use tenure_raft::{ClusterTime, EntryId, Index, NodeId, Snapshot, Term};
 use tenure_replica::inherit::InheritedState;
 use tenure_runtime::Options;
-use tenure_runtime::unstable::inherit::{self, Place};
+use tenure_runtime::unstable::inherit::{self, InheritedMember};
 
 use super::check::{load, load_database};
 use super::layout::{Layout, remove_durably};
@@ -71,7 +71,10 @@ pub(crate) fn convert(
     write_state(options, InheritedState { machine, snapshot, removed, origin: member_id })?;
     inherit::write_log(options, log_start, &log)?;
     layout.move_aside()?;
-    inherit::claim::<Kv>(options, Place { cluster_id, member_id, configuration, contacts: [].into() })?;
+    inherit::claim::<Kv>(
+        options,
+        InheritedMember { cluster_id, member_id, configuration, contacts: [].into() },
+    )?;
     layout.finish()?;
     tracing::info!(
         took = ?started.elapsed(),

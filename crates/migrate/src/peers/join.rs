@@ -11,7 +11,7 @@ use tenure_net::Url;
 use tenure_net::tls::Tls;
 use tenure_raft::Configuration;
 use tenure_replica::MemberInfo;
-use tenure_runtime::unstable::inherit::{self, Place};
+use tenure_runtime::unstable::inherit::{self, InheritedMember};
 use tenure_runtime::{Options, StartError};
 use tokio::time::{Instant, sleep};
 
@@ -163,8 +163,9 @@ pub async fn join(options: &Options) -> Result<(), MigrateError> {
                 "joining an etcd cluster"
             );
             let contacts = members.by_id.into_iter().map(|(id, member)| (id, member.info)).collect();
-            let place = Place { cluster_id, member_id, configuration: Configuration::default(), contacts };
-            inherit::claim::<Kv>(options, place)?;
+            let inherited =
+                InheritedMember { cluster_id, member_id, configuration: Configuration::default(), contacts };
+            inherit::claim::<Kv>(options, inherited)?;
             return Layout::of(options).keep_etcd_out();
         }
         if Instant::now() >= give_up {

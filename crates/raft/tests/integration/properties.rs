@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 use tenure_raft::{
-    ClusterTime, Entry, EntryId, Fate, Index, LogSlice, Options, OptionsError, Payload, Pending, SliceError,
-    Term,
+    ClusterTime, Entry, EntryId, Index, LogSlice, Options, OptionsError, Payload, Pending, ProposalOutcome,
+    SliceError, Term,
 };
 
 fn id(index: u64, term: u64) -> EntryId {
@@ -76,20 +76,20 @@ proptest! {
         for &(index, term) in proposed.keys() {
             pending.insert(id(index, term), (index, term));
         }
-        let mut fates: BTreeMap<(u64, u64), Fate> = BTreeMap::new();
+        let mut outcomes: BTreeMap<(u64, u64), ProposalOutcome> = BTreeMap::new();
         let mut applied = 0;
         for (position, &term) in history.iter().enumerate() {
             let index = position as u64 + 1;
             if snapshot_at == Some(position) {
                 // The snapshot covers this entry and the next two.
                 for key in pending.on_snapshot_installed(Index(index + 2)) {
-                    prop_assert!(fates.insert(key, Fate::Unknown).is_none());
+                    prop_assert!(outcomes.insert(key, ProposalOutcome::Unknown).is_none());
                 }
                 applied = index + 2;
             }
             if index > applied {
-                for (fate, key) in pending.on_applied(id(index, term)) {
-                    prop_assert!(fates.insert(key, fate).is_none(), "{:?} ends twice", key);
+                for (outcome, key) in pending.on_applied(id(index, term)) {
+                    prop_assert!(outcomes.insert(key, outcome).is_none(), "{:?} ends twice", key);
                 }
                 applied = index;
             }
@@ -98,11 +98,11 @@ proptest! {
         for &(index, term) in proposed.keys() {
             let covered = snapshot_at.is_some_and(|at| (at as u64 + 1..=at as u64 + 3).contains(&index));
             let expected = match (covered, history[index as usize - 1] == term) {
-                (true, _) => Fate::Unknown,
-                (false, true) => Fate::Committed,
-                (false, false) => Fate::NotCommitted,
+                (true, _) => ProposalOutcome::Unknown,
+                (false, true) => ProposalOutcome::Committed,
+                (false, false) => ProposalOutcome::NotCommitted,
             };
-            prop_assert_eq!(fates.get(&(index, term)), Some(&expected), "{}@{}", index, term);
+            prop_assert_eq!(outcomes.get(&(index, term)), Some(&expected), "{}@{}", index, term);
         }
     }
 }
@@ -113,7 +113,10 @@ fn a_proposal_that_was_passed_over_is_unknown() {
     let mut pending = Pending::default();
     pending.insert(id(3, 1), "a");
     pending.insert(id(5, 2), "b");
-    assert_eq!(pending.on_applied(id(5, 2)), [(Fate::Unknown, "a"), (Fate::Committed, "b")]);
+    assert_eq!(
+        pending.on_applied(id(5, 2)),
+        [(ProposalOutcome::Unknown, "a"), (ProposalOutcome::Committed, "b")]
+    );
     assert!(pending.is_empty());
 }
 

@@ -31,7 +31,7 @@ pub enum RecordError {
     Configuration,
     /// An index or a term that is zero or too large.
     #[error("an entry's index or term is out of range")]
-    Place,
+    InvalidId,
     /// A time that is too large.
     #[error("an entry's timestamp is out of range")]
     Time,
@@ -62,7 +62,7 @@ pub fn to_parts(payload: &Payload) -> (u8, Bytes) {
 /// The entry from its parts, checked.
 pub fn from_parts(index: u64, term: u64, time: u64, kind: u8, data: Bytes) -> Result<Entry, RecordError> {
     if index == 0 || term == 0 || index == u64::MAX || Term(term) > Term::LIMIT {
-        return Err(RecordError::Place);
+        return Err(RecordError::InvalidId);
     }
     let time = ClusterTime(time);
     if time > ClusterTime::LIMIT {

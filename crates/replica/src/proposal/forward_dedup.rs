@@ -15,15 +15,15 @@ use crate::message::ForwardRefusal;
 
 /// What became of an attempt at this member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Fate {
+pub(crate) enum ForwardStatus {
     /// It did not arrive before.
     New,
     /// It is, or was, in this member's log.
-    Taken,
+    Appended,
     /// It was refused: it entered no log, and must not enter one now.
     Refused(ForwardRefusal),
     /// Its sender has given it up.
-    Over,
+    Abandoned,
 }
 
 /// Attempts of one start of one member.
@@ -73,14 +73,14 @@ impl ForwardDedup {
     }
 
     /// What became of an attempt from a message that [`ForwardDedup::begin`] accepted.
-    pub(crate) fn fate(&self, member: NodeId, attempt: u64) -> Fate {
-        let Some(window) = self.windows.get(&member) else { return Fate::New };
+    pub(crate) fn status(&self, member: NodeId, attempt: u64) -> ForwardStatus {
+        let Some(window) = self.windows.get(&member) else { return ForwardStatus::New };
         if attempt < window.oldest_attempt {
-            Fate::Over
+            ForwardStatus::Abandoned
         } else if window.taken.contains(attempt) {
-            Fate::Taken
+            ForwardStatus::Appended
         } else {
-            window.refused.get(&attempt).map_or(Fate::New, |&why| Fate::Refused(why))
+            window.refused.get(&attempt).map_or(ForwardStatus::New, |&why| ForwardStatus::Refused(why))
         }
     }
 

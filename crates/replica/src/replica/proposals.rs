@@ -12,7 +12,7 @@ use crate::job::Job;
 use crate::machine::StateMachine;
 use crate::message::{Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, PeerMessage};
 use crate::proposal::command::{self, Body, Conditions, ProposalId};
-use crate::proposal::forward_dedup::Fate;
+use crate::proposal::forward_dedup::ForwardStatus;
 use crate::proposal::pending::Attempt;
 use crate::request::{Failure, Reply, RequestId};
 
@@ -167,10 +167,10 @@ impl<M: StateMachine> Replica<M> {
         leads: bool,
     ) -> Option<ForwardRefusal> {
         let ProposalId { member, attempt, .. } = proposal;
-        match self.forwards.fate(member, attempt) {
-            Fate::New => {}
-            Fate::Refused(why) => return Some(why),
-            Fate::Taken | Fate::Over => return None,
+        match self.forwards.status(member, attempt) {
+            ForwardStatus::New => {}
+            ForwardStatus::Refused(why) => return Some(why),
+            ForwardStatus::Appended | ForwardStatus::Abandoned => return None,
         }
         if !self.forwards.has_space(member, self.options.max_requests) {
             return None;
@@ -225,16 +225,16 @@ impl<M: StateMachine> Replica<M> {
         }
         let (mut lacked, mut refused) = (Vec::new(), Vec::new());
         for attempt in attempts {
-            match self.forwards.fate(from, attempt) {
-                Fate::New if leads => lacked.push(attempt),
-                Fate::New if self.forwards.has_space(from, self.options.max_requests) => {
+            match self.forwards.status(from, attempt) {
+                ForwardStatus::New if leads => lacked.push(attempt),
+                ForwardStatus::New if self.forwards.has_space(from, self.options.max_requests) => {
                     // It was for a term that is over here.
                     self.forwards.refuse(from, attempt, ForwardRefusal::NotLeader);
                     refused.push((attempt, ForwardRefusal::NotLeader));
                 }
                 // The earlier refusal was lost.
-                Fate::Refused(why) => refused.push((attempt, why)),
-                Fate::New | Fate::Taken | Fate::Over => {}
+                ForwardStatus::Refused(why) => refused.push((attempt, why)),
+                ForwardStatus::New | ForwardStatus::Appended | ForwardStatus::Abandoned => {}
             }
         }
         self.refuse_forwards(from, term, boot, &refused);

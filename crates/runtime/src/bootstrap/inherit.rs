@@ -30,8 +30,8 @@ pub fn write_log(options: &Options, start: EntryId, log: &InheritedLog) -> Resul
     Ok(inherit::write_log(Directories::of(options).log_disk()?, log_options(options), start, log)?)
 }
 
-/// The place of a member in the predecessor's cluster.
-pub struct Place {
+/// The identity of a member in the predecessor's cluster.
+pub struct InheritedMember {
     /// The id of the cluster.
     pub cluster_id: u64,
     /// The id of the member.
@@ -43,8 +43,8 @@ pub struct Place {
 }
 
 /// Gives the directory its identity. The member is then started as usual, with a [`Predecessor`](crate::unstable::Predecessor).
-pub fn claim<M: StateMachine>(options: &Options, place: Place) -> Result<(), StartError> {
-    let Place { cluster_id, member_id, configuration, contacts } = place;
+pub fn claim<M: StateMachine>(options: &Options, inherited: InheritedMember) -> Result<(), StartError> {
+    let InheritedMember { cluster_id, member_id, configuration, contacts } = inherited;
     let directories = Directories::of(options);
     let disk = directories.member_disk()?;
     if configuration.is_empty() {

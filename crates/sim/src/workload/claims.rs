@@ -33,7 +33,7 @@ pub enum LockStep {
 
 /// A claim, as its client has read it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Place {
+pub(crate) struct QueuePosition {
     /// Its create revision.
     pub(crate) token: i64,
     /// It is the oldest.
@@ -81,11 +81,11 @@ impl LockStep {
 }
 
 /// The claim of a lease in a state, if there is one.
-pub(crate) fn place_of(lease: i64, state: &Snapshot) -> Option<Place> {
+pub(crate) fn place_of(lease: i64, state: &Snapshot) -> Option<QueuePosition> {
     let first = |request| state.range(&request).ok()?.kvs.pop();
     let token =
         first(RangeRequest { key: lock::key(NAME, lease), ..RangeRequest::default() })?.create_revision;
-    Some(Place { token, is_first: first(lock::predecessor(NAME, token)).is_none() })
+    Some(QueuePosition { token, is_first: first(lock::predecessor(NAME, token)).is_none() })
 }
 
 /// Whether a key is a claim, or what the lock protects.
@@ -117,8 +117,8 @@ mod tests {
             let _ = store.apply(index, command);
         }
         let place = |lease| place_of(lease, &store.snapshot());
-        assert_eq!(place(9), Some(Place { token: 2, is_first: true }));
-        assert_eq!(place(4), Some(Place { token: 3, is_first: false }));
+        assert_eq!(place(9), Some(QueuePosition { token: 2, is_first: true }));
+        assert_eq!(place(4), Some(QueuePosition { token: 3, is_first: false }));
         assert_eq!(place(5), None);
     }
 }

@@ -10,7 +10,7 @@ use tenure_testkit::{CERTAIN_PPM, Random};
 use super::action::Action;
 use super::callers::Badge;
 use super::expected::{Expected, Side};
-use super::keys::{MAX_KEYS, OperationId, Pair};
+use super::keys::{KeyState, MAX_KEYS, OperationId};
 use super::operations::Operations;
 use super::response::ClientResponse;
 use super::selection::Selection;
@@ -93,7 +93,7 @@ pub(crate) struct Client {
     /// Its user, in runs with users.
     pub(crate) badge: Option<Badge>,
     seen_revision: i64,
-    seen: [Option<Pair>; MAX_KEYS as usize],
+    seen: [Option<KeyState>; MAX_KEYS as usize],
 }
 
 /// All clients of a run.
@@ -395,7 +395,7 @@ fn another(key: u8, keys: u64, random: &mut Random) -> u8 {
 }
 
 /// The state that a client which last saw `pair` expects of the key; sometimes, a changed one.
-fn expectation(pair: Option<Pair>, random: &mut Random) -> Expected {
+fn expectation(pair: Option<KeyState>, random: &mut Random) -> Expected {
     let side = match pair {
         None => random.pick(&[Side::ModRevision(0), Side::Version(0)]),
         Some(pair) => random.pick(&[

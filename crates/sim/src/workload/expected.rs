@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use bytes::Bytes;
 use tenure_store::{Compare, Operand, Relation};
 
-use super::keys::{OperationId, Pair, end_of, name_of, value_of};
+use super::keys::{KeyState, OperationId, end_of, name_of, value_of};
 
 /// The expected relation between a key and a given value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -32,7 +32,7 @@ pub enum Side {
 impl Expected {
     /// Whether a key with this key-value, or without one, is as expected. (A missing key has no value to
     /// compare.)
-    pub(crate) fn fits(self, current: Option<Pair>) -> bool {
+    pub(crate) fn fits(self, current: Option<KeyState>) -> bool {
         let (there, given) = match self.side {
             Side::ModRevision(revision) => (current.map_or(0, |pair| pair.mod_revision), revision),
             Side::CreateRevision(revision) => (current.map_or(0, |pair| pair.create_revision), revision),
@@ -71,7 +71,7 @@ mod tests {
 
     #[test]
     fn comparisons_have_the_stored_value_on_the_left() {
-        let pair = Pair { writer: OperationId(5), create_revision: 2, mod_revision: 7, version: 3 };
+        let pair = KeyState { writer: OperationId(5), create_revision: 2, mod_revision: 7, version: 3 };
         let fits = |relation, side| Expected { relation, side }.fits(Some(pair));
         for (less, equal, greater) in [
             (Side::ModRevision(8), Side::ModRevision(7), Side::ModRevision(6)),

@@ -28,7 +28,7 @@ impl std::fmt::Display for OperationId {
 
 /// A key-value of the store as clients know it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Pair {
+pub struct KeyState {
     /// The operation that wrote the value.
     pub writer: OperationId,
     /// The revision at which the key was created.
@@ -40,10 +40,10 @@ pub struct Pair {
 }
 
 /// Parses a key-value; `None` if no client wrote it.
-pub(crate) fn pair_of(kv: &KeyValue) -> Option<(u8, Pair)> {
+pub(crate) fn pair_of(kv: &KeyValue) -> Option<(u8, KeyState)> {
     let (key, writer) = (key_of(&kv.key)?, writer_of(kv.value.view().bytes()?)?);
     let KeyValue { create_revision, mod_revision, version, .. } = *kv;
-    Some((key, Pair { writer, create_revision, mod_revision, version }))
+    Some((key, KeyState { writer, create_revision, mod_revision, version }))
 }
 
 /// The name of a key.

@@ -4,7 +4,7 @@
 use tenure_store::{Command, LeaseCommand};
 use tenure_testkit::{CERTAIN_PPM, Random};
 
-use crate::workload::claims::{LockStep, Place};
+use crate::workload::claims::{LockStep, QueuePosition};
 use crate::workload::pace::Pace;
 
 /// The longest lease, in seconds.
@@ -171,14 +171,14 @@ impl LeaseClients {
     }
 
     /// A client has read the claims.
-    pub(crate) fn on_claims(&mut self, lease_client: usize, id: i64, own: Option<Place>) {
+    pub(crate) fn on_claims(&mut self, lease_client: usize, id: i64, own: Option<QueuePosition>) {
         let Some(held) = self.each[lease_client].as_mut().filter(|held| held.id == id) else { return };
         if held.next == LockStep::Look {
             held.next = match own {
                 // The claim was not executed, or is on its way.
                 None => LockStep::Claim,
-                Some(Place { token, is_first: true }) => LockStep::Write { token },
-                Some(Place { is_first: false, .. }) => LockStep::Look,
+                Some(QueuePosition { token, is_first: true }) => LockStep::Write { token },
+                Some(QueuePosition { is_first: false, .. }) => LockStep::Look,
             };
         }
     }

@@ -26,7 +26,7 @@ pub(crate) use claims::{is_of_lock, place_of};
 pub(crate) use clients::{Client, Clients, Purpose, Request, SESSION_TTL_S, Waiting};
 pub use expected::{Expected, Side};
 pub(crate) use keys::MAX_KEYS;
-pub use keys::{OperationId, Pair};
+pub use keys::{KeyState, OperationId};
 pub use lease_clients::LeaseAction;
 pub(crate) use lease_clients::LeaseClients;
 pub(crate) use needs::Need;

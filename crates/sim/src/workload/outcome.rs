@@ -5,14 +5,14 @@ use tenure_store::{
 };
 
 use super::action::Action;
-use super::keys::{OperationId, Pair, key_of, pair_of};
+use super::keys::{KeyState, OperationId, key_of, pair_of};
 
 /// The result of a write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Outcome {
     Put {
         revision: i64,
-        previous: Option<Pair>,
+        previous: Option<KeyState>,
     },
     PutTwo {
         revision: i64,
@@ -21,32 +21,32 @@ pub(crate) enum Outcome {
     Swapped {
         revision: i64,
         succeeded: bool,
-        current: Option<Pair>,
+        current: Option<KeyState>,
     },
     /// `current` are the existing key-values that the request reads, if they were not as expected.
     SwappedTwo {
         revision: i64,
         succeeded: bool,
-        current: [Option<Pair>; 2],
+        current: [Option<KeyState>; 2],
     },
     Deleted {
         revision: i64,
-        previous: Option<Pair>,
+        previous: Option<KeyState>,
     },
     /// If not all key-values were as expected, their number and the sum of their revisions are enough. `first` is the
     /// first key afterwards.
     SwappedSome {
         revision: i64,
         succeeded: bool,
-        first: Option<Pair>,
+        first: Option<KeyState>,
         count: i64,
         mod_revisions: i64,
     },
     /// `previous` is the key-value whose value was kept, `current` the new one.
     Touched {
         revision: i64,
-        previous: Option<Pair>,
-        current: Option<Pair>,
+        previous: Option<KeyState>,
+        current: Option<KeyState>,
     },
     /// There was no value to keep, so nothing was written.
     NothingToKeep {
@@ -66,7 +66,7 @@ pub(crate) struct Seen {
     /// The revision of the state that served.
     pub(crate) revision: i64,
     /// By key.
-    pub(crate) pairs: Vec<(u8, Pair)>,
+    pub(crate) pairs: Vec<(u8, KeyState)>,
     /// Their total number, returned or not.
     pub(crate) count: i64,
     /// Whether some of the selected key-values are not returned.
@@ -74,7 +74,7 @@ pub(crate) struct Seen {
 }
 
 /// One change of one key: its revision, the key, and the new key-value, or `None` for a delete.
-pub(crate) type Change = (i64, u8, Option<Pair>);
+pub(crate) type Change = (i64, u8, Option<KeyState>);
 
 /// The result of a read, or the reason why there is none.
 pub(crate) type View = Result<Seen, Rejection>;
@@ -96,9 +96,9 @@ impl Outcome {
     }
 
     /// The state of the one key of operation `id` after it.
-    pub(crate) fn pair(self, id: OperationId) -> Option<Pair> {
+    pub(crate) fn pair(self, id: OperationId) -> Option<KeyState> {
         match self {
-            Outcome::Put { revision, previous } => Some(Pair {
+            Outcome::Put { revision, previous } => Some(KeyState {
                 writer: id,
                 create_revision: previous.map_or(revision, |pair| pair.create_revision),
                 mod_revision: revision,
@@ -120,7 +120,7 @@ impl Outcome {
 struct Foreign;
 
 /// The key-value in a response, if there is one.
-fn one_pair(kv: Option<&KeyValue>) -> Result<Option<Pair>, Foreign> {
+fn one_pair(kv: Option<&KeyValue>) -> Result<Option<KeyState>, Foreign> {
     kv.map(|kv| pair_of(kv).map(|(_, pair)| pair).ok_or(Foreign)).transpose()
 }
 
@@ -250,7 +250,7 @@ mod tests {
         let mut store = Store::new();
         let mut run = |action, number| execute(&mut store, action, number);
         let pair = |writer, mod_revision, version| {
-            Some(Pair { writer: OperationId(writer), create_revision: 2, mod_revision, version })
+            Some(KeyState { writer: OperationId(writer), create_revision: 2, mod_revision, version })
         };
         let put = run(Action::Put { key: 3 }, 7);
         assert_eq!(put, Outcome::Put { revision: 2, previous: None });
@@ -300,8 +300,8 @@ mod tests {
         let touch = Action::Touch { key: 1, other: 2 };
         assert_eq!(run(touch, 1), Outcome::NothingToKeep { revision: 1 });
         run(Action::Put { key: 1 }, 2);
-        let kept = Pair { writer: OperationId(2), create_revision: 2, mod_revision: 2, version: 1 };
-        let touched = Pair { mod_revision: 3, version: 2, ..kept };
+        let kept = KeyState { writer: OperationId(2), create_revision: 2, mod_revision: 2, version: 1 };
+        let touched = KeyState { mod_revision: 3, version: 2, ..kept };
         let expected = Outcome::Touched { revision: 3, previous: Some(kept), current: Some(touched) };
         assert_eq!(run(touch, 3), expected);
         let are_written = |relation, writer| Action::CompareSome {
@@ -313,7 +313,7 @@ mod tests {
         let differ =
             Outcome::SwappedSome { revision: 3, succeeded: false, first, count: 2, mod_revisions: 6 };
         assert_eq!(run(are_written(Relation::Less, 3), 4), differ);
-        let first = Some(Pair { writer: OperationId(5), mod_revision: 4, version: 3, ..touched });
+        let first = Some(KeyState { writer: OperationId(5), mod_revision: 4, version: 3, ..touched });
         let fit = Outcome::SwappedSome { revision: 4, succeeded: true, first, count: 0, mod_revisions: 0 };
         assert_eq!(run(are_written(Relation::Less, 4), 5), fit);
     }

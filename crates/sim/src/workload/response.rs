@@ -4,7 +4,7 @@ use tenure_replica::Failure;
 use tenure_store::{RangeResponse, Rejection, Snapshot};
 
 use super::action::Action;
-use super::keys::{OperationId, Pair, pair_of};
+use super::keys::{KeyState, OperationId, pair_of};
 use super::outcome::outcome_of;
 
 /// The outcome of an operation, as the member reports it.
@@ -36,7 +36,7 @@ pub enum ClientResponse {
         /// The store's revision then.
         revision: i64,
         /// The state of the key then, if the operation was about one key.
-        pair: Option<Pair>,
+        pair: Option<KeyState>,
     },
     /// It was certainly not executed.
     NotDone,

@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use tenure_store::{RangeRequest, SortOrder, SortTarget};
 use tenure_testkit::Random;
 
-use super::keys::Pair;
+use super::keys::KeyState;
 
 /// A part of the keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -72,7 +72,7 @@ impl Selection {
     }
 
     /// The result of the selection from all key-values, which are sorted by key, and whether there are more.
-    pub(crate) fn shows(self, all: Vec<(u8, Pair)>) -> (Vec<(u8, Pair)>, bool) {
+    pub(crate) fn shows(self, all: Vec<(u8, KeyState)>) -> (Vec<(u8, KeyState)>, bool) {
         let mut shown: Vec<_> = all.into_iter().filter(|(_, pair)| self.filter.passes(pair)).collect();
         shown.sort_by(|one, other| match self.order {
             SortOrder::Descend => self.compare(other, one),
@@ -86,7 +86,7 @@ impl Selection {
     }
 
     /// Of two equal ones, the one with the smaller key comes first, whatever the order.
-    fn compare(self, (key, pair): &(u8, Pair), (other_key, other): &(u8, Pair)) -> Ordering {
+    fn compare(self, (key, pair): &(u8, KeyState), (other_key, other): &(u8, KeyState)) -> Ordering {
         match self.target {
             SortTarget::Key | SortTarget::Unknown => key.cmp(other_key),
             SortTarget::Version => pair.version.cmp(&other.version),
@@ -98,7 +98,7 @@ impl Selection {
 }
 
 impl Filter {
-    fn passes(self, pair: &Pair) -> bool {
+    fn passes(self, pair: &KeyState) -> bool {
         match self {
             Filter::All => true,
             Filter::MinMod(revision) => pair.mod_revision >= revision,
@@ -116,7 +116,7 @@ mod tests {
 
     #[test]
     fn filtered_then_sorted_then_cut() {
-        let pair = |writer, mod_revision, version| Pair {
+        let pair = |writer, mod_revision, version| KeyState {
             writer: OperationId(writer),
             create_revision: 2,
             mod_revision,

@@ -6,7 +6,7 @@ use tenure_replica::PeerMessage;
 use super::World;
 use super::event::Event;
 use super::member::number_of;
-use super::network::{Departure, Fate, Way};
+use super::network::{Delivery, Departure, Way};
 use crate::observation::{Observation, Sending};
 
 /// How many times in a row a member crashes after forwarding a request for a membership change.
@@ -91,12 +91,12 @@ impl World {
     /// Transmits the next message of the lane, and schedules the following ones.
     pub(super) fn depart(&mut self, way: Way) {
         while let Some(departure) = self.network.depart(self.now_us, way) {
-            let Departure { from, to, message, fate, next_us } = departure;
+            let Departure { from, to, message, delivery, next_us } = departure;
             if self.plan.faults.replay_us.is_some() {
                 self.archive.keep(from, to, &message);
             }
-            match fate {
-                Fate::Arrives { at_us, again_at_us } => {
+            match delivery {
+                Delivery::Arrives { at_us, again_at_us } => {
                     if self.observers.has_listener() {
                         let message = &message;
                         let departed = Observation::Departed { from, to, message, at_us, again_at_us };
@@ -107,7 +107,7 @@ impl World {
                     }
                     self.queue.add(at_us, Event::Arrival { from, to, message });
                 }
-                Fate::Lost => {
+                Delivery::Lost => {
                     self.observers.observe(self.now_us, &Observation::Lost { from, to, message: &message });
                 }
             }

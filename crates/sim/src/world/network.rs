@@ -13,7 +13,7 @@ use crate::plan::{Disturbance, NetworkPlan};
 
 /// What happens to a transmitted message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Fate {
+pub(super) enum Delivery {
     /// It arrives at this time, and perhaps a second time.
     Arrives { at_us: u64, again_at_us: Option<u64> },
     /// It is lost without notice.
@@ -34,7 +34,7 @@ pub(super) struct Departure {
     pub(super) from: NodeId,
     pub(super) to: NodeId,
     pub(super) message: PeerMessage,
-    pub(super) fate: Fate,
+    pub(super) delivery: Delivery,
     /// When the next one can be.
     pub(super) next_us: u64,
 }
@@ -145,15 +145,15 @@ impl Network {
         let wire_us = if way.is_bulk { self.wire_us(&message) } else { 0 };
         let next_us = now_us + wire_us;
         let is_cut = self.cuts[self.link(way.from, way.to)] > 0;
-        let fate = if is_cut || self.random.chance(self.plan.loss_ppm) {
-            Fate::Lost
+        let delivery = if is_cut || self.random.chance(self.plan.loss_ppm) {
+            Delivery::Lost
         } else {
             let at_us = self.arrival_us(way, next_us);
             let doubled = self.random.chance(self.plan.duplication_ppm);
             let again_at_us = doubled.then(|| at_us + delay_us(&self.plan, &mut self.random));
-            Fate::Arrives { at_us, again_at_us }
+            Delivery::Arrives { at_us, again_at_us }
         };
-        Some(Departure { from, to, message, fate: self.disturbed(way, fate), next_us })
+        Some(Departure { from, to, message, delivery: self.disturbed(way, delivery), next_us })
     }
 
     /// Sets what a link does to its messages. Returns whether that is a change.
@@ -162,17 +162,17 @@ impl Network {
         std::mem::replace(&mut self.disturbances[link], how) != how
     }
 
-    fn disturbed(&mut self, way: Way, fate: Fate) -> Fate {
+    fn disturbed(&mut self, way: Way, delivery: Delivery) -> Delivery {
         let how = self.disturbances[self.link(way.from, way.to)];
-        let (Some(how), Fate::Arrives { at_us, again_at_us }) = (how, fate) else { return fate };
+        let (Some(how), Delivery::Arrives { at_us, again_at_us }) = (how, delivery) else { return delivery };
         let usual_us = self.plan.min_delay_us + self.plan.mean_extra_delay_us;
         match how {
-            Disturbance::Loses if self.random.chance(CERTAIN_PPM / 2) => Fate::Lost,
-            Disturbance::Loses => fate,
-            Disturbance::Delays => Fate::Arrives { at_us: at_us + 4 * usual_us, again_at_us },
-            Disturbance::Doubles => Fate::Arrives { at_us, again_at_us: Some(at_us + usual_us) },
+            Disturbance::Loses if self.random.chance(CERTAIN_PPM / 2) => Delivery::Lost,
+            Disturbance::Loses => delivery,
+            Disturbance::Delays => Delivery::Arrives { at_us: at_us + 4 * usual_us, again_at_us },
+            Disturbance::Doubles => Delivery::Arrives { at_us, again_at_us: Some(at_us + usual_us) },
             Disturbance::Reorders => {
-                Fate::Arrives { at_us: at_us + self.random.below(9 * usual_us + 1), again_at_us }
+                Delivery::Arrives { at_us: at_us + self.random.below(9 * usual_us + 1), again_at_us }
             }
         }
     }
@@ -331,11 +331,11 @@ mod tests {
         Network::new(plan, 3, Random::new(1))
     }
 
-    fn send(network: &mut Network, now_us: u64, from: usize, to: usize) -> Fate {
+    fn send(network: &mut Network, now_us: u64, from: usize, to: usize) -> Delivery {
         let ends = [1, 2].map(|number| NodeId::new(number).unwrap());
         let way = Way { from, to, is_bulk: false };
         assert_eq!(network.push(now_us, way, ends.into(), heartbeat()), None);
-        network.depart(now_us, way).expect("a message waits").fate
+        network.depart(now_us, way).expect("a message waits").delivery
     }
 
     #[test]
@@ -346,7 +346,7 @@ mod tests {
         network.cut(&split);
         network.mend(&split);
         assert!(network.is_cut(0, 1) && !network.is_cut(1, 0));
-        assert_eq!(send(&mut network, 0, 0, 2), Fate::Lost);
+        assert_eq!(send(&mut network, 0, 0, 2), Delivery::Lost);
         network.mend(&muted);
         assert!(!network.is_cut(0, 1));
         let bridge = Cut::bridge(3, 1, &[0]);
@@ -361,7 +361,7 @@ mod tests {
         });
         let mut last_us = 0;
         for now_us in 0..1_000 {
-            let Fate::Arrives { at_us, .. } = send(&mut network, now_us, 0, 1) else {
+            let Delivery::Arrives { at_us, .. } = send(&mut network, now_us, 0, 1) else {
                 panic!("nothing is lost");
             };
             assert!(at_us >= last_us);
@@ -375,10 +375,12 @@ mod tests {
             plan.loss_ppm = 250_000;
             plan.duplication_ppm = 500_000;
         });
-        let fates: Vec<Fate> = (0..4_000).map(|now_us| send(&mut network, now_us, 0, 1)).collect();
-        let lost = fates.iter().filter(|fate| **fate == Fate::Lost).count();
-        let doubled =
-            fates.iter().filter(|fate| matches!(fate, Fate::Arrives { again_at_us: Some(_), .. })).count();
+        let fates: Vec<Delivery> = (0..4_000).map(|now_us| send(&mut network, now_us, 0, 1)).collect();
+        let lost = fates.iter().filter(|delivery| **delivery == Delivery::Lost).count();
+        let doubled = fates
+            .iter()
+            .filter(|delivery| matches!(delivery, Delivery::Arrives { again_at_us: Some(_), .. }))
+            .count();
         assert!((900..1_100).contains(&lost) && (1_400..1_600).contains(&doubled), "{lost} and {doubled}");
     }
 }

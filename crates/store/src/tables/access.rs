@@ -233,7 +233,7 @@ impl Authorizer<'_> {
             ResponseOp::Put(response) => self.pairs(response.prev_kv.as_slice()),
             ResponseOp::DeleteRange(response) => self.pairs(&response.prev_kvs),
             ResponseOp::Txn(response) => self.txn_response(response),
-            ResponseOp::Later(_) => unreachable!("a kept response is complete"),
+            ResponseOp::Deferred(_) => unreachable!("a kept response is complete"),
         })
     }
 

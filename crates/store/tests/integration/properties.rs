@@ -5,7 +5,8 @@ use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use tenure_store::{
-    Command, Event, EventKind, KeyCommand, Limits, RangeRequest, Rejection, Response, Store, Unheard, check,
+    AppliedSummary, Command, Event, EventKind, KeyCommand, Limits, RangeRequest, Rejection, Response, Store,
+    check,
 };
 
 use crate::common::arbitrary::{command, range, usual_command};
@@ -61,16 +62,16 @@ proptest! {
     /// The state is the same whether the response is needed or not.
     #[test]
     fn state_is_the_same_whether_or_not_responses_are_built(commands in vec(command(), 0..60)) {
-        let [mut all, mut lazy, mut unheard] = [Store::new(), Store::new(), Store::new()];
+        let [mut all, mut lazy, mut silent] = [Store::new(), Store::new(), Store::new()];
         for (index, command) in (1..).zip(&commands) {
             let heard = all.apply(index, command);
             let later = lazy.apply_lazily(index, command);
             prop_assert_eq!(later.result.map(Response::settled), heard.result.clone().map(Ok));
-            let Unheard { result, revision, changes } = unheard.apply_without_response(index, command);
+            let AppliedSummary { result, revision, changes } = silent.apply_without_response(index, command);
             prop_assert_eq!((result, revision, changes), (heard.result.map(drop), heard.revision, heard.changes));
             prop_assert_eq!(lazy.state_hash(), all.state_hash());
-            prop_assert_eq!(unheard.state_hash(), all.state_hash());
-            unheard.check_invariants();
+            prop_assert_eq!(silent.state_hash(), all.state_hash());
+            silent.check_invariants();
         }
     }
 

@@ -223,7 +223,7 @@ fn a_read_that_is_put_off_shows_the_state_at_its_place() {
     let mut reads = 0;
     for (whole, later) in whole.responses.into_iter().zip(later.responses) {
         match (whole, later) {
-            (ResponseOp::Range(range), ResponseOp::Later(later)) => {
+            (ResponseOp::Range(range), ResponseOp::Deferred(later)) => {
                 assert!(later.select().expect("nothing is on disk").into_response() == range);
                 reads += 1;
             }
@@ -244,7 +244,7 @@ fn a_transaction_of_many_lists_is_applied_without_making_them() {
     let Ok(Response::Keys(KeyResponse::Txn(response))) = store.apply_lazily(10_002, &command).result else {
         panic!("a response")
     };
-    assert!(response.responses.iter().all(|op| matches!(op, ResponseOp::Later(_))));
+    assert!(response.responses.iter().all(|op| matches!(op, ResponseOp::Deferred(_))));
     assert_eq!(response.size_bytes(), usize::MAX);
 }
 

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included};
 
 use super::Violation;
-use crate::history::{ClientResponse, Operation, Outcome, Pair};
+use crate::history::{ClientResponse, KeyState, Operation, Outcome};
 
 const CHECKER: &str = "each revision is one change";
 
@@ -25,7 +25,7 @@ struct Changes<'h> {
     /// The revision that each operation created.
     revisions: BTreeMap<u64, i64>,
     /// The pair of each key from a revision on.
-    pairs: BTreeMap<(Key, i64), Pair>,
+    pairs: BTreeMap<(Key, i64), KeyState>,
     /// The revisions at which each key changed.
     changed: BTreeMap<Key, BTreeSet<i64>>,
 }
@@ -79,8 +79,8 @@ impl<'h> Changes<'h> {
         Ok(())
     }
 
-    fn learn_pair(&mut self, key: Key, pair: Pair, at_us: u64) -> Result<(), String> {
-        let Pair { writer, create_revision, mod_revision, version } = pair;
+    fn learn_pair(&mut self, key: Key, pair: KeyState, at_us: u64) -> Result<(), String> {
+        let KeyState { writer, create_revision, mod_revision, version } = pair;
         let Some(by) = self.by_id.get(&writer) else {
             return Err(format!("nobody of this group has written op {writer}"));
         };

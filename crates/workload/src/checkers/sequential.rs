@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use tenure_linear::{History, Model, Verdict, check};
 
 use super::Violation;
-use crate::history::{Ask, ClientResponse, Guard, KEYS, Operation, Outcome, Pair, Seen};
+use crate::history::{Ask, ClientResponse, Guard, KEYS, KeyState, Operation, Outcome, Seen};
 
 const CHECKER: &str = "linearizability";
 /// Many times what a correct group needs.
@@ -102,7 +102,7 @@ impl State {
         match (self.key(seen.key), seen.pair) {
             (None, None) => true,
             (None, Some(_)) | (Some(_), None) => false,
-            (Some(known), Some(Pair { writer, create_revision, mod_revision, version })) => {
+            (Some(known), Some(KeyState { writer, create_revision, mod_revision, version })) => {
                 known.writer == writer
                     && known.version == version
                     && is_same(known.create_revision, create_revision)

@@ -1,7 +1,7 @@
 //! Correct histories, and the violations that each checker must find in incorrect ones.
 
 use super::*;
-use crate::history::{Ask, Asker, ClientResponse, Guard, Outcome, Pair, Scope, Seen};
+use crate::history::{Ask, Asker, ClientResponse, Guard, KeyState, Outcome, Scope, Seen};
 
 /// A history under construction: time passes with each line.
 #[derive(Default)]
@@ -12,16 +12,16 @@ struct Books {
 }
 
 #[expect(clippy::unnecessary_wraps, reason = "keys are there or not, and this one is")]
-fn pair(writer: u64, mod_revision: i64) -> Option<Pair> {
-    Some(Pair { writer, create_revision: mod_revision, mod_revision, version: 1 })
+fn pair(writer: u64, mod_revision: i64) -> Option<KeyState> {
+    Some(KeyState { writer, create_revision: mod_revision, mod_revision, version: 1 })
 }
 
 /// The same key, written again.
-fn again(before: Option<Pair>, writer: u64, mod_revision: i64) -> Option<Pair> {
-    before.map(|before| Pair { writer, mod_revision, version: before.version + 1, ..before })
+fn again(before: Option<KeyState>, writer: u64, mod_revision: i64) -> Option<KeyState> {
+    before.map(|before| KeyState { writer, mod_revision, version: before.version + 1, ..before })
 }
 
-fn one(key: u8, pair: Option<Pair>) -> Vec<Seen> {
+fn one(key: u8, pair: Option<KeyState>) -> Vec<Seen> {
     vec![Seen { key, pair }]
 }
 
@@ -47,19 +47,19 @@ impl Books {
         operation.outcome = Outcome::Answered { response, at_us: self.now_us };
     }
 
-    fn put(&mut self, key: u8, before: Option<Pair>, revision: i64) -> u64 {
+    fn put(&mut self, key: u8, before: Option<KeyState>, revision: i64) -> u64 {
         let id = self.call(Ask::Put(key));
         self.told(id, revision, true, one(key, before));
         id
     }
 
-    fn get(&mut self, key: u8, pair: Option<Pair>, revision: i64) {
+    fn get(&mut self, key: u8, pair: Option<KeyState>, revision: i64) {
         let id = self.call(Ask::Get(Scope::One(key)));
         self.told(id, revision, false, one(key, pair));
     }
 
     /// On connection 99.
-    fn get_serializable(&mut self, key: u8, pair: Option<Pair>, revision: i64) {
+    fn get_serializable(&mut self, key: u8, pair: Option<KeyState>, revision: i64) {
         let id = self.call(Ask::Get(Scope::One(key)));
         let operation = &mut self.operations[id as usize];
         (operation.is_linearizable, operation.asker.connection) = (false, 99);

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use tenure_raft::{
-    AppendReply, Effect, Entry, EntryId, Envelope, Event, Fate, Index, Message, Node, NodeId, ReadId,
-    RoleKind, Snapshot, SnapshotChunk, Time, invariants,
+    AppendReply, Effect, Entry, EntryId, Envelope, Event, Index, Message, Node, NodeId, ProposalOutcome,
+    ReadId, RoleKind, Snapshot, SnapshotChunk, Time, invariants,
 };
 
 use super::{ClientResponse, Cluster, Happening, Image, Machine, Operation, Write};
@@ -250,11 +250,11 @@ impl Cluster {
     fn execute(&mut self, id: NodeId, entry: &Entry) {
         let server = self.server_mut(id);
         let result = server.machine.apply(entry);
-        for (fate, operation) in server.proposals.on_applied(entry.id) {
-            let response = match fate {
-                Fate::Committed => ClientResponse::Done(result.clone()),
-                Fate::NotCommitted => ClientResponse::NotDone,
-                Fate::Unknown => ClientResponse::Unknown,
+        for (outcome, operation) in server.proposals.on_applied(entry.id) {
+            let response = match outcome {
+                ProposalOutcome::Committed => ClientResponse::Done(result.clone()),
+                ProposalOutcome::NotCommitted => ClientResponse::NotDone,
+                ProposalOutcome::Unknown => ClientResponse::Unknown,
             };
             self.respond(operation, response);
         }

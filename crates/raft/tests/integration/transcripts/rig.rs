@@ -10,8 +10,8 @@ use std::fmt::Display;
 use bytes::Bytes;
 use tenure_raft::invariants::{check, check_step, summary};
 use tenure_raft::{
-    Configuration, Effect, Entry, EntryId, Envelope, Event, Fate, Index, Node, NodeId, Options, Pending,
-    ReadId, Restored, RoleKind, Snapshot, SnapshotChunk, Time, Write,
+    Configuration, Effect, Entry, EntryId, Envelope, Event, Index, Node, NodeId, Options, Pending,
+    ProposalOutcome, ReadId, Restored, RoleKind, Snapshot, SnapshotChunk, Time, Write,
 };
 
 use super::checks::{History, check_log_matching};
@@ -345,13 +345,13 @@ impl Rig {
         for entry in entries {
             self.history.on_apply(id, entry);
             self.server(id).machine.apply(entry);
-            for (fate, command) in self.server(id).pending.on_applied(entry.id) {
-                let fate = match fate {
-                    Fate::Committed => "committed",
-                    Fate::NotCommitted => "certainly not committed",
-                    Fate::Unknown => "unknown",
+            for (outcome, command) in self.server(id).pending.on_applied(entry.id) {
+                let outcome = match outcome {
+                    ProposalOutcome::Committed => "committed",
+                    ProposalOutcome::NotCommitted => "certainly not committed",
+                    ProposalOutcome::Unknown => "unknown",
                 };
-                self.say(LineKind::Event, id, format_args!("proposal {command}: {fate}"));
+                self.say(LineKind::Event, id, format_args!("proposal {command}: {outcome}"));
             }
         }
         let last = entries.last().expect("something is applied").id.index;

@@ -92,7 +92,7 @@ fn a_list_that_claims_to_be_long_is_refused_before_it_is_read() {
 #[test]
 fn invalid_index_term_time_or_kind_is_rejected() {
     for (index, term) in [(0, 1), (1, 0), (u64::MAX, 1), (1, Term::LIMIT.0 + 1)] {
-        assert_eq!(from_parts(index, term, 0, KIND_EMPTY, Bytes::new()), Err(RecordError::Place));
+        assert_eq!(from_parts(index, term, 0, KIND_EMPTY, Bytes::new()), Err(RecordError::InvalidId));
     }
     let late = ClusterTime::LIMIT.0 + 1;
     assert_eq!(from_parts(1, 1, late, KIND_EMPTY, Bytes::new()), Err(RecordError::Time));

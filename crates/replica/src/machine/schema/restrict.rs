@@ -17,7 +17,7 @@ pub(crate) fn restrict<'a>(
     out: &mut dyn Write,
     on_dropped: &mut dyn FnMut(&'a [u8]),
 ) -> io::Result<()> {
-    Copier { out, on_dropped }.copy(&mut value, &Place { shape: older, parent: None })
+    Copier { out, on_dropped }.copy(&mut value, &ShapePath { shape: older, parent: None })
 }
 
 struct Copier<'a, 'b> {
@@ -26,20 +26,20 @@ struct Copier<'a, 'b> {
 }
 
 /// A shape, and those that contain it.
-struct Place<'a> {
+struct ShapePath<'a> {
     shape: &'a Shape,
-    parent: Option<&'a Place<'a>>,
+    parent: Option<&'a ShapePath<'a>>,
 }
 
 impl<'a> Copier<'a, '_> {
-    fn copy(&mut self, input: &mut &'a [u8], place: &Place<'_>) -> io::Result<()> {
+    fn copy(&mut self, input: &mut &'a [u8], place: &ShapePath<'_>) -> io::Result<()> {
         let Shape { kind, children, .. } = place.shape;
         if let Some(above) = kind.strip_prefix('^').and_then(|above| above.parse().ok().filter(|&it| it > 0))
             && let Some(same) = std::iter::successors(Some(place), |place| place.parent).nth(above)
         {
             return self.copy(input, same);
         }
-        let inside = |shape| Place { shape, parent: Some(place) };
+        let inside = |shape| ShapePath { shape, parent: Some(place) };
         let (mut after_map, mut after_array) = (*input, *input);
         match (
             &**kind,
@@ -88,7 +88,7 @@ impl<'a> Copier<'a, '_> {
         }
     }
 
-    fn copy_fields(&mut self, input: &mut &'a [u8], place: &Place<'_>, count: u32) -> io::Result<()> {
+    fn copy_fields(&mut self, input: &mut &'a [u8], place: &ShapePath<'_>, count: u32) -> io::Result<()> {
         let mut kept = Vec::new();
         for _ in 0..count {
             let (start, key, value) = (*input, skip(input)?, skip(input)?);
@@ -100,7 +100,7 @@ impl<'a> Copier<'a, '_> {
         write_map_len(&mut self.out, kept.len() as u32)?;
         for (key, mut value, shape) in kept {
             self.out.write_all(key)?;
-            self.copy(&mut value, &Place { shape, parent: Some(place) })?;
+            self.copy(&mut value, &ShapePath { shape, parent: Some(place) })?;
         }
         Ok(())
     }

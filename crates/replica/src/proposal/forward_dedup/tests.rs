@@ -21,11 +21,11 @@ fn duplicate_forward_gets_the_outcome_of_the_first() {
     let mut forwards = leading();
     forwards.take(id(2), 10);
     forwards.refuse(id(2), 11, ForwardRefusal::NotLeader);
-    assert_eq!(forwards.fate(id(2), 9), Fate::Over);
-    assert_eq!(forwards.fate(id(2), 10), Fate::Taken);
-    assert_eq!(forwards.fate(id(2), 11), Fate::Refused(ForwardRefusal::NotLeader));
-    assert_eq!(forwards.fate(id(2), 12), Fate::New);
-    assert_eq!(forwards.fate(id(3), 10), Fate::New, "every member counts its own attempts");
+    assert_eq!(forwards.status(id(2), 9), ForwardStatus::Abandoned);
+    assert_eq!(forwards.status(id(2), 10), ForwardStatus::Appended);
+    assert_eq!(forwards.status(id(2), 11), ForwardStatus::Refused(ForwardRefusal::NotLeader));
+    assert_eq!(forwards.status(id(2), 12), ForwardStatus::New);
+    assert_eq!(forwards.status(id(3), 10), ForwardStatus::New, "every member counts its own attempts");
 }
 
 #[test]
@@ -35,11 +35,11 @@ fn only_forwards_of_the_latest_led_term_are_accepted() {
     assert!(!forwards.begin(Term(6), id(2), 1, 10));
     forwards.take(id(2), 10);
     forwards.lead(Term(5));
-    assert_eq!(forwards.fate(id(2), 10), Fate::Taken, "the same leadership");
+    assert_eq!(forwards.status(id(2), 10), ForwardStatus::Appended, "the same leadership");
     forwards.lead(Term(7));
     assert!(!forwards.begin(Term(5), id(2), 1, 10));
     assert!(forwards.begin(Term(7), id(2), 1, 10));
-    assert_eq!(forwards.fate(id(2), 10), Fate::New, "meant for another leader");
+    assert_eq!(forwards.status(id(2), 10), ForwardStatus::New, "meant for another leader");
 }
 
 #[test]
@@ -47,7 +47,7 @@ fn messages_of_an_earlier_start_are_dropped() {
     let mut forwards = leading();
     forwards.take(id(2), 10);
     assert!(forwards.begin(Term(5), id(2), 2, 1));
-    assert_eq!(forwards.fate(id(2), 10), Fate::New, "the second start counts from one again");
+    assert_eq!(forwards.status(id(2), 10), ForwardStatus::New, "the second start counts from one again");
     assert!(!forwards.begin(Term(5), id(2), 1, 10));
 }
 

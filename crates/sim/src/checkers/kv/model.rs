@@ -11,13 +11,13 @@ use tenure_store::{Caller, ClusterCommand, Command, KeyCommand, Rejection, SESSI
 
 use super::lease_model::{LeaseModel, Misplaced};
 use super::user_model::UserModel;
-use crate::workload::{self, Action, Content, MAX_KEYS, OperationId, Outcome, Pair, Seen, View};
+use crate::workload::{self, Action, Content, KeyState, MAX_KEYS, OperationId, Outcome, Seen, View};
 
 /// A key's state from a revision on: a key-value, or deleted.
 #[derive(Clone, Copy, Debug)]
 struct Change {
     revision: i64,
-    pair: Option<Pair>,
+    pair: Option<KeyState>,
 }
 
 /// All states of the store, in order.
@@ -178,7 +178,7 @@ impl Model {
                 Outcome::SwappedTwo { revision, succeeded, current: [current, None] }
             }
             Action::CompareSome { first, last, expected } => {
-                let there: Vec<Pair> = (first..=last).filter_map(|key| self.latest(key)).collect();
+                let there: Vec<KeyState> = (first..=last).filter_map(|key| self.latest(key)).collect();
                 let succeeded = match there[..] {
                     [] => expected.fits(None),
                     _ => there.iter().all(|&pair| expected.fits(Some(pair))),
@@ -215,7 +215,7 @@ impl Model {
                 Outcome::Deleted { revision: before + i64::from(previous.is_some()), previous }
             }
             Action::DeleteSome { first, last } => {
-                let deleted: Vec<Pair> = (first..=last).filter_map(|key| self.delete(key)).collect();
+                let deleted: Vec<KeyState> = (first..=last).filter_map(|key| self.delete(key)).collect();
                 Outcome::DeletedSome {
                     revision: before + i64::from(!deleted.is_empty()),
                     count: deleted.len() as i64,
@@ -237,7 +237,7 @@ impl Model {
     fn put(&mut self, key: u8, writer: Option<OperationId>) {
         let revision = self.revision() + 1;
         let old = self.latest(key);
-        let pair = Pair {
+        let pair = KeyState {
             writer: writer.or(old.map(|old| old.writer)).expect("a value is given, or there is one"),
             create_revision: old.map_or(revision, |old| old.create_revision),
             mod_revision: revision,
@@ -246,7 +246,7 @@ impl Model {
         self.keys[usize::from(key)].push(Change { revision, pair: Some(pair) });
     }
 
-    fn delete(&mut self, key: u8) -> Option<Pair> {
+    fn delete(&mut self, key: u8) -> Option<KeyState> {
         let previous = self.latest(key)?;
         let revision = self.revision() + 1;
         self.keys[usize::from(key)].push(Change { revision, pair: None });
@@ -261,11 +261,11 @@ impl Model {
         }
     }
 
-    fn latest(&self, key: u8) -> Option<Pair> {
+    fn latest(&self, key: u8) -> Option<KeyState> {
         self.keys[usize::from(key)].last()?.pair
     }
 
-    fn at(&self, key: u8, revision: i64) -> Option<Pair> {
+    fn at(&self, key: u8, revision: i64) -> Option<KeyState> {
         let changes = &self.keys[usize::from(key)];
         let after = changes.partition_point(|change| change.revision <= revision);
         changes.get(after.checked_sub(1)?)?.pair
@@ -306,7 +306,7 @@ impl Model {
     /// The state of `revision` shows all keys as they were at `old`.
     fn all_at(&self, revision: i64, old: i64) -> Seen {
         let at = |key| self.at(key, old).map(|pair| (key, pair));
-        let pairs: Vec<(u8, Pair)> = (0..MAX_KEYS).filter_map(at).collect();
+        let pairs: Vec<(u8, KeyState)> = (0..MAX_KEYS).filter_map(at).collect();
         Seen { revision, count: pairs.len() as i64, pairs, more: false }
     }
 

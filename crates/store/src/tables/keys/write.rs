@@ -8,7 +8,7 @@ use crate::garbage::Garbage;
 use crate::table::Applying;
 use crate::table::Responses;
 use crate::tables::keys::interval::Interval;
-use crate::tables::keys::read::deferred_range::{End, Later};
+use crate::tables::keys::read::deferred_range::{DeferredRange, End};
 use crate::tables::keys::read::range;
 use crate::tables::keys::record::{Change, Record, read_ahead};
 use crate::tables::keys::state::Keys;
@@ -81,7 +81,7 @@ impl<'a> Writer<'a> {
             Responses::All => Budget::UNLIMITED,
             // A value that cannot be read must not pause apply for the sake of a response.
             Responses::Small if request.sort_target == crate::SortTarget::Value => {
-                return Ok(ResponseOp::Later(self.later(request)));
+                return Ok(ResponseOp::Deferred(self.defer(request)));
             }
             Responses::Small => self.small,
             Responses::None => return Ok(ResponseOp::Range(RangeResponse::default())),
@@ -90,7 +90,7 @@ impl<'a> Writer<'a> {
             // A transaction with one large read probably has more, and each attempt would use up the rest of the
             // budget.
             self.small = Budget { keys: 0, bytes: 0 };
-            return Ok(ResponseOp::Later(self.later(request)));
+            return Ok(ResponseOp::Deferred(self.defer(request)));
         };
         let response = selection.into_response();
         self.small.keys = self.small.keys.saturating_sub(response.count as usize);
@@ -98,8 +98,8 @@ impl<'a> Writer<'a> {
         Ok(ResponseOp::Range(response))
     }
 
-    fn later(&mut self, request: &RangeRequest) -> Later {
-        Later::new(self.end.get_or_insert_default().clone(), self.next_revision(), request.clone())
+    fn defer(&mut self, request: &RangeRequest) -> DeferredRange {
+        DeferredRange::new(self.end.get_or_insert_default().clone(), self.next_revision(), request.clone())
     }
 
     /// The transaction has made all its changes: its deferred reads can be done from now on.

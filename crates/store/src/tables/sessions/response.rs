@@ -170,7 +170,7 @@ fn operation(response: &ResponseOp, out: &mut Vec<u8>) {
             put_list(&response.kvs, out, pair);
         }
         // Large reads are put off.
-        ResponseOp::Later(_) => fill(out),
+        ResponseOp::Deferred(_) => fill(out),
     }
 }
 

@@ -101,7 +101,7 @@ pub(crate) fn txn(response: &TxnResponse) -> String {
 fn op(response: &ResponseOp) -> String {
     match response {
         ResponseOp::Range(response) => range(response),
-        ResponseOp::Later(later) => range(&later.select().expect("nothing is on disk").into_response()),
+        ResponseOp::Deferred(later) => range(&later.select().expect("nothing is on disk").into_response()),
         ResponseOp::Put(response) => put(response),
         ResponseOp::DeleteRange(response) => delete_range(response),
         ResponseOp::Txn(response) => txn(response),

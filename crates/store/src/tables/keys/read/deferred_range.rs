@@ -19,14 +19,14 @@ pub(crate) type End = Arc<OnceLock<(Keys, Revision)>>;
 
 /// A deferred read.
 #[derive(Clone)]
-pub struct Later {
+pub struct DeferredRange {
     end: End,
     /// The read sees the changes before this one.
     position: Revision,
     request: RangeRequest,
 }
 
-impl Later {
+impl DeferredRange {
     /// The revisions of the request must have been checked.
     pub(crate) fn new(end: End, position: Revision, request: RangeRequest) -> Self {
         Self { end, position, request }
@@ -50,18 +50,18 @@ impl Later {
     }
 }
 
-impl fmt::Debug for Later {
+impl fmt::Debug for DeferredRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut shown = f.debug_struct("Later");
+        let mut shown = f.debug_struct("DeferredRange");
         shown.field("position", &self.position).field("request", &self.request).finish_non_exhaustive()
     }
 }
 
 /// Equal if they have the same response.
-impl PartialEq for Later {
+impl PartialEq for DeferredRange {
     fn eq(&self, other: &Self) -> bool {
         self.select().map(Selection::into_response) == other.select().map(Selection::into_response)
     }
 }
 
-impl Eq for Later {}
+impl Eq for DeferredRange {}

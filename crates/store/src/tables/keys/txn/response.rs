@@ -1,6 +1,6 @@
 //! The responses to transactions.
 
-use crate::tables::keys::read::deferred_range::Later;
+use crate::tables::keys::read::deferred_range::DeferredRange;
 use crate::tables::keys::response::{DeleteRangeResponse, PutResponse, RangeResponse};
 use crate::{HasValues, Value, ValueError};
 
@@ -21,7 +21,7 @@ pub enum ResponseOp {
     /// To a read.
     Range(RangeResponse),
     /// To a deferred read: see [`crate::Store::apply_lazily`].
-    Later(Later),
+    Deferred(DeferredRange),
     /// To a put.
     Put(PutResponse),
     /// To a delete.
@@ -48,7 +48,7 @@ impl HasValues for TxnResponse {
         for response in &mut self.responses {
             match response {
                 ResponseOp::Range(response) => response.for_each_value(visit),
-                ResponseOp::Later(_) => {}
+                ResponseOp::Deferred(_) => {}
                 ResponseOp::Put(response) => response.for_each_value(visit),
                 ResponseOp::DeleteRange(response) => response.for_each_value(visit),
                 ResponseOp::Txn(response) => response.for_each_value(visit),
@@ -60,7 +60,7 @@ impl HasValues for TxnResponse {
 impl ResponseOp {
     fn settled(self) -> Result<ResponseOp, ValueError> {
         Ok(match self {
-            ResponseOp::Later(later) => ResponseOp::Range(later.select()?.into_response()),
+            ResponseOp::Deferred(deferred) => ResponseOp::Range(deferred.select()?.into_response()),
             ResponseOp::Txn(response) => ResponseOp::Txn(response.settled()?),
             ResponseOp::Range(_) | ResponseOp::Put(_) | ResponseOp::DeleteRange(_) => self,
         })
@@ -69,7 +69,7 @@ impl ResponseOp {
     fn size_bytes(&self) -> usize {
         match self {
             ResponseOp::Range(response) => response.size_bytes(),
-            ResponseOp::Later(_) => usize::MAX,
+            ResponseOp::Deferred(_) => usize::MAX,
             ResponseOp::Put(response) => response.size_bytes(),
             ResponseOp::DeleteRange(response) => response.size_bytes(),
             ResponseOp::Txn(response) => response.size_bytes(),
