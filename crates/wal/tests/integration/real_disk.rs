@@ -1,16 +1,12 @@
 //! The same log on the disk of the operating system.
-#![expect(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "these tests look at real files, and one at a clock"
-)]
+#![expect(clippy::disallowed_methods, reason = "these tests look at real files")]
 
 use std::path::Path;
 
 use tenure_disk::RealDisk;
 use tenure_wal::{Options, Wal};
 
-use crate::common::{Model, Op, Pair, SMALL, hard_state, record};
+use crate::common::{Model, Op, Pair, SMALL};
 
 fn pair(path: &Path, model: Model) -> Pair<RealDisk> {
     let disk = RealDisk::open(path).expect("the directory is free");
@@ -78,41 +74,4 @@ fn segments_have_their_full_size_from_the_start() {
     assert_eq!(metadata.len(), 3 << 20);
     let blocks = std::os::unix::fs::MetadataExt::blocks(&metadata);
     assert!(blocks * 512 >= 3 << 20, "the space is taken, not only promised: {blocks} blocks");
-}
-
-/// `cargo test -p tenure-wal --release --test integration -- real_disk --ignored --nocapture`
-#[test]
-#[ignore = "prints figures of this machine's disk; TMPDIR chooses which disk"]
-fn figures_of_append_and_sync() {
-    for (entries, data_bytes) in [(1, 256), (64, 256), (256, 256), (1, 1 << 20)] {
-        let directory = tempfile::tempdir().expect("a directory");
-        let disk = RealDisk::open(directory.path()).expect("the directory is free");
-        let (mut wal, _) = Wal::open(disk, Options::default()).expect("nothing fails");
-        wal.append(Some(hard_state(1, 1)), &[]).expect("nothing fails");
-        let rounds = 200;
-        let mut times = Vec::new();
-        for _ in 0..rounds {
-            let first_index = wal.last().index + 1;
-            let data = vec![7; data_bytes];
-            let batch: Vec<_> =
-                (0..entries).map(|place| record(first_index + place, 1, data.clone())).collect();
-            let start = std::time::Instant::now();
-            wal.append(None, &batch).expect("nothing fails");
-            wal.sync().expect("nothing fails");
-            times.push(start.elapsed());
-        }
-        times.sort_unstable();
-        let total: std::time::Duration = times.iter().sum();
-        println!(
-            "{entries:>4} entries of {data_bytes:>7} bytes: median {:>8.1?}, 99% {:>8.1?}, {:>9.0} entries/s",
-            times[rounds / 2],
-            times[rounds * 99 / 100],
-            (entries * rounds as u64) as f64 / total.as_secs_f64(),
-        );
-        drop(wal);
-        let disk = RealDisk::open(directory.path()).expect("the directory is free");
-        let start = std::time::Instant::now();
-        let (_, recovered) = Wal::open(disk, Options::default()).expect("sound");
-        println!("     opened with {} entries in {:?}", recovered.entries.len(), start.elapsed());
-    }
 }
