@@ -4,6 +4,7 @@ A pod is a process with an address of its own on loopback, and a volume is a dir
 """
 
 import json
+import os
 import re
 import shutil
 import ssl
@@ -42,7 +43,7 @@ def define(kind):
 
 def render(settings, *flags):
     """The objects of a release by kind, as the server would store them."""
-    words = ["helm", "template", "db", "packaging/helm/tenure", "--set", f"{SETTINGS},{settings}", *flags]
+    words = ["helm", "template", "db", os.environ["CHART"], "--set", f"{SETTINGS},{settings}", *flags]
     objects = {}
     for text in subprocess.run(words, check=True, capture_output=True, text=True).stdout.split("\n---\n"):
         version, kind = (re.search(rf"^{key}: (\S+)", text, re.M)[1] for key in ("apiVersion", "kind"))
