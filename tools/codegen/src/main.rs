@@ -62,7 +62,9 @@ fn without_routers(mut code: &str) -> String {
         let (before, rest) = code.split_at(at + code[at..].find("\n    }\n").expect("the trait ends") + 6);
         let (router, after) = rest.split_at(rest.find("\n}\n").expect("the module ends"));
         let name = router.lines().find(|line| line.contains("const SERVICE_NAME")).expect("it has a name");
-        kept.extend([before, "\n", name]);
+        // The trait's comment refers to its router.
+        let (before, comment) = before.rsplit_once(" for use with ").expect("the trait has a comment");
+        kept.extend([before, &comment[comment.find('.').expect("a sentence")..], "\n", name]);
         code = after;
     }
     kept + code

@@ -1131,7 +1131,7 @@ pub mod kv_server {
         clippy::double_must_use,
     )]
     use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with KvServer.
+    /// Generated trait containing gRPC methods that should be implemented.
     #[async_trait]
     pub trait Kv: std::marker::Send + std::marker::Sync + 'static {
         async fn range(
@@ -1294,7 +1294,7 @@ pub mod watch_server {
         clippy::double_must_use,
     )]
     use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with WatchServer.
+    /// Generated trait containing gRPC methods that should be implemented.
     #[async_trait]
     pub trait Watch: std::marker::Send + std::marker::Sync + 'static {
         /// Server streaming response type for the Watch method.
@@ -1527,7 +1527,7 @@ pub mod lease_server {
         clippy::double_must_use,
     )]
     use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with LeaseServer.
+    /// Generated trait containing gRPC methods that should be implemented.
     #[async_trait]
     pub trait Lease: std::marker::Send + std::marker::Sync + 'static {
         async fn lease_grant(
@@ -1789,7 +1789,7 @@ pub mod cluster_server {
         clippy::double_must_use,
     )]
     use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with ClusterServer.
+    /// Generated trait containing gRPC methods that should be implemented.
     #[async_trait]
     pub trait Cluster: std::marker::Send + std::marker::Sync + 'static {
         async fn member_add(
@@ -2105,7 +2105,7 @@ pub mod maintenance_server {
         clippy::double_must_use,
     )]
     use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with MaintenanceServer.
+    /// Generated trait containing gRPC methods that should be implemented.
     #[async_trait]
     pub trait Maintenance: std::marker::Send + std::marker::Sync + 'static {
         async fn alarm(
@@ -2852,7 +2852,7 @@ pub mod auth_server {
         clippy::double_must_use,
     )]
     use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with AuthServer.
+    /// Generated trait containing gRPC methods that should be implemented.
     #[async_trait]
     pub trait Auth: std::marker::Send + std::marker::Sync + 'static {
         async fn auth_enable(

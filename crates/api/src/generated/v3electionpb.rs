@@ -278,7 +278,7 @@ pub mod election_server {
         clippy::double_must_use,
     )]
     use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with ElectionServer.
+    /// Generated trait containing gRPC methods that should be implemented.
     #[async_trait]
     pub trait Election: std::marker::Send + std::marker::Sync + 'static {
         /// Waits until the caller leads.

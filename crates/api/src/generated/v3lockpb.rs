@@ -157,7 +157,7 @@ pub mod lock_server {
         clippy::double_must_use,
     )]
     use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with LockServer.
+    /// Generated trait containing gRPC methods that should be implemented.
     #[async_trait]
     pub trait Lock: std::marker::Send + std::marker::Sync + 'static {
         /// Waits until the lock is the caller's.
