@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_status_carries_code_and_text_and_finds_its_error_again() {
+    fn errors_round_trip_through_grpc_status() {
         for error in ApiError::ALL.iter().copied() {
             let status = Status::from(error);
             assert_eq!((status.code(), status.message()), (error.code(), error.message()));

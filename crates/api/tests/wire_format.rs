@@ -77,7 +77,7 @@ fn add_service(declarations: &mut Declarations, service: &ServiceDescriptorProto
 }
 
 #[test]
-fn everything_declared_is_declared_as_in_etcd() {
+fn proto_declarations_match_etcd() {
     let of_etcd = of_etcd();
     let of_ours = of_ours();
     assert!(of_ours.len() > 40, "only {} declarations were found", of_ours.len());

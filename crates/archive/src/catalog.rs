@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_is_a_base_and_the_log_that_follows_it_without_a_hole() {
+    fn range_is_a_base_snapshot_and_the_contiguous_log_after_it() {
         let log = [(5, 20), (22, 25), (20, 30), (30, 30), (40, 50), (60, 70)];
         assert_eq!(
             spans(&catalog(&[(&[10, 30, 35, 60, 80], &log)])),
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn the_state_before_a_hole_is_not_the_latest() {
+    fn restoring_latest_fails_if_the_log_has_a_gap() {
         let found = catalog(&[(&[10], &[(10, 20), (30, 40)])]).find(None, Target::Latest).map(drop);
         assert!(
             matches!(found, Err(ArchiveError::NotCovered { before: Some(before), .. }) if before.point.index == 20)
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn the_parts_of_a_failed_upload_expire_also_before_any_has_succeeded() {
+    fn parts_of_failed_uploads_expire_even_without_a_complete_base() {
         let part = |index| Name(Timeline(0), Object::Part { index, time: Timestamp(index), number: 0 });
         let catalog = Catalog::new([5, 6, 7].map(|index| (part(index).to_string(), 1)));
         assert_eq!(

@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn every_change_of_an_object_or_its_name_is_noticed() {
+    fn tampering_with_an_object_or_its_name_is_detected() {
         for encryption in [keys("a"), Encryption::none()] {
             let object = encryption.seal("name", [7; _], b"a secret");
             assert_eq!(encryption.open("name", object.clone()).expect("it is intact").0, "a secret");

@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn higher_values_stand_higher_and_larger_loads_further_right() {
+    fn chart_axes_increase_upwards_and_to_the_right() {
         let line = Line { name: "p50", points: vec![(1000.0, 0.5), (2000.0, 5.0), (4000.0, 50.0)] };
         let chart = Chart { title: "puts".to_owned(), across: "a second", up: "ms", lines: vec![line] };
         let scale = Scale::new(&chart.lines);
@@ -145,14 +145,14 @@ mod tests {
     }
 
     #[test]
-    fn a_chart_without_points_is_still_a_picture() {
+    fn empty_chart_renders() {
         let chart = Chart { title: String::new(), across: "", up: "", lines: Vec::new() };
         let svg = chart.svg();
         assert!(!svg.contains("NaN") && !svg.contains("inf"), "{svg}");
     }
 
     #[test]
-    fn steps_are_round() {
+    fn axis_steps_are_round_numbers() {
         for (least, step) in
             [(0.3, 1.0), (1.0, 1.0), (3.0, 5.0), (6.0, 10.0), (1666.0, 2000.0), (30_000.0, 50_000.0)]
         {

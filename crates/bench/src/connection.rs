@@ -336,7 +336,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_method_stands_at_its_number() {
+    fn request_heads_are_indexed_by_rpc() {
         let heads = heads("localhost:2379").expect("a CA");
         for rpc in Rpc::ALL {
             assert_eq!(heads[rpc as usize].uri().path(), rpc.path());
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_are_split_where_they_end() {
+    fn grpc_messages_are_split_at_frame_boundaries() {
         let mut buffer = Bytes::from_static(b"\0\0\0\0\x02ab\0\0\0\0\0\0\0\0\0\x03x");
         assert_eq!(split_message(&mut buffer).as_deref(), Some(&b"ab"[..]));
         assert_eq!(split_message(&mut buffer).as_deref(), Some(&b""[..]));

@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn as_many_are_due_as_the_rate_says() {
+    fn arrivals_follow_the_configured_rate() {
         for per_second in [1, 3, 999, 10_000, 12_345, 1_000_000] {
             let arrivals = Arrivals { began: Instant::now(), per_second };
             assert_eq!(arrivals.at(0), arrivals.began);
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_client_that_was_held_up_finds_every_request_that_fell_due() {
+    async fn stalled_client_skips_no_scheduled_request() {
         let load = async {
             let pace = Pace::start(Some(1000)).expect("the system has timers");
             let first = pace.turn().await.expect("the load goes on");
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_due_at_the_end_is_still_handed_out() {
+    async fn overdue_requests_are_still_sent_after_the_end() {
         let load = async {
             let pace = Pace::start(Some(1000)).expect("the system has timers");
             let first = pace.turn().await.expect("the load goes on");

@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_person_reads_rates_latencies_processors_and_errors() {
+    fn text_report_has_rates_latencies_cpu_and_errors() {
         let expected = "\
 put: clients 4, value bytes 64-256, connections 8, endpoints 2
   done            1000 in 2.00 s

@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn it_fires_at_the_moment_and_not_before() {
+    async fn timer_never_fires_early() {
         let mut timer = Timer::new().expect("the system has timers");
         let began = Instant::now();
         for number in 1..=20 {

@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn user_and_system_time_are_found_behind_any_name() {
+    fn cpu_ticks_are_parsed_despite_parentheses_in_the_process_name() {
         let stat = "42 (a) b (c) S 1 42 42 0 -1 4194560 100 0 0 0 17 25 3 4 20 0 9 0 100 0 0";
         assert_eq!(ticks(stat), Some(42));
     }

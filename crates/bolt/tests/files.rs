@@ -46,7 +46,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn what_is_written_is_read(first in contents(600), second in contents(3)) {
+    fn written_file_round_trips(first in contents(600), second in contents(3)) {
         let file = written(&first, &second);
         prop_assert_eq!(pairs(&file, "first"), Ok(first.clone()));
         prop_assert_eq!(pairs(&file, "second"), Ok(second.clone()));
@@ -67,7 +67,7 @@ proptest! {
     }
 
     #[test]
-    fn damage_is_no_panic(
+    fn a_corrupt_file_does_not_panic(
         first in contents(200),
         damage in vec((any::<prop::sample::Index>(), any::<u8>()), 1..20),
         cut in any::<prop::sample::Index>(),
@@ -89,7 +89,7 @@ proptest! {
 
 /// All values are made to last until the end of their page: together they are then far larger than the file.
 #[test]
-fn pairs_that_overlap_are_damage() {
+fn overlapping_pairs_are_reported_as_corruption() {
     let pairs = (0..30_u8).map(|number| (vec![number], vec![7; 100]));
     let mut file = written(&pairs.collect(), &Contents::new()).to_vec();
     // A page has its kind and the number of its elements at 8, the elements from 16 on: flags, position, lengths of key and value.

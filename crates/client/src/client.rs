@@ -288,7 +288,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_prefix_ends_before_the_next_one() {
+    fn end_of_prefix_increments_the_last_byte() {
         assert_eq!(end_of_prefix(b"a/"), "a0");
         assert_eq!(end_of_prefix(b"a\xff"), "b");
         assert_eq!(end_of_prefix(b"\xff"), "\0");
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_invalid_endpoint_is_named() {
+    async fn error_names_the_invalid_endpoint() {
         let refused = Client::new(["not an address"]).expect_err("it has spaces");
         assert!(matches!(refused, ClientError::Endpoint(which) if which == "not an address"));
     }

@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_own_page_is_admitted() {
+    fn only_same_origin_requests_are_admitted() {
         let names = OwnNames::at(7);
         for (headers, is_admitted) in [
             (vec![("host", "127.0.0.1:7")], true),

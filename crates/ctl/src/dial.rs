@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_endpoint_decides_for_those_without_a_scheme() {
+    fn endpoints_without_a_scheme_use_that_of_the_first() {
         for (endpoints, is_encrypted) in [("https://a:1,b:1", true), ("http://a:1,b:1", false)] {
             let command = Options::augment_args(clap::Command::new("ctl"));
             let options =

@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn endpoints_without_a_certificate_are_left_out() {
+    fn discovered_plaintext_endpoints_are_ignored_unless_insecure() {
         let endpoints = ["https://a:1", "http://a:2"].map(str::to_owned).to_vec();
         let mut options = DiscoveryOptions { domain: "a.test".to_owned(), ..DiscoveryOptions::default() };
         assert_eq!(options.trusted(endpoints.clone()), ["https://a:1"]);

@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_have_units_but_for_zero() {
+    fn nonzero_durations_require_a_unit() {
         for (text, ns) in [
             ("0", 0),
             ("-0", 0),

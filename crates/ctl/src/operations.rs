@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn arguments_that_do_not_go_together_are_refused_in_etcdctls_words() {
+    fn conflicting_arguments_fail_with_etcdctl_messages() {
         for (failure, message) in [
             (get_request(&[]).expect_err("no key"), "get command needs one argument as key"),
             (get_request(&["a", "b", "--prefix"]).expect_err("two"), "too many arguments"),

@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn every_option_has_its_variables() {
+    fn every_option_has_environment_variables() {
         let options = Options::augment_args(Command::new("options"));
         let ids: BTreeSet<_> = options.get_arguments().map(|option| option.get_id().to_string()).collect();
         let known: BTreeSet<_> = ENVIRONMENT.iter().map(|(id, _)| (*id).to_owned()).collect();
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn our_variable_comes_before_etcdctls() {
+    fn tenure_variables_override_etcdctl_variables() {
         let variable_of_endpoints = |set: &[&str]| {
             let definition = with_variables(definition(), &|variable| set.contains(&variable));
             let get = definition.find_subcommand("get").expect("the subcommand");

@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_quoted_reads_back() {
+    fn quoting_round_trips() {
         let all_bytes: Vec<u8> = (0..=255).collect();
         for bytes in [&all_bytes[..], "é\u{301}\u{ad}\u{e0001}\u{10ffff}".as_bytes(), b""] {
             let text = format!("{} rest", quote(bytes));

@@ -344,7 +344,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn invalid_hosts_are_skipped_and_a_failure_is_named() {
+    fn invalid_hosts_are_skipped_and_failures_are_reported() {
         let resolver = serve(|name| match name {
             "x.test" => Answer::Records(vec![(0, 0, 1, "a,b=http://c"), (0, 0, 2, "a")]),
             _ => Answer::Failure,

@@ -47,7 +47,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_of_the_reserve_is_kept_for_the_next_start() {
+    fn remaining_reserve_is_kept_for_the_next_start() {
         let disk = MemoryDisk::new();
         keep_space(&disk).expect("there is space");
         for start in 1..=10 {
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_file_is_replaced_on_a_disk_that_others_have_filled() {
+    fn reserve_allows_replacing_a_small_file_on_a_full_disk() {
         let disk = MemoryDisk::new();
         keep_space(&disk).expect("there is space");
         replace(&disk, b"old").expect("there is space");
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_finished_is_removed() {
+    fn leftover_temporary_files_are_removed() {
         let disk = MemoryDisk::new();
         for name in ["file", "file.new", "other.new"] {
             disk.place(name, b"");

@@ -19,7 +19,7 @@ fn a_second_process_is_refused() {
 }
 
 #[test]
-fn the_directory_is_for_this_user_only() {
+fn directory_has_owner_only_permissions() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("log");
     let disk = RealDisk::open(&path).expect("the directory is free");

@@ -23,7 +23,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_versions_are_those_of_the_api() {
+    fn storage_version_matches_the_api_version() {
         assert_eq!(storage_version(None), STORAGE_VERSION);
         assert_eq!(API_VERSION.rsplit_once('.').map(|it| it.0), STORAGE_VERSION.strip_suffix(".0"));
     }

@@ -181,7 +181,7 @@ mod tests {
     use crate::script;
 
     #[test]
-    fn the_page_is_told_which_interventions_are_only_for_raft() {
+    fn list_of_raft_only_interventions_matches_what_is_rejected() {
         let one_of_each = [
             "crash n1",
             "power n1",

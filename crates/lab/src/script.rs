@@ -439,7 +439,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_step_is_named_with_the_reason() {
+    fn error_for_an_invalid_step_names_the_step_and_the_reason() {
         for (text, why) in [
             ("1 crash n4", "there is no member n4"),
             ("1 crash n0", "there is no member n0"),

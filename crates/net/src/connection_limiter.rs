@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_with_as_many_connections_keep_those_in_use() {
+    fn active_connections_are_not_evicted_when_hosts_have_equal_shares() {
         let limiter = Arc::new(ConnectionLimiter::default());
         let mut connections: Vec<_> = (1..=10).flat_map(|from| connect(&limiter, from, 8, true)).collect();
         assert!(!limiter.evict_for(Some(host(11))));

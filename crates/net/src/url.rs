@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn host_and_port_are_understood_and_nothing_else_is() {
+    fn only_host_and_port_urls_are_accepted() {
         for (good, host, port) in [
             ("http://127.0.0.1:2379", "127.0.0.1", 2379),
             ("http://localhost:1", "localhost", 1),
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn what_follows_the_scheme_is_the_path_of_a_socket() {
+    fn unix_urls_parse_as_socket_paths() {
         for (good, path, host) in [
             ("unix://localhost:2379", "localhost:2379", "localhost"),
             ("unix:///run/tenure.sock", "/run/tenure.sock", "tenure.sock"),
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn one_url_has_one_text() {
+    fn urls_are_normalized() {
         for (text, written) in
             [(" http://a:1\t", "http://a:1"), ("HTTP://A:1", "http://A:1"), ("http://a:1#", "http://a:1")]
         {

@@ -366,13 +366,13 @@ fn any_handshake_reply() -> impl Strategy<Value = HandshakeReply> {
 
 proptest! {
     #[test]
-    fn messages_come_back_as_they_went(message in any_message()) {
+    fn messages_round_trip(message in any_message()) {
         let frame = only_frame(&encoded(&message));
         prop_assert_eq!(decode_frame(frame), Ok(Frame::Message(message)));
     }
 
     #[test]
-    fn lists_of_members_come_back_as_they_went(members in any_members(), versions in any_versions()) {
+    fn member_lists_round_trip(members in any_members(), versions in any_versions()) {
         let mut out = BytesMut::new();
         encode_members(&members, &mut out).expect("it is short");
         prop_assert_eq!(decode_frame(only_frame(&out)), Ok(Frame::Members(members)));
@@ -382,7 +382,7 @@ proptest! {
     }
 
     #[test]
-    fn handshakes_come_back_as_they_went(handshake in any_handshake(), reply in any_handshake_reply()) {
+    fn handshakes_round_trip(handshake in any_handshake(), reply in any_handshake_reply()) {
         let mut out = BytesMut::new();
         encode_handshake(&handshake, &mut out);
         encode_handshake_reply(&reply, &mut out);
@@ -422,7 +422,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_a_message_or_an_error(bytes in vec(any::<u8>(), 0..300)) {
+    fn decoding_arbitrary_bytes_never_panics(bytes in vec(any::<u8>(), 0..300)) {
         // It must not panic; that is all.
         let _ = decode_frame(bytes.clone().into());
         let mut decoder = FrameDecoder::new();
@@ -433,7 +433,7 @@ proptest! {
     }
 
     #[test]
-    fn a_damaged_message_is_a_message_or_an_error(
+    fn decoding_a_corrupt_message_never_panics(
         message in any_message(),
         damage in vec((any::<Choice>(), any::<u8>()), 1..4),
         cut in any::<Choice>(),
@@ -452,7 +452,7 @@ proptest! {
 }
 
 #[test]
-fn a_frame_that_claims_four_gibibytes_is_refused_before_anything_is_set_aside() {
+fn oversized_frame_is_rejected_before_allocation() {
     let mut decoder = FrameDecoder::new();
     decoder.accept_messages();
     decoder.push(&u32::MAX.to_be_bytes());
@@ -505,7 +505,7 @@ fn a_message_that_is_too_long_is_not_sent() {
 
 proptest! {
     #[test]
-    fn texts_that_are_too_long_for_a_handshake_are_cut(handshake in any_handshake()) {
+    fn oversized_handshake_fields_are_truncated(handshake in any_handshake()) {
         let (short, long) = ("http://h:1".to_owned(), "é".repeat(MAX_HANDSHAKE_BYTES));
         let mut out = BytesMut::new();
         encode_handshake(&Handshake { peer_urls: vec![short.clone(), long.clone(), short.clone()], ..handshake.clone() }, &mut out);
@@ -618,7 +618,7 @@ fn invalid_log_slices_are_rejected() {
 }
 
 #[test]
-fn groups_cannot_hide_a_long_list_from_the_count() {
+fn protobuf_groups_are_rejected() {
     // A group (wire types 3 and 4), which this protocol does not use.
     let mut bytes = BytesMut::new();
     bytes.put_slice(&[15 << 3 | 3, 15 << 3 | 4]);

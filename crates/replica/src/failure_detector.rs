@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_punctual_leader_is_suspected_once_after_three_heartbeats() {
+    fn regular_leader_is_suspected_once_after_three_missed_heartbeats() {
         let mut detector = after([100, 200]);
         detector.hear(ms(500), member(2));
         assert_eq!([549, 550].map(|time| detector.suspect(ms(time))), [None, Some(member(1))]);
@@ -129,13 +129,13 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_was_late_gets_more_time_until_that_is_forgotten() {
+    fn late_heartbeat_raises_the_timeout_temporarily() {
         assert_eq!(after([100, 300, 400]).deadline(), ms(1000));
         assert_eq!(after((2..=7000).map(|beat| beat * 100)).deadline(), ms(700_350));
     }
 
     #[test]
-    fn an_early_silence_is_soon_forgotten_and_a_later_one_is_not() {
+    fn missed_heartbeat_is_forgotten_sooner_right_after_startup() {
         let missing = |missed: u64| {
             let beats = (1..missed + 20).filter(|&beat| beat != missed);
             after(beats.map(|beat| beat * 100)).deadline().since_us(ms((missed + 19) * 100))

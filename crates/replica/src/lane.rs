@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_former_leaders_entries_hold_nobody_up() {
+    fn queued_appends_of_an_earlier_term_are_dropped() {
         let mut lane = Lane::new(BOUNDS);
         assert_eq!(lane.push(Time(0), append(1, 10)), None);
         assert_eq!(lane.push(Time(0), append(2, 10)), None);

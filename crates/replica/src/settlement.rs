@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_is_not_a_witness() {
+    fn states_with_the_same_origin_count_once() {
         assert_eq!(chosen(&[(1, 7, 0), (1, 7, 0)], false), Some((1, false)));
         assert_eq!(chosen(&[(1, 7, 0), (1, 7, 0), (3, 8, 0)], false), Some((1, false)));
         assert_eq!(chosen(&[(1, 7, 0), (1, 7, 0), (1, 7, 0)], false), Some((1, true)), "nobody can object");

@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn names_are_as_good_as_the_addresses_that_they_stand_for() {
+    async fn advertised_urls_are_checked_against_the_initial_cluster() {
         let founders = |url: &str| InitialCluster {
             members: BTreeMap::from([("a".to_owned(), vec![url.parse().expect("a URL")])]),
             token: String::new(),

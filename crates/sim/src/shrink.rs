@@ -223,7 +223,7 @@ mod tests {
     use crate::checkers::Violation;
 
     #[test]
-    fn settings_are_read_as_they_are_written() {
+    fn settings_round_trip_and_apply_to_the_plan() {
         let setting: Setting = "partition-ms=250".parse().unwrap();
         assert_eq!(setting.to_string(), "partition-ms=250");
         let mut plan = Plan::of_seed(1);

@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_the_checksum_of_both_parts() {
+    fn combined_crc_equals_the_crc_of_the_concatenation() {
         let bytes: Vec<u8> = (0..70_000_u32).map(|number| (number % 251) as u8).collect();
         for at in [0, 1, 4_464, 69_487, 69_999, 70_000] {
             let (first, second) = bytes.split_at(at);

@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn options_stand_before_or_after_the_command() {
+    fn options_may_come_before_or_after_the_command() {
         for words in [
             "tenure --endpoints 127.0.0.1:1 put -w json k v",
             "tenure put k v --endpoints=127.0.0.1:1 --write-out json",
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flag_may_say_true_or_false() {
+    fn boolean_flags_accept_true_or_false() {
         for (words, expected) in [
             ("tenure get k --prefix", true),
             ("tenure get k --prefix=true", true),
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_and_values_may_be_of_any_letters() {
+    fn keys_and_values_may_be_non_ascii() {
         let Ok(Command::Client(ClientCommand::Put(put))) = parse_words("tenure put é=w ü=true") else {
             panic!("not a put");
         };
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn the_version_is_etcds_and_ours() {
+    fn version_output_has_etcd_and_tenure_versions() {
         for words in [
             "tenure --version",
             "tenure -version",
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn etcdctls_names_lead_to_the_same_commands() {
+    fn etcdctl_command_names_are_accepted() {
         for (words, same) in [
             ("tenure endpoint status --cluster", "Endpoint(Status"),
             ("tenure endpoint --cluster hashkv --rev 7", "Endpoint(Hash"),

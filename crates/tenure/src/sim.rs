@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replay_names_what_was_changed() {
+    fn the_replay_command_includes_overrides() {
         let arguments = parse("sim --seeds 5 --members 3 --mix typical").unwrap();
         let replay = arguments.changes.replay(17);
         assert_eq!(replay, "cargo run --release -- sim --seed 17 --trace --mix typical --members 3");
@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn every_seed_is_played_once_on_however_many_threads() {
+    fn every_seed_runs_once_with_any_number_of_threads() {
         let arguments = parse("sim --from 40 --seeds 7 --seconds 5 --mix calm").unwrap();
         let on_three = play_on_threads(&arguments, 40, 7, 3, Instant::now());
         let on_one = play_on_threads(&arguments, 40, 7, 1, Instant::now());

@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn exponential_draws_have_the_mean_asked_for() {
+    fn exponential_samples_have_the_requested_mean() {
         let mut random = Random::new(1);
         let sum: u64 = (0..100_000).map(|_| random.exponential(1_000)).sum();
         let mean = sum / 100_000;
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn bounds_are_kept() {
+    fn random_values_stay_within_bounds() {
         let mut random = Random::new(2);
         let drawn: Vec<u64> = (0..1_000).map(|_| random.between(3, 5)).collect();
         assert!((3..=5).all(|number| drawn.contains(&number)));

@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_of_any_size_come_back() {
+    fn signatures_round_trip_through_der() {
         for width in [32, 66] {
             for (zeros, first) in [(0, 0x7f), (0, 0x80), (1, 0x80), (5, 1), (width - 1, 0)] {
                 let number = [vec![0; zeros], vec![first], vec![7; width - zeros - 1]].concat();

@@ -122,7 +122,7 @@ mod tests {
 
     /// What `openssl pkcs12` and `openssl x509 -trustout` write. etcd 3.7.3 takes both.
     #[test]
-    fn a_certificate_may_be_labelled_as_trusted_and_stand_beside_an_encrypted_key() {
+    fn trusted_certificate_label_and_adjacent_encrypted_key_are_accepted() {
         let der = rcgen::generate_simple_self_signed([]).expect("a certificate").cert.der().to_vec();
         let file = tempfile::NamedTempFile::new().expect("a file");
         let text = pem::to_pem("TRUSTED CERTIFICATE", &der) + &pem::to_pem("ENCRYPTED PRIVATE KEY", b"key");

@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn constraints_concern_names_of_their_own_kind() {
+    fn name_constraints_apply_only_to_names_of_the_same_type() {
         let domain = |domain: &str| Constraint::Dns(domain.to_owned());
         let (permitted, excluded) = ([domain("example.org")], [domain("secret.example.org")]);
         for (name, is_allowed) in [

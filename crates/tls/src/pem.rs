@@ -45,7 +45,7 @@ mod tests {
 
     /// etcd 3.7.3 trusts a second CA in the same cases.
     #[test]
-    fn a_block_counts_if_it_does_for_go() {
+    fn pem_blocks_are_parsed_as_in_go() {
         let block = "-----BEGIN A B-----\nYW\nJj\n-----END A B-----\n";
         let expected = Block { label: "A B".to_owned(), contents: b"abc".to_vec() };
         for (second, count) in [

@@ -358,7 +358,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_names_its_writer_only_while_it_is_whole() {
+    fn only_an_intact_value_identifies_its_writer() {
         for id in [0, 1, 39, 40, 4711, 80_000] {
             let mut bytes = value(id);
             assert_eq!(writer(&bytes), Some(id));
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn a_response_with_a_pair_too_many_is_nonsense() {
+    fn response_with_extra_or_unordered_keys_is_invalid() {
         let pair = |key, id| KeyValue {
             key: name(7, key).into(),
             value: value(id).into(),

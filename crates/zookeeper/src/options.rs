@@ -181,13 +181,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_super_digest_is_no_password() {
+    fn super_digest_rejects_a_plaintext_password() {
         assert!(super_digest("u:Jq7wMyA/w2Vd5WIDAKdu4OIIFEQ=").is_ok());
         assert!(["", "u", "u:", "u:password"].iter().all(|id| super_digest(id).is_err()));
     }
 
     #[test]
-    fn only_the_users_of_the_server_section_count() {
+    fn jaas_users_are_read_from_the_server_section_only() {
         let jaas = r#"QuorumServer { x.DigestLoginModule required user_peer="a"; };
             Server { x.DigestLoginModule required
                 // user_former="b"

@@ -347,7 +347,7 @@ async fn weigh_down(ports: Vec<u16>) {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn every_kind_has_a_name_of_its_own() {
+    fn fault_kind_names_are_unique() {
         let names: std::collections::BTreeSet<_> =
             crate::plan::Kind::ALL.iter().map(|kind| kind.name()).collect();
         assert_eq!(names.len(), crate::plan::Kind::ALL.len());

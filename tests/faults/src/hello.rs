@@ -54,7 +54,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn it_is_known_who_says_hello_once_the_frame_is_whole_and_not_before() {
+    fn peer_urls_are_parsed_only_from_a_complete_hello_frame() {
         let hello = hello("http://h:1".into());
         for len in 0..hello.len() {
             assert!(is_cut_off(&hello[..len]), "{len} bytes");
@@ -68,7 +68,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_is_no_hello_is_not_waited_for() {
+    fn garbage_is_not_treated_as_an_incomplete_hello() {
         for garbage in [&b"GET / HTTP/1.1"[..], &[0, 0, 0, 0], &[0, 0, 0, 2, 0xff, 0xff]] {
             assert!(!is_cut_off(garbage));
             assert_eq!(peer_urls(garbage), None);

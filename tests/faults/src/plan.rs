@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_small_disk_none_is_filled() {
+    fn disk_full_fault_is_not_drawn_without_a_small_disk() {
         let mut plan = Plan::new(Random::new(1), 3, Vec::new(), Kind::ALL.to_vec());
         let kinds: BTreeSet<Kind> =
             (0..200).flat_map(|_| plan.next_round(None).faults).map(|fault| fault.kind).collect();

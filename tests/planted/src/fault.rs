@@ -134,7 +134,7 @@ mod tests {
                         put   if $on {\n          return;\n      }\n";
 
     #[test]
-    fn a_fault_is_read() {
+    fn fault_definition_is_parsed() {
         let faults = parse("theme", TEXT).unwrap();
         assert_eq!(faults.len(), 1);
         let Fault { theme, name, what, edits } = &faults[0];
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_fault_is_refused() {
+    fn malformed_fault_definition_is_rejected() {
         for text in [
             TEXT.replace("$on", "true"),
             TEXT.replace("put ", "pat "),

@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failure_is_read() {
+    fn simulator_failure_line_is_parsed() {
         let outcome = parse_failure("seed 17 fails after 3.141592 s: log-matching: 5@2: twice", 11);
         let Some(Outcome::Caught { checker, cause, seeds }) = outcome else { panic!("{outcome:?}") };
         assert_eq!((checker.as_str(), cause.as_str(), seeds), ("log-matching", "5@2: twice", 7));

@@ -98,7 +98,7 @@ where
     }
 
     #[test]
-    fn a_piece_is_found_in_its_function_alone_however_it_is_formatted() {
+    fn snippet_is_found_only_in_its_function_ignoring_whitespace() {
         assert_eq!(found("step", Some("self.step_down();")), ["self.step_down();"]);
         assert_eq!(found("other", Some("self.term.min(term)")), ["self.term\n            .min(term)"]);
         assert!(found("other", Some("self.step_down();")).is_empty());
@@ -107,7 +107,7 @@ where
     }
 
     #[test]
-    fn without_a_piece_it_is_the_beginning_of_the_body() {
+    fn without_a_snippet_the_start_of_the_function_body_is_found() {
         let places = find(SOURCE, "step", None);
         let before: Vec<&str> =
             places.iter().map(|place| SOURCE[..place.start].lines().last().unwrap()).collect();

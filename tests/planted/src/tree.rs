@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn edits_do_not_see_each_other_and_must_not_overlap() {
+    fn edits_apply_independently_and_must_not_overlap() {
         let planted =
             apply("abcd", vec![edit("2", 2..3, "b"), edit("1", 1..2, "($it|c)"), edit("0", 0..0, "-")]);
         assert_eq!(planted, Ok("-a(b|c)bd".to_owned()));
@@ -358,7 +358,7 @@ mod tests {
 
     /// Unproven faults are checked too: one that no longer applies proves nothing.
     #[test]
-    fn every_fault_fits_the_source_as_it_is() {
+    fn every_fault_applies_to_the_current_source() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         let files = read_tree(&root, Source::WorkingTree).unwrap();
         let (mut faults, mut misfits) = (Vec::new(), Vec::new());

@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_median_is_the_middle_one_or_between_the_two() {
+    fn median_of_odd_and_even_counts() {
         assert_eq!(median([].into_iter()), None);
         assert_eq!(median([3.0].into_iter()), Some(3.0));
         assert_eq!(median([9.0, 1.0].into_iter()), Some(5.0));

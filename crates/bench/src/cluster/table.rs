@@ -128,7 +128,7 @@ SIGSTOP to the leader
     }
 
     #[test]
-    fn a_document_has_ratios() {
+    fn markdown_table_has_ratios() {
         let expected = "\
 | | tenure | etcd | ratio | from round to round |
 |---|---:|---:|---:|---:|
@@ -140,7 +140,7 @@ SIGSTOP to the leader
     }
 
     #[test]
-    fn a_program_reads_all_that_was_measured() {
+    fn json_has_all_measurements() {
         let json = json(&example(vec!["tenure", "etcd"]));
         assert_eq!(json["puts, 64 clients"]["throughput, /s"]["etcd"], json!([10_000.0, 5_000.0]));
     }

@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_of_large_spaces_stay_different() {
+    fn keys_are_unique_in_large_key_spaces() {
         assert_eq!(key(99_999_999), "bench/99999999");
         assert_eq!(key(100_000_000), "bench/000000001");
         assert_ne!(key(4_294_967_295), key(94_967_295));
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn the_most_frequent_key_of_zipfs_law_comes_twice_as_often_as_the_next() {
+    fn top_zipf_key_is_twice_as_frequent_as_the_second() {
         let mut drawn = drawn(Distribution::Zipf, 1000, 1_000_000);
         drawn.sort_unstable_by(|a, b| b.cmp(a));
         let share = |rank: usize| f64::from(drawn[rank]) / 1e6;
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn scattered_positions_meet_each_key_once() {
+    fn scattering_is_a_permutation_of_the_keys() {
         for count in [1, 2, 1000, 65_536, 99_991] {
             let keys: BTreeSet<u32> =
                 (0..u64::from(count)).map(|position| scattered(position, count)).collect();

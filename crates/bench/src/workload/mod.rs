@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_is_a_prefix_with_the_length_and_the_message() {
+    fn frame_is_a_length_prefixed_message() {
         let request = requests(Operation::Put, 1).next();
         let (prefix, message) = request.frame.split_at(5);
         assert_eq!(prefix[0], 0, "not compressed");
@@ -187,14 +187,14 @@ mod tests {
     }
 
     #[test]
-    fn a_get_that_finds_nothing_is_noticed() {
+    fn get_of_a_missing_key_is_an_error() {
         let get = requests(Operation::Get { serializable: false }, 1).next();
         assert!(get.complaint(&respond(20)).is_some());
         assert!(get.complaint(&respond(300)).is_none());
     }
 
     #[test]
-    fn a_range_has_its_number_of_keys_wherever_it_begins() {
+    fn range_requests_cover_the_configured_number_of_keys() {
         let mut requests = requests(Operation::Range { keys: 10, serializable: true }, 12);
         let mut firsts = BTreeSet::new();
         for _ in 0..100 {
@@ -211,14 +211,14 @@ mod tests {
     }
 
     #[test]
-    fn a_mixture_has_its_share_of_puts() {
+    fn mixed_workload_has_the_configured_share_of_puts() {
         let mut requests = requests(Operation::Mixed { puts: 20 }, 8);
         let puts = (0..10_000).filter(|_| requests.next().rpc == Rpc::Put).count();
         assert!((1800..2200).contains(&puts), "{puts}");
     }
 
     #[test]
-    fn a_transaction_has_to_succeed() {
+    fn failed_txn_comparison_is_an_error() {
         let request = requests(Operation::Txn, 8).next();
         let txn: pb::TxnRequest = read(&request);
         assert_eq!((txn.compare.len(), txn.success.len(), txn.failure.len()), (1, 1, 0));

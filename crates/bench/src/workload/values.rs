@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_one_number_or_two() {
+    fn sizes_parse_as_a_number_or_a_range() {
         assert_eq!("256".parse(), Ok(Sizes::from(256)));
         assert_eq!("64-4096".parse(), Ok(Sizes { least: 64, most: 4096 }));
         for (text, error) in [

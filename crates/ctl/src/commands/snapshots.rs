@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn the_status_counts_the_keys_that_are_left() {
+    fn snapshot_status_counts_only_live_keys() {
         let records = vec![record(2, b"", "a"), record(3, b"", "b"), record(9, b"t", "a")];
         let version = ("storageVersion".into(), "3.7.0".into());
         let database = file(&[("alarm", vec![]), ("key", records.clone()), ("meta", vec![version])]);
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_no_snapshot_has_no_status() {
+    fn snapshot_status_rejects_an_invalid_file() {
         let wrong = ("no revision".into(), Bytes::new());
         for (bytes, said) in [
             (file(&[("key", vec![wrong])]), "a record in the bucket key is invalid"),

@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_have_their_options_in_the_forms_of_the_commands() {
+    fn txn_requests_accept_command_line_flag_syntax() {
         let txn =
             read("\nget é --prefix=true --limit -1\nget é --prefix=false\n\n\n").expect("a transaction");
         let ranges = txn.success.iter().map(|operation| match &operation.request {
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_refused() {
+    fn malformed_txn_input_is_rejected() {
         for text in [
             "",
             "\n\n",

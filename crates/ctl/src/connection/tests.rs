@@ -80,7 +80,7 @@ async fn get(options: &Options) -> Result<Response<RangeResponse>, Failure> {
 const NOBODY: &str = "127.0.0.1:1";
 
 #[tokio::test]
-async fn the_first_endpoint_that_can_be_reached_is_taken() {
+async fn first_reachable_endpoint_is_used() {
     let (member, requests) = Member::start(Behaviour::Respond).await;
     let (other, requests_of_other) = Member::start(Behaviour::Respond).await;
     let options = options_for(&[NOBODY, &member, &other]);
@@ -105,7 +105,7 @@ async fn a_read_continues_to_the_next_endpoint_and_a_write_does_not() {
 }
 
 #[tokio::test]
-async fn a_response_that_does_not_come_is_given_up() {
+async fn request_without_a_response_times_out() {
     let (silent, _) = Member::start(Behaviour::Hang).await;
     let options = Options { command_timeout: Duration::from_millis(20), ..options_for(&[&silent]) };
     let failure = put(&options).await.expect_err("nobody answers").to_string();
@@ -159,7 +159,7 @@ fn errors_of_etcd_are_shown_as_etcdctl_shows_them() {
 }
 
 #[test]
-fn a_write_without_a_response_is_said_to_be_of_unknown_outcome() {
+fn write_without_a_response_reports_an_unknown_outcome() {
     for status in [Status::from(ApiError::Timeout), Status::deadline_exceeded("no response within 5s")] {
         let write = refused("a:1", Kind::Write, &status).to_string();
         assert!(write.contains("may have been done all the same"), "{write}");
@@ -172,7 +172,7 @@ fn a_write_without_a_response_is_said_to_be_of_unknown_outcome() {
 }
 
 #[tokio::test]
-async fn an_endpoint_that_nobody_listens_on_is_named() {
+async fn error_names_the_unreachable_endpoint() {
     let options = options_for(&[NOBODY, "https://127.0.0.1:1"]);
     let failure = request(&options, Kind::Read, async |_| Ok(())).await.expect_err("nobody listens");
     let text = failure.to_string();

@@ -77,7 +77,7 @@ fn the_health_of_endpoints() {
 }
 
 #[test]
-fn protobuf_is_the_message_as_it_came() {
+fn protobuf_output_is_the_encoded_response() {
     let response =
         PutResponse { header: Some(ResponseHeader { revision: 7, ..Default::default() }), prev_kv: None };
     let printer = KvPrinter::new(&options(Format::Protobuf, false)).expect("a format of keys");
@@ -106,7 +106,7 @@ fn get() {
 }
 
 #[test]
-fn get_of_nothing() {
+fn get_with_an_empty_result() {
     let nothing = RangeResponse { header: Some(HEADER), ..RangeResponse::default() };
     assert_eq!(text(kv_printer(Format::Simple, false).get(&nothing)), "");
     assert_eq!(text(kv_printer(Format::Json, false).get(&nothing)), format!("{{{HEADER_JSON}}}\n"));
@@ -130,7 +130,7 @@ fn get_with_options_of_one_format() {
 }
 
 #[test]
-fn bytes_go_out_as_they_are() {
+fn binary_values_are_printed_unescaped() {
     let response =
         RangeResponse { kvs: vec![KeyValue { value: (&b"\xff\0"[..]).into(), ..pair() }], ..range() };
     assert_eq!(kv_printer(Format::Simple, false).get(&response), b"foo\n\xff\0\n");

@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_certificate_of_a_gateway_names_no_user() {
+    fn gateway_requests_ignore_the_certificate_common_name() {
         let mut headers = HeaderMap::new();
         assert!(Credentials::new(&headers, Some("root".into())).common_name.is_some());
         headers.insert("grpcgateway-accept", HeaderValue::from_static("*/*"));

@@ -473,7 +473,7 @@ mod tests {
 
     /// 127 lists of 20 MB are longer than a client accepts; that is found without building them.
     #[test]
-    fn a_response_that_is_too_long_is_refused_before_it_is_made() {
+    fn oversized_response_is_refused_before_encoding() {
         let mut store = Store::new();
         for number in 0..200 {
             apply(&mut store, &Command::put(put(format!("{number:04}"), 100_000)));

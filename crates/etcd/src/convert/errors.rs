@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_certainly_not_done_and_what_is_unknown_have_errors_of_their_own() {
+    fn definite_failures_and_unknown_outcomes_map_to_different_errors() {
         for (failure, error) in [
             (Failure::NoLeader, ApiError::NoLeader),
             (Failure::LeaderChanged, ApiError::LeaderChanged),

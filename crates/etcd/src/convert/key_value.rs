@@ -81,7 +81,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_pair_has_the_bytes_that_prost_gives_it(
+        fn key_value_encoding_matches_prost(
             (key, value) in (bytes(), bytes()),
             numbers in [number(), number(), number(), number()],
             field in 1..40_u32,

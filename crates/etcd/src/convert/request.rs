@@ -210,13 +210,13 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_key_comes_before_a_wrong_sort_option() {
+    fn empty_key_error_takes_precedence_over_invalid_sort_option() {
         let request = pb::RangeRequest { sort_order: 9, ..Default::default() };
         assert_eq!(store::check_range(&request.into_store()), Err(Rejection::EmptyKey));
     }
 
     #[test]
-    fn an_operand_of_another_target_reads_as_zero() {
+    fn mismatched_compare_operand_defaults_to_zero() {
         let modified = CompareTarget::Mod.into();
         assert_eq!(operand(modified, Some(TargetUnion::ModRevision(7))), store::Operand::ModRevision(7));
         assert_eq!(operand(modified, Some(TargetUnion::Version(7))), store::Operand::ModRevision(0));

@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_say_who_answers_and_at_which_revision() {
+    fn headers_identify_the_member_and_the_revision() {
         let range =
             RESPONDER.range(store::RangeResponse { revision: 9, kvs: vec![pair()], more: true, count: 8 });
         let header = pb::ResponseHeader { cluster_id: 1, member_id: 2, revision: 9, raft_term: 3 };
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hash_is_headed_by_the_stores_revision() {
+    fn hash_kv_header_has_the_store_revision() {
         let hash = store::HashKv { hash: 5, compact_revision: -1, hash_revision: 7 };
         let response = RESPONDER.hash_kv(9, hash);
         assert_eq!(response.header, Some(RESPONDER.header(9)));

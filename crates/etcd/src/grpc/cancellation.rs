@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_timeout_is_read_as_the_protocol_has_it() {
+    fn grpc_timeout_is_parsed_as_specified() {
         let parse = |text: &'static str| parse(&HeaderValue::from_static(text));
         assert_eq!(parse("7H"), Some(Duration::from_hours(7)));
         assert_eq!(parse("2M"), Some(Duration::from_mins(2)));
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_call_waits_no_longer_than_its_client() {
+    async fn a_call_ends_at_the_client_deadline() {
         let cancellation = Cancellation { deadline: Some(Instant::now() + GRACE_PERIOD), leader_loss: None };
         let status =
             Status::from_header_map(cancellation.apply(pending()).await.headers()).expect("a status");
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_stream_outlasts_an_election_and_not_the_loss_of_the_quorum() {
+    async fn require_leader_stream_survives_an_election_but_not_quorum_loss() {
         let (leader, _sender, mut body) = call(HAS_LEADER, "true").await;
         for (leader_id, time) in [(0, GRACE_PERIOD / 2), (2, GRACE_PERIOD * 10)] {
             leader.send_replace(leadership(leader_id));

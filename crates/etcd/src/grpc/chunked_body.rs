@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_frames_are_a_message_of_grpc_and_its_end() {
+    async fn frames_form_one_grpc_message_followed_by_trailers() {
         let pool = BlockingPool::start().expect("threads");
         let mut body = body(&pool, MAX_STALL).await;
         let (mut data, mut frames, mut trailers) = (Vec::new(), 0, None);

@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_are_counted_however_they_are_cut() {
+    fn messages_are_counted_across_chunk_boundaries() {
         let body = [&[0, 0, 0, 0, 3, 7, 7, 7][..], &[0; 5], &[1, 0, 0, 1, 0], &[0; 256], &[0; 5]].concat();
         for chunk_bytes in 1..=body.len() {
             let mut messages = Messages::default();

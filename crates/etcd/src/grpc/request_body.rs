@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_are_told_apart_however_they_are_cut() {
+    fn messages_are_delimited_across_chunk_boundaries() {
         let (_, client) = clients();
         let stream = [prefix(false, 3), vec![1; 3], prefix(false, 0), prefix(false, 9), vec![2; 9]].concat();
         for chunk_bytes in 1..=stream.len() {

@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_response_and_its_request_count_until_it_was_sent() {
+    async fn request_and_response_memory_is_reserved_until_sent() {
         let all = Arc::new(MemoryBudget::default());
         let client = all.client(None);
         let before = client.reserved();

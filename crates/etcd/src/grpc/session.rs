@@ -27,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_session_has_a_lease_and_a_serial_number_or_is_refused() {
+    fn session_metadata_requires_a_lease_and_a_serial_number() {
         let serial = |session: Option<&str>, serial: Option<&str>| {
             let mut request = Request::new(());
             for (key, value) in [(SESSION, session), (SERIAL, serial)] {

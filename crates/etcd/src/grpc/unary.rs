@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_request_is_read_as_the_library_reads_it_however_it_is_cut() {
+    async fn request_decoding_matches_tonic_for_any_chunk_size() {
         for (what, bytes) in [
             ("a put", &b"\0\0\0\0\x06\x0a\x01k\x12\x01v"[..]),
             ("an empty message", b"\0\0\0\0\0"),

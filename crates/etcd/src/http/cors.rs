@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn only_pages_of_the_list_may_read_responses() {
+    fn only_listed_origins_may_read_responses() {
         let everybody = Some("*".to_owned());
         assert_eq!(ask(&Cors::new(&[], &[]), Method::GET, "x", "http://a.org"), (None, everybody));
         for (listed, page) in [

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_memory_is_in_the_status_of_the_process() {
+    fn resident_memory_is_parsed_from_proc_status() {
         assert_eq!(resident_bytes("Name:\ttenure\nVmHWM:\t   7 kB\nVmRSS:\t    5120 kB\n"), Some(5 << 20));
         assert_eq!(resident_bytes("VmRSS: many\n"), None);
         assert_eq!(resident_bytes(""), None);

@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_count_and_a_range_of_nothing_are_one_chunk() {
+    fn count_only_and_empty_ranges_are_one_chunk() {
         let given = chunks(&state(30), &RangeRequest { count_only: true, ..all() });
         assert_eq!((given.len(), given[0].count, given[0].kvs.len()), (1, 30, 0));
         let given = chunks(&state(30), &RangeRequest { key: "x".into(), ..RangeRequest::default() });

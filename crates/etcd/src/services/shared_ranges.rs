@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn only_the_same_request_at_the_same_revision_is_shared_and_not_for_long() {
+    async fn identical_ranges_at_one_revision_are_shared_until_they_expire() {
         let (ranges, latest) =
             (SharedRanges::default(), RangeRequest { key: "a".into(), ..RangeRequest::default() });
         assert!(ranges.find(&latest, 7).is_none(), "the first client does not wait for the whole response");

@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_in_use_stays_while_others_pass_through() {
+    fn a_recently_used_value_is_not_evicted() {
         let value = Bytes::from(vec![7; 1_000]);
         let reference = |main| ValueRef::of(Revision { main, sub: 0 }, &value);
         let mut cache = ValueCache::new(10_000);

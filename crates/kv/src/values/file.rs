@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn what_values_have_in_common_is_stored_once() {
+    fn content_shared_between_values_is_compressed() {
         for (common_bytes, max_bytes) in [(900, 90_000), (0, 500 * (1000 + 9) + FOOTER_BYTES)] {
             let values = values(500, common_bytes);
             let content = encode(&values);

@@ -95,7 +95,7 @@ fn many_watchers_share_one_limit_on_events() {
 }
 
 #[test]
-fn an_unsent_list_pins_what_has_been_replaced_since() {
+fn an_unsent_child_list_counts_replaced_znodes_as_pinned() {
     let mut member = Member::new();
     let set = |bytes| {
         Request::Write(Write::One(Op::SetData {

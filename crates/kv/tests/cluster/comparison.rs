@@ -41,7 +41,7 @@ fn members_with_the_same_state_continue() {
 }
 
 #[test]
-fn a_member_with_another_state_is_named_and_stops() {
+fn a_diverged_member_is_reported_in_an_alarm_and_stops() {
     let mut cluster = Cluster::new(options());
     let leader = cluster.await_leader();
     let other = leader % 3 + 1;

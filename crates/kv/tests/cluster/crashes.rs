@@ -117,17 +117,17 @@ fn cut_everywhere(which: fn(&Disks) -> &MemoryDisk, writes: u64, at_least: u64) 
 }
 
 #[test]
-fn the_power_may_fail_at_every_change_of_the_record() {
+fn survives_power_loss_at_every_change_of_the_member_record() {
     cut_everywhere(|disks| &disks.member, 2, 3);
 }
 
 #[test]
-fn the_power_may_fail_at_every_change_of_the_log() {
+fn survives_power_loss_at_every_change_of_the_log() {
     cut_everywhere(|disks| &disks.log, 20, 50);
 }
 
 #[test]
-fn the_power_may_fail_at_every_change_of_the_checkpoints() {
+fn survives_power_loss_at_every_change_of_the_checkpoints() {
     let segments = cut_everywhere(|disks| &disks.snap, 40, 30);
     assert!(segments >= 3, "checkpoints have several files, not only {segments}");
 }
@@ -177,12 +177,12 @@ fn cut_install_everywhere(which: fn(&Disks) -> &MemoryDisk, at_least: u64) {
 }
 
 #[test]
-fn the_power_may_fail_while_a_checkpoint_is_received_and_installed() {
+fn survives_power_loss_while_a_checkpoint_is_received_and_installed() {
     cut_install_everywhere(|disks| &disks.snap, 10);
 }
 
 #[test]
-fn the_power_may_fail_while_the_log_is_reset_to_a_checkpoint() {
+fn survives_power_loss_while_the_log_is_reset_to_a_checkpoint() {
     cut_install_everywhere(|disks| &disks.log, 2);
 }
 

@@ -68,7 +68,7 @@ fn a_doubled_forward_is_executed_once() {
 /// of the forward reaches A. If A answered "not the leader, not taken", B would offer the write to the next leader; but
 /// A's entry could still be committed.
 #[test]
-fn a_second_copy_is_not_refused_when_the_first_is_in_a_log() {
+fn a_duplicate_forward_is_not_rejected_if_the_original_is_in_a_log() {
     let mut cluster = Cluster::new(Options::default());
     let old = cluster.await_leader();
     let origin = old % 3 + 1;
@@ -217,7 +217,7 @@ fn only_what_was_lost_is_sent_again() {
 
 /// The bytes that may be pending are limited. A write that waits meanwhile is certainly not executed when it times out.
 #[test]
-fn the_bytes_on_their_way_to_the_leader_are_bounded() {
+fn forwarded_bytes_in_flight_are_bounded() {
     let mut cluster = Cluster::new(Options { max_forwarded_bytes: 200, ..Options::default() });
     let leader = cluster.await_leader();
     let follower = leader % 3 + 1;
@@ -246,7 +246,7 @@ fn the_bytes_on_their_way_to_the_leader_are_bounded() {
 }
 
 #[test]
-fn a_message_that_was_given_back_is_offered_again_soon() {
+fn an_unsent_forward_is_retried_promptly() {
     let mut cluster = Cluster::new(Options::default());
     let leader = cluster.await_leader();
     let follower = leader % 3 + 1;

@@ -106,7 +106,7 @@ fn members_on_full_disks_read_delete_compact_restart_and_continue() {
 }
 
 #[test]
-fn a_checkpoint_without_space_is_removed_and_taken_when_there_is_some() {
+fn a_checkpoint_that_runs_out_of_space_is_removed_and_retried() {
     let mut cluster = Cluster::of(1, options());
     cluster.await_leader();
     (0..15).for_each(|key| assert_eq!(put(&mut cluster, 1, key), Ok(())));

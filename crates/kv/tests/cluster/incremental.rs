@@ -75,7 +75,7 @@ impl Machine {
 }
 
 #[test]
-fn p3_what_is_written_is_in_proportion_to_what_changed() {
+fn p3_bytes_written_are_proportional_to_the_changes() {
     const CHECKPOINTS: u64 = 64;
     let mut machine = Machine::new(0);
     for number in 0..CHECKPOINTS {
@@ -123,7 +123,7 @@ fn disk_usage_is_proportional_to_the_state() {
 }
 
 #[test]
-fn a_state_that_shrinks_is_written_anew() {
+fn a_state_that_shrinks_is_rewritten() {
     let mut machine = Machine::new(0);
     let (key, range_end) = (Bytes::from_static(b"key"), Bytes::from_static(b"key 00009"));
     machine.apply(&Command::delete_range(DeleteRangeRequest { key, range_end, prev_kv: false }));
@@ -136,7 +136,7 @@ fn a_state_that_shrinks_is_written_anew() {
 }
 
 #[test]
-fn a_small_state_need_not_be_written_anew_however_much_of_it_is_dead() {
+fn a_small_state_is_not_rewritten_even_if_mostly_garbage() {
     let mut machine = Machine::new(1 << 20);
     let (key, range_end) = (Bytes::from_static(b"key"), Bytes::from_static(b"key 00009999"));
     machine.apply(&Command::delete_range(DeleteRangeRequest { key, range_end, prev_kv: false }));

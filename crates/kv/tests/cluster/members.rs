@@ -77,7 +77,7 @@ fn publish(cluster: &mut Cluster) {
 }
 
 #[test]
-fn the_addresses_of_all_first_members_are_known_before_any_of_them_is_added() {
+fn adding_a_member_with_a_founders_peer_url_is_rejected() {
     let mut cluster = Cluster::new(Options::default());
     let leader = cluster.await_leader();
     let taken = MemberChange::Add { id: id(4), peer_urls: url(3), learner: JOINS };
@@ -86,7 +86,7 @@ fn the_addresses_of_all_first_members_are_known_before_any_of_them_is_added() {
 }
 
 #[test]
-fn members_that_start_together_are_all_known_soon() {
+fn founders_publish_their_member_info_promptly() {
     let mut cluster = Cluster::new(Options::default());
     publish(&mut cluster);
     cluster.await_leader();
@@ -152,7 +152,7 @@ fn a_learner_waits_to_be_promoted_and_is_refused_before_it_has_caught_up() {
 }
 
 #[test]
-fn a_removed_member_is_known_no_more_and_its_id_is_never_used_again() {
+fn a_removed_member_is_forgotten_and_its_id_is_never_reused() {
     let (mut cluster, leader) = cluster();
     let (at, gone) = (leader, follower_of(leader));
     assert_eq!(change(&mut cluster, at, remove(gone), false), Ok(()));
@@ -226,7 +226,7 @@ fn one_member_takes_the_place_of_another_in_one_step() {
 /// The old leader may or may not have begun the change. Its successor is asked: there the change is already done, or it
 /// is begun again. It is answered once, and done once.
 #[test]
-fn a_change_outlives_the_leader_that_was_asked_for_it() {
+fn a_membership_change_survives_a_leader_change() {
     for ticks_before in 0..4 {
         let (mut cluster, leader) = cluster();
         let at = follower_of(leader);
@@ -288,7 +288,7 @@ fn a_quorum_of_an_outdated_configuration_does_not_extend_timers() {
 }
 
 #[test]
-fn a_request_that_is_lost_on_the_way_is_made_again() {
+fn a_lost_membership_request_is_retried() {
     let (mut cluster, leader) = cluster();
     let mut left_to_lose = 4;
     cluster.network = Box::new(move |_, _, message| match message {
@@ -388,7 +388,7 @@ fn dead_member_can_be_removed_and_the_other_two_commit() {
 }
 
 #[test]
-fn a_learner_that_goes_while_voters_change_is_remembered_as_removed() {
+fn a_learner_dropped_during_a_voter_change_is_recorded_as_removed() {
     let (mut cluster, leader) = cluster();
     assert_eq!(change(&mut cluster, leader, add(4, Learner::Waits), false), Ok(()));
     let gone = follower_of(leader);

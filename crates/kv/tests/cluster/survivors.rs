@@ -99,7 +99,7 @@ fn a_survivor_keeps_all_that_was_acknowledged_and_takes_in_new_members() {
 
 /// Whenever the power fails, the member is what it was, or alone; and it can try again.
 #[test]
-fn the_power_may_fail_while_a_member_becomes_the_only_one() {
+fn survives_power_loss_during_force_new_cluster() {
     let (survivor, disks, mut cluster) = loss();
     for which in [|disks: &Disks| disks.snap.clone(), |disks: &Disks| disks.log.clone()] {
         let mut befores = 0;
@@ -132,7 +132,7 @@ fn the_power_may_fail_while_a_member_becomes_the_only_one() {
 }
 
 #[test]
-fn a_server_that_is_not_a_member_yet_does_not_continue_alone() {
+fn force_new_cluster_fails_on_a_server_that_has_not_joined() {
     let mut cluster = Cluster::new(options());
     let disks = Disks::default();
     cluster.boot(4, disks.clone()).unwrap();

@@ -30,7 +30,7 @@ fn m7_a_write_at_any_member_is_read_at_every_member() {
 /// A command of one megabyte whose response has two hundred million pairs, more than any member could hold. Only the
 /// member that took the request makes the response, when it is sent; other members do not, and neither does a restart.
 #[test]
-fn responses_that_nobody_waits_for_are_not_made() {
+fn responses_are_built_only_for_waiting_clients() {
     let mut cluster = Cluster::new(Options::default());
     let leader = cluster.await_leader();
     let put = |number| PutRequest { key: format!("{number:04}").into(), ..PutRequest::default() };
@@ -56,7 +56,7 @@ fn responses_that_nobody_waits_for_are_not_made() {
 }
 
 #[test]
-fn p1_what_was_answered_survives_a_restart_of_all() {
+fn p1_acknowledged_writes_survive_a_restart_of_all_members() {
     let mut cluster = Cluster::new(Options::default());
     cluster.await_leader();
     let request = cluster.put(2, "kept", "yes");
@@ -70,7 +70,7 @@ fn p1_what_was_answered_survives_a_restart_of_all() {
 }
 
 #[test]
-fn e8_a_write_at_a_cut_off_leader_is_not_answered_as_done_and_ends_up_nowhere() {
+fn e8_a_write_at_an_isolated_leader_is_neither_acknowledged_nor_applied() {
     let mut cluster = Cluster::new(Options::default());
     let old = cluster.await_leader();
     cluster.cut_off = Some(old);
@@ -330,7 +330,7 @@ fn watch_transfers(cluster: &mut Cluster) -> Transfers {
 
 /// The transfer completes however many checkpoints are taken meanwhile.
 #[test]
-fn p2_what_a_transfer_needs_is_kept_until_it_is_installed() {
+fn p2_a_snapshot_transfer_completes_despite_newer_checkpoints() {
     let mut cluster =
         Cluster::new(Options { checkpoint_entries: 10, catch_up_entries: 0, ..Options::default() });
     let leader = cluster.await_leader();
@@ -359,7 +359,7 @@ fn p2_what_a_transfer_needs_is_kept_until_it_is_installed() {
 }
 
 #[test]
-fn p2_what_is_kept_of_the_log_for_a_follower_is_bounded_in_bytes() {
+fn p2_the_log_retained_for_a_follower_is_bounded_in_bytes() {
     const MOST_BYTES: u64 = 20_000;
     let mut cluster = Cluster::new(Options {
         checkpoint_entries: 10,

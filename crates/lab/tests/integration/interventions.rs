@@ -12,7 +12,7 @@ fn after(steps: &str) -> Recording {
 }
 
 #[test]
-fn a_link_treats_its_messages_badly_in_one_direction_until_it_is_healed() {
+fn link_fault_affects_one_direction_until_healed() {
     // Of two messages in a row: when each has left, and when it arrives.
     type Sign = fn([(u64, u64); 2]) -> bool;
     let signs: [(&str, Sign); 4] = [
@@ -37,7 +37,7 @@ fn a_link_treats_its_messages_badly_in_one_direction_until_it_is_healed() {
 }
 
 #[test]
-fn each_intervention_has_its_consequence() {
+fn each_intervention_has_the_expected_effect() {
     for (steps, told) in [
         ("300 drift n1 10", "leads term 2"),
         ("300 crash n3, 310 put n1 a, 900 snapshot n1, 1200 start n3", "n3 has a snapshot instead"),

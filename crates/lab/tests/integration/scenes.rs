@@ -27,7 +27,7 @@ fn every_scene_shows_what_it_claims() {
 
 /// Numbers of docs/internals/behaviours.md without a scene must be listed in docs/internals/laboratory.md, after “No scene yet: ”.
 #[test]
-fn what_has_no_scene_yet_is_listed() {
+fn behaviours_without_a_scene_are_listed_in_the_docs() {
     let read = |name: &str| {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/internals").join(name);
         std::fs::read_to_string(path).expect("the document is there")
@@ -51,7 +51,7 @@ fn what_has_no_scene_yet_is_listed() {
 }
 
 #[test]
-fn an_intervention_changes_the_future_and_not_the_past() {
+fn intervention_changes_only_later_events() {
     let [before, after] = ["", "300 crash n1"]
         .map(|added| play(&order(&[("scene", "bench"), ("do", added), ("set", "length:900")])));
     let past = |run: &tenure_lab::Recording| -> Vec<_> {
@@ -62,13 +62,13 @@ fn an_intervention_changes_the_future_and_not_the_past() {
 }
 
 #[test]
-fn a_minute_under_load_is_small_enough_to_send() {
+fn recording_of_a_minute_under_load_is_below_5_mib() {
     let json = shown(&order(&[("scene", "bench"), ("set", "length:60000,clients:5")]));
     assert!((1 << 20..5 << 20).contains(&json.len()), "{} bytes", json.len());
 }
 
 #[test]
-fn a_seed_is_the_run_of_the_simulator() {
+fn seed_gives_the_same_trace_as_in_the_simulator() {
     let run = play(&order(&[("seed", "1")]));
     let plan = tenure_sim::Plan::of_seed(1);
     let report = tenure_sim::run(plan).expect("the seed passes");

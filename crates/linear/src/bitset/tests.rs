@@ -30,7 +30,7 @@ fn full_words_are_not_stored() {
 
 proptest! {
     #[test]
-    fn it_is_a_set(one in filling(), two in filling()) {
+    fn behaves_like_a_btree_set(one in filling(), two in filling()) {
         let (bits, other_bits) = (set(&one), set(&two));
         let one: BTreeSet<usize> = one.into_iter().collect();
         let two: BTreeSet<usize> = two.into_iter().collect();
@@ -42,7 +42,7 @@ proptest! {
     }
 
     #[test]
-    fn the_order_of_insertion_leaves_no_trace(
+    fn equality_does_not_depend_on_insertion_order(
         numbers in filling().prop_flat_map(|numbers| (Just(numbers.clone()), Just(numbers).prop_shuffle())),
     ) {
         prop_assert_eq!(set(&numbers.0), set(&numbers.1));

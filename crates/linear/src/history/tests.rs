@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn an_id_is_not_given_again_after_its_operation_was_withdrawn() {
+fn id_of_a_withdrawn_operation_is_not_reused() {
     let mut history: History<&str, ()> = History::new();
     let first = history.invoke(1, "a", 0);
     history.withdraw(first);
@@ -32,7 +32,7 @@ fn a_response_before_the_call_is_refused() {
 
 #[test]
 #[should_panic(expected = "#0 was completed, so it has happened")]
-fn what_was_answered_is_not_withdrawn() {
+fn completed_operation_cannot_be_withdrawn() {
     let mut history = History::new();
     let id = history.invoke(1, "a", 0);
     history.complete(id, (), 1);

@@ -39,7 +39,7 @@ fn one_client_sees_its_own_writes() {
 }
 
 #[test]
-fn a_stale_read_is_wrong() {
+fn stale_read_is_a_violation() {
     wrong(
         "rk1",
         "
@@ -56,7 +56,7 @@ B            [rk1]
 }
 
 #[test]
-fn concurrent_writes_may_have_happened_in_both_orders() {
+fn concurrent_writes_may_linearize_in_either_order() {
     for seen in [1, 2] {
         right(&format!(
             "
@@ -69,7 +69,7 @@ C            [rk{seen}] [rk{seen}]
 }
 
 #[test]
-fn concurrent_writes_happen_in_one_order_for_all() {
+fn all_clients_see_concurrent_writes_in_the_same_order() {
     wrong(
         "rk1",
         "
@@ -89,7 +89,7 @@ C  [rk1] [rk2]
 }
 
 #[test]
-fn non_monotonic_reads_of_two_clients_are_wrong() {
+fn non_monotonic_reads_of_two_clients_are_a_violation() {
     wrong(
         "rk0",
         "
@@ -109,7 +109,7 @@ C       [rk0]
 }
 
 #[test]
-fn a_read_from_the_future_is_wrong() {
+fn read_of_a_later_write_is_a_violation() {
     wrong(
         "rk1",
         "
@@ -126,7 +126,7 @@ B  [rk1]
 }
 
 #[test]
-fn a_value_that_nobody_wrote_is_wrong() {
+fn read_of_a_value_never_written_is_a_violation() {
     wrong(
         "rk3",
         "
@@ -163,7 +163,7 @@ B                  [rk1]
 }
 
 #[test]
-fn a_write_without_a_response_may_show_at_once_or_late_or_never() {
+fn write_without_a_response_may_take_effect_at_once_late_or_never() {
     right(
         "
 A  [wk1]  [wk2
@@ -193,7 +193,7 @@ B             [wk3] [rk3] [rk2]
 }
 
 #[test]
-fn a_write_without_a_response_that_has_shown_does_not_vanish() {
+fn write_without_a_response_stays_visible_once_read() {
     wrong(
         "rk1",
         "
@@ -204,7 +204,7 @@ B            [rk2] [rk1]
 }
 
 #[test]
-fn a_write_without_a_response_does_not_show_before_its_call() {
+fn write_without_a_response_is_not_visible_before_its_call() {
     wrong(
         "rk2",
         "
@@ -215,7 +215,7 @@ B  [wk1] [rk2]
 }
 
 #[test]
-fn a_write_without_a_response_happens_once() {
+fn write_without_a_response_takes_effect_at_most_once() {
     wrong(
         "rk2",
         "
@@ -250,7 +250,7 @@ B              [wk2] [rk2] [rk1]
 }
 
 #[test]
-fn a_lost_update_is_wrong() {
+fn lost_update_is_a_violation() {
     wrong(
         "rk1",
         "
@@ -378,7 +378,7 @@ B [wk0     ]
 }
 
 #[test]
-fn an_unknown_read_forces_nothing() {
+fn read_without_a_response_adds_no_constraint() {
     right(
         "
 A  [wk1]  [rk
@@ -388,7 +388,7 @@ B           [wk2] [rk2]
 }
 
 #[test]
-fn what_has_the_same_time_is_concurrent_for_two_clients_and_ordered_for_one() {
+fn equal_timestamps_are_concurrent_across_clients_and_ordered_within_one() {
     use crate::common::{Input, Output};
     let seen_by = |reader: u64| {
         let mut history = tenure_linear::History::new();
@@ -403,7 +403,7 @@ fn what_has_the_same_time_is_concurrent_for_two_clients_and_ordered_for_one() {
 }
 
 #[test]
-fn an_unknown_operation_between_does_not_loosen_the_order_of_a_client() {
+fn client_order_holds_across_operations_without_a_response() {
     use crate::common::{Input, Output};
     let mut history = tenure_linear::History::new();
     let write = history.invoke(1, Input::Write('k', 1), 0);
@@ -418,7 +418,7 @@ fn an_unknown_operation_between_does_not_loosen_the_order_of_a_client() {
 /// Two unknown writes of the same value at the same time: the reader's own write comes after its read, so only the
 /// other one explains it.
 #[test]
-fn equal_unknown_writes_of_the_same_time_are_told_apart() {
+fn identical_unknown_writes_of_different_clients_are_distinguished() {
     use crate::common::{Input, Output};
     for others in [&[2][..], &[]] {
         let mut history = tenure_linear::History::new();
@@ -449,7 +449,7 @@ B              [wj1] [rk2] [rj0]
 }
 
 #[test]
-fn a_read_of_all_keys_sees_one_moment() {
+fn read_of_all_keys_is_atomic() {
     right(
         "
 A  [wk1] [wj1]

@@ -84,7 +84,7 @@ fn a_stale_read_is_found_among_unknown_operations() {
 }
 
 #[test]
-fn a_history_with_reads_of_all_keys_is_checked_as_one() {
+fn history_with_reads_of_all_keys_is_not_partitioned() {
     let mix = Mix { operations: 3_000, read_all_permille: 50, ..MIX };
     for seed in 1..=3 {
         let history = generate(&mut Random(seed), &mix);
@@ -96,14 +96,14 @@ fn a_history_with_reads_of_all_keys_is_checked_as_one() {
 }
 
 #[test]
-fn one_client_after_the_other_takes_a_step_for_each_operation() {
+fn sequential_history_takes_one_step_per_operation() {
     let history = generate(&mut Random(7), &Mix { clients: 1, keys: 1, operations: 2_000, ..MIX });
     right(&NUMBERS, &history, 2_000);
     assert!(!check(&NUMBERS, &history, 1_999).is_linearizable());
 }
 
 #[test]
-fn a_spent_budget_is_not_a_pass() {
+fn exhausted_step_budget_is_not_a_pass() {
     let (history, _) = draw("A [wk1] [rk1]");
     assert_eq!(check(&NUMBERS, &history, 1), Verdict::BudgetSpent { partitions: 1, max_steps: 1 });
     assert_eq!(check(&NUMBERS, &history, 0), Verdict::BudgetSpent { partitions: 1, max_steps: 0 });
@@ -113,7 +113,7 @@ fn a_spent_budget_is_not_a_pass() {
 /// Twenty concurrent operations that are possible in any order, and a read that no order explains: the partition of `j`
 /// is given up, but the violation of `k` is still certain.
 #[test]
-fn a_violation_is_found_beside_a_partition_that_was_given_up() {
+fn violation_is_found_even_if_another_partition_exhausts_the_budget() {
     let mut history = History::new();
     for client in 0..20 {
         let id = history.invoke(client, Input::Add('j', 1 << client), 0);
@@ -159,7 +159,7 @@ fn a_verdict_does_not_depend_on_how_the_history_was_recorded() {
 /// Comparing sets of unknown operations takes time too, and the budget limits it: twelve unknown operations set ten
 /// bits in any order, which leads to few states in many ways.
 #[test]
-fn the_budget_bounds_more_than_the_applications_of_the_model() {
+fn step_budget_also_counts_work_outside_the_model() {
     use std::cell::Cell;
     use tenure_linear::Model;
 

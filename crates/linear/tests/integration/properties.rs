@@ -160,7 +160,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1_000))]
 
     #[test]
-    fn one_key_is_checked_as_by_trying_all(
+    fn verdict_for_one_key_matches_brute_force(
         sketches in proptest::collection::vec(sketch(&['k'], 0..4), 0..=6),
     ) {
         agree(&Numbers { partitioned: true }, &history_of(&sketches))?;
@@ -169,7 +169,7 @@ proptest! {
     /// Partitions give the same verdict as the whole history: with distinct times, so that the order of calls and
     /// answers is known.
     #[test]
-    fn two_keys_are_checked_as_by_trying_all(
+    fn verdict_for_two_keys_matches_brute_force(
         sketches in proptest::collection::vec(sketch(&['j', 'k'], 1..4), 0..=6),
     ) {
         let mut sketches = sketches;
@@ -234,7 +234,7 @@ fn answered_by_a_register(model: &Numbers, sketches: &[Sketch], moments: &[u64])
 
 /// The properties would prove little if nearly all generated histories had the same verdict.
 #[test]
-fn the_generated_histories_are_of_both_kinds() {
+fn generator_yields_both_linearizable_and_non_linearizable_histories() {
     use proptest::strategy::ValueTree;
     use proptest::test_runner::TestRunner;
 

@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_token_ends_with_its_password_or_when_it_is_not_used() {
+    async fn a_token_expires_on_logout_or_when_idle() {
         let tokens = Tokens::new(Duration::from_secs(10));
         for (index, user) in [(5, "ann"), (6, "bob"), (7, "eve")] {
             tokens.apply(Index(index), TokenEvent::Login { user: user.into(), prefix: user.to_uppercase() });

@@ -132,7 +132,7 @@ fn write(world: &mut World, number: u64) {
 }
 
 #[test]
-fn a_majority_follows_the_last_etcd_until_that_hands_over() {
+fn a_majority_follows_the_last_etcd_until_it_transfers_leadership() {
     let mut world = led_by_three();
     world.replace(1);
     world.replace(2);

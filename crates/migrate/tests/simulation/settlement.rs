@@ -40,7 +40,7 @@ fn is_corrupt(world: &mut World, number: u64) -> bool {
 }
 
 #[test]
-fn three_versions_of_a_lease_become_one() {
+fn diverged_lease_ttls_converge() {
     let mut world = led_by_three();
     world.grant(3, 1);
     fill(&mut world, 10);
@@ -51,7 +51,7 @@ fn three_versions_of_a_lease_become_one() {
 }
 
 #[test]
-fn a_wrong_value_is_repaired_whoever_has_it() {
+fn a_wrong_value_is_repaired_on_any_member() {
     for odd in 1..=3 {
         let mut world = led_by_three();
         fill(&mut world, 10);
@@ -100,7 +100,7 @@ fn a_member_that_catches_up_by_the_log_is_a_witness() {
 }
 
 #[test]
-fn a_copy_is_not_a_witness() {
+fn a_state_copied_by_snapshot_is_not_an_independent_witness() {
     let mut world = wrong_leader_and_lagging_follower(0);
     assert!(has_wrong_value(&mut world, 1) && settlement(&mut world, 1) == Settlement::Settled);
     world.replace(2);

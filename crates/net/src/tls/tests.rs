@@ -124,7 +124,7 @@ fn a_required_certificate_is_presented_on_every_connection() {
 }
 
 #[test]
-fn every_list_of_revoked_certificates_in_a_file_counts() {
+fn every_crl_in_a_file_is_applied() {
     let (directory, authorities) =
         (TempDir::new().expect("a directory"), [Authority::new(), Authority::new()]);
     let lists = [authorities[0].revoke(1), authorities[1].revoke(2)];
@@ -148,7 +148,7 @@ fn every_list_of_revoked_certificates_in_a_file_counts() {
 
 /// As after a lack of file descriptors: the cause goes away, and the files look the same.
 #[test]
-fn a_failed_reload_is_repeated() {
+fn failed_reload_is_retried() {
     let (directory, authority) = (TempDir::new().expect("a directory"), Authority::new());
     let (certificate, key) = authority.issue(1);
     let settings = TlsSettings {
@@ -198,7 +198,7 @@ async fn a_client_without_a_certificate_verifies_the_name_and_the_crl() {
 }
 
 #[test]
-fn a_revocation_counts_while_another_file_is_invalid() {
+fn revocation_applies_while_another_file_is_invalid() {
     let (directory, authority) = (TempDir::new().expect("a directory"), Authority::new());
     let (certificate, key) = authority.issue(1);
     let settings = TlsSettings {
@@ -226,7 +226,7 @@ fn a_revocation_counts_while_another_file_is_invalid() {
 }
 
 #[test]
-fn a_file_with_the_same_length_and_time_of_modification_may_have_changed() {
+fn file_change_is_detected_despite_same_size_and_mtime() {
     let directory = TempDir::new().expect("a directory");
     let settings =
         TlsSettings { crl_file: Some(directory.path().join("revoked.crl")), ..TlsSettings::default() };

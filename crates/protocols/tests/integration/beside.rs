@@ -105,7 +105,7 @@ const LOST: &str = "nothing acknowledged is lost";
 
 /// n5 was away while n4 led. It has the highest number, and the oldest log.
 #[test]
-fn b4_the_newest_leads_and_not_the_highest() {
+fn b4_zab_elects_the_newest_log_and_not_the_highest_id() {
     let steps = [
         (20, Act::EndTimer(Id(4))),
         (200, Act::Crash(Id(4))),
@@ -128,7 +128,7 @@ fn f3_an_arbiter_is_a_single_point_of_failure() {
 }
 
 #[test]
-fn f3_without_the_arbiter_two_serve() {
+fn f3_without_the_arbiter_a_partition_causes_split_brain() {
     let steps = [(300, cut_between(3, &[1])), (800, Act::Put(Id(1), 'a')), (800, Act::Put(Id(2), 'a'))];
     assert_eq!(
         compare(Protocol::Arbiter, 3, arbiter::NO_ARBITER, &steps),
@@ -137,7 +137,7 @@ fn f3_without_the_arbiter_two_serve() {
 }
 
 #[test]
-fn the_output_rule_saves_what_was_answered() {
+fn output_rule_prevents_the_loss_of_acknowledged_writes() {
     let steps = [(300, Act::Put(Id(1), 'a')), (303, Act::Crash(Id(1))), (900, Act::Get(Id(2), 'a'))];
     let late = [(299, Act::Cut(vec![(Id(1), Id(2))])), steps[0].clone(), steps[1].clone(), steps[2].clone()];
     assert_eq!(
@@ -182,7 +182,7 @@ fn two_phase_commit_waits_for_its_coordinator() {
 }
 
 #[test]
-fn q5_quorums_that_do_not_meet_miss_writes() {
+fn q5_quorums_that_do_not_intersect_miss_writes() {
     let steps = [
         (90, cut_between(5, &[4])),
         (100, Act::Put(Id(0), 'a')),

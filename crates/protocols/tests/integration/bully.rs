@@ -7,7 +7,7 @@ use crate::common::{cut_between, heal_all, leaders_at, plan, told};
 
 /// The textbook's example, counted from 0: of 0 to 6, server 6 dies, 4 notices, and 5 takes over.
 #[test]
-fn b1_the_highest_that_lives_takes_over() {
+fn b1_live_server_with_the_highest_id_takes_over() {
     let steps = vec![(200, Act::Crash(Id(6))), (250, Act::EndTimer(Id(4))), (600, Act::Start(Id(6)))];
     for mistakes in [vec![], vec![ANY_WINNER]] {
         let run = Protocol::Bully.play(&plan(7, 1_200, &mistakes, steps.clone()));
@@ -29,7 +29,7 @@ fn b2_under_a_partition_each_side_has_a_leader() {
 }
 
 #[test]
-fn b3_with_a_majority_there_is_one_at_most() {
+fn b3_requiring_a_majority_allows_at_most_one_leader() {
     for seed in 0..100 {
         let steps = vec![
             (300, cut_between(7, &[4, 5, 6])),

@@ -18,7 +18,7 @@ fn two_proposers_duel_until_one_of_them_waits() {
 }
 
 #[test]
-fn paxos_takes_over_what_may_be_chosen() {
+fn paxos_proposer_adopts_a_value_that_may_have_been_chosen() {
     let steps = vec![
         (90, Act::Cut(vec![(Id(0), Id(1)), (Id(1), Id(0))])),
         (100, Act::Put(Id(0), 'a')),
@@ -32,7 +32,7 @@ fn paxos_takes_over_what_may_be_chosen() {
 }
 
 #[test]
-fn the_next_view_keeps_what_was_settled() {
+fn view_change_keeps_committed_writes() {
     let steps = vec![(200, Act::Put(Id(1), 'a')), (300, Act::Crash(Id(0))), (700, Act::Get(Id(1), 'a'))];
     let run = Protocol::Viewstamped.play(&plan(3, 1_000, &[], steps));
     assert_eq!(responses(&run), ["done", "a=1"]);
@@ -41,7 +41,7 @@ fn the_next_view_keeps_what_was_settled() {
 
 /// n3 has missed the write, and n2 has forgotten it.
 #[test]
-fn a_server_without_its_memory_waits_for_one_that_remembers() {
+fn viewstamped_recovery_waits_for_a_server_that_has_the_state() {
     let steps = vec![
         (90, cut_between(3, &[2])),
         (100, Act::Put(Id(0), 'a')),
@@ -61,7 +61,7 @@ fn a_server_without_its_memory_waits_for_one_that_remembers() {
 
 /// Everybody loses its memory at once: the group stops, rather than going on without what it has acknowledged.
 #[test]
-fn a_group_that_has_forgotten_everything_says_nothing() {
+fn viewstamped_group_stops_serving_if_all_servers_lose_their_state() {
     let all = || (0..3).map(Id);
     let mut steps = vec![(100, Act::Put(Id(0), 'a'))];
     steps.extend(all().map(|id| (200, Act::Crash(id))));

@@ -26,7 +26,7 @@ fn craq_reads_return_only_values_committed_at_the_tail() {
 }
 
 #[test]
-fn a2_a_lease_is_given_away_only_when_it_is_over() {
+fn a2_lease_is_reassigned_only_after_it_expires() {
     let steps = [(10, Act::EndTimer(Id(2))), (300, Act::Crash(Id(2)))];
     let run = run(Protocol::Leases, 3, &[], &steps);
     assert_eq!(
@@ -37,14 +37,14 @@ fn a2_a_lease_is_given_away_only_when_it_is_over() {
 
 /// n3's clock is slow.
 #[test]
-fn a3_a_holder_stops_before_its_clock_says_so() {
+fn a3_lease_holder_stops_early_to_allow_for_clock_drift() {
     let steps = [(10, Act::EndTimer(Id(2))), (300, Act::Cut(vec![(Id(2), Id(0)), (Id(0), Id(2))]))];
     assert_eq!(run(Protocol::Leases, 3, &[], &steps).verdict, None);
     assert!(run(Protocol::Leases, 3, &[leases::NO_MARGIN], &steps).verdict.is_some());
 }
 
 #[test]
-fn what_a_dead_file_server_has_promised_is_in_its_log() {
+fn frangipani_recovers_acknowledged_writes_from_the_log_of_a_crashed_server() {
     let steps = [
         (100, Act::Put(Id(1), 'a')),
         (300, Act::Get(Id(2), 'a')),
@@ -91,7 +91,7 @@ fn a_record_is_appended_at_least_once() {
 
 /// Two of six copies are in each zone.
 #[test]
-fn q5_a_zone_and_one_more_can_be_lost() {
+fn q5_data_survives_the_loss_of_a_zone_and_one_more_replica() {
     let steps = [
         (300, Act::Power(Id(4))),
         (300, Act::Power(Id(5))),
@@ -113,7 +113,7 @@ fn a_group_of_coordinators_does_not_block() {
 
 /// n1 has told n3 and n4 its decision, and neither n2 nor the other coordinators.
 #[test]
-fn the_next_coordinator_takes_over_what_was_recorded() {
+fn next_coordinator_adopts_the_recorded_decision() {
     let steps = [
         (300, Act::Put(Id(0), 'b')),
         (350, Act::Cut([1, 4, 5].map(|other| (Id(0), Id(other))).to_vec())),

@@ -310,7 +310,7 @@ proptest! {
 
     /// Splices, truncations, compactions and restarts in any order leave both versions alike.
     #[test]
-    fn the_log_is_a_list(actions in proptest::collection::vec(action(), 1..40)) {
+    fn log_matches_the_reference_model(actions in proptest::collection::vec(action(), 1..40)) {
         let mut pair = Pair::new();
         for action in actions {
             pair.act(action);
@@ -350,7 +350,7 @@ fn last_not_after_is_right_for_every_small_log() {
 
 /// A snapshot replaces the whole log.
 #[test]
-fn a_snapshot_takes_the_place_of_everything() {
+fn snapshot_replaces_the_whole_log() {
     let mut pair = Pair::new();
     pair.splice(0, &[1, 0, 1], false);
     let configuration = Configuration::of_voters([server(7)]);
@@ -364,7 +364,7 @@ fn a_snapshot_takes_the_place_of_everything() {
 
 /// A slice with times before those of the log is not from a leader.
 #[test]
-fn an_entry_of_an_earlier_time_is_refused() {
+fn entry_with_an_earlier_timestamp_is_rejected() {
     let mut pair = Pair::new();
     pair.splice(0, &[1, 0], false);
     let id = EntryId::new(Index(3), Term(1));
@@ -382,7 +382,7 @@ fn an_entry_of_an_earlier_time_is_refused() {
 /// Only conflicting entries are truncated. Truncating committed entries is a bug, and stops the server.
 #[test]
 #[should_panic(expected = "a committed entry is never deleted")]
-fn to_cut_off_what_is_committed_is_a_bug() {
+fn truncating_committed_entries_panics() {
     let mut pair = Pair::new();
     pair.splice(0, &[1, 0], false);
     pair.log.commit_to(Index(2));

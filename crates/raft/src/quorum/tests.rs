@@ -75,7 +75,7 @@ fn any_two_quorums_share_a_server() {
 /// The quorums of a joint configuration overlap those of the old voters and those of the new voters (paper §6): two
 /// leaders in one term are impossible at every point of the change.
 #[test]
-fn a_joint_quorum_meets_the_quorums_of_both_halves() {
+fn joint_quorum_intersects_old_and_new_quorums() {
     for configuration in configurations().into_iter().filter(Configuration::is_joint) {
         let joint: Vec<_> = subsets(4).filter(|set| wins(&configuration, set)).collect();
         for half in configuration.halves() {
@@ -95,7 +95,7 @@ fn wins(configuration: &Configuration, set: &BTreeSet<NodeId>) -> bool {
 
 /// Every combination of granted, refused and silent for every small configuration.
 #[test]
-fn votes_are_counted_as_by_hand() {
+fn vote_result_matches_the_reference() {
     for configuration in configurations() {
         for granted in subsets(4) {
             assert_eq!(
@@ -145,7 +145,7 @@ fn without_voters_nothing_is_decided() {
 proptest! {
     /// Larger configurations, any weights, any values.
     #[test]
-    fn any_weights_and_values(
+    fn quorum_value_matches_the_reference_for_any_weights(
         new in proptest::collection::btree_map(1_u64..10, 0_u32..=u32::MAX, 0..8),
         old in proptest::option::of(proptest::collection::btree_map(1_u64..10, 0_u32..5, 0..8)),
         values in proptest::collection::vec(0_u64..6, 9),

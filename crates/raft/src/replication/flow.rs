@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_window_is_what_the_link_carries_in_two_round_trips() {
+    fn window_is_twice_the_bandwidth_delay_product() {
         for (mib_per_s, round_trip_ms) in [(100, 10), (100, 100), (1_000, 1), (1_000, 200)] {
             let rate = mib_per_s << 20;
             let window = window_over(rate, round_trip_ms * 1_000, 4_000) as u64;
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_that_is_far_behind_gets_more_unless_its_link_is_slow_or_its_window_large() {
+    fn lagging_follower_gets_a_larger_window_within_limits() {
         for (mib_per_s, usual_mib, behind_mib) in [(1, 1, 1), (50, 5, 15), (200, 20, 32), (1_000, 100, 100)] {
             let rate = WindowedExtreme { now: Some(mib_per_s << 20), ..WindowedExtreme::default() };
             let flow = Flow { rate, ..Flow::default() };
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn little_to_send_does_not_narrow_the_window() {
+    fn low_traffic_does_not_shrink_the_window() {
         let mut flow = Flow::default();
         for second in 1..100 {
             let now = Time(second * 1_000_000);

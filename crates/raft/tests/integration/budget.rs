@@ -49,7 +49,7 @@ fn a_first_election_of_three_costs_at_most_30_messages() {
 }
 
 #[test]
-fn ten_agreed_entries_cost_at_most_42_messages() {
+fn ten_committed_entries_cost_at_most_42_messages() {
     for seed in 0..100 {
         let mut cluster = Cluster::new(3, seed);
         let leader = cluster.await_leader();

@@ -35,7 +35,7 @@ proptest! {
 
     /// A message is decoded unchanged, unless it contains a configuration that could not decide safely.
     #[test]
-    fn a_message_survives_the_trip(envelope in envelope()) {
+    fn message_round_trips(envelope in envelope()) {
         let bytes = postcard::to_stdvec(&envelope).expect("every message can be encoded");
         let decoded = postcard::from_bytes::<Envelope>(&bytes).ok();
         let is_valid = configurations(&envelope.message).into_iter().all(is_valid);
@@ -43,20 +43,20 @@ proptest! {
     }
 
     #[test]
-    fn a_hard_state_survives_the_trip(current_term in term(), voted_for in any::<u64>()) {
+    fn hard_state_round_trips(current_term in term(), voted_for in any::<u64>()) {
         let hard_state = HardState { current_term, voted_for: NodeId::new(voted_for) };
         let bytes = postcard::to_stdvec(&hard_state).expect("every hard state can be encoded");
         prop_assert_eq!(postcard::from_bytes(&bytes), Ok(hard_state));
     }
 
     #[test]
-    fn no_bytes_make_the_decoder_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn decoder_never_panics_on_arbitrary_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
         let _ = postcard::from_bytes::<Envelope>(&bytes);
     }
 
     /// Most arbitrary bytes are refused at once. Damaged messages get further.
     #[test]
-    fn no_damage_makes_the_decoder_panic(envelope in envelope(), at in any::<prop::sample::Index>(), byte: u8) {
+    fn decoder_never_panics_on_corrupt_messages(envelope in envelope(), at in any::<prop::sample::Index>(), byte: u8) {
         let mut bytes = postcard::to_stdvec(&envelope).expect("every message can be encoded");
         let at = at.index(bytes.len());
         bytes[at] = byte;

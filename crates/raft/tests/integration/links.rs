@@ -391,7 +391,7 @@ fn check(row: Row) {
 }
 
 #[test]
-fn a_follower_catches_up_in_the_time_that_its_link_takes() {
+fn follower_catches_up_at_link_speed() {
     for mib_per_s in [1, 10, 100] {
         for behind_mib in [15, 100] {
             for load_percent in [0, 50, 80] {
@@ -406,7 +406,7 @@ fn a_follower_catches_up_in_the_time_that_its_link_takes() {
 }
 
 #[test]
-fn a_gibibyte_over_a_fast_long_link() {
+fn follower_catches_up_1_gib_over_a_fast_high_latency_link() {
     for (mib_per_s, round_trip_ms) in [(100, 1), (1_000, 1), (1_000, 50), (1_000, 200)] {
         check(Row { mib_per_s, behind_mib: 1024, load_percent: 0, round_trip_ms });
     }
@@ -432,7 +432,7 @@ fn a_follower_catches_up_with_a_leader_whose_disk_is_busy() {
 
 /// On a slow disk long reads would depose the only server that can lead, again and again.
 #[test]
-fn a_leader_whose_entries_wait_for_the_follower_that_is_behind_reads_one_append_at_a_time() {
+fn leader_reads_one_append_at_a_time_if_commits_need_the_lagging_follower() {
     let mut rig = Rig::new([Link::new(10_000, 50); 3]);
     rig.links[1].is_cut = true;
     rig.nodes[0].on_unreachable(Time(rig.now_us), n(2));
@@ -465,7 +465,7 @@ fn entries_stay_in_memory_while_a_follower_lacks_them() {
 /// A follower that needs compacted entries is sent a snapshot in the time that its link needs. Meanwhile the log after
 /// the snapshot grows by the load.
 #[test]
-fn a_snapshot_takes_the_time_that_its_link_takes() {
+fn snapshot_is_sent_at_link_speed() {
     for (mib_per_s, round_trip_ms) in
         [(1, 1), (10, 1), (10, 50), (100, 1), (100, 50), (1_000, 50), (500, 200)]
     {
@@ -512,7 +512,7 @@ fn check_snapshot(mib_per_s: u64, round_trip_ms: u64, load_percent: u64) {
 
 /// Messages in flight while a follower is paused for five seconds are not lost: they are answered when it continues.
 #[test]
-fn a_pause_of_five_seconds_costs_what_the_link_takes() {
+fn paused_follower_catches_up_without_retransmission() {
     let fast = Link::new(10_000, 50);
     let mut rig = Rig::new([fast, Link::new(10, 500), fast]);
     let load_bytes_per_s = 4 * MIB;
@@ -527,7 +527,7 @@ fn a_pause_of_five_seconds_costs_what_the_link_takes() {
 
 /// A burst behind two slow links: service continues in the time that they need.
 #[test]
-fn a_burst_over_two_slow_links_ends() {
+fn burst_over_two_slow_links_commits_at_link_speed() {
     let slow = Link::new(10, 500);
     let mut rig = Rig::new([Link::new(10_000, 50), slow, slow]);
     rig.propose(512);
@@ -541,7 +541,7 @@ fn a_burst_over_two_slow_links_ends() {
 
 /// If a queue was full, exactly the unsent data is sent again.
 #[test]
-fn what_was_lost_is_sent_again_and_nothing_else() {
+fn only_dropped_appends_are_retransmitted() {
     let fast = Link::new(10_000, 50);
     let mut rig = Rig::new([fast, Link::new(100, 5_000), fast]);
     rig.propose(64);

@@ -22,7 +22,7 @@ proptest! {
     /// A slice can be created from any entries without a gap whose terms never decrease, and from nothing
     /// else.
     #[test]
-    fn only_a_piece_of_a_log_is_a_slice(
+    fn log_slice_accepts_only_contiguous_entries(
         prev in (0_u64..4, 0_u64..4),
         ids in proptest::collection::vec((0_u64..8, 0_u64..6), 0..5),
     ) {
@@ -39,7 +39,7 @@ proptest! {
 
     /// Entries that form valid slices, so that the property above is not only about refusals.
     #[test]
-    fn every_piece_of_a_log_is_a_slice(
+    fn log_slice_accepts_all_contiguous_entries(
         prev in (0_u64..4, 0_u64..4),
         steps in proptest::collection::vec(0_u64..3, 0..8),
         damage in proptest::option::of((0_usize..8, any::<bool>())),
@@ -109,7 +109,7 @@ proptest! {
 
 /// If the caller does not report an entry, the proposals at its index become unknown, not refused.
 #[test]
-fn a_proposal_that_was_passed_over_is_unknown() {
+fn proposal_at_a_skipped_index_has_an_unknown_outcome() {
     let mut pending = Pending::default();
     pending.insert(id(3, 1), "a");
     pending.insert(id(5, 2), "b");
@@ -132,7 +132,7 @@ fn a_slice_at_the_last_index_has_no_successor() {
 
 /// Bounds of zero would block forever, and are refused one by one.
 #[test]
-fn settings_that_cannot_work_are_refused() {
+fn invalid_options_are_rejected() {
     assert_eq!(Options::default().check(), Ok(()));
     let zero: [fn(&mut Options); 8] = [
         |options| options.max_append_bytes = 0,

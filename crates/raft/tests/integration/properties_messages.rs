@@ -262,6 +262,6 @@ proptest! {
 
 /// The scripted elections do succeed, so leaders are tested too.
 #[test]
-fn the_arbitrary_messages_meet_leaders() {
+fn arbitrary_messages_also_reach_leaders() {
     assert!(run(vec![Action::DiskDone; 3], &[0]));
 }

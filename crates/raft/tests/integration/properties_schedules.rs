@@ -202,7 +202,7 @@ fn seeds() -> std::ops::Range<u64> {
 /// F1: never a wrong result under delay, loss, duplication, reordering, partition, crash and restart. F2:
 /// available again once a majority runs. `RAFT_SEED=7` runs one seed, `RAFT_SEEDS=5000` more of them.
 #[test]
-fn random_schedules_keep_every_promise() {
+fn random_schedules_violate_no_invariant() {
     let mut seen: BTreeMap<&str, usize> = BTreeMap::new();
     for seed in seeds() {
         let outcome = std::panic::catch_unwind(|| run(seed).seen);
@@ -221,7 +221,7 @@ fn random_schedules_keep_every_promise() {
 
 /// A seed determines a run: every message, at the same time, in the same order.
 #[test]
-fn one_seed_makes_one_run() {
+fn same_seed_gives_the_same_run() {
     let mut messages = 0;
     for seed in 0..10 {
         let trace = || -> Vec<String> {

@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn any_damage_is_blamed_on_the_file_and_not_on_the_machine() {
+    fn corruption_is_reported_as_a_file_error_not_a_state_machine_error() {
         let bytes = part("abc", 3, None);
         for offset in 0..bytes.len() {
             let mut flipped = bytes.clone();

@@ -69,7 +69,7 @@ mod tests {
     use crate::FileId;
 
     #[test]
-    fn the_last_chunk_shows_whether_the_file_is_what_was_written() {
+    fn file_checksum_is_verified_at_the_last_chunk() {
         let content: Vec<u8> = (0..100).collect();
         let file = Listed { name: FileName::Data(FileId(7)), len_bytes: 100, crc: crc32c::crc32c(&content) };
         let to = Reader::Follower(NodeId::new(2).expect("not zero"));

@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_without_entries_begins_where_it_ends() {
+    fn empty_log_starts_at_its_last_index() {
         let weight = LogSize::new(7, 10);
         assert_eq!(weight.start_of(7, u64::MAX), 7);
         assert_eq!(weight.start_of(7, 0), 7);

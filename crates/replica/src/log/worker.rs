@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_of_more_than_the_log_takes_at_once_is_done_in_chunks() {
+    fn oversized_write_is_split_into_chunks() {
         let disk = MemoryDisk::new();
         let open = || Wal::open(disk.clone(), tenure_wal::Options::default()).unwrap();
         let mut worker = LogWorker::new(open().0);
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_before_the_space_ended_is_not_written_again() {
+    fn retry_after_a_full_disk_does_not_rewrite_entries() {
         let disk = MemoryDisk::new();
         let options = tenure_wal::Options { first_segment_bytes: 3 << 20, segment_bytes: 3 << 20, ..SMALL };
         let mut worker = LogWorker::new(Wal::open(disk.clone(), options).unwrap().0);

@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn the_state_and_the_commands_are_decoded_whole_or_not_at_all() {
+    fn state_and_command_decoding_is_all_or_nothing() {
         let mut state = ClusterState {
             level: 3,
             history_id: HistoryId::new(5),

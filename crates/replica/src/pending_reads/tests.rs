@@ -41,7 +41,7 @@ fn waiting_reads_share_a_read_index_and_later_ones_get_the_next() {
 }
 
 #[test]
-fn a_slow_request_is_overlapped_and_a_response_confirms_the_earlier_ones_only() {
+fn read_index_requests_overlap_and_a_reply_confirms_no_later_reads() {
     let mut reads = PendingReads::default();
     for number in 1..=3 {
         reads.insert(Time(TIMEOUT_US), RequestId(number));
@@ -73,7 +73,7 @@ fn reply_to_a_timed_out_read_index_is_ignored() {
 }
 
 #[test]
-fn a_read_expires_wherever_it_waits() {
+fn read_times_out_in_every_stage() {
     let mut reads = with_reads([1]);
     reads.asked(Time(0), ReadId(10));
     reads.on_ready(ReadId(10), Index(5));
@@ -91,7 +91,7 @@ fn a_read_expires_wherever_it_waits() {
 }
 
 #[test]
-fn every_read_is_over_exactly_once_whatever_happens() {
+fn every_read_completes_exactly_once() {
     for seed in 1..300_u64 {
         let mut state = seed;
         let mut below = |bound: u64| {

@@ -305,7 +305,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_chunk_is_read_for_each_follower_and_the_last_that_was_asked_for_is_next() {
+    fn one_chunk_read_per_follower_at_a_time_and_the_latest_request_is_next() {
         let [one, other] = [1, 2].map(|number| NodeId::new(number).unwrap());
         let load = |to, offset| CheckpointJob::Load {
             to,

@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_alarm_rings_at_the_deadline_or_before() {
+    fn alarm_fires_no_later_than_the_deadline() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
         runtime.expect("a runtime").block_on(async {
             let start = Instant::now();

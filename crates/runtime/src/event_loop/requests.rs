@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_requests_of_one_scheduler_turn_cross_together() {
+    async fn requests_of_one_scheduler_turn_are_batched() {
         let ((sender, single), (batches, mut requests)) =
             (mpsc::channel(MAX_WAITING), mpsc::channel(MAX_BATCHES));
         tokio::spawn(collect(single, batches));

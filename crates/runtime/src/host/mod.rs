@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_thread_reports_how_it_ended_and_a_panic_is_an_end() {
+    async fn thread_reports_its_result_and_a_panic_as_an_error() {
         assert_eq!(result_of(Box::pin(async { Ok(()) })).await, Ok(()));
         assert_eq!(result_of(Box::pin(async { Err("full".into()) })).await, Err("full".into()));
         assert_eq!(

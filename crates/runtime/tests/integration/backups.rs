@@ -86,7 +86,7 @@ async fn a_member_from_another_backup_serves_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn any_damage_is_found_and_the_restore_can_be_repeated() {
+async fn corrupt_backup_is_detected_and_the_restore_can_be_retried() {
     let old = Cluster::new(1, 1).start(0, Counter::default()).await.unwrap();
     propose(&old, 5).await;
     let (backup, cluster) = (backup_of(&old).await, Cluster::new(2, 1));
@@ -108,7 +108,7 @@ async fn any_damage_is_found_and_the_restore_can_be_repeated() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_writer_delays_nothing_and_gets_the_state_of_its_beginning() {
+async fn slow_backup_blocks_nothing_and_contains_the_state_at_its_start() {
     let mut options = Cluster::new(1, 1).options(0);
     (options.snapshot_entries, options.catch_up_entries) = (8, 0);
     let member = Member::start(options, Texts::default()).await.unwrap();

@@ -172,7 +172,7 @@ async fn a_command_that_cannot_be_decoded_never_enters_the_log() {
 }
 
 #[test]
-fn another_version_reads_a_command_as_it_was_meant_or_not_at_all() {
+fn another_version_decodes_a_command_correctly_or_rejects_it() {
     #[derive(Serialize, Deserialize, PartialEq, Debug)]
     enum Old {
         Deposit { amount: u64 },

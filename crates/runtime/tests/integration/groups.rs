@@ -74,7 +74,7 @@ fn in_group(cluster: &Cluster, number: usize, groups: &Groups, name: &str) -> Op
 }
 
 #[tokio::test]
-async fn a_group_stops_and_starts_alone_and_only_on_its_own_directory() {
+async fn group_restarts_independently_and_only_on_its_own_directory() {
     let (cluster, mut members) = (Cluster::new(3), Vec::new());
     let processes = [(); 3].map(|()| Groups::new(Host::default()).unwrap());
     let start = async |number: usize, name| {

@@ -71,7 +71,7 @@ impl OwnStorage for Stored {
 }
 
 #[tokio::test]
-async fn a_machine_on_its_own_disk_gets_each_command_once_whatever_it_has_lost() {
+async fn machine_with_own_storage_applies_each_command_once_after_data_loss() {
     let (cluster, disk) = (Cluster::with_snapshots(1), Arc::new(Disk::default()));
     let mut member = cluster.start(0, Stored(disk.clone())).await;
     let mut sum = propose_until_compacted(&member, 1).await;

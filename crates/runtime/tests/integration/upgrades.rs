@@ -174,7 +174,7 @@ async fn a_release_with_a_mistake_in_its_types_does_not_start_and_the_old_one_do
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_retry_whose_output_has_changed_is_an_error_at_the_proposer() {
+async fn retry_fails_if_the_stored_output_cannot_be_decoded() {
     let cluster = Cluster::new(1, 3);
     let old = found(&cluster).await;
     let session = in_time(old[0].open_session()).await.unwrap();

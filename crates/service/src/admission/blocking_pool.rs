@@ -247,7 +247,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn work_in_steps_stops_when_it_is_cancelled_or_times_out() {
+    async fn interruptible_work_stops_on_cancellation_or_timeout() {
         let pool = BlockingPool::start().expect("threads");
         let until_told = |is_over: &dyn Fn() -> bool| while !is_over() {};
         run_on(&pool.work, Duration::from_millis(20), until_told).await.expect("it ends");
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_panic_ends_no_thread() {
+    async fn pool_threads_survive_a_panic() {
         let pool = BlockingPool::start().expect("threads");
         for _ in 0..100 {
             pool.run(|| panic!("as the test wants it")).await.expect_err("no result");

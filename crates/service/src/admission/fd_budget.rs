@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_limit_leaves_space_for_all_uses_or_is_refused() {
+    fn fd_limit_covers_all_uses_or_is_rejected() {
         for limit in LEAST..5000 {
             let FdBudget { clients, peers, unknown_peers, .. } = FdBudget::share(limit).expect("enough");
             assert!(
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn the_limit_is_as_high_as_it_may_be() {
+    fn soft_fd_limit_is_raised_to_the_hard_limit() {
         FdBudget::raise().expect("the tests run with enough");
         let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
         assert!(current == maximum || maximum.is_none(), "{current:?} of {maximum:?}");

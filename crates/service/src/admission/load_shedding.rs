@@ -90,7 +90,7 @@ mod tests {
     const LARGE: usize = 1 << 20;
 
     #[test]
-    fn what_is_admitted_waits_for_one_period_at_any_speed() {
+    fn queueing_delay_under_overload_is_one_period_at_any_throughput() {
         for (per_s, connections) in [(10, 1), (10, u64::MAX), (500, 7), (500, u64::MAX)] {
             let (start, mut backlog, mut queue) = (Instant::now(), Backlog::default(), VecDeque::new());
             // Five are offered for each that begins.

@@ -465,7 +465,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn idle_connections_without_end_do_not_fill_the_memory() {
+    fn idle_connections_are_evicted_before_they_exhaust_memory() {
         let all = Arc::new(MemoryBudget::default());
         let mut connections: Vec<_> = (0..MAX_FREE).map(|_| all.connect(None)).collect();
         while !connections.iter().any(|connection| evicted(&connection.0)) {
@@ -486,7 +486,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_host_is_an_address_or_a_network_of_ipv6() {
+    fn a_host_is_an_ipv4_address_or_an_ipv6_prefix() {
         let host = |text: &str| {
             let address: SocketAddr = text.parse().expect("an address");
             RemoteAddr::Address(address).host()

@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_the_state_has_dropped_counts_for_the_client_that_still_has_to_read_it() {
+    async fn old_state_pinned_by_a_response_is_charged_to_its_client() {
         let (pool, clients) = (BlockingPool::start().expect("threads"), Arc::new(MemoryBudget::default()));
         let client = client(&clients, 1);
         let before = client.reserved();

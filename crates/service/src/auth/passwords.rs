@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_user_who_does_not_exist_has_no_password_and_it_is_checked_all_the_same() {
+    async fn unknown_user_is_checked_against_a_dummy_hash() {
         let passwords = Passwords::new(BlockingPool::start().expect("threads"), 4);
         let dummy_hash = std::str::from_utf8(&passwords.dummy_hash).expect("text");
         assert_eq!(bcrypt::verify("", dummy_hash).ok(), Some(false), "bcrypt can read it");

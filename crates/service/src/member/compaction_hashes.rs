@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_last_ten_are_remembered_each_with_the_compaction_before_it() {
+    async fn the_last_ten_compaction_hashes_are_kept() {
         let hashes = CompactionHashes::new(BlockingPool::start().expect("threads"));
         let mut store = Store::new();
         for revision in 2..=13 {

@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn they_are_positive_and_ascend() {
+    fn lease_ids_are_positive_and_increasing() {
         let ids = LeaseIds::start(&Host::default());
         let some: Vec<i64> = (0..1000).map(|_| ids.next()).collect();
         assert!(some[0] > 0 && some.is_sorted_by(|id, next| id < next));

@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_history_of_the_retention_is_kept_and_no_more_than_an_interval_above_it() {
+    fn periodic_compaction_keeps_the_retention_plus_at_most_one_interval() {
         let minutes = |minutes| Duration::from_mins(minutes);
         let mut periods =
             Periods { retention: minutes(120), interval: minutes(60), samples: VecDeque::new(), next: None };

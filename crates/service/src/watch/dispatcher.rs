@@ -304,7 +304,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn watches_that_are_up_to_date_are_told_what_is_compacted_at_once() {
+    async fn synced_watches_receive_events_that_are_compacted_immediately() {
         const WATCHES: usize = 200;
         let mut store = Store::new();
         let (stopping, long) = (watch::Sender::new(false), Duration::from_mins(10));

@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_rule_has_a_short_name_of_its_own() {
+    fn rule_names_are_unique_and_kebab_case() {
         let names: Vec<&str> = rules().collect();
         assert_eq!(names.iter().collect::<BTreeSet<_>>().len(), names.len());
         assert!(names.iter().all(|name| name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-')));

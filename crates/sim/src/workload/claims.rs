@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_claim_is_the_first() {
+    fn oldest_claim_is_first_in_the_lock_queue() {
         let mut store = Store::new();
         let claims = [9, 4].map(|lease| LockStep::Claim.to_command(lease).expect("it writes"));
         let grants = [4, 9].map(|id| Command::Leases(LeaseCommand::Grant { id, ttl_s: 5 }));

@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_store_answers_is_read_back() {
+    fn store_responses_are_decoded_into_outcomes() {
         let mut store = Store::new();
         let mut run = |action, number| execute(&mut store, action, number);
         let pair = |writer, mod_revision, version| {

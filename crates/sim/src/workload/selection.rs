@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn filtered_then_sorted_then_cut() {
+    fn selection_filters_then_sorts_then_limits() {
         let pair = |writer, mod_revision, version| KeyState {
             writer: OperationId(writer),
             create_revision: 2,

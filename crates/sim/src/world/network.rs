@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn cuts_add_up_and_have_directions() {
+    fn link_cuts_are_cumulative_and_directional() {
         let mut network = network(|_| ());
         let (muted, split) = (Cut::muted(3, &[0]), Cut::split(3, &[0]));
         network.cut(&muted);
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn in_order_means_in_order() {
+    fn ordered_network_does_not_reorder_messages() {
         let mut network = network(|plan| {
             plan.tail_ppm = 500_000;
             plan.mean_tail_us = 10_000;
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn loss_and_doubling_are_as_frequent_as_asked_for() {
+    fn loss_and_duplication_occur_at_the_configured_rates() {
         let mut network = network(|plan| {
             plan.loss_ppm = 250_000;
             plan.duplication_ppm = 500_000;

@@ -38,7 +38,7 @@ fn assert_reached(coverage: &Coverage, marks: &[Mark]) {
 
 /// All clients have a session. Those that do not learn what came of a write repeat it, at any member.
 #[test]
-fn l2_a_write_that_is_repeated_until_it_is_answered_is_executed_once() {
+fn l2_write_retried_until_answered_is_executed_once() {
     let coverage = play(31_000, 15, |plan| {
         plan.sessions = 100;
         plan.clients.timeout_us = plan.replica.raft.election_timeout_us;
@@ -57,7 +57,7 @@ fn z1_z2_only_the_first_compare_and_swap_wins() {
 }
 
 #[test]
-fn z5_z6_settings_change_together_and_a_read_sees_what_was_completed() {
+fn z5_z6_multi_key_writes_are_atomic_and_reads_see_completed_writes() {
     let coverage = play(33_000, 15, |plan| {
         let most = 10 * plan.clients.weights.put.max(1);
         (plan.clients.weights.put_two, plan.clients.weights.get_all) = (most, most);
@@ -80,7 +80,7 @@ fn a1_a3_z3_while_a_lease_lasts_nobody_else_has_the_lock() {
 /// Clients forget their leases, and their claims end with them. The one that is next writes with a larger token; so may the
 /// configuration of another system be changed (Z7).
 #[test]
-fn a2_a4_z4_z7_the_lock_of_a_client_that_is_gone_passes_to_the_next() {
+fn a2_a4_z4_z7_lock_passes_to_the_next_client_when_its_lease_expires() {
     let coverage = play(35_000, 20, |plan| {
         plan.lease_clients = 6;
         plan.faults.power_loss_us = Some(4 * SECOND_US);

@@ -20,7 +20,7 @@ fn traced(seed: u64) -> (String, u64) {
 }
 
 #[test]
-fn one_seed_twice_is_one_trace() {
+fn same_seed_gives_the_same_trace() {
     for seed in 1..=12 {
         let (first, first_hash) = traced(seed);
         let (second, second_hash) = traced(seed);
@@ -33,7 +33,7 @@ fn one_seed_twice_is_one_trace() {
 }
 
 #[test]
-fn a_reader_changes_nothing_and_another_seed_everything() {
+fn trace_hash_depends_on_the_seed_and_not_on_tracing() {
     let untold = |seed| {
         let mut plan = Plan::of_seed(seed);
         plan.faults_us = 5_000_000;

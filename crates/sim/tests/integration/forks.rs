@@ -14,7 +14,7 @@ fn plan(seed: u64) -> Plan {
 }
 
 #[test]
-fn a_fork_at_any_moment_has_the_same_future() {
+fn fork_at_any_time_gives_the_same_trace() {
     for seed in 1..=12 {
         let untouched = Run::new(plan(seed)).finish().unwrap();
         let mut original = Run::new(plan(seed));
@@ -30,7 +30,7 @@ fn a_fork_at_any_moment_has_the_same_future() {
 }
 
 #[test]
-fn a_fork_with_another_seed_has_another_future() {
+fn reseeded_fork_gives_a_different_trace() {
     let mut original = Run::new(plan(3));
     original.play_until(1_000_000).unwrap();
     let fork = |reseeded: Option<u64>| {
@@ -46,7 +46,7 @@ fn a_fork_with_another_seed_has_another_future() {
 }
 
 #[test]
-fn a_listener_is_told_what_happens_and_a_fork_has_none() {
+fn listener_receives_observations_and_is_not_inherited_by_a_fork() {
     let mut run = Run::new(plan(3));
     let seen = Rc::new(RefCell::new((0, 0)));
     let counts = Rc::clone(&seen);

@@ -31,7 +31,7 @@ fn played(seed: u64, interventions: &[(u64, Intervention)], until_us: u64) -> (V
 }
 
 #[test]
-fn an_intervention_changes_the_future_and_not_the_past() {
+fn intervention_changes_only_later_events() {
     for seed in 1..=4 {
         let cut = [(HALF_US, Intervention::Cut { links: vec![(0, 1), (1, 2), (2, 0)] })];
         let (untouched, hash) = played(seed, &[], HALF_US);
@@ -67,13 +67,13 @@ fn a_machine_that_was_taken_down_stays_down_until_it_is_started() {
 
 #[test]
 #[should_panic(expected = "existing machines")]
-fn a_machine_that_is_not_there_is_refused() {
+fn intervention_on_an_unknown_machine_is_rejected() {
     Run::new(Plan::calm(1)).intervene(0, Intervention::Start { machine: 99 });
 }
 
 /// L2: the client has no response, for the member that had the write died. Meanwhile somebody else has written.
 #[test]
-fn l2_what_is_sent_again_is_executed_once() {
+fn l2_resent_write_is_executed_once() {
     let mut quiet = Plan::calm(1);
     (quiet.members, quiet.faults_us, quiet.clients.count) = (3, 10_000_000, 0);
     quiet.rules_off.push("calm");

@@ -60,7 +60,7 @@ fn c4_a_removed_member_stops_and_does_not_disrupt() {
 }
 
 #[test]
-fn c5_the_service_runs_on_while_members_change() {
+fn c5_cluster_stays_available_during_membership_changes() {
     let (coverage, answered) = changing(5_000, 30, |plan| {
         let member_change_us = plan.faults.member_change_us;
         plan.faults = tenure_sim::FaultPlan { member_change_us, ..tenure_sim::FaultPlan::default() };
@@ -79,7 +79,7 @@ fn c5_any_member_reports_the_true_result_of_a_change() {
 }
 
 #[test]
-fn q5_votes_and_quorums_can_be_set_while_everything_breaks() {
+fn q5_votes_and_quorums_can_be_changed_under_faults() {
     // One operator in eight changes votes, one in four changes quorums: among this many, some do.
     let (coverage, _) = changing(6_000, 25, |plan| plan.members = 5);
     assert_reached(&coverage, &[Mark::Joint, Mark::QuorumKept]);

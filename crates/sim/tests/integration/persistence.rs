@@ -29,7 +29,7 @@ fn assert_reached(coverage: &Coverage, marks: &[Mark]) {
 /// The checkers compare every message with the disk of its sender, and the recovered data after a crash with the data
 /// that was reported durable.
 #[test]
-fn p1_nothing_is_said_that_the_disk_does_not_hold() {
+fn p1_state_is_persisted_before_messages_that_depend_on_it_are_sent() {
     let (coverage, _) = play(11_000, 10, |plan| {
         plan.disks = DiskPlan { mean_sync_us: 5_000, ..plan.disks.clone() };
         plan.faults = FaultPlan {
@@ -91,7 +91,7 @@ fn p3_checkpoints_cost_in_proportion_to_what_changed_and_bound_the_log() {
 
 /// Deletes that are compacted away between two checkpoints, and crashes that show what the checkpoints hold.
 #[test]
-fn p3_what_was_deleted_and_compacted_away_does_not_come_back() {
+fn p3_deleted_and_compacted_keys_do_not_reappear() {
     let (coverage, _) = play(14_000, 15, |plan| {
         plan.faults = FaultPlan {
             process_crash_us: Some(SECOND_US),
@@ -108,7 +108,7 @@ fn p3_what_was_deleted_and_compacted_away_does_not_come_back() {
 }
 
 #[test]
-fn l1_operations_on_any_member_seem_to_happen_one_after_the_other() {
+fn l1_operations_on_any_member_are_linearizable() {
     let (coverage, reports) = play(15_000, 10, |plan| {
         plan.faults = FaultPlan {
             partition_us: Some(2 * SECOND_US),
@@ -132,7 +132,7 @@ fn l1_operations_on_any_member_seem_to_happen_one_after_the_other() {
 
 /// Leaders that have been deposed without knowing it, and leaders that were just elected, are asked for reads.
 #[test]
-fn l3_a_read_that_is_not_in_the_log_is_never_stale() {
+fn l3_read_index_reads_are_never_stale() {
     let (coverage, _) = play(16_000, 15, |plan| {
         plan.faults = FaultPlan {
             partition_us: Some(2 * SECOND_US),

@@ -96,7 +96,7 @@ fn e7_without_faults_there_is_one_election() {
 }
 
 #[test]
-fn the_mix_whose_speed_is_measured_breaks_no_rule() {
+fn typical_plan_breaks_no_rule() {
     let coverage = run_seeds(1, 10, 10_000_000, Plan::typical);
     assert!(coverage.count(Mark::ProcessCrashed) > 0 && coverage.count(Mark::PowerLost) > 0);
 }
@@ -128,7 +128,7 @@ fn p2_a_member_far_behind_catches_up_under_load() {
 
 /// A member that joins takes a put in the very turn in which it installs its first snapshot, which is over the quota.
 #[test]
-fn a_member_is_not_blamed_for_a_put_from_before_it_has_checked_its_state() {
+fn put_accepted_before_the_first_quota_check_is_not_a_violation() {
     run(Plan::of_seed(7_100_013_525)).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
@@ -140,13 +140,13 @@ fn l3_a_reply_to_a_heartbeat_of_an_earlier_term_confirms_no_read() {
 
 /// The change is committed at once, but reaches the asked member in a checkpoint that takes longer than a request may.
 #[test]
-fn a_member_is_not_blamed_for_a_change_that_waits_for_its_slow_disk() {
+fn membership_change_delayed_by_a_slow_disk_is_not_a_violation() {
     run(Plan::of_seed(8_200_018_857)).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
 /// Two of seven members commit, and go on while the others are sent checkpoints, which takes many seconds.
 #[test]
-fn members_behind_slow_links_catch_up_from_the_log_that_was_held() {
+fn members_behind_slow_links_catch_up_from_the_retained_log() {
     run(Plan::of_seed(9_300_014_154)).unwrap_or_else(|failure| panic!("{failure}"));
 }
 

@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn without_space_only_what_adds_data_is_refused() {
+    fn without_space_only_commands_that_add_data_are_rejected() {
         let mut store = Store::new();
         let lease = || Command::Leases(LeaseCommand::Grant { id: 7, ttl_s: 60 });
         let refused = refusals(
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn while_the_data_cannot_be_trusted_nothing_is_written() {
+    fn corrupt_alarm_rejects_writes() {
         let mut store = Store::new();
         let revoke = Command::Leases(LeaseCommand::Revoke { id: 7 });
         let corrupt = Some(Rejection::Corrupt);
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn the_alarms_of_a_removed_member_go_with_it() {
+    fn removing_a_member_clears_its_alarms() {
         let mut store = Store::new();
         assert_eq!(refusals(&mut store, [raise(AlarmKind::Diverged), put()]), [None, None]);
         assert_eq!(store.alarms().collect::<Vec<_>>(), [Alarm { kind: AlarmKind::Diverged, member: 3 }]);

@@ -542,7 +542,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tables_stand_in_the_order_of_their_numbers_in_both_lists() {
+    fn both_table_lists_are_sorted_by_table_number() {
         let mut tables = Tables::default();
         let numbers = tables.all().map(|(number, _)| number);
         assert!(numbers.is_sorted_by(|one, next| one < next));

@@ -299,7 +299,7 @@ mod tests {
     proptest! {
         /// Compares with a list that is searched linearly.
         #[test]
-        fn it_finds_what_a_list_finds(
+        fn interval_lookup_matches_a_linear_search(
             steps in proptest::collection::vec((any::<bool>(), range(), 0..4_u8), 1..80),
             keys in proptest::collection::vec(proptest::collection::vec(0..4_u8, 0..5), 1..20),
         ) {
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn its_depth_is_logarithmic_whatever_is_watched() {
+    fn interval_tree_depth_is_logarithmic() {
         let range = |number: u32| {
             let [key, end] = ["/", "0"].map(|last| Bytes::from(format!("/registry/{number:08}{last}")));
             KeyRange::parse(key, end).expect("not empty")

@@ -378,7 +378,7 @@ fn slow_watcher_keeps_a_cursor_instead_of_queued_events() {
 }
 
 #[test]
-fn many_slow_readers_queue_no_more_than_a_few_and_miss_nothing() {
+fn slow_readers_share_a_queue_limit_and_miss_no_events() {
     const MAX_BYTES: usize = 3 << 20;
     let mut store = Store::new();
     let bounds = WatchBounds { all_queues_bytes: MAX_BYTES, ..WatchBounds::default() };

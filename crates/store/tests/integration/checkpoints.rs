@@ -48,7 +48,7 @@ fn every_flipped_bit_is_noticed() {
 }
 
 #[test]
-fn every_missing_end_is_noticed() {
+fn every_truncation_is_detected() {
     let bytes = checkpoint(&small_store());
     for length in 0..bytes.len() {
         assert_eq!(restore(&bytes[..length]).err(), Some(CheckpointError::Truncated), "{length} bytes");
@@ -66,7 +66,7 @@ fn bytes_after_the_end_are_refused() {
 }
 
 #[test]
-fn a_large_store_comes_back_from_blocks_of_bounded_size() {
+fn a_large_store_is_restored_from_blocks_of_bounded_size() {
     let store = large_store();
     let blocks: Vec<Bytes> = Writer::new(store.snapshot()).collect();
     assert!(blocks.len() > 8, "large values are cut into blocks");
@@ -154,7 +154,7 @@ fn block(kind: u8, number: u64, payload: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn another_format_is_refused_by_name() {
+fn an_unknown_format_version_is_reported() {
     for version in [6, 9] {
         let header = block(1, 0, &[b"TENURECP", &[version][..]].concat());
         assert_eq!(restore(&header).err(), Some(CheckpointError::UnknownVersion(version)));
@@ -162,7 +162,7 @@ fn another_format_is_refused_by_name() {
 }
 
 #[test]
-fn numbers_that_leave_no_space_for_one_more_are_refused() {
+fn counters_that_would_overflow_are_rejected() {
     // As varints: 2^64 - 1 (which is -2^63 as a signed number), and 2^63 - 1 as a signed number.
     let (max, max_signed) = ([0xff; 9], [[0xfe].as_slice(), &[0xff; 8]].concat());
     let (max, max_signed) = ([&max[..], &[1]].concat(), [&max_signed[..], &[1]].concat());
@@ -265,7 +265,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_make_the_reader_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn reader_never_panics_on_arbitrary_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
         prop_assert!(restore(&bytes).is_err());
     }
 }

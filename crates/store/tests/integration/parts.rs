@@ -164,7 +164,7 @@ fn step() -> impl Strategy<Value = Step> {
 
 proptest! {
     #[test]
-    fn p3_parts_written_at_any_time_are_the_state(steps in vec(step(), 1..150)) {
+    fn p3_parts_written_at_any_time_restore_the_state(steps in vec(step(), 1..150)) {
         let mut machine = Machine::new();
         for step in steps {
             match step {
@@ -197,7 +197,7 @@ proptest! {
     /// One member leads. The other applies the same commands later, takes parts at other times, and receives what it
     /// lacks of the leader's checkpoint.
     #[test]
-    fn p3_what_a_follower_lacks_of_the_parts_makes_its_state_the_leaders(
+    fn p3_missing_parts_bring_a_follower_to_the_leaders_state(
         steps in vec((any::<bool>(), step(), 0..9_u8), 1..150),
     ) {
         let (mut leader, mut follower) = (Machine::new(), Machine::new());
@@ -310,7 +310,7 @@ fn p3_a_part_holds_what_is_new_and_no_more() {
 }
 
 #[test]
-fn p3_too_many_deletes_are_forgotten_and_no_part_is_written_without_them() {
+fn p3_discarded_tombstones_prevent_an_incremental_part() {
     let mut machine = Machine::new();
     (0..100).for_each(|key| machine.run(&format!("put k=key-{key:02} v=1")));
     machine.write_part(0).unwrap();
@@ -354,7 +354,7 @@ fn every_flipped_bit_of_any_part_is_noticed() {
 
 /// At the end of each part the result is a valid state; its applied index shows that it is an older one.
 #[test]
-fn a_missing_end_is_noticed_or_makes_an_older_state() {
+fn truncation_is_detected_or_yields_an_older_state() {
     let parts = three_parts();
     let bytes = parts.concat();
     let ends = [parts[0].len(), parts[0].len() + parts[1].len()];
@@ -386,7 +386,7 @@ fn parts_that_do_not_follow_each_other_are_refused() {
 
 /// Another member's parts may begin with what ours hold already.
 #[test]
-fn what_the_state_holds_already_is_passed_over() {
+fn already_applied_parts_are_skipped() {
     let [first, second, third] = &three_parts();
     let state = restore(&[&first[..], second, third].concat()).unwrap().state_hash();
     for parts in [
@@ -402,7 +402,7 @@ fn what_the_state_holds_already_is_passed_over() {
 
 /// Two parts that do not change the revision differ only in the applied index.
 #[test]
-fn a_part_without_records_is_passed_over_once_it_is_there() {
+fn a_duplicate_part_without_records_is_skipped() {
     let mut machine = Machine::new();
     machine.run("put k=a v=1");
     machine.write_part(0).unwrap();
@@ -415,7 +415,7 @@ fn a_part_without_records_is_passed_over_once_it_is_there() {
 }
 
 #[test]
-fn a_part_that_names_another_revision_before_it_is_refused() {
+fn a_part_with_a_wrong_base_revision_is_rejected() {
     let [first, second, _] = three_parts();
     let mut blocks = blocks_of(&second);
     assert_eq!(blocks[0].1[9], 6, "revision 3, as a signed");
@@ -429,7 +429,7 @@ fn a_part_that_names_another_revision_before_it_is_refused() {
 }
 
 #[test]
-fn a_part_of_a_state_that_had_another_past_is_refused() {
+fn a_part_from_a_different_history_is_rejected() {
     let mut other = Machine::new();
     other.run_all(&["put k=x v=1", "put k=b v=1", "quota gib=1"]);
     other.write_part(0).unwrap();
@@ -441,7 +441,7 @@ fn a_part_of_a_state_that_had_another_past_is_refused() {
 
 #[test]
 #[should_panic(expected = "a part is written where nothing below it is missing")]
-fn no_part_is_written_above_a_revision_that_is_still_to_come() {
+fn writing_a_part_based_on_a_future_revision_panics() {
     let _ = Writer::part(Store::new().snapshot(), 2);
 }
 

@@ -76,7 +76,7 @@ proptest! {
     }
 
     #[test]
-    fn the_store_agrees_with_a_list_of_everything_that_happened(
+    fn the_store_matches_the_reference_model(
         commands in vec(usual_command(), 0..60),
         ranges in vec(range(), 0..20),
     ) {
@@ -149,12 +149,12 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_make_the_decoder_panic(bytes in vec(any::<u8>(), 0..80)) {
+    fn decoder_never_panics_on_arbitrary_bytes(bytes in vec(any::<u8>(), 0..80)) {
         let _ = Command::decode(&bytes.into());
     }
 
     #[test]
-    fn no_part_of_a_command_is_a_command(command in command(), cut in any::<prop::sample::Index>()) {
+    fn a_truncated_or_padded_command_fails_to_decode(command in command(), cut in any::<prop::sample::Index>()) {
         let mut encoded = Vec::new();
         command.encode(&mut encoded);
         let cut = cut.index(encoded.len());
@@ -164,7 +164,7 @@ proptest! {
     }
 
     #[test]
-    fn a_damaged_command_is_another_command_or_none(
+    fn a_corrupt_command_never_decodes_to_the_original(
         command in command(),
         at in any::<prop::sample::Index>(),
         flip in 1..=u8::MAX,

@@ -74,7 +74,7 @@ fn transactions_are_nested_to_a_bound_and_not_deeper() {
 
 /// Decoding this many nested transactions would overflow the stack if there were no limit.
 #[test]
-fn a_million_transactions_within_each_other_are_refused() {
+fn a_million_nested_transactions_are_rejected() {
     let mut bytes = vec![2, 2, 3];
     bytes.extend([0, 1, 3].repeat(1_000_000));
     assert_eq!(Command::decode(&bytes.into()), Err(DecodeError::TooDeep));
@@ -82,19 +82,19 @@ fn a_million_transactions_within_each_other_are_refused() {
 
 /// The count says four billion operations, but the entry has none.
 #[test]
-fn a_count_beyond_the_entry_allocates_nothing() {
+fn an_oversized_list_length_is_rejected_without_allocating() {
     let bytes = Bytes::from_static(&[2, 2, 3, 0xff, 0xff, 0xff, 0xff, 0x0f]);
     assert_eq!(Command::decode(&bytes), Err(DecodeError::Truncated("list")));
 }
 
 #[test]
-fn a_command_of_a_later_format_is_refused_by_name() {
+fn a_command_of_a_later_format_reports_an_unknown_version() {
     assert_eq!(Command::decode(&Bytes::from_static(&[3, 1])), Err(DecodeError::UnknownVersion(3)));
 }
 
 /// etcd answers such a transaction from local state, which the client did not request.
 #[test]
-fn a_transaction_of_comparisons_alone_is_no_stale_read() {
+fn a_comparison_only_transaction_is_not_a_serializable_read() {
     assert!(TxnRequest::default().is_read_only());
     assert!(!TxnRequest::default().is_serializable());
     let read = |serializable| RequestOp::Range(RangeRequest { serializable, ..RangeRequest::default() });
@@ -199,7 +199,7 @@ fn all() -> RangeRequest {
 /// A large read sees the earlier writes of its transaction, but none that came after it, neither there nor in a later
 /// entry.
 #[test]
-fn a_read_that_is_put_off_shows_the_state_at_its_place() {
+fn a_deferred_read_sees_the_state_at_its_position_in_the_transaction() {
     let [mut at_once, mut lazy] = [with_keys(3_000), with_keys(3_000)];
     let one = |value: &'static str| {
         RequestOp::Put(PutRequest { key: "000001".into(), value: value.into(), ..PutRequest::default() })
@@ -236,7 +236,7 @@ fn a_read_that_is_put_off_shows_the_state_at_its_place() {
 /// Five kilobytes that request 25 million pairs cost nothing if no client waits for the response, and very little
 /// otherwise.
 #[test]
-fn a_transaction_of_many_lists_is_applied_without_making_them() {
+fn a_transaction_with_many_large_ranges_does_not_materialize_them() {
     let mut store = with_keys(10_000);
     let success = vec![RequestOp::Range(all()); 100_000];
     let command = Command::txn(TxnRequest { success, ..TxnRequest::default() });
@@ -249,7 +249,7 @@ fn a_transaction_of_many_lists_is_applied_without_making_them() {
 }
 
 #[test]
-fn a_transaction_that_writes_compares_so_many_keys_and_no_more() {
+fn a_writing_transaction_compares_a_limited_number_of_keys() {
     const COMPARES: usize = 128;
     let holds_for_all = Compare {
         key: "0".into(),
@@ -309,7 +309,7 @@ fn a_delete_of_many_keys_does_what_deletes_of_each_do() {
 
 /// What etcd 3.7.3 returned while it remembered its compactions, after the same commands.
 #[test]
-fn a_compaction_hashes_what_it_finds_as_etcd_does() {
+fn compaction_hash_matches_etcd() {
     let delete = |key: &'static str| {
         Command::delete_range(DeleteRangeRequest { key: key.into(), ..DeleteRangeRequest::default() })
     };

@@ -124,7 +124,7 @@ proptest! {
     }
 
     #[test]
-    fn a_state_without_some_values_has_all_other_keys_and_no_wrong_history(
+    fn dropping_lost_values_keeps_other_keys_and_a_correct_history(
         commands in vec(usual_command(), 0..60),
         every in 1..6_usize,
     ) {
@@ -175,7 +175,7 @@ fn a_session_needs_the_values_of_the_response_that_it_keeps() {
 }
 
 #[test]
-fn a_trial_finds_the_value_that_a_transaction_reaches_after_its_own_delete() {
+fn a_dry_run_finds_a_value_that_a_transaction_reads_after_its_own_delete() {
     let (mut store, mut file) = (Store::new(), File::default());
     store.values_mut().set_threshold(LARGE_VALUE_BYTES);
     assert_eq!((put(&mut store, "a", vec![7]), put(&mut store, "b", vec![7; 2_000])), (None, None));
@@ -216,7 +216,7 @@ fn more_values_are_sorted_than_are_loaded_at_once() {
 }
 
 #[test]
-fn a_transaction_may_compare_only_so_many_bytes() {
+fn a_transaction_compares_a_limited_number_of_bytes() {
     let mut store = Store::new();
     assert_eq!(put(&mut store, "k", vec![7; 8 << 20]), None);
     let compare = Compare {
@@ -249,7 +249,7 @@ fn the_smallest_memory_budget_limits_the_index_and_not_the_large_values() {
 }
 
 #[test]
-fn deleting_and_compacting_everything_ends_the_refusals() {
+fn deleting_and_compacting_frees_the_memory_budget() {
     for key_bytes in [4, 1_000] {
         let mut store = Store::new();
         apply(&mut store, &Command::Cluster(ClusterCommand::SetMemoryBudget { member: 1, bytes: 300_000 }));

@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn the_line_says_who_leads_and_how_far_they_are() {
+    fn status_line_shows_leader_and_progress() {
         let seen =
             seen_in(&[Some(respond(1, 2, 5, 10)), Some(respond(2, 2, 5, 12)), Some(respond(3, 2, 5, 11))]);
         let expected = "n2 leads term 5, commit 15, revision 12, 0 writes/s, all up";
@@ -190,14 +190,14 @@ mod tests {
     }
 
     #[test]
-    fn an_old_leader_that_does_not_know_yet_is_not_believed() {
+    fn a_stale_leader_is_ignored() {
         let seen =
             seen_in(&[Some(respond(1, 1, 5, 10)), Some(respond(2, 0, 6, 10)), Some(respond(3, 3, 6, 10))]);
         assert_eq!((seen.leader, seen.raft_term), (Some("n3"), 6));
     }
 
     #[test]
-    fn a_leader_that_does_not_answer_is_not_named() {
+    fn an_unresponsive_leader_is_not_shown() {
         let seen = seen_in(&[Some(respond(1, 2, 5, 10)), None, Some(respond(3, 2, 5, 10))]);
         assert!(seen.to_string().starts_with("no leader, term 5, "), "{seen}");
         assert!(seen.to_string().ends_with("no response: n2"), "{seen}");

@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_have_one_dash_or_two_and_their_value_beside_or_attached() {
+    fn flags_accept_one_or_two_dashes_and_separate_or_attached_values() {
         for same in ["-name a", "--name a", "-name=a", "--name=a"] {
             assert_eq!(words(same, &[]), ["--name=a"], "{same}");
         }
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn a_variable_stands_in_for_a_flag() {
+    fn an_environment_variable_sets_a_flag() {
         assert_eq!(words("", &[("ETCD_DATA_DIR", "d")]), ["--data-dir=d"]);
         assert_eq!(words("--name a", &[("TENURE_DATA_DIR", "d")]), ["--data-dir=d", "--name=a"]);
         let both = [("ETCD_NAME", "theirs"), ("TENURE_NAME", "ours")];
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn a_variable_and_its_flag_together_are_an_error_in_etcds_words() {
+    fn setting_both_variable_and_flag_gives_etcds_error() {
         let error = rewritten("--name a", &[("ETCD_NAME", "a")]).expect_err("a conflict");
         let text = "conflicting environment variable is shadowed by corresponding command-line flag (either unset \
                     environment variable or disable flag))";
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn a_switch_takes_gos_booleans_and_the_last_word_counts() {
+    fn boolean_flags_accept_go_syntax_and_the_last_value_wins() {
         assert_eq!(words("--switch=T", &[]), ["--switch"]);
         assert!(words("--switch --switch=0", &[]).is_empty());
         assert_eq!(words("--switch=false -switch", &[]), ["--switch"]);
@@ -421,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_of_etcd_that_mean_nothing_here_are_accepted() {
+    fn etcd_flags_without_effect_are_accepted() {
         let words = "--backend-batch-limit 9 --experimental-initial-corrupt-check=true --pre-vote -max-wals=5 --name a";
         let rewritten = rewritten(words, &[("ETCD_MAX_SNAPSHOTS", "5")]).unwrap_or_else(|e| panic!("{e}"));
         assert_eq!(rewritten.words, ["--name=a"]);
@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_of_earlier_versions_are_taken_under_their_current_names() {
+    fn old_flag_names_map_to_current_ones() {
         let words = "--enable-v2=false --proxy off --experimental-enable-lease-checkpoint --experimental-max-learners 3";
         assert_eq!(rewritten(words, &[]).unwrap_or_else(|e| panic!("{e}")).words, ["--max-learners=3"]);
         for words in ["--enable-v2", "--proxy on", "--experimental-memory-mlock", "--discovery http://a/b"] {
@@ -438,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_of_etcd_that_are_not_kept_yet_are_refused() {
+    fn unsupported_etcd_flags_are_refused() {
         for words in ["--memory-mlock", "--memory-mlock=false --memory-mlock"] {
             let error = rewritten(words, &[]).expect_err(words);
             assert!(error.contains("does not support yet"), "{words}: {error}");

@@ -365,7 +365,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_document_says_what_each_flag_does() {
+    fn every_etcd_flag_is_documented() {
         let document = include_str!("../../../../docs/reference/flags.md");
         for EtcdFlag { name, effect, .. } in FLAGS.iter().chain(DROPPED) {
             let here = match effect {
@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn no_flag_is_there_twice() {
+    fn there_are_no_duplicate_flags() {
         let mut names: Vec<_> = FLAGS.iter().chain(DROPPED).map(|flag| flag.name).collect();
         names.sort_unstable();
         assert!(names.windows(2).all(|pair| pair[0] != pair[1]), "{names:?}");

@@ -456,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn without_flags_a_member_is_a_cluster_of_its_own_with_etcds_defaults() {
+    fn no_flags_give_a_single_member_cluster_with_etcds_defaults() {
         let config = config("");
         assert_eq!(config.check(), Ok(()));
         assert_eq!(config.name, "default");
@@ -478,21 +478,21 @@ mod tests {
     }
 
     #[test]
-    fn zero_stands_for_a_default_where_it_does_in_etcd() {
+    fn zero_means_the_default_as_in_etcd() {
         let config = config("--snapshot-count 0 --snapshot-catchup-entries 0 --data-dir=");
         assert_eq!((config.snapshot_count, config.snapshot_catchup_entries), (10_000, 5_000));
         assert_eq!(config.data_dir, PathBuf::from("default.etcd"));
     }
 
     #[test]
-    fn clients_must_be_told_an_address_when_the_default_is_not_listened_at() {
+    fn listen_client_urls_requires_advertise_client_urls() {
         let arguments = arguments("--listen-client-urls http://0.0.0.0:2379").expect("arguments");
         let error = arguments.config().expect_err("nothing advertised");
         assert_eq!(error, ConfigError::NothingAdvertised);
     }
 
     #[test]
-    fn the_history_is_kept_for_hours_a_duration_or_a_number_of_revisions() {
+    fn compaction_retention_is_hours_a_duration_or_revisions() {
         for (words, expected) in [
             ("", AutoCompaction::Off),
             ("--auto-compaction-retention=0", AutoCompaction::Off),

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn booleans_are_the_twelve_words_of_go() {
+    fn booleans_are_parsed_as_in_go() {
         for text in ["1", "t", "T", "true", "TRUE", "True"] {
             assert_eq!(boolean(text), Some(true), "{text}");
         }

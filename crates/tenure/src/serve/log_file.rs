@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_file_is_replaced_and_the_newest_old_ones_are_kept() {
+    fn log_is_rotated_by_size_and_the_newest_files_are_kept() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("a.log");
         for others in ["a-b.log", "a-2026-12-22.log", "b.log"] {
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn old_files_end_with_their_age_and_nothing_is_replaced_without_a_limit() {
+    fn rotated_files_expire_and_nothing_is_rotated_without_a_limit() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("log");
         let rotation =

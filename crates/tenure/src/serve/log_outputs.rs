@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn outputs_are_the_standard_ones_or_files() {
+    fn outputs_are_standard_streams_or_files() {
         for (list, expected) in [
             ("default", vec![Output::Stderr]),
             ("stderr,stderr", vec![Output::Stderr]),
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn one_file_can_be_replaced_when_it_is_long() {
+    fn rotation_applies_to_a_single_file() {
         let rotation = |json| match outputs("a,stderr", Some(json)).expect(json).remove(0) {
             Output::File { rotation, .. } => rotation.expect(json),
             other => panic!("{other:?}"),

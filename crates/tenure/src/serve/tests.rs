@@ -48,7 +48,7 @@ fn parse(all: Vec<OsString>, environment: Vec<(OsString, OsString)>) -> Result<(
 }
 
 #[test]
-fn command_lines_are_taken_and_refused_as_the_table_says() {
+fn command_lines_are_accepted_or_refused_as_in_the_table() {
     let mut wrong = Vec::new();
     let mut count = 0;
     for line in TABLE.lines().filter(|line| !line.starts_with('#')) {
@@ -68,7 +68,7 @@ fn command_lines_are_taken_and_refused_as_the_table_says() {
 }
 
 #[test]
-fn configuration_files_are_taken_and_refused_as_the_table_says() {
+fn configuration_files_are_accepted_or_refused_as_in_the_table() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     let base = BASE.map(|flag| flag[2..].replacen('=', ": '", 1) + "'\n").concat();
     let table = include_str!("../../tests/etcd_3_7_3_config_files.tsv");

@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn mappings_are_merged_and_later_keys_count() {
+    fn mappings_are_merged_and_later_keys_win() {
         let merged = parse("a: &a {x: 1, z: 1}\nb: {<<: [*a, {x: 2, w: 2}], z: 3, z: 4}");
         assert_eq!(merged, parse("a: {x: 1, z: 1}\nb: {w: 2, x: 1, z: 4}"));
     }

@@ -61,7 +61,7 @@ async fn save(file: &Path) -> (u32, i64) {
 }
 
 #[tokio::test]
-async fn a_cluster_begins_with_the_keys_history_and_users_of_a_snapshot() {
+async fn a_restored_cluster_has_the_snapshots_keys_history_and_users() {
     let directory = TempDir::new().expect("a directory");
     let file = directory.path().join("saved.db");
     let hash = save(&file).await;
@@ -98,7 +98,7 @@ async fn a_cluster_begins_with_the_keys_history_and_users_of_a_snapshot() {
 
 /// Members that were restored from two snapshots would have different data, although they agree on all that follows.
 #[tokio::test]
-async fn a_member_with_other_data_stops_before_it_serves() {
+async fn a_member_restored_from_a_different_snapshot_stops_before_serving() {
     let directory = TempDir::new().expect("a directory");
     let path = |name: &str| directory.path().join(name).to_str().expect("text").to_owned();
     let (one, other) = (path("one.db"), path("other.db"));
@@ -142,7 +142,7 @@ async fn empty_members_do_not_outvote_the_one_that_was_restored() {
 }
 
 #[tokio::test]
-async fn a_damaged_snapshot_is_refused_and_nothing_is_made() {
+async fn a_damaged_snapshot_is_refused_and_nothing_is_created() {
     let directory = TempDir::new().expect("a directory");
     let saved = directory.path().join("saved.db");
     save(&saved).await;
@@ -193,7 +193,7 @@ async fn a_restore_that_was_interrupted_does_not_start_empty() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_member_that_joins_does_not_link_founders_of_different_snapshots() {
+async fn a_joined_member_rejects_a_founder_restored_from_a_different_snapshot() {
     let directory = TempDir::new().expect("a directory");
     let files =
         ["old.db", "new.db"].map(|name| directory.path().join(name).to_str().expect("text").to_owned());
@@ -214,7 +214,7 @@ async fn a_member_that_joins_does_not_link_founders_of_different_snapshots() {
 }
 
 #[tokio::test]
-async fn a_restore_that_is_forced_at_its_first_start_stays_behind_later_ones() {
+async fn force_new_cluster_after_a_restore_keeps_revisions_below_later_restores() {
     let directory = TempDir::new().expect("a directory");
     let file = directory.path().join("backup.db");
     let source = Cluster::with_flags(1, &[]).await;

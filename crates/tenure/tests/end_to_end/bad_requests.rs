@@ -114,7 +114,7 @@ async fn the_limits_can_be_set() {
 }
 
 #[tokio::test(flavor = "local", start_paused = true)]
-async fn a_read_of_what_is_not_there_is_refused() {
+async fn future_and_compacted_revisions_are_refused() {
     let cluster = Cluster::in_process(1, |_| ()).await;
     let client = cluster.members[0].client();
     let mut revision = 0;

@@ -27,7 +27,7 @@ fn failed(flags: &[&str], environment: &[(&str, &str)], exit_code: i32) -> Strin
 }
 
 #[test]
-fn flags_that_cannot_work_are_named() {
+fn invalid_flags_are_named_in_the_error() {
     let url = "http://127.0.0.1:20000";
     for (flags, said) in [
         (&["--frobnicate"][..], "flag provided but not defined: -frobnicate"),
@@ -101,7 +101,7 @@ fn a_variable_that_contradicts_a_flag_is_refused() {
 }
 
 #[test]
-fn in_json_an_error_is_an_object_too() {
+fn startup_errors_use_the_json_log_format() {
     let said =
         refused(&["--log-format=json", "--max-txn-ops=0", "--max-wals=5"], &[("ETCD_FROBNICATE", "1")]);
     let lines: Vec<serde_json::Value> =
@@ -113,7 +113,7 @@ fn in_json_an_error_is_an_object_too() {
 }
 
 #[test]
-fn a_port_in_use_is_named() {
+fn a_port_in_use_is_reported() {
     let port = free_ports(3);
     let _taken = TcpListener::bind(("127.0.0.1", port)).expect("it was free");
     let [taken, free, other] = [port, port + 1, port + 2].map(|port| format!("http://127.0.0.1:{port}"));

@@ -75,7 +75,7 @@ async fn every_member_serves_every_request() {
 }
 
 #[test]
-fn a_comparison_with_a_program_that_is_not_there_does_not_begin() {
+fn bench_fails_early_if_the_etcd_binary_is_missing() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut command = tenure();
     command.args(["bench", "failover", "--etcd-binary", "no-such-program"]).current_dir(directory.path());
@@ -102,7 +102,7 @@ async fn etcdctl_variables_affect_only_client_commands() {
 }
 
 #[tokio::test]
-async fn a_member_alone_is_a_cluster() {
+async fn a_single_member_forms_a_cluster() {
     let mut cluster = Cluster::with_flags(1, &[]).await;
     let endpoint = cluster.endpoints();
     let status = cluster.members[0].client().status().await.expect("a status");
@@ -118,7 +118,7 @@ async fn a_member_alone_is_a_cluster() {
 }
 
 #[tokio::test]
-async fn a_downgrade_is_announced_by_every_member_until_it_is_taken_back() {
+async fn every_member_reports_a_downgrade_until_it_is_cancelled() {
     let cluster = Cluster::of_three().await;
     let endpoints: Vec<_> =
         cluster.members.iter().map(|member| format!("127.0.0.1:{}", member.client_port)).collect();
@@ -175,7 +175,7 @@ async fn commands_under_a_lock_run_one_after_the_other() {
 /// A member hangs, and with it one of two commands: nobody says that its lease has ended. The other one knows more members.
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_command_under_a_lock_ends_when_its_lease_may_have() {
+async fn a_command_under_a_lock_is_stopped_when_its_lease_may_have_expired() {
     let mut cluster = Cluster::with_default_timeout().await;
     let hanging = (cluster.leader().await + 1) % 3;
     let endpoints =

@@ -37,7 +37,7 @@ pub(crate) fn with_limit(limit: u32, command: &Command) -> Command {
 
 /// Nobody counts headers before they are complete.
 #[tokio::test]
-async fn headers_without_end_are_refused_soon() {
+async fn endless_headers_are_refused_early() {
     let cluster = Cluster::with_flags(1, &[]).await;
     let port = cluster.members[0].client_port;
     let mut connection = TcpStream::connect(("127.0.0.1", port)).await.expect("it listens");
@@ -84,7 +84,7 @@ async fn port_probes_are_not_logged_and_repeated_rejections_only_once() {
 
 /// A client cancels hundreds of requests while the member is paused.
 #[tokio::test]
-async fn requests_that_are_called_off_during_a_pause_take_no_others_with_them() {
+async fn requests_cancelled_during_a_pause_do_not_affect_others() {
     let mut cluster = Cluster::with_flags(1, &[]).await;
     let sender = connect(cluster.members[0].client_port).await;
     let send = async |message: Bytes| {

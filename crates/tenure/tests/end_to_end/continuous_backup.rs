@@ -96,7 +96,7 @@ impl Backup {
 }
 
 #[tokio::test]
-async fn a_lost_cluster_is_restored_twice_and_no_number_repeats() {
+async fn restoring_twice_never_reuses_a_revision_or_term() {
     let backup = Backup::new();
     let mut cluster = backup.cluster(3);
     cluster.start().await;
@@ -142,7 +142,7 @@ async fn a_lost_cluster_is_restored_twice_and_no_number_repeats() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_restored_is_an_error_that_names_the_nearest_point_and_leaves_nothing() {
+async fn an_unrestorable_target_reports_the_nearest_point_and_leaves_no_files() {
     let backup = Backup::new();
     let mut cluster = backup.cluster(1);
     cluster.start().await;
@@ -188,7 +188,7 @@ async fn what_cannot_be_restored_is_an_error_that_names_the_nearest_point_and_le
 }
 
 #[tokio::test]
-async fn a_backup_needs_a_key_unless_that_is_declined() {
+async fn a_backup_needs_a_key_unless_explicitly_unencrypted() {
     let error = run(&["serve", "--backup-url=file:///nonexistent"]).await.expect_err("there is no key");
     assert!(error.contains("--backup-key-file") && error.contains("--backup-unencrypted"), "{error}");
 }
@@ -205,7 +205,7 @@ async fn a_bucket_that_was_emptied_is_noticed_and_filled_again() {
 }
 
 #[tokio::test]
-async fn keys_are_put_back_in_transactions_that_the_cluster_accepts() {
+async fn keys_are_restored_in_transactions_within_the_clusters_limits() {
     let backup = Backup::new();
     let cluster = Cluster::with_flags(
         1,

@@ -87,7 +87,7 @@ async fn members_of_dev_do_not_outlive_it() {
 }
 
 #[tokio::test]
-async fn a_member_that_dies_is_reported_and_started_again_only_if_wanted() {
+async fn a_dead_member_is_reported_and_restarted_only_on_request() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let port = free_ports(9);
     let mut dev = Dev::start(directory.path(), port, &[]).await;

@@ -105,7 +105,7 @@ async fn a_survivor_continues_with_everything_and_others_join_it() {
 }
 
 #[tokio::test]
-async fn a_member_does_not_leave_others_that_run() {
+async fn force_new_cluster_is_refused_while_other_members_run() {
     let mut cluster = Cluster::of_three().await;
     let position = (cluster.leader().await + 1) % 3;
     cluster.members[position].kill();
@@ -121,7 +121,7 @@ async fn a_member_does_not_leave_others_that_run() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_lost_member_that_the_survivor_never_knew_is_turned_away() {
+async fn a_lost_member_unknown_to_the_survivor_is_rejected() {
     let mut cluster = Cluster::with_flags(3, &[DEFAULT_TIMEOUT]).await;
     assert!(cluster.members[2].terminate().await.success());
     let (added, _) = add(&mut cluster, 0, &["--learner"]).await;
@@ -197,7 +197,7 @@ async fn an_empty_cluster_of_wiped_members_stops_when_the_survivor_returns() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_copy_from_before_the_cluster_grew_leaves_the_later_members_behind() {
+async fn a_cluster_forced_from_an_old_copy_rejects_members_added_later() {
     let mut cluster = Cluster::with_flags(1, &[DEFAULT_TIMEOUT]).await;
     let (directory, copy) =
         (cluster.members[0].data_dir.clone(), cluster.members[0].data_dir.with_extension("copy"));

@@ -172,7 +172,7 @@ async fn unknown_peers_at_the_peer_port_are_told_why_they_are_refused() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_connection_that_says_nothing_is_closed() {
+async fn a_silent_connection_is_closed() {
     let cluster = Cluster::of_three().await;
     let started = std::time::Instant::now();
     assert_eq!(send(cluster.members[0].peer_port, b"").await, b"");

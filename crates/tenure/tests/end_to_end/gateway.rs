@@ -52,7 +52,7 @@ pub(crate) async fn post(port: u16, path: &str, body: &Value) -> (u16, Value) {
 
 /// `k` and `v` are `aw==` and `dg==`.
 #[tokio::test]
-async fn programs_that_speak_json_get_what_others_get_by_grpc() {
+async fn json_responses_match_grpc_responses() {
     let cluster = Cluster::with_flags(1, &[]).await;
     let port = cluster.members[0].client_port;
     let (status, granted) = post(port, "/v3/lease/grant", &json!({ "TTL": "60", "ID": 7 })).await;
@@ -82,7 +82,7 @@ async fn programs_that_speak_json_get_what_others_get_by_grpc() {
 }
 
 #[tokio::test]
-async fn long_values_pass_in_both_directions_and_objects_that_are_too_long_are_refused() {
+async fn large_values_round_trip_and_oversized_requests_are_refused() {
     let cluster = Cluster::with_flags(1, &[]).await;
     let port = cluster.members[0].client_port;
     let value = "dmFs".repeat(400_000);
@@ -96,7 +96,7 @@ async fn long_values_pass_in_both_directions_and_objects_that_are_too_long_are_r
 }
 
 #[tokio::test]
-async fn only_listed_pages_read_responses_and_only_listed_names_get_them() {
+async fn cors_and_host_whitelist_are_enforced() {
     let flags = ["--cors", "http://a.org:8080", "--host-whitelist", "localhost,a.org"];
     // That it is healthy shows that gRPC is not concerned.
     let cluster = Cluster::with_flags(1, &flags).await;
@@ -123,7 +123,7 @@ async fn only_listed_pages_read_responses_and_only_listed_names_get_them() {
 }
 
 #[tokio::test]
-async fn without_the_gateway_there_is_no_such_page() {
+async fn a_disabled_gateway_returns_not_found() {
     let cluster = Cluster::with_flags(1, &["--enable-grpc-gateway=false"]).await;
     let port = cluster.members[0].client_port;
     let request = json!({ "key": "aw==" }).to_string();
@@ -134,7 +134,7 @@ async fn without_the_gateway_there_is_no_such_page() {
 }
 
 #[tokio::test]
-async fn errors_have_etcds_codes_and_a_token_is_the_authorization() {
+async fn errors_have_etcds_codes_and_tokens_use_the_authorization_header() {
     let cluster = Cluster::with_flags(1, &["--bcrypt-cost", "4"]).await;
     let port = cluster.members[0].client_port;
     for (path, body, status, code, said) in [
@@ -173,7 +173,7 @@ async fn errors_have_etcds_codes_and_a_token_is_the_authorization() {
 }
 
 #[tokio::test]
-async fn a_watch_is_a_line_of_json_for_each_message_as_soon_as_it_happens() {
+async fn a_watch_streams_one_json_line_per_message_without_delay() {
     let cluster = Cluster::with_flags(1, &[]).await;
     let port = cluster.members[0].client_port;
     let mut watch = begin(port, "POST", "/v3/watch", "", r#"{"create_request":{"key":"aw=="}}"#).await;

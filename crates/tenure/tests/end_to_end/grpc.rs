@@ -90,7 +90,7 @@ async fn finish(response: Response<RecvStream>) -> ClientResponse {
 }
 
 #[tokio::test(flavor = "local", start_paused = true)]
-async fn a_method_or_service_that_is_not_there_is_named() {
+async fn an_unknown_method_or_service_is_named_in_the_error() {
     let cluster = Cluster::in_process(1, |_| ()).await;
     for (path, text) in [
         ("/etcdserverpb.KV/Nope", "unknown method Nope for service etcdserverpb.KV"),
@@ -105,7 +105,7 @@ async fn a_method_or_service_that_is_not_there_is_named() {
 
 /// Any page can have a browser send this, with the certificate of the person before it.
 #[tokio::test(flavor = "local", start_paused = true)]
-async fn a_request_without_grpcs_content_type_or_without_http2_is_no_call() {
+async fn grpc_requires_its_content_type_and_http2() {
     let cluster = Cluster::in_process(1, |_| ()).await;
     let port = cluster.members[0].client_port;
     let mut sender = connect(port).await.ready().await.expect("a stream");
@@ -124,7 +124,7 @@ async fn a_request_without_grpcs_content_type_or_without_http2_is_no_call() {
 }
 
 #[tokio::test(flavor = "local", start_paused = true)]
-async fn a_request_may_be_compressed_and_then_its_response_is() {
+async fn a_compressed_request_gets_a_compressed_response() {
     const RANGE_PATH: &str = "/etcdserverpb.KV/Range";
     let cluster = Cluster::in_process(1, |_| ()).await;
     let port = cluster.members[0].client_port;
@@ -155,7 +155,7 @@ async fn a_request_may_be_compressed_and_then_its_response_is() {
 }
 
 #[tokio::test(flavor = "local", start_paused = true)]
-async fn a_request_waits_no_longer_than_its_client() {
+async fn a_request_ends_at_the_clients_deadline() {
     let mut cluster = Cluster::of_tasks(3, |_| ());
     // Alone it cannot serve linearizable requests.
     cluster.launch(0);

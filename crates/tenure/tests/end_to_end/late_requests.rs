@@ -97,7 +97,7 @@ async fn assert_all_fail(calls: Vec<Unfinished>, expected: ApiError) {
 }
 
 #[tokio::test(flavor = "local", start_paused = true)]
-async fn a_call_that_began_before_users_were_enabled_needs_a_user() {
+async fn a_call_started_before_auth_was_enabled_needs_authentication() {
     let cluster = Cluster::in_process(1, |_| ()).await;
     let port = cluster.members[0].client_port;
     let calls = begin_all(port, "").await;

@@ -56,7 +56,7 @@ impl KeepAlive {
 }
 
 #[tokio::test(flavor = "local", start_paused = true)]
-async fn a_lease_ends_on_time_though_its_leader_and_then_all_members_are_killed() {
+async fn a_lease_expires_on_time_despite_leader_and_cluster_crashes() {
     const TTL_S: i64 = 6;
     let mut cluster = Cluster::in_process(3, |_| ()).await;
     let follower = (cluster.leader().await + 1) % 3;
@@ -98,7 +98,7 @@ async fn renew_everywhere(ports: &[u16], lease: i64, ttl_s: i64) {
 }
 
 #[tokio::test(flavor = "local", start_paused = true)]
-async fn a_lease_that_is_renewed_at_any_member_outlasts_its_leaders() {
+async fn a_lease_renewed_at_any_member_survives_leader_changes() {
     const TTL_S: i64 = 5;
     let mut cluster = Cluster::in_process(3, |_| ()).await;
     let ports: Vec<u16> = cluster.members.iter().map(|member| member.client_port).collect();
@@ -130,7 +130,7 @@ async fn a_lease_that_is_renewed_at_any_member_outlasts_its_leaders() {
 }
 
 #[tokio::test(flavor = "local", start_paused = true)]
-async fn what_cannot_be_done_with_a_lease_is_refused_as_by_etcd() {
+async fn invalid_lease_requests_are_refused_as_by_etcd() {
     let cluster = Cluster::in_process(1, |_| ()).await;
     let client = cluster.members[0].client();
     let refused = |status: Status| (status.code(), status.message().to_owned());

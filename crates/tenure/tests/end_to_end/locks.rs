@@ -168,7 +168,7 @@ async fn a_lock_is_answered_as_by_etcd_or_sooner() {
 /// Each client asks for the lock with its lease again and again, at two members at a time, and gives each request up soon. A
 /// request that is given up must not take away what another one was given.
 #[tokio::test(flavor = "local", start_paused = true)]
-async fn impatient_clients_never_hold_a_lock_together() {
+async fn cancelled_lock_requests_do_not_break_mutual_exclusion() {
     const TIMES: usize = 15;
     let cluster = Cluster::in_process(3, |_| ()).await;
     let ports: Vec<u16> = cluster.members.iter().map(|member| member.client_port).collect();

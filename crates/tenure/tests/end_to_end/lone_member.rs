@@ -25,7 +25,7 @@ async fn local_reads(member: &Member) -> Vec<Option<Status>> {
 }
 
 #[tokio::test(flavor = "local", start_paused = true)]
-async fn it_refuses_reads_backups_and_watches_until_it_has_caught_up() {
+async fn a_lone_member_refuses_reads_backups_and_watches_until_caught_up() {
     let mut cluster = Cluster::in_process(3, |_| ()).await;
     let client = cluster.members[0].client();
     eventually("a put", async || client.put("k", "v").await.ok()).await;
@@ -50,7 +50,7 @@ async fn it_refuses_reads_backups_and_watches_until_it_has_caught_up() {
 
 /// Its checkpoint covers its whole log, so nothing tells it that the others have enabled authentication.
 #[tokio::test(flavor = "local", start_paused = true)]
-async fn it_serves_no_keys_by_the_users_of_its_own_log() {
+async fn a_lone_member_serves_no_keys_with_possibly_stale_auth_state() {
     let mut cluster = Cluster::in_process(3, |config| config.snapshot_count = 1).await;
     cluster.members[0].client().put("k", "v").await.expect("a put");
     let member = &cluster.members[0];

@@ -86,7 +86,7 @@ async fn a_write_that_needs_a_lost_value_is_refused_and_apply_continues() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn an_alarm_names_a_lost_key_and_backups_and_new_members_do_without_its_old_value() {
+async fn a_lost_value_raises_an_alarm_and_backups_and_new_members_omit_it() {
     let mut cluster = Cluster::with_flags(1, &[SMALL_BUDGET[0], "--corrupt-check-time=1s"]).await;
     fill(&cluster, 0).await;
     flip_a_bit(&cluster.members[0]);

@@ -136,7 +136,7 @@ async fn a_member_that_missed_its_removal_is_told_and_stops() {
 }
 
 #[tokio::test]
-async fn a_member_whose_disk_was_emptied_is_removed_and_added_again() {
+async fn a_wiped_member_is_removed_and_added_again() {
     let mut cluster = Cluster::of_three().await;
     let leader = cluster.leader().await;
     let wiped = (leader + 1) % 3;
@@ -184,7 +184,7 @@ async fn a_learner_waits_to_be_promoted_and_takes_the_place_of_a_voter() {
 }
 
 #[tokio::test]
-async fn a_change_that_would_leave_no_quorum_is_refused_with_the_numbers() {
+async fn a_change_that_would_lose_quorum_is_refused_with_member_counts() {
     let mut cluster = Cluster::with_default_timeout().await;
     let leader = cluster.leader().await;
     let (dead, alive) = ((leader + 1) % 3, (leader + 2) % 3);

@@ -34,7 +34,7 @@ async fn at_leader(cluster: &Cluster, what: &str, is_expected: impl Fn(&Scrape) 
 /// `UPDATE_GOLDENFILES=1` writes the table in the document.
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "some metrics are read from /proc")]
-async fn each_metric_of_etcd_is_there_as_in_etcd_or_left_out_for_a_reason() {
+async fn every_etcd_metric_is_exported_or_omitted_with_a_reason() {
     let cluster = Cluster::with_flags(3, &["--metrics=extensive"]).await;
     let scrape = at_leader(&cluster, "it leads", |it| it.sum("etcd_server_is_leader", "") == 1).await;
     let mut ours = scrape.families();
@@ -59,7 +59,7 @@ async fn each_metric_of_etcd_is_there_as_in_etcd_or_left_out_for_a_reason() {
 }
 
 #[tokio::test]
-async fn a_call_counts_by_its_end_so_that_open_streams_are_detected() {
+async fn grpc_metrics_count_a_call_as_handled_only_when_it_ends() {
     let cluster = Cluster::with_flags(1, &[]).await;
     let (port, client) = (cluster.members[0].client_port, cluster.members[0].client());
     let mut watcher = Watcher::open(port).await.expect("a stream");
@@ -139,7 +139,7 @@ async fn the_log_has_etcds_fields_and_root_changes_its_level() {
 }
 
 #[tokio::test]
-async fn the_variables_say_how_a_member_was_started_and_what_it_is() {
+async fn debug_vars_show_the_command_line_and_member_status() {
     let digest = "sesame:Jq7wMyA/w2Vd5WIDAKdu4OIIFEQ=";
     let flags = [
         "--discovery-password",

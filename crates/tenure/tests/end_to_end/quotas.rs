@@ -23,7 +23,7 @@ async fn run(port: u16, words: &[&str]) -> Result<String, String> {
 }
 
 #[tokio::test]
-async fn a_full_quota_refuses_puts_alone_and_is_free_again_by_itself() {
+async fn a_full_quota_refuses_only_puts_and_recovers_automatically() {
     let cluster = Cluster::with_flags(3, &["--quota-backend-bytes", "100000"]).await;
     let ports: Vec<u16> = cluster.members.iter().map(|member| member.client_port).collect();
     let value = "v".repeat(VALUE_BYTES);
@@ -105,7 +105,7 @@ async fn an_alarm_that_an_operator_raises_holds_on_all_members_until_it_is_disar
 }
 
 #[tokio::test]
-async fn a_member_that_may_have_missed_an_alarm_does_not_say_that_there_is_none() {
+async fn a_possibly_stale_member_does_not_report_an_empty_alarm_list() {
     let mut cluster = Cluster::with_default_timeout().await;
     cluster.members[2].kill();
     let raise =

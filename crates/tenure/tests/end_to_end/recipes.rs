@@ -46,7 +46,7 @@ async fn under_killed_leaders<T: Send + 'static>(cluster: &mut Cluster, mut work
 /// Behaviours L2, Z2: no addition is lost and none is made twice, though members die with the responses.
 #[tokio::test]
 #[ignore = "slow"]
-async fn l2_z2_many_add_to_a_counter_and_each_addition_counts_once() {
+async fn l2_z2_concurrent_counter_increments_each_count_once() {
     const CLIENTS: i64 = 4;
     const ADDITIONS: i64 = 100;
     let mut cluster = Cluster::with_default_timeout().await;
@@ -65,7 +65,7 @@ async fn l2_z2_many_add_to_a_counter_and_each_addition_counts_once() {
 }
 
 #[tokio::test]
-async fn z1_of_many_that_test_and_set_one_succeeds() {
+async fn z1_exactly_one_concurrent_test_and_set_succeeds() {
     let cluster = Cluster::of_three().await;
     let register = Register::new("first");
     let mut work = JoinSet::new();
@@ -314,7 +314,7 @@ async fn a_barrier_opens_and_closes_for_all_though_everything_is_compacted() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_session_whose_cluster_is_gone_ends_by_its_own_clock() {
+async fn a_session_expires_locally_when_the_cluster_is_down() {
     let mut cluster = Cluster::with_default_timeout().await;
     let session = Session::begin(&client(&cluster), Duration::from_secs(2)).await.expect("a session");
     session.create("mark", "v").await.expect("a response").expect("the key is new");

@@ -76,7 +76,7 @@ async fn transfers(cluster: &Cluster, leader: usize) -> u64 {
 }
 
 #[tokio::test]
-async fn sigterm_hands_leadership_over() {
+async fn sigterm_transfers_leadership() {
     let mut cluster = Cluster::of_three().await;
     let load = Load::start(&cluster.clients());
     for _ in 0..3 {

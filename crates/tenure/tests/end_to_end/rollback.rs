@@ -75,7 +75,7 @@ async fn rolled_back_data_directory_is_refused_with_advice() {
 /// The copy was made while the member ran, so its next start has a new number: the leader knows what the member had
 /// acknowledged.
 #[tokio::test]
-async fn a_snapshot_of_a_running_member_that_is_put_back_is_refused() {
+async fn a_member_rolled_back_to_a_live_disk_snapshot_is_refused() {
     let mut cluster = Cluster::of_three().await;
     let leader = cluster.leader().await;
     let follower = (leader + 1) % 3;
@@ -127,7 +127,7 @@ async fn a_copy_stays_refused_however_often_it_is_started() {
 }
 
 #[tokio::test]
-async fn a_copy_that_is_started_as_another_member_is_refused_and_harms_nobody() {
+async fn a_copy_of_another_members_data_is_refused_without_harm() {
     let mut cluster = Cluster::of_three().await;
     cluster.members.iter_mut().for_each(Member::kill);
     fs::remove_dir_all(&cluster.members[2].data_dir).expect("its data");

@@ -3,7 +3,7 @@
 use tenure_server_sim::{Plan, Scenario, play};
 
 #[test]
-fn a_seed_gives_the_same_run_twice_and_another_seed_another() {
+fn runs_are_deterministic_per_seed_and_differ_between_seeds() {
     let is_short =
         |plan: &Plan| matches!(&plan.scenario, Scenario::Service { mistakes, .. } if mistakes.is_empty());
     let mut plans = (1..).map(Plan::of).filter(is_short);

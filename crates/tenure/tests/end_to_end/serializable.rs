@@ -12,7 +12,7 @@ async fn revision(client: &Client) -> i64 {
 }
 
 #[tokio::test]
-async fn a_serializable_read_sees_all_that_its_member_has_answered() {
+async fn serializable_reads_are_monotonic_and_see_the_members_acknowledged_writes() {
     let cluster = Cluster::of_three().await;
     for client in cluster.clients() {
         let write = async {
@@ -37,7 +37,7 @@ async fn a_serializable_read_sees_all_that_its_member_has_answered() {
 }
 
 #[tokio::test(flavor = "local", start_paused = true)]
-async fn clients_that_share_a_large_list_each_get_what_they_would_alone() {
+async fn shared_large_range_responses_are_correct_for_each_request() {
     let cluster = Cluster::in_process(1, |_| ()).await;
     let client = cluster.members[0].client();
     for number in 0..300 {

@@ -72,7 +72,7 @@ async fn get(socket: &Path, path: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_cluster_needs_no_port() {
+async fn a_cluster_runs_on_unix_sockets_only() {
     let members = Members::new(&["n1", "n2", "n3"]);
     let [first, second, third] = ["n1", "n2", "n3"].map(|name| members.start(name));
     assert_eq!(members.run("put k v --endpoints unix://n1:1").await, "OK\n");

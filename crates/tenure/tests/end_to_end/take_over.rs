@@ -109,7 +109,7 @@ async fn refuses(cluster: &mut Cluster, expected: &str) {
 }
 
 #[tokio::test]
-async fn what_cannot_be_taken_over_is_named_and_left_alone() {
+async fn an_unmigratable_directory_is_reported_and_left_unchanged() {
     type Damage = fn(&mut Vec<u8>);
     let mut cluster = of_etcd(1).await;
     let data_dir = cluster.members[0].data_dir.clone();
@@ -156,7 +156,7 @@ async fn what_cannot_be_taken_over_is_named_and_left_alone() {
 }
 
 #[tokio::test]
-async fn the_log_may_have_a_directory_of_its_own_which_is_needed_at_every_start() {
+async fn a_separate_wal_dir_is_required_at_every_start() {
     let wal_dir = tempfile::TempDir::new().expect("a directory");
     let mut cluster = Cluster::of(1, &[]);
     for is_first in [true, false] {
@@ -219,7 +219,7 @@ async fn a_log_of_another_data_directory_or_an_old_copy_is_refused() {
 }
 
 #[tokio::test]
-async fn the_peer_port_tells_the_version_and_the_members() {
+async fn the_peer_port_serves_the_version_and_member_list() {
     let cluster = Cluster::with_flags(1, &[]).await;
     let url = cluster.members[0].peer_url();
     let port = url.rsplit_once(':').and_then(|(_, port)| port.parse().ok()).expect("a port");

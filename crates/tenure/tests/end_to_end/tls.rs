@@ -347,7 +347,7 @@ async fn pair(
 }
 
 #[tokio::test]
-async fn a_member_verifies_whom_it_dials_and_from_where_it_is_dialed() {
+async fn peer_tls_verifies_server_names_and_client_addresses() {
     let directory = TempDir::new().expect("a directory");
     let directory = directory.path();
     let (peers, _) = (Authority::new(directory, "peers"), Authority::new(directory, "others"));

@@ -29,7 +29,7 @@ async fn with_jwt(ttl: &str) -> Cluster {
 
 /// etcd's Go client sends its old token with every call.
 #[tokio::test]
-async fn a_client_signs_in_whatever_token_it_still_sends() {
+async fn authenticate_ignores_a_stale_token() {
     let own = Cluster::with_flags(1, &FLAGS).await;
     enable(own.members[0].client_port).await;
     for cluster in [own, with_jwt("5m").await] {
@@ -121,7 +121,7 @@ async fn listing_leases_needs_the_right_to_read_their_keys() {
 }
 
 #[tokio::test]
-async fn a_ttl_of_zero_is_the_default_and_an_empty_kind_turns_tokens_off() {
+async fn zero_ttl_means_the_default_and_an_empty_token_type_disables_tokens() {
     let mut cluster = Cluster::with_flags(1, &[&FLAGS[..], &["--auth-token-ttl=0"]].concat()).await;
     let (port, client) = (cluster.members[0].client_port, cluster.members[0].client());
     enable(port).await;

@@ -83,7 +83,7 @@ fn put(member: NodeId, attempt: u64, key: &'static str) -> Bytes {
 }
 
 #[tokio::test]
-async fn an_unknown_peer_moves_no_term_and_writes_nothing() {
+async fn an_unknown_peer_cannot_change_the_term_or_write() {
     let cluster = Cluster::of_three().await;
     cluster.leader().await;
     let headers = headers(&cluster).await;

@@ -23,7 +23,7 @@ fn launch_older(cluster: &mut Cluster, position: usize) {
 }
 
 #[tokio::test]
-async fn what_an_older_member_does_not_know_waits_until_all_are_upgraded() {
+async fn new_features_wait_until_all_members_are_upgraded() {
     let mut cluster = Cluster::of(3, &[]);
     for position in 0..3 {
         launch_older(&mut cluster, position);
@@ -47,7 +47,7 @@ async fn what_an_older_member_does_not_know_waits_until_all_are_upgraded() {
 }
 
 #[tokio::test]
-async fn no_older_member_continues_where_newer_commands_are_in_the_log() {
+async fn an_older_version_refuses_a_log_with_newer_commands() {
     let mut cluster = Cluster::of_three().await;
     eventually("leases are granted", async || grant(&cluster.members[0].client(), 0, 60).await.ok()).await;
     let follower = (cluster.leader().await + 1) % 3;

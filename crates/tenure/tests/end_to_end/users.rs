@@ -133,7 +133,7 @@ async fn a_token_is_valid_on_every_member_and_survives_restarts() {
 
 /// The third member has only the public key.
 #[tokio::test]
-async fn tokens_that_are_signed_with_a_key_open_every_member_until_users_change() {
+async fn jwt_tokens_are_valid_on_every_member_until_users_change() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let key = rcgen::KeyPair::generate().expect("a key");
     for (name, pem) in [("priv-key", key.serialize_pem()), ("pub-key", key.public_key_pem())] {
@@ -176,7 +176,7 @@ async fn tokens_that_are_signed_with_a_key_open_every_member_until_users_change(
 /// Its token ends all the time, since nothing uses it for longer than a second.
 #[tokio::test]
 #[ignore = "slow"]
-async fn our_own_client_signs_in_whenever_that_is_needed() {
+async fn our_client_authenticates_automatically() {
     let cluster = Cluster::with_flags(3, &[&FLAGS[..], &["--auth-token-ttl", "1"]].concat()).await;
     enable(cluster.members[0].client_port).await;
     let ann = |password: &str| {
@@ -264,7 +264,7 @@ async fn no_call_is_answered_without_a_token() {
 
 /// As in etcd, a token ends when it is not used.
 #[tokio::test(flavor = "local", start_paused = true)]
-async fn a_token_that_is_not_used_ends() {
+async fn an_unused_token_expires() {
     let cluster = Cluster::in_process(1, |config| config.auth_token_ttl = Duration::from_secs(3)).await;
     let port = cluster.members[0].client_port;
     enable(port).await;

@@ -38,7 +38,7 @@ async fn assert_holder_has_the_key(cluster: &mut Cluster) {
 }
 
 #[tokio::test]
-async fn a_wiped_majority_stops_and_stays_stopped_while_the_holder_is_down() {
+async fn a_wiped_majority_stays_stopped_even_while_the_intact_member_is_down() {
     let mut cluster = with_two_wiped().await;
     for has_holder in [true, false] {
         (1..3).for_each(|position| cluster.launch(position));

@@ -108,7 +108,7 @@ fn code_lines(source: &str) -> impl Iterator<Item = (usize, &str)> {
 }
 
 #[test]
-fn deterministic_crates_use_no_clock_no_chance_and_no_random_order() {
+fn deterministic_crates_use_no_clock_randomness_or_hash_order() {
     let mut found = Vec::new();
     for name in DETERMINISTIC {
         for (file, source) in rust_files_below(&root().join("crates").join(name).join("src")) {
@@ -188,7 +188,7 @@ fn every_crate_forbids_unsafe_code_and_wants_docs() {
 }
 
 #[test]
-fn no_file_has_outgrown_one_main_thing() {
+fn no_file_exceeds_the_line_limit() {
     for (file, source) in rust_files_below(&root().join("crates")) {
         let lines = source.lines().count();
         assert!(lines <= MAX_LINES, "{file} has {lines} lines: find the seam");
@@ -196,7 +196,7 @@ fn no_file_has_outgrown_one_main_thing() {
 }
 
 #[test]
-fn every_source_file_says_first_what_it_is() {
+fn every_source_file_starts_with_a_module_comment() {
     for (file, source) in rust_files_below(&root().join("crates")) {
         if file.contains("/src/") {
             assert!(source.starts_with("//!"), "{file} does not begin with what it is");

@@ -44,7 +44,7 @@ fn no_wire_protocol_below_the_front_end_and_no_store_below_kv() {
 }
 
 #[test]
-fn the_front_ends_do_not_know_each_other() {
+fn the_front_ends_do_not_depend_on_each_other() {
     assert!(
         dependencies("zookeeper")
             .is_disjoint(&["tenure-etcd", "tenure-api", "tonic"].map(str::to_owned).into())

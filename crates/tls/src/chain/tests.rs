@@ -58,7 +58,7 @@ fn strict_verification_has_no_fallback() {
 }
 
 #[test]
-fn each_certificate_of_a_chain_restricts_it() {
+fn restrictions_of_every_certificate_in_a_chain_are_enforced() {
     let same: Change = |_| ();
     let expired: Change = |it| it.not_after = date_time_ymd(2020, 1, 1);
     let for_servers: Change = |it| it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
@@ -106,7 +106,7 @@ fn each_certificate_of_a_chain_restricts_it() {
 }
 
 #[test]
-fn a_name_alone_links_nothing_and_any_certificate_can_be_trusted() {
+fn chains_link_by_signature_and_any_certificate_can_be_a_trust_anchor() {
     let [one, other] = [(), ()].map(|()| chain([|_| (); 3]));
     let unknown = |result: Result<(), String>| result.is_err_and(|why| why.contains("unknown authority"));
     assert!(unknown(verify(&other[..1], &one, &one[2])), "the root that it brings along does not count");
@@ -120,7 +120,7 @@ fn a_name_alone_links_nothing_and_any_certificate_can_be_trusted() {
 }
 
 #[test]
-fn constraints_cost_no_work_until_their_certificate_is_verified_and_then_a_bounded_amount() {
+fn name_constraint_checks_are_bounded_and_run_after_signature_checks() {
     let chain = chain([
         |_| (),
         |it| {

@@ -245,7 +245,7 @@ fn one_sync_makes_an_append_durable() {
 }
 
 #[test]
-fn names_that_are_not_synced_may_be_gone_after_a_loss_of_power() {
+fn unsynced_directory_entries_may_be_lost_on_power_failure() {
     let disk = MemoryDisk::new();
     drop(disk.create("old").unwrap());
     disk.sync_directory().unwrap();

@@ -102,7 +102,7 @@ fn a_flip_in_the_last_record_cannot_be_told_from_a_torn_write() {
 }
 
 #[test]
-fn any_flipped_byte_that_a_durable_record_vouches_for_is_noticed() {
+fn any_flipped_byte_below_the_recorded_synced_offset_is_detected() {
     let disk = MemoryDisk::new();
     let mut pair = pair(&disk);
     for op in [append(900), Op::Sync, append(700), append(800), Op::Sync, append(100), Op::Sync, append(50)] {
@@ -124,7 +124,7 @@ fn any_flipped_byte_that_a_durable_record_vouches_for_is_noticed() {
 }
 
 #[test]
-fn opening_vouches_for_all_that_it_found() {
+fn opening_marks_all_recovered_records_as_synced() {
     let disk = MemoryDisk::new();
     let mut pair = pair(&disk);
     pair.apply(&append(100)).expect("nothing fails");
@@ -160,7 +160,7 @@ fn damage_found_while_reading_is_reported() {
 }
 
 #[test]
-fn a_record_at_the_wrong_place_is_not_believed() {
+fn misdirected_write_is_not_accepted() {
     let (disk, _) = small_log();
     let name = segment(3);
     let written = written_bytes(&disk, &name).next_multiple_of(8);
@@ -209,7 +209,7 @@ fn a_segment_that_is_missing_or_shortened_is_noticed() {
 }
 
 #[test]
-fn a_format_of_the_future_is_refused() {
+fn newer_format_version_is_rejected() {
     let (disk, _) = small_log();
     disk.flip(&segment(1), 8, 0x01);
     let error = open(&disk).expect_err("nobody knows version 3");
@@ -218,7 +218,7 @@ fn a_format_of_the_future_is_refused() {
 }
 
 #[test]
-fn a_segment_header_that_nobody_can_have_written_is_refused() {
+fn segment_header_with_impossible_fields_is_rejected() {
     let disk = MemoryDisk::new();
     drop(pair(&disk));
     let sound = disk.content(&segment(1)).expect("there")[..HEADER_BYTES].to_vec();
@@ -275,7 +275,7 @@ fn a_value_cannot_pose_as_a_record() {
 }
 
 #[test]
-fn what_was_cut_off_never_comes_back() {
+fn truncated_records_never_reappear() {
     let disk = MemoryDisk::new();
     let mut first = pair(&disk);
     for data_bytes in [100, 400, 400, 400] {
@@ -326,7 +326,7 @@ fn stale_record_after_a_truncated_tail_is_not_recovered() {
 }
 
 #[test]
-fn a_record_exchanged_for_another_of_the_same_place_is_noticed() {
+fn record_from_a_diverged_copy_of_the_log_is_detected() {
     // Two continuations of one disk. In each, a record is written at the same place, and one after it.
     let disk = MemoryDisk::new();
     let (wal, _) = Wal::open(disk.clone(), SMALL).expect("nothing fails");
@@ -350,7 +350,7 @@ fn a_record_exchanged_for_another_of_the_same_place_is_noticed() {
 }
 
 #[test]
-fn a_segment_exchanged_for_another_of_the_same_place_is_noticed() {
+fn segment_from_a_diverged_copy_of_the_log_is_detected() {
     let write = |byte: u8| {
         let disk = MemoryDisk::new();
         let (mut wal, _) = Wal::open(disk.clone(), SMALL).expect("nothing fails");
@@ -389,7 +389,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 500, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn noise_never_panics_nor_loses_anything_silently(
+    fn random_corruption_causes_no_panic_or_silent_loss(
         which in 0..3usize,
         offset in 0..8192usize,
         noise in prop::collection::vec(any::<u8>(), 1..3000),
@@ -403,7 +403,7 @@ proptest! {
     }
 
     #[test]
-    fn a_file_of_any_content_is_refused(content in prop::collection::vec(any::<u8>(), 0..9000)) {
+    fn segment_with_random_content_is_rejected(content in prop::collection::vec(any::<u8>(), 0..9000)) {
         let disk = MemoryDisk::new();
         disk.place(&segment(1), &content);
         prop_assert!(open(&disk).is_err());
@@ -411,7 +411,7 @@ proptest! {
 }
 
 #[test]
-fn names_that_are_not_ours_are_left_alone() {
+fn unrelated_files_are_ignored() {
     let (disk, state) = small_log();
     for name in [
         "lost+found",

@@ -55,7 +55,7 @@ fn a_failed_write_is_final_and_what_was_synced_is_safe() {
 }
 
 #[test]
-fn what_a_failed_sync_left_in_the_cache_is_not_trusted() {
+fn page_cache_is_not_trusted_after_a_failed_sync() {
     let disk = MemoryDisk::new();
     let mut pair = pair(&disk);
     pair.apply(&append(1000)).expect("nothing fails");
@@ -115,7 +115,7 @@ fn every_operation_may_fail() {
 }
 
 #[test]
-fn a_read_that_fails_is_not_taken_for_an_end() {
+fn read_error_is_not_treated_as_the_end_of_the_log() {
     let disk = MemoryDisk::new();
     let mut pair = pair(&disk);
     pair.apply(&append(100)).expect("nothing fails");
@@ -157,7 +157,7 @@ fn a_full_disk_is_a_clear_error_and_nothing_is_lost() {
 }
 
 #[test]
-fn a_log_without_space_for_another_segment_can_say_what_it_no_longer_needs() {
+fn compaction_succeeds_without_space_for_another_segment() {
     // However full the segment is: a compaction still fits, and frees some space.
     for data_bytes in (1000..1400).step_by(8) {
         let disk = MemoryDisk::new();
@@ -207,7 +207,7 @@ fn emfile_neither_stops_the_log_nor_releases_a_spare() {
 }
 
 #[test]
-fn a_log_on_a_full_disk_is_closed_in_good_order() {
+fn log_closes_cleanly_on_a_full_disk() {
     let disk = MemoryDisk::new();
     let mut pair = pair(&disk);
     disk.set_capacity_bytes(Some(SMALL.segment_bytes));
@@ -220,7 +220,7 @@ fn a_log_on_a_full_disk_is_closed_in_good_order() {
 }
 
 #[test]
-fn spares_are_given_up_but_the_next_segment_is_not() {
+fn release_spares_keeps_the_next_segment() {
     let disk = MemoryDisk::new();
     let options = Options { max_spares: 2, ..SMALL };
     let opened = Pair::open(disk.clone(), options, Model::default());
@@ -260,7 +260,7 @@ fn spare_left_by_a_failed_allocation_is_reused() {
 }
 
 #[test]
-fn a_prepared_spare_that_is_given_back_is_prepared_again() {
+fn released_spare_is_prepared_again() {
     let disk = MemoryDisk::new();
     let mut pair = pair(&disk);
     while !pair.wal.prepare(u64::MAX).expect("nothing fails") {}
@@ -293,7 +293,7 @@ fn a_full_disk_does_not_stop_a_log_whose_segment_has_space() {
 }
 
 #[test]
-fn a_batch_beyond_the_bound_is_refused_and_one_at_the_bound_is_not() {
+fn batch_size_limit_is_inclusive() {
     let disk = MemoryDisk::new();
     let mut pair = pair(&disk);
     pair.apply(&Op::HardState).expect("nothing fails");
@@ -361,7 +361,7 @@ mod bugs_of_the_caller {
 
     /// The log holds entries 2 and 3 of term 1, and the hard state is term 2 with a vote for 2.
     #[test]
-    fn panic_with_the_rule_and_change_nothing() {
+    fn invalid_calls_panic_and_change_nothing() {
         type Bug = fn(&mut Wal<MemoryDisk>);
         let bugs: [(&str, Bug); 10] = [
             ("the log has no holes", |wal| drop(wal.append(None, &records(5, 1, 2, 1)))),

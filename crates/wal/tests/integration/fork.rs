@@ -19,7 +19,7 @@ fn terms(disk: MemoryDisk) -> Vec<u64> {
 }
 
 #[test]
-fn a_copy_of_an_open_log_has_a_future_of_its_own() {
+fn forked_log_is_independent_of_the_original() {
     let disk = MemoryDisk::new();
     let (mut wal, _) = Wal::open(disk.clone(), Options::default()).unwrap();
     wal.append(Some(in_term(1)), &[record(1, 1)]).unwrap();

@@ -150,7 +150,7 @@ fn a_full_size_segment_is_left_when_the_lack_of_space_is_reported() {
 }
 
 #[test]
-fn a_log_that_is_compacted_continues_on_a_full_disk_without_end() {
+fn compacted_log_keeps_running_on_a_full_disk() {
     for appends_before in [0, 50, 200, 300] {
         let mut log = Log::open(&MemoryDisk::new(), OPTIONS);
         for _ in 0..appends_before {

@@ -50,7 +50,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 600, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_log_is_what_a_list_in_memory_would_be(
+    fn wal_matches_the_in_memory_model(
         options in options(),
         steps in prop::collection::vec(step(), 1..60),
     ) {
@@ -94,7 +94,7 @@ proptest! {
     }
 
     #[test]
-    fn a_part_of_the_log_is_read_up_to_the_bound(
+    fn range_read_respects_max_bytes(
         ops in prop::collection::vec(op(), 1..20),
         wanted in (0..40u64, 0..20u64, 0..5000usize),
     ) {

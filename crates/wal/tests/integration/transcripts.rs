@@ -316,7 +316,7 @@ macro_rules! scripts {
 
         #[test]
         #[expect(clippy::disallowed_methods, reason = "it looks at the scripts, which are files")]
-        fn every_script_is_played() {
+        fn every_wal_script_is_run() {
             let entries = std::fs::read_dir("tests/scripts").expect("there are scripts");
             let mut names: Vec<_> = entries.map(|entry| entry.expect("an entry").file_name()).collect();
             names.sort();

@@ -109,7 +109,7 @@ fn a_valid_history_passes() {
 }
 
 #[test]
-fn a_write_that_was_lost_is_detected() {
+fn lost_write_is_detected() {
     let mut books = Books::default();
     books.put(0, None, 2);
     books.get(0, None, 2);
@@ -117,7 +117,7 @@ fn a_write_that_was_lost_is_detected() {
 }
 
 #[test]
-fn a_write_that_was_lost_with_its_revision_is_detected() {
+fn lost_write_with_a_revision_rollback_is_detected() {
     let mut books = Books::default();
     books.put(0, None, 2);
     books.put(1, None, 3);
@@ -144,7 +144,7 @@ fn a_stale_value_under_a_new_revision_is_detected() {
 }
 
 #[test]
-fn a_revision_that_was_given_twice_is_detected() {
+fn duplicate_revision_is_detected() {
     let mut books = Books::default();
     let (first, second) = (books.call(Ask::Put(0)), books.call(Ask::Put(1)));
     books.told(first, 2, true, one(0, None));
@@ -153,7 +153,7 @@ fn a_revision_that_was_given_twice_is_detected() {
 }
 
 #[test]
-fn a_write_that_was_done_twice_is_detected() {
+fn write_applied_twice_is_detected() {
     let mut books = Books::default();
     let first = books.put(0, None, 2);
     books.get(0, again(pair(first, 2), first, 3), 3);
@@ -161,7 +161,7 @@ fn a_write_that_was_done_twice_is_detected() {
 }
 
 #[test]
-fn a_write_that_was_refused_and_done_is_detected() {
+fn rejected_write_that_was_applied_is_detected() {
     let mut books = Books::default();
     let refused = books.call(Ask::Put(0));
     books.operations[refused as usize].outcome = Outcome::Refused;
@@ -170,7 +170,7 @@ fn a_write_that_was_refused_and_done_is_detected() {
 }
 
 #[test]
-fn members_that_differ_are_seen_by_serializable_reads() {
+fn diverged_members_are_detected_by_serializable_reads() {
     let mut books = Books::default();
     let (first, second) = (books.call(Ask::Put(0)), books.call(Ask::Put(0)));
     books.get_serializable(0, pair(first, 2), 2);
@@ -179,7 +179,7 @@ fn members_that_differ_are_seen_by_serializable_reads() {
 }
 
 #[test]
-fn a_process_that_goes_backwards_is_detected() {
+fn member_whose_revision_goes_backwards_is_detected() {
     let mut books = Books::default();
     let first = books.put(0, None, 2);
     books.get_serializable(0, pair(first, 2), 2);
@@ -188,7 +188,7 @@ fn a_process_that_goes_backwards_is_detected() {
 }
 
 #[test]
-fn half_a_transaction_is_detected() {
+fn partially_applied_transaction_is_detected() {
     let mut books = Books::default();
     let swap = books.call(Ask::Swap { key: 0, guard: Guard::ModRevision(0), also: 1 });
     books.told(swap, 2, true, [one(0, None), one(1, None)].concat());
@@ -218,7 +218,7 @@ fn a_deleted_key_that_comes_back_is_detected() {
 }
 
 #[test]
-fn a_lost_write_must_not_come_and_go() {
+fn write_without_a_response_must_stay_visible_once_read() {
     let mut books = Books::default();
     let lost = books.call(Ask::Put(0));
     books.get(0, pair(lost, 2), 2);

@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_is_reported_unless_another_has_its_permissions() {
+    fn unusable_acl_id_is_reported_unless_another_has_its_permissions() {
         let sha1 = "u:Jq7wMyA/w2Vd5WIDAKdu4OIIFEQ=";
         let sha256 = format!("u:{}=", "A".repeat(43));
         for (entries, expected) in [

@@ -88,7 +88,7 @@ async fn a_stalled_link_delivers_late_and_only_its_own_direction_stalls() {
 }
 
 #[tokio::test]
-async fn a_swallowing_link_loses_and_closes_when_it_is_open_again() {
+async fn swallowing_link_drops_data_and_closes_connections_when_reopened() {
     let pair = Pair::start().await;
     let (mut from, mut to) = pair.connect().await;
     pair.network.set(0, 1, Link::Swallowing);
@@ -100,7 +100,7 @@ async fn a_swallowing_link_loses_and_closes_when_it_is_open_again() {
 }
 
 #[tokio::test]
-async fn a_cut_link_closes_what_is_and_what_comes() {
+async fn cut_link_closes_existing_and_new_connections() {
     let pair = Pair::start().await;
     let (mut from, mut to) = pair.connect().await;
     pair.network.set(0, 1, Link::Cut);
@@ -114,7 +114,7 @@ async fn a_cut_link_closes_what_is_and_what_comes() {
 }
 
 #[tokio::test]
-async fn a_slow_link_takes_its_time() {
+async fn slow_link_delays_delivery() {
     const DELAY: Duration = Duration::from_millis(300);
     let pair = Pair::start().await;
     let (mut from, mut to) = pair.connect().await;
@@ -126,7 +126,7 @@ async fn a_slow_link_takes_its_time() {
 }
 
 #[tokio::test]
-async fn a_narrow_link_carries_at_its_rate() {
+async fn narrow_link_limits_bandwidth() {
     const BYTES: usize = 300_000;
     let pair = Pair::start().await;
     pair.network.set(0, 1, Link::Narrow { bytes_per_s: 1_000_000 });

@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_value_is_found_among_others() {
+    fn metric_is_found_among_other_metrics() {
         let response =
             format!("HTTP/1.0 200 OK\r\n\r\n# TYPE {NAME} gauge\n{NAME}_total 3\n{NAME} 2.5e+07\nother 1\n");
         assert_eq!(value(&response), Some(2.5e7));

@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn the_verdict_is_in_etcdctls_words() {
+    fn verdict_text_matches_etcdctl() {
         let good = "PASS: Throughput is 3 writes/s\nPASS: Slowest request took 0.300000s\nPASS: Stddev is 0.100000s\nPASS\n";
         assert_eq!(verdict(&outcome(&[0.1, 0.3, 0.1, 0.3], &[]), 2), (good.to_owned(), true));
         let bad = "FAIL: too many errors\nFAIL: ERROR(no) -> 7\nFAIL: Throughput too low: 2 writes/s\n\

@@ -45,7 +45,7 @@ fn a_bump_leaves_room_for_further_revisions() {
 }
 
 #[test]
-fn each_restore_continues_at_its_own_term_wherever_the_backup_was() {
+fn restored_revision_and_zxid_derive_from_the_new_term() {
     let mut store = Store::new();
     apply(&mut store, &Command::put(PutRequest { key: "k".into(), ..PutRequest::default() })).expect("a put");
     let begun = |store: &Store, bump_revision, term| {
@@ -74,7 +74,7 @@ fn each_restore_continues_at_its_own_term_wherever_the_backup_was() {
 }
 
 #[test]
-fn the_auth_revision_does_not_fall() {
+fn the_auth_revision_does_not_decrease() {
     let mut store = Store::new();
     let add = UserCommand::AddUser { name: "ann".into(), password: Some(Bytes::new()) };
     apply(&mut store, &Command::Users(add)).expect("a user");
@@ -93,7 +93,7 @@ fn the_auth_revision_does_not_fall() {
 }
 
 #[test]
-fn a_lease_gets_its_full_ttl_and_is_no_session_any_more() {
+fn restore_resets_lease_ttls_and_ends_sessions() {
     let mut store = Store::new();
     apply(&mut store, &Command::Leases(LeaseCommand::Grant { id: 7, ttl_s: 900 })).expect("a lease");
     store.set_time(300_000_000);
@@ -138,7 +138,7 @@ fn a_permission_of_an_unknown_type_allows_nothing() {
 }
 
 #[test]
-fn the_marker_of_etcds_bump_is_kept_and_is_no_key() {
+fn etcd_revision_bump_marker_is_preserved_but_not_listed() {
     let change = |main: i64, pair: KeyValue| {
         let key = [&main.to_be_bytes()[..], b"_", &[0; 8]].concat();
         record(&key, pair.encode_to_vec().into(), true).expect("a record")

@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_else_is_left_alone() {
+    fn other_headers_frames_and_http1_are_not_masked() {
         let like_authority = [&[0x40][..], &literal(false, b":authority2"), &literal(false, b"a,b")].concat();
         let http2 =
             [PREFACE, &frame(0, 0, b"\x41\x03a,b"), &frame(HEADERS, END_HEADERS, &like_authority)].concat();

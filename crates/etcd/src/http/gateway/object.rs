@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_object_ends_with_its_last_bracket_however_it_arrives() {
+    fn json_object_end_is_found_across_chunk_boundaries() {
         let text = br#" {"a":"}\"{","b":[{"c":1}]} {"d":2}"#;
         for chunk in [1, 2, 5, text.len()] {
             let mut scan = Scan::default();

@@ -128,7 +128,7 @@ fn retransmission_timeout_counts_from_the_last_response() {
 
 /// Unsent messages are not in flight; sent ones are still counted.
 #[test]
-fn what_was_not_sent_is_sent_again_alone() {
+fn only_unsent_appends_are_resent() {
     let mut progress = Progress::new(Time(0), Index(1));
     progress.accept(Time(0), Index(0));
     for last in [3, 6, 9] {

@@ -122,7 +122,7 @@ fn l3_replies_to_earlier_heartbeats_confirm_nothing() {
 
 /// L3: neither does a reply to a round that had not begun.
 #[test]
-fn l3_nobody_answers_a_round_before_it_begins() {
+fn l3_reply_to_a_future_round_confirms_no_read() {
     let mut leader = Single::new(3, &[1]);
     let term = leader.lead().0;
     let accepted = tenure_raft::AppendReply::Accepted { match_index: leader.node.log().last_index() };
@@ -139,7 +139,7 @@ fn l3_nobody_answers_a_round_before_it_begins() {
 /// L3, §8: a leader first commits a no-op entry at the start of its term: before that it does not know which
 /// of its entries are committed.
 #[test]
-fn l3_no_read_before_the_blank_entry_of_the_term() {
+fn l3_no_read_before_the_no_op_entry_of_the_term() {
     let mut cluster = Cluster::new(3, 1);
     let old = cluster.await_leader();
     // The write is committed and acknowledged, but the commit index reaches no follower.
@@ -193,7 +193,7 @@ fn l3_reads_share_rounds_and_followers_serve_them() {
 
 /// L4, thesis §3.10: leadership can be transferred to a given server, quickly and without losing anything.
 #[test]
-fn l4_leadership_moves_where_it_is_wanted() {
+fn l4_leadership_is_transferred_to_the_target() {
     let mut cluster = Cluster::new(3, 1);
     let mut leader = cluster.await_leader();
     for target in [n(1), n(2), n(3), n(2), n(1)] {
@@ -220,7 +220,7 @@ fn l4_leadership_moves_where_it_is_wanted() {
 
 /// L4, thesis §3.10: a transfer to a server that cannot take over is aborted, and the leader continues.
 #[test]
-fn l4_a_transfer_that_fails_is_called_off() {
+fn l4_a_failed_transfer_is_aborted() {
     let mut cluster = Cluster::new(3, 1);
     let leader = cluster.await_leader();
     let target: NodeId = cluster.others(&[leader])[0];

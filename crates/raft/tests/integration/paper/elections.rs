@@ -105,7 +105,7 @@ fn e3_three_ways_out_of_candidacy() {
 
 /// E4, §5.2: the winner sends heartbeats at once. Followers learn the term and the leader from them.
 #[test]
-fn e4_the_winner_makes_itself_known_at_once() {
+fn e4_a_new_leader_announces_itself_immediately() {
     let mut winner = Single::new(3, &[1]);
     winner.run_to_deadline();
     winner.receive(2, 1, pre_vote_granted(1));
@@ -154,7 +154,7 @@ fn e5_timeouts_are_spread_so_that_split_votes_are_rare() {
 /// E6, §5.6: broadcast time ≪ election timeout ≪ time between failures. With broadcasts of 0.5 to 20 ms a
 /// leader is never deposed; settings that cannot work are refused.
 #[test]
-fn e6_slow_broadcasts_cost_no_leader_its_place() {
+fn e6_slow_broadcasts_do_not_depose_the_leader() {
     let mut cluster = Cluster::new(5, 1);
     cluster.world = World { delay_us: (500, 20_000), disk_us: (500, 10_000), ..World::default() };
     let leader = cluster.await_leader();
@@ -196,7 +196,7 @@ fn e7_an_election_without_a_failure_is_harmless() {
 /// E8, §5.1: an old leader on the minority side continues to believe that it leads, but commits nothing and
 /// answers nothing. When it hears the new term, it steps down and its uncommitted entries are replaced.
 #[test]
-fn e8_an_old_leader_in_the_minority_gives_way() {
+fn e8_an_old_leader_in_the_minority_steps_down() {
     let mut cluster = Cluster::new(5, 1);
     let old = cluster.await_leader();
     let companion = cluster.others(&[old])[0];

@@ -8,7 +8,7 @@ use crate::cluster::{ClientResponse, Cluster, Machine, World, n};
 /// M1, §2: replicas run the same commands in the same order from the same initial state, so the initial state
 /// and the log determine the state.
 #[test]
-fn m1_the_starting_state_and_the_log_make_the_state() {
+fn m1_initial_state_and_log_determine_the_state() {
     let mut cluster = Cluster::new(3, 1);
     cluster.world = World { delay_us: (100, 9_000), ..World::default() };
     let leader = cluster.await_leader();
@@ -186,7 +186,7 @@ fn m7_followers_are_passive_and_know_the_leader() {
 
 /// M8: a get can go through the log like a put; its result is the state of the machine at its index.
 #[test]
-fn m8_a_get_through_the_log_sees_what_stands_before_it() {
+fn m8_a_get_through_the_log_sees_all_earlier_writes() {
     let mut cluster = Cluster::new(3, 1);
     let leader = cluster.await_leader();
     let operations = cluster.propose_all(leader, &["put x 1", "get x", "put x 2", "get x", "put x 3"]);

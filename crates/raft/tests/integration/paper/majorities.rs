@@ -35,7 +35,7 @@ fn q1_of_2f_plus_1_servers_f_may_fail_and_no_more() {
 /// Q2: any two majorities share a server, which passes its knowledge from one to the next. Every pair of
 /// majorities of five: the first commits a write, the second elects a leader, and the write is there.
 #[test]
-fn q2_any_two_majorities_share_a_server_that_knows() {
+fn q2_a_committed_write_survives_election_by_any_majority() {
     let majorities: Vec<Vec<NodeId>> = (0..32_u64)
         .map(|set| (1..=5).filter(|id| set & (1 << (id - 1)) != 0).map(n).collect())
         .filter(|group: &Vec<NodeId>| group.len() == 3)
@@ -88,7 +88,7 @@ fn q3_only_the_majority_side_makes_progress() {
 /// Q4: when more than half of the servers are down, the rest keep trying to elect a leader and never succeed.
 /// Nothing is lost, and service resumes when they return.
 #[test]
-fn q4_the_rest_keep_trying_and_service_resumes() {
+fn q4_service_resumes_when_a_majority_returns() {
     let mut cluster = Cluster::new(5, 1);
     let leader = cluster.await_leader();
     let put = cluster.propose(leader, "put x 1");

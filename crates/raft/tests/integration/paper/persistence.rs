@@ -11,7 +11,7 @@ use crate::cluster::{ClientResponse, Cluster, Image, n};
 /// P1, figure 2: term, vote and log are on disk before any message that depends on them is sent. Only a leader's
 /// AppendEntries are sent in parallel with its disk write.
 #[test]
-fn p1_nothing_leaves_before_what_it_depends_on_is_durable() {
+fn p1_no_message_is_sent_before_its_state_is_durable() {
     // A vote, and with it the term.
     let mut voter = Single::new(3, &[1]);
     voter.receive_only(2, 5, Message::RequestVote { last: id(1, 1), leadership_transfer: false });
@@ -98,7 +98,7 @@ fn p1_term_vote_and_log_survive_a_crash() {
 /// P1: a write from before the log was rewritten must not count for the new entries at the same indexes: the append ABA
 /// race (see `Writes` in the core).
 #[test]
-fn p1_an_old_write_cannot_vouch_for_a_rewritten_index() {
+fn p1_a_stale_write_does_not_make_a_rewritten_index_durable() {
     let mut follower = Single::new(5, &[1]);
     follower.receive(2, 2, append(id(1, 1), &[2], 0));
     follower.receive_only(2, 2, append(id(2, 2), &[2], 0));
@@ -206,7 +206,7 @@ fn p2_a_snapshot_waits_for_the_entries_being_applied() {
 /// P2: the snapshot chunks that wait for a stalled disk are limited to one leader's window. That also holds if the same
 /// server becomes leader again, and no longer knows what it sent before.
 #[test]
-fn p2_a_window_of_a_snapshot_waits_for_the_disk_and_no_more() {
+fn p2_at_most_one_window_of_snapshot_chunks_waits_for_the_disk() {
     const CHUNK_BYTES: usize = 1_000;
     for (max_inflight_messages, max_inflight_bytes, most) in [(4, 1 << 20, 4), (256, 2_500, 3)] {
         let options = Options { max_inflight_messages, max_inflight_bytes, ..Options::default() };
@@ -233,7 +233,7 @@ fn p2_a_window_of_a_snapshot_waits_for_the_disk_and_no_more() {
 /// P1: if a server enters a later term, replies that still wait for its disk are not sent: their term is over, and
 /// their entries may be about to be replaced.
 #[test]
-fn p1_replies_of_a_term_that_is_over_do_not_leave() {
+fn p1_pending_replies_of_an_old_term_are_dropped() {
     let mut follower = Single::new(3, &[1]);
     follower.receive(2, 1, append(id(1, 1), &[], 0));
     follower.receive_only(2, 1, append(id(1, 1), &[1], 0));
@@ -250,7 +250,7 @@ fn p1_replies_of_a_term_that_is_over_do_not_leave() {
 
 /// P1: a server that lost power before its vote was written has not voted.
 #[test]
-fn p1_a_vote_that_was_not_written_was_not_given() {
+fn p1_an_unpersisted_vote_is_not_granted() {
     let request = Message::RequestVote { last: id(1, 1), leadership_transfer: false };
     let mut voter = Single::new(3, &[1]);
     voter.receive_only(2, 5, request.clone());

@@ -88,7 +88,7 @@ fn r1_a_leader_only_appends() {
 /// R2, §5.3: AppendEntries carries the index and term before its entries, and a follower that lacks that
 /// entry refuses; so two logs with an entry of the same index and term agree up to there.
 #[test]
-fn r2_a_follower_that_lacks_the_entry_before_refuses() {
+fn r2_a_follower_without_the_previous_entry_rejects_the_append() {
     let own = [1, 1, 2];
     for (prev, fits) in
         [(id(3, 2), true), (id(2, 1), true), (id(3, 1), false), (id(2, 2), false), (id(4, 2), false)]
@@ -273,7 +273,7 @@ fn r7_figure_7_all_six_followers_come_to_agree() {
 /// R8, thesis §10.2.1: Raft refuses AppendEntries that arrive out of order. We keep them until the gap is
 /// filled: pipelining works, and nothing is sent twice.
 #[test]
-fn r8_appends_that_come_early_are_kept() {
+fn r8_out_of_order_appends_are_buffered() {
     let mut follower = Single::new(3, &[]);
     follower.receive(2, 1, append(id(0, 0), &[1], 0));
     let early = follower.receive(2, 1, append(id(3, 1), &[1, 1], 0));

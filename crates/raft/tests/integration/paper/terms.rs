@@ -83,7 +83,7 @@ fn t2_a_message_of_an_old_term_has_no_effect() {
 
 /// T2, §5.1: a larger term makes every server a follower of that term.
 #[test]
-fn t2_a_larger_term_makes_a_follower() {
+fn t2_a_higher_term_makes_a_server_step_down() {
     for message in one_of_each() {
         let mut leader = Single::new(3, &[1]);
         let term = leader.lead();

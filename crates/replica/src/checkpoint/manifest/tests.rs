@@ -38,12 +38,12 @@ fn manifest() -> Manifest {
 }
 
 #[test]
-fn what_was_written_is_read() {
+fn encoding_round_trips() {
     assert_eq!(Manifest::decode(&manifest().encode()), Ok(manifest()));
 }
 
 #[test]
-fn a_member_is_sent_the_data_files_above_the_segments_that_it_has() {
+fn follower_is_sent_only_data_files_newer_than_its_segments() {
     let ids = |above| manifest().files_above(Index(above)).map(|file| file.id.0).collect::<Vec<_>>();
     assert_eq!([29, 30, 60].map(ids), [vec![4, 9], vec![4], vec![]]);
 }
@@ -80,7 +80,7 @@ fn truncated_manifest_with_a_valid_checksum_is_rejected() {
 }
 
 #[test]
-fn another_version_is_refused_by_its_number() {
+fn unknown_format_version_is_rejected() {
     let bytes = manifest().encode();
     for version in [1_u32, 6, 8] {
         let mut body = bytes[..bytes.len() - 4].to_vec();
@@ -91,7 +91,7 @@ fn another_version_is_refused_by_its_number() {
 }
 
 #[test]
-fn segments_that_cannot_follow_each_other_are_refused() {
+fn invalid_segment_sequences_are_rejected() {
     let sound = manifest();
     let (first, last) = (sound.segments[0].clone(), sound.segments[2].clone());
     let goes_back = segment(EntryId::new(Index(60), Term(3)), 41);

@@ -60,7 +60,7 @@ fn peer_with_a_wrong_cluster_or_member_id_cannot_stop_a_member() {
 }
 
 #[test]
-fn a_copy_is_recognized_by_a_start_that_it_lacks_however_often_it_was_started() {
+fn rolled_back_directory_is_detected_regardless_of_its_boot_count() {
     let (own, peer) = pair(HistoryId::new(5), HistoryId::new(5));
     let verdict = |boot, id, term, index| {
         let (incarnation, acknowledged) =
@@ -86,7 +86,7 @@ fn a_copy_is_recognized_by_a_start_that_it_lacks_however_often_it_was_started() 
 }
 
 #[test]
-fn a_member_with_a_history_stops_only_on_the_word_of_a_peer_with_one() {
+fn only_a_peer_with_a_history_can_stop_a_member_with_one() {
     let history = HistoryId::new(5);
     for (own, peers, data, expected) in [
         (None, None, NEW, Stop(IdentityFault::Wiped(id(2)))),
@@ -146,7 +146,7 @@ fn only_a_new_member_stops_for_another_initial_state() {
 }
 
 #[test]
-fn flags_name_another_member_only_if_neither_name_nor_url_is_the_directorys() {
+fn flags_identify_another_member_only_if_both_name_and_url_differ() {
     let info = |number| MemberInfo {
         name: format!("n{number}"),
         peer_urls: vec![format!("u{number}")],

@@ -57,7 +57,7 @@ fn entries_that_queue_behind_a_write_form_one_batch() {
 }
 
 #[test]
-fn a_later_write_replaces_what_an_earlier_one_would_have_written() {
+fn later_write_replaces_conflicting_queued_data() {
     let mut queue = LogQueue::default();
     queue.push(ask(1, None, vec![entry(5, 1), entry(6, 1), entry(7, 1)], vec![accepted(1, 7)]));
     queue.push(ask(2, Some(2), vec![], vec![]));
@@ -69,7 +69,7 @@ fn a_later_write_replaces_what_an_earlier_one_would_have_written() {
 }
 
 #[test]
-fn a_write_is_about_as_large_as_allowed_and_makes_progress_with_any_bound() {
+fn write_respects_the_size_limit_but_takes_at_least_one_entry() {
     let mut queue = LogQueue::default();
     for index in 1..=5 {
         queue.push(ask(index, None, vec![entry(index, 1)], vec![]));
@@ -84,7 +84,7 @@ fn a_write_is_about_as_large_as_allowed_and_makes_progress_with_any_bound() {
 
 #[test]
 #[should_panic(expected = "the write that runs completes")]
-fn a_write_that_does_not_run_cannot_complete() {
+fn completing_a_write_that_is_not_running_panics() {
     let mut queue = LogQueue::default();
     queue.push(ask(1, Some(1), vec![], vec![]));
     let _ = queue.next_write(1);

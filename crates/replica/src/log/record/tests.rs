@@ -40,7 +40,7 @@ fn payloads() -> impl Strategy<Value = Payload> {
 
 proptest! {
     #[test]
-    fn what_was_written_is_read(
+    fn encoding_round_trips(
         index in 1..u64::MAX,
         term in 1..=Term::LIMIT.0,
         time in 0..=ClusterTime::LIMIT.0,
@@ -51,7 +51,7 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_bytes_are_read_or_refused(
+    fn decoding_arbitrary_bytes_does_not_panic(
         index in any::<u64>(),
         term in any::<u64>(),
         time in any::<u64>(),
@@ -64,7 +64,7 @@ proptest! {
     }
 
     #[test]
-    fn a_damaged_configuration_is_read_or_refused(
+    fn decoding_a_corrupt_configuration_does_not_panic(
         configuration in configurations(),
         at in any::<prop::sample::Index>(),
         byte in any::<u8>(),
@@ -83,7 +83,7 @@ proptest! {
 }
 
 #[test]
-fn a_list_that_claims_to_be_long_is_refused_before_it_is_read() {
+fn oversized_list_length_is_rejected_before_reading() {
     for claimed in [MAX_MEMBERS as u32 + 1, u32::MAX] {
         assert_eq!(decode_configuration(&claimed.to_le_bytes()), Err(RecordError::Configuration));
     }

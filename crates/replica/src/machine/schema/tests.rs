@@ -123,7 +123,7 @@ fn types_that_hide_their_fields_are_copied_as_they_are() {
 }
 
 #[test]
-fn a_schema_is_decoded_whole_or_not_at_all() {
+fn schema_decoding_is_all_or_nothing() {
     let (schema, mut bytes) = (schema::<aliased::Command>(), Vec::new());
     schema.encode(&mut bytes);
     assert_eq!(Schema::decode(&mut &bytes[..]), Some(schema));

@@ -166,7 +166,7 @@ fn changes_keep_a_voter_and_intersecting_quorums() {
 }
 
 #[test]
-fn what_a_member_publishes_is_added_to_what_is_known_of_it() {
+fn published_info_is_merged_into_the_member_info() {
     let mut leader = Leader::new();
     let says = |name: &str, directory_id| MemberInfo {
         name: name.to_owned(),
@@ -190,7 +190,7 @@ fn what_a_member_publishes_is_added_to_what_is_known_of_it() {
 }
 
 #[test]
-fn addresses_beyond_all_bounds_are_refused() {
+fn oversized_peer_urls_are_rejected() {
     let leader = Leader::new();
     let peer_urls = vec!["x".repeat(MAX_CONTEXT_BYTES)];
     let refused = leader.next(&MemberChange::Update { id: id(1), peer_urls });

@@ -15,7 +15,7 @@ fn task(number: u64) -> ChangeTask {
 }
 
 #[test]
-fn a_request_is_repeated_until_it_is_answered_or_over() {
+fn request_is_retried_until_it_is_answered_or_expires() {
     const REPEAT_US: u64 = 500;
     let (number, term) = (RequestId(7), Term(2));
     let mut requests = ChangeRequests::default();
@@ -47,7 +47,7 @@ fn a_request_is_repeated_until_it_is_answered_or_over() {
 }
 
 #[test]
-fn a_request_that_was_never_sent_is_certainly_not_done() {
+fn unsent_request_is_certainly_not_executed() {
     let mut requests = ChangeRequests::default();
     requests.insert(RequestId(1), Time(10), task(3));
     requests.allow(RequestId(1));
@@ -58,7 +58,7 @@ fn a_request_that_was_never_sent_is_certainly_not_done() {
 }
 
 #[test]
-fn what_waits_is_bounded_and_tasks_end_with_their_term() {
+fn pending_changes_are_bounded_and_tasks_end_with_their_term() {
     let mut requests = ChangeRequests::default();
     for number in 0..MAX_CHANGES as u64 {
         assert!(requests.insert(RequestId(number), Time(10), task(3)));

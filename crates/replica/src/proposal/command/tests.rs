@@ -29,7 +29,7 @@ fn decode(bytes: &Bytes, level: FeatureLevel) -> Result<(ProposalId, Append), Co
 
 proptest! {
     #[test]
-    fn another_attempt_is_the_same_command(member in 1..=u64::MAX, boot in any::<u64>(), attempt in any::<u64>()) {
+    fn replacing_the_proposal_id_preserves_the_command(member in 1..=u64::MAX, boot in any::<u64>(), attempt in any::<u64>()) {
         let first = encode(proposal(1, 1, 0), &put());
         // One with exclusive bytes, and one with shared bytes.
         let shared = first.clone();
@@ -41,7 +41,7 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_bytes_are_a_command_or_none(bytes in vec(any::<u8>(), 0..200)) {
+    fn decoding_arbitrary_bytes_does_not_panic(bytes in vec(any::<u8>(), 0..200)) {
         let bytes = Bytes::from(bytes);
         let decoded = decode(&bytes, LEVEL);
         prop_assert!(decoded.is_err() || decode_id(&bytes).is_some());
@@ -50,7 +50,7 @@ proptest! {
 }
 
 #[test]
-fn no_part_of_a_command_is_a_command() {
+fn truncated_command_is_rejected() {
     let whole = encode(proposal(1, 2, 3), &put());
     for length in 0..whole.len() {
         let part = whole.slice(..length);
@@ -59,7 +59,7 @@ fn no_part_of_a_command_is_a_command() {
 }
 
 #[test]
-fn what_a_newer_version_wrote_is_refused_with_the_reason() {
+fn command_of_a_newer_version_is_rejected_with_the_reason() {
     let whole = encode(proposal(1, 2, 3), &put());
     let changed = |offset: usize, byte: u8| {
         let mut bytes = whole.to_vec();

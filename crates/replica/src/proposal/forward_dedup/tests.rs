@@ -65,7 +65,7 @@ fn dedup_capacity_counts_gaps_not_attempts() {
 }
 
 #[test]
-fn runs_are_a_set_of_numbers() {
+fn runs_match_a_reference_set() {
     for seed in 1..200_u64 {
         let (mut runs, mut numbers) = (Runs::default(), BTreeSet::new());
         let mut state = seed;
@@ -89,7 +89,7 @@ fn runs_are_a_set_of_numbers() {
 }
 
 #[test]
-fn the_largest_number_is_one_like_any_other() {
+fn runs_handle_u64_max() {
     let mut runs = Runs::default();
     runs.insert(u64::MAX);
     runs.insert(u64::MAX);

@@ -31,7 +31,7 @@ fn numbers(attempts: &[Attempt]) -> Vec<u64> {
 }
 
 #[test]
-fn m4_a_write_is_over_when_its_own_attempt_is_applied_and_by_no_other() {
+fn m4_write_completes_only_when_its_own_attempt_is_applied() {
     let mut writes = one_write();
     let attempts = writes.offer(Time(1), Term(2), usize::MAX);
     assert_eq!(numbers(&attempts), [1]);
@@ -50,7 +50,7 @@ fn m4_a_write_is_over_when_its_own_attempt_is_applied_and_by_no_other() {
 }
 
 #[test]
-fn an_applied_entry_of_a_later_term_and_nothing_less_ends_an_attempt() {
+fn attempt_is_abandoned_only_when_a_later_term_is_applied() {
     let mut writes = one_write();
     assert_eq!(numbers(&writes.offer(Time(1), Term(2), usize::MAX)), [1]);
     assert!(writes.offer(Time(2), Term(3), usize::MAX).is_empty(), "another leader proves nothing");
@@ -66,7 +66,7 @@ fn an_applied_entry_of_a_later_term_and_nothing_less_ends_an_attempt() {
 }
 
 #[test]
-fn a_refused_write_is_offered_later_or_to_a_later_leader_at_once() {
+fn refused_write_is_retried_after_a_delay_or_at_once_with_a_new_leader() {
     let mut writes = one_write();
     writes.offer(Time(1), Term(2), usize::MAX);
     writes.refused(1, Time(100));
@@ -81,7 +81,7 @@ fn a_refused_write_is_offered_later_or_to_a_later_leader_at_once() {
 }
 
 #[test]
-fn what_was_never_sent_may_be_offered_again_but_not_what_was_sent_twice() {
+fn unsent_write_gets_a_new_attempt_unless_it_was_a_retransmission() {
     let mut writes = one_write();
     writes.offer(Time(0), Term(2), usize::MAX);
     writes.not_sent(1, Time(10));
@@ -133,7 +133,7 @@ fn proposed_bytes_are_limited_and_further_writes_wait() {
 }
 
 #[test]
-fn how_a_write_expires_says_what_is_known_of_it() {
+fn timeout_error_reflects_whether_the_write_may_have_executed() {
     let mut writes = one_write();
     assert_eq!(writes.expire(Time(TIMEOUT_US - 1), false), []);
     assert_eq!(writes.expire(Time(TIMEOUT_US), false), [(RequestId(1), Failure::NoLeader)]);
@@ -159,7 +159,7 @@ fn snapshot_install_makes_covered_proposals_unknown() {
 }
 
 #[test]
-fn all_attempts_below_the_oldest_are_over() {
+fn oldest_attempt_advances_as_writes_complete() {
     let mut writes = one_write();
     writes.insert(Time(0), Time(TIMEOUT_US), RequestId(2), command());
     assert_eq!(writes.oldest_attempt(), 1);
@@ -172,7 +172,7 @@ fn all_attempts_below_the_oldest_are_over() {
 
 /// Random inputs against the simplest model: a request waits until it is answered, once.
 #[test]
-fn every_request_is_over_exactly_once_whatever_happens() {
+fn every_request_completes_exactly_once() {
     for seed in 1..300_u64 {
         let mut state = seed;
         let mut below = |bound: u64| {

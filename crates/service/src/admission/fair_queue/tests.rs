@@ -43,7 +43,7 @@ fn flood(writes: &FairQueue, connections: u64, each: usize) -> (Vec<Permit>, Vec
 }
 
 #[test]
-fn a_small_write_is_next_however_much_others_have_queued() {
+fn a_small_write_bypasses_the_backlog_of_other_clients() {
     for (connections, each) in [(1, 300), (300, 1)] {
         for host in [1, 2] {
             let writes = writes();
@@ -58,7 +58,7 @@ fn a_small_write_is_next_however_much_others_have_queued() {
 }
 
 #[test]
-fn writes_that_were_given_up_do_not_count_against_their_connection() {
+fn cancelled_writes_do_not_count_against_their_connection() {
     let writes = writes();
     let (mut in_flight, mut others) = flood(&writes, 3, 100);
     (0..50).for_each(|_| drop(join(&writes, from(1, 1000), LARGE)));
@@ -67,7 +67,7 @@ fn writes_that_were_given_up_do_not_count_against_their_connection() {
 }
 
 #[test]
-fn hosts_write_as_much_as_each_other() {
+fn hosts_get_equal_write_throughput() {
     let writes = writes();
     let (mut in_flight, mut others) = flood(&writes, 300, 1);
     let mut honest: Vec<Waiter> = (0..20).map(|_| join(&writes, from(2, 1000), LARGE)).collect();
@@ -97,7 +97,7 @@ fn a_large_write_does_not_wait_forever_for_small_ones() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connection_that_is_far_behind_is_refused_at_once_and_no_other() {
+async fn only_a_backlogged_connection_is_refused_immediately() {
     let writes = writes();
     let _full = writes.acquire(MAX_BYTES).await.expect("there is space");
     for (behind, waits) in [(ClientId::current(), Duration::ZERO), (from(1, 7), MAX_WAIT)] {
@@ -110,7 +110,7 @@ async fn a_connection_that_is_far_behind_is_refused_at_once_and_no_other() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_upload_that_has_begun_is_refused_only_behind_others_of_its_connection() {
+async fn a_started_upload_is_shed_only_if_its_own_connection_is_backlogged() {
     let own = ClientId::current();
     for (behind, goes_on) in [(own, false), (ClientId { connection: own.connection + 1, ..own }, true)] {
         let writes = writes();

@@ -43,7 +43,7 @@ fn etcd_and_tenure_sign_the_same_tokens_and_accept_each_others() {
 }
 
 #[test]
-fn a_token_of_another_method_or_key_or_time_is_refused() {
+fn a_token_with_a_wrong_method_key_or_claims_is_rejected() {
     let signer = jwt("RS256", Some("rsa"), None).expect("a key");
     for (method, key) in [("HS256", "secret"), ("ES256", "p256"), ("RS384", "rsa"), ("PS256", "rsa")] {
         let other = jwt(method, Some(key), None).expect(method);

@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn two_at_one_address_are_detected() {
+    fn two_members_with_the_same_address_are_detected() {
         check_unique(&reached_at(&[(1, 1), (2, 2)])).unwrap();
         assert_eq!(check_unique(&reached_at(&[(1, 1), (2, 1)])).unwrap_err().checker, UNIQUE);
     }

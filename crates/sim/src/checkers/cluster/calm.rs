@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_response_is_detected() {
+    fn traffic_over_the_message_budget_is_detected() {
         let to_say = ToSay { members: 3, heartbeats: 10, entries: 5, reads: 2, elections: 1 };
         check_budget(Said { messages: 100, entries: 10 }, to_say).unwrap();
         assert_eq!(check_budget(Said { messages: 100, entries: 11 }, to_say).unwrap_err().checker, CALM);
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn rivals_of_the_first_leader_are_seen_and_later_ones_do_not_count() {
+    fn first_election_is_contested_only_by_candidates_of_its_term() {
         let id = |number| NodeId::new(number).unwrap();
         let asks = |from, term| Envelope {
             from: id(from),

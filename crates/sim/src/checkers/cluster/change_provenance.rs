@@ -334,7 +334,7 @@ mod tests {
     const JOINS: Learner = Learner::Joins { votes: 2 };
 
     #[test]
-    fn what_nobody_asked_for_is_detected() {
+    fn unrequested_membership_change_is_detected() {
         let replaced = MemberChange::Promote { id: node(4), votes: None, replaces: Some(node(3)) };
         let before = of(&[(1, 1), (2, 1), (3, 2)], &[(4, Learner::Waits)]);
         let checker = |next: &Configuration, term: u64| {
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn learners_that_join_become_voters_by_themselves_and_others_do_not() {
+    fn only_joining_learners_may_be_promoted_automatically() {
         let before = of(&[(1, 1)], &[(2, JOINS), (3, Learner::Waits)]);
         let checker = |next: Configuration| {
             ChangeProvenance::default().check_begun(1, &begun(&before, &next), |_| true)
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn a_learner_too_many_is_detected() {
+    fn exceeding_the_learner_limit_is_detected() {
         let one = of(&[(1, 1)], &[(2, Learner::Waits)]);
         let two = of(&[(1, 1)], &[(2, Learner::Waits), (3, Learner::Waits)]);
         let none = of(&[(1, 1)], &[]);
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_that_leaves_no_quorum_in_reach_is_seen_unless_it_is_forced() {
+    fn change_that_leaves_no_reachable_quorum_is_detected_unless_forced() {
         let (before, next) = (of(&[(1, 1), (2, 1), (3, 1)], &[]), of(&[(1, 1), (2, 1)], &[]));
         let removal = || MemberChange::Remove { id: node(3) };
         let checker = |force, there: u64| {
@@ -392,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_that_lacks_what_was_long_committed_is_detected() {
+    fn promotion_of_a_lagging_learner_is_detected() {
         let (before, next) = (of(&[(1, 1)], &[(2, JOINS)]), of(&[(1, 1), (2, 2)], &[]));
         let committed = vec![(100, Index(5)), (200, Index(9))];
         let mut provenance = ChangeProvenance { committed, ..ChangeProvenance::default() };
@@ -413,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_that_nobody_asked_for_in_this_term_are_detected() {
+    fn peer_url_update_not_requested_in_this_term_is_detected() {
         let peer_urls = vec!["http://2.example:1".to_owned()];
         let provenance =
             provenance(MemberChange::Update { id: node(2), peer_urls: peer_urls.clone() }, false);

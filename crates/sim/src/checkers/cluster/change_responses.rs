@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_that_is_called_done_and_was_not_made_is_detected() {
+    fn acknowledged_change_that_was_not_applied_is_detected() {
         let past = [(Index(0), of(&[1, 2, 3])), (Index(5), of(&[1, 2]))];
         let done = |asked, applied, gone: u64| {
             let is_gone = |then: &Configuration| !then.is_member(node(gone));

@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_before_its_time_is_detected() {
+    fn change_begun_before_the_leader_commits_in_its_term_is_detected() {
         let [leader, follower] = [1, 2].map(|id| NodeId::new(id).unwrap());
         let sent = |configuration: Configuration, committed: u64| {
             let id = EntryId::new(Index(7), Term(3));

@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_step_that_is_too_large_is_detected() {
+    fn excessive_term_jump_is_detected() {
         check_believed(Term(5), Term(9), Some(Term(9))).unwrap();
         check_believed(Term(5), Term(1 << 62), None).unwrap();
         assert_eq!(check_believed(Term(5), Term(1 << 30), Some(Term(1 << 30))).unwrap_err().checker, CHECKER);

@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_claim_ends_with_its_lease_and_only_the_oldest_may_write() {
+    fn lock_claim_ends_with_its_lease_and_only_the_oldest_claim_may_write() {
         let mut model = LeaseModel::default();
         let grant = |id| Command::Leases(LeaseCommand::Grant { id, ttl_s: 1 });
         let lock = |lease, step: LockStep| step.to_command(lease).expect("it writes");

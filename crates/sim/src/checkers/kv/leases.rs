@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn two_holders_are_detected() {
+    fn two_simultaneous_lock_holders_are_detected() {
         let mut leases = Leases::default();
         let look = |id| LeaseAction::Lock { id, step: LockStep::Look };
         let asked = |id, at_us| Asked { action: look(id), at_us, jumped_us: 0 };

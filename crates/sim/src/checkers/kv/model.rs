@@ -338,7 +338,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_write_of_a_session_is_due_once_and_not_long_after_others() {
+    fn session_rejects_duplicate_and_too_old_serial_numbers() {
         let mut model = Model::default();
         let due = [1, 1, 3, 2, 34, 3, 4].map(|serial| model.is_due((7, serial)));
         assert_eq!(due, [true, false, true, true, true, false, true]);
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn the_past_stays_visible_at_its_index() {
+    fn model_can_be_read_at_an_earlier_index() {
         let mut model = Model::default();
         model.execute(Action::Put { key: 1 }, OperationId(1));
         model.execute(Action::Delete { key: 1 }, OperationId(2));

@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_user_may_not_do_and_a_false_refusal_are_detected() {
+    fn unauthorized_access_and_wrong_denial_are_detected() {
         let mut checker = Permissions::default();
         users(&mut checker);
         let id = OperationId(1);
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_is_checked_by_its_entry() {
+    fn write_result_must_match_the_permissions_at_its_log_entry() {
         let mut checker = Permissions::default();
         users(&mut checker);
         let refused = Err(Rejection::User(tenure_store::UserRejection::PermissionDenied));

@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn each_broken_promise_has_its_name() {
+    fn each_violated_watch_guarantee_is_reported_by_name() {
         let [five, six, also_six, seven] = [(5, 0, None), (6, 0, None), (6, 1, None), (7, 0, None)];
         let all = [five, six, also_six, seven];
         assert_eq!(verdict_of(&all, &all), None);

@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn acknowledging_more_than_was_shown_is_detected() {
+    fn acknowledging_entries_not_received_from_the_leader_is_detected() {
         let (mut agreement, node) = (Agreement::default(), follower());
         agreement.on_arrival(&node, &append(EntryId::ZERO, &[id(1, 1)], 0));
         agreement.on_send(&accepted(1)).unwrap();
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn committing_more_than_was_shown_is_detected() {
+    fn committing_entries_not_received_from_the_leader_is_detected() {
         let (mut agreement, mut node) = (Agreement::default(), follower());
         let before = Before::of(&node);
         let envelope = append(EntryId::ZERO, &[id(1, 1), id(2, 1)], 2);
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_an_earlier_term_moves_is_detected() {
+    fn state_change_on_a_message_of_a_stale_term_is_detected() {
         let (agreement, mut node) = (Agreement::default(), follower());
         let before = Before::of(&node);
         agreement.on_handled(&before, &node, arriving(2, true, false)).unwrap();
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_counts_what_is_on_no_disk_is_detected() {
+    fn leader_that_counts_unpersisted_entries_is_detected() {
         let mut node = follower();
         let step = |node: &mut Node, from: u64, term: u64, message: Message| {
             node.step(

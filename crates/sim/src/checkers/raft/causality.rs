@@ -202,7 +202,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn knowledge_of_what_others_have_heard_is_passed_on() {
+    fn matrix_clock_propagates_knowledge_transitively() {
         let mut clocks = vec![Matrix { size: 3, steps: vec![0; 9].into() }; 3];
         for (step, (from, to)) in (1..).zip([(0, 1), (1, 2), (2, 1), (1, 0)]) {
             clocks[from].steps[from * 3 + from] = step;

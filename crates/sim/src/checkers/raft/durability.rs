@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_durable_must_come_back_and_what_was_in_flight_may() {
+    fn durable_writes_must_survive_a_crash_and_in_flight_writes_may() {
         let after_crash = |recovered: Recovered| {
             let mut disks = Disks::default();
             write(&mut disks, 2, &[id(1, 1), id(2, 2)]);
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_gives_way_only_to_a_checkpoint_that_it_does_not_contain() {
+    fn log_may_be_discarded_only_for_a_checkpoint_that_it_does_not_contain() {
         let restart_with = |checkpoint: EntryId| {
             let mut disks = Disks::default();
             write(&mut disks, 3, &[id(1, 1), id(2, 2), id(3, 2)]);

@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn a_false_leader_is_detected() {
+    fn heartbeat_from_a_non_leader_is_detected() {
         let mut elections = Elections::default();
         elections.on_leader(id(1), Term(2)).unwrap();
         let message = Message::Heartbeat { commit_index: Index(0), round: Round(0), time: ClusterTime(0) };

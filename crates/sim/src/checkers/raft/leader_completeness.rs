@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_committed_later_and_was_not_inherited_is_detected() {
+    fn commit_of_an_entry_that_a_later_leader_lacks_is_detected() {
         let entry = |id| Entry { id, time: ClusterTime(0), payload: Payload::Empty };
         let mut entries = Entries::default();
         entries.learn(EntryId::ZERO, &[id(1, 1), id(2, 1), id(3, 2)].map(entry));

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn one_place_and_term_with_two_commands_is_detected() {
+    fn two_commands_with_the_same_index_and_term_are_detected() {
         let mut log = Entries::default();
         written(&mut log, 0, &[entry(1, 1, "a"), entry(2, 1, "b")]).unwrap();
         written(&mut log, 1, &[entry(2, 2, "c")]).unwrap();

@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn half_of_the_disks_is_no_quorum() {
+    fn half_of_the_disks_is_not_a_quorum() {
         let id = |number| NodeId::new(number).unwrap();
         let mut disks = Disks::default();
         let configuration = Configuration::of_voters((1..=4).map(id));
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn an_earlier_term_that_is_counted_is_detected() {
+    fn committing_an_entry_of_an_earlier_term_by_counting_is_detected() {
         let id = NodeId::new(1).unwrap();
         let commit = EntryId::new(Index(2), Term(2));
         assert!(check_term(id, Term(2), commit).is_ok());

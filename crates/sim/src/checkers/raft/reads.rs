@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_of_an_earlier_start_is_detected() {
+    fn read_id_reused_after_a_restart_is_detected() {
         let [follower, leader] = [1, 2].map(|number| NodeId::new(number).unwrap());
         let message = Message::ReadIndex { read: ReadId(7) };
         let question = Envelope { from: follower, to: leader, term: Term(3), message };

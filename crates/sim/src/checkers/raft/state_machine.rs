@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_states_at_one_index_and_steps_back_are_detected() {
+    fn diverging_states_and_a_decreasing_applied_index_are_detected() {
         let [one, two] = [1, 2].map(|number| NodeId::new(number).unwrap());
         let mut states = StateMachines::default();
         states.on_applied(one, 5, StateHash(50)).unwrap();

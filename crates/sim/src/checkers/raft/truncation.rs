@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_that_the_log_has_is_detected() {
+    fn installing_a_snapshot_that_the_log_already_covers_is_detected() {
         let restored = Restored {
             hard_state: HardState { current_term: Term(3), voted_for: None },
             snapshot: Snapshot::default(),
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn dropping_what_the_leader_has_is_detected() {
+    fn truncating_entries_that_the_leader_has_is_detected() {
         assert!(may(&write(3, &[id(3, 3)])));
         assert!(!may(&write(3, &[id(2, 3)])) && !may(&write(3, &[id(1, 1)])));
         assert!(may(&write(4, &[id(2, 3)])), "another term, another leader");

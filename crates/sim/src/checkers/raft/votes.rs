@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_vote_is_seen_and_a_repeated_one_is_none() {
+    fn double_vote_is_detected_and_a_repeated_vote_is_allowed() {
         let mut votes = Votes::default();
         votes.on_send(&vote(1, 2, 5)).unwrap();
         votes.on_send(&vote(1, 2, 5)).unwrap();
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_without_a_quorum_of_both_halves_is_detected() {
+    fn leader_without_a_joint_quorum_is_detected() {
         let id = |number| NodeId::new(number).unwrap();
         let mut votes = Votes::default();
         votes.on_self_vote(id(1), Term(5)).unwrap();

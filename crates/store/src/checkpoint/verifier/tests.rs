@@ -38,7 +38,7 @@ fn state_of(revision: Revision, key: &'static [u8], create_revision: i64, versio
 const FIRST: Revision = Revision { main: 2, sub: 0 };
 
 #[test]
-fn what_the_reader_refuses_is_not_written() {
+fn verifier_rejects_what_the_reader_rejects() {
     let later = Revision { main: 3, ..FIRST };
     for (state, why) in [
         (state_of(FIRST, b"", 2, 1), "a key is empty"),
@@ -74,7 +74,7 @@ fn appending_a_delete_of_a_missing_key_panics() {
 }
 
 #[test]
-fn a_part_of_another_state_or_with_another_bit_is_not_taken() {
+fn verifier_rejects_a_mismatched_or_corrupt_part() {
     let mut store = Store::new();
     let mut apply = |command| assert!(store.apply(store.applied_index() + 1, &command).result.is_ok());
     for command in [put("a"), put("b"), put("a")] {

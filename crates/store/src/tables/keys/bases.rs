@@ -68,7 +68,7 @@ mod tests {
     use crate::tables::keys::record::Change;
 
     #[test]
-    fn all_are_found_and_in_order_however_they_came() {
+    fn bases_are_sorted_regardless_of_insertion_order() {
         let base = |main| {
             (Revision { main, sub: 0 }, Record::new(Revision { main, sub: 0 }, b"key", Change::Delete, None))
         };

@@ -149,7 +149,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
         #[test]
-        fn it_is_a_sorted_list_that_loses_its_front(
+        fn history_matches_a_sorted_list_under_front_truncation(
             revisions in revisions(),
             cuts in proptest::collection::vec(0..700_i64, 1..4),
         ) {

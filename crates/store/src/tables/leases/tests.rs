@@ -100,7 +100,7 @@ fn keys_of_a_lease_are_deleted_in_one_revision_in_key_order() {
 }
 
 #[test]
-fn what_a_lease_refuses() {
+fn invalid_lease_requests_are_rejected() {
     let mut log = Log::new();
     assert_eq!(log.put("a", 5), Err(Rejection::LeaseNotFound));
     log.grant(0, 5, 5);
@@ -120,7 +120,7 @@ fn what_a_lease_refuses() {
 }
 
 #[test]
-fn commands_on_leases_are_read_as_they_were_written() {
+fn lease_commands_round_trip() {
     for command in [
         LeaseCommand::Grant { id: i64::MIN, ttl_s: MAX_TTL_S },
         LeaseCommand::Revoke { id: -1 },

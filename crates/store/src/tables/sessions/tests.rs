@@ -57,7 +57,7 @@ fn a_write_that_is_repeated_is_executed_once_and_gets_its_first_response() {
 }
 
 #[test]
-fn a_refusal_is_a_response_too() {
+fn a_retried_write_gets_its_original_rejection() {
     let mut client = Client::new();
     let delete = Command::Leases(LeaseCommand::Revoke { id: 9 });
     assert_eq!(client.once(1, delete.clone()), Err(Rejection::LeaseNotFound));
@@ -90,7 +90,7 @@ fn a_session_that_revokes_itself_is_gone() {
 }
 
 #[test]
-fn what_has_fallen_out_of_the_window_is_refused() {
+fn serial_numbers_outside_the_window_are_rejected() {
     let mut client = Client::new();
     client.once(1, put("a")).unwrap();
     client.once(SESSION_WINDOW, put("b")).unwrap();
@@ -106,7 +106,7 @@ fn what_has_fallen_out_of_the_window_is_refused() {
 }
 
 #[test]
-fn of_a_long_response_only_the_revision_is_kept() {
+fn only_the_revision_of_a_large_response_is_stored() {
     let mut client = Client::new();
     let long = PutRequest { key: "k".into(), value: vec![b'x'; 5000].into(), ..PutRequest::default() };
     client.apply(&Command::put(long)).unwrap();
@@ -116,7 +116,7 @@ fn of_a_long_response_only_the_revision_is_kept() {
 }
 
 #[test]
-fn a_session_lasts_longer_by_each_of_its_writes() {
+fn a_write_renews_its_session() {
     const SECOND_US: u64 = 1_000_000;
     let mut client = Client::new();
     client.store.set_time(50 * SECOND_US);

@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn neighbours_are_one_span_and_gaps_stay() {
+    fn adjacent_ranges_are_merged_and_gaps_are_preserved() {
         let two = spans(&[("g", "m"), ("a", "g")]);
         assert!(covers(&two, "a", "m") && covers(&two, "f", "h"));
         assert!(!covers(&two, "a", "n") && !covers(&two, "m", "") && !covers(&two, "a", "\0"));

@@ -91,7 +91,7 @@ fn txn(operation: RequestOp) -> TxnRequest {
 
 /// The auth revisions that etcd 3.7.3 was seen to have.
 #[test]
-fn the_revision_grows_with_each_change_but_not_when_users_are_enabled() {
+fn auth_revision_increases_with_each_change_except_auth_enable() {
     let mut cluster = Cluster::new();
     let root = || "root".to_owned();
     let steps = [
@@ -136,7 +136,7 @@ fn a_late_secret_neither_replaces_one_nor_enables_auth() {
 }
 
 #[test]
-fn while_users_are_enabled_nothing_is_done_without_one() {
+fn requests_without_a_user_are_rejected_while_auth_is_enabled() {
     let mut cluster = Cluster::with_ann(&[]);
     let refused = Err(Rejection::User(UserRejection::NoUser));
     assert_eq!(cluster.apply(&Command::put(put("a"))), refused);
@@ -186,7 +186,7 @@ fn a_range_is_read_or_deleted_only_if_all_of_it_is_granted() {
 
 /// The end of a lease deletes its keys, so it needs the right to write them; so does a put with the lease.
 #[test]
-fn a_lease_is_ended_or_kept_only_by_a_user_who_may_write_its_keys() {
+fn revoking_or_renewing_a_lease_requires_write_permission_on_its_keys() {
     let mut cluster = Cluster::with_ann(&[("rw", "b", "d")]);
     for id in 1..=2 {
         assert_eq!(cluster.as_ann(Command::Leases(LeaseCommand::Grant { id, ttl_s: 9 })), ALLOWED);
@@ -223,7 +223,7 @@ fn only_root_compacts_and_changes_users() {
 
 /// What a caller has shown counts when the entry is applied, not when it was proposed.
 #[test]
-fn a_token_ends_with_the_password_and_the_user_and_a_right_with_its_role() {
+fn tokens_and_permissions_are_checked_at_apply_time() {
     let mut cluster = Cluster::with_ann(&[("rw", "a", "")]);
     let (token, write) = (cluster.ann(), Command::put(put("a")));
     let claim = |revision| Caller::User { name: "ann".into(), proof: Proof::AuthRevision(revision) };
@@ -260,7 +260,7 @@ fn a_token_ends_with_the_password_and_the_user_and_a_right_with_its_role() {
 }
 
 #[test]
-fn commands_on_users_are_read_as_they_were_written() {
+fn user_commands_round_trip() {
     let permission = Permission { reads: true, writes: false, key: "k".into(), range_end: "l".into() };
     let (user, role) = ("ann".to_owned(), "some".to_owned());
     let commands = [
@@ -366,7 +366,7 @@ fn a_kept_response_needs_the_right_to_read_its_keys() {
 
 /// etcd 3.7.3 refuses them with "revision of auth store is old", too.
 #[test]
-fn a_token_of_an_earlier_auth_revision_does_nothing_with_a_lease_that_has_keys() {
+fn an_outdated_token_is_rejected_for_a_lease_with_keys() {
     let mut cluster = Cluster::with_ann(&[("rw", "b", "d")]);
     let old =
         Caller::User { name: "ann".into(), proof: Proof::AuthRevision(cluster.store.users().revision()) };
@@ -386,7 +386,7 @@ fn a_token_of_an_earlier_auth_revision_does_nothing_with_a_lease_that_has_keys()
 }
 
 #[test]
-fn a_certificate_of_no_user_is_a_user_without_roles() {
+fn a_certificate_of_an_unknown_user_has_no_roles() {
     let mut cluster = Cluster::with_ann(&[("rw", "b", "d")]);
     let probe = || Caller::User { name: "probe".into(), proof: Proof::Certificate };
     assert_eq!(cluster.store.users().permit(Some(&probe()), false), Ok(()));

@@ -75,7 +75,7 @@ impl Client {
 }
 
 #[test]
-fn containers_and_ttl_nodes_go_when_they_have_been_unused() {
+fn unused_containers_and_ttl_nodes_are_deleted() {
     let mut client = Client::new();
     for (path, kind) in [
         ("/c", Kind::Container),
@@ -119,7 +119,7 @@ fn a_new_term_restarts_all_timeouts_without_touching_a_session() {
 }
 
 #[test]
-fn an_import_is_undone_with_its_session_and_keeps_others_out_until_its_end() {
+fn an_unfinished_import_blocks_new_sessions_and_is_undone_on_close() {
     let owned = Record {
         path: "/e".into(),
         meta: Meta { kind: Kind::Ephemeral(5), czxid: 9 << 32, ..Meta::default() },
@@ -183,7 +183,7 @@ fn an_import_observes_the_limit_of_sessions() {
 }
 
 #[test]
-fn a_restored_tree_is_beyond_the_zxids_of_the_original_and_has_no_session_to_resume() {
+fn a_restored_tree_has_higher_zxids_and_no_resumable_sessions() {
     let mut client = Client::new();
     assert_eq!(client.create("/e", Kind::Ephemeral(0)), Ok(()));
     let before = client.store.tree();
@@ -251,7 +251,7 @@ fn a_part_has_only_the_changed_znodes_unless_the_deletions_are_forgotten() {
 }
 
 #[test]
-fn an_import_neither_opens_the_root_nor_uses_up_the_zxids() {
+fn an_import_cannot_relax_the_root_acl_or_exhaust_the_zxids() {
     let mut client = Client::new();
     let acl = Acl::new([AclEntry { perms: perms::ADMIN, ..AclEntry::OPEN }]);
     assert_eq!(client.write(Write::One(Op::SetAcl { path: "/".into(), acl, version: -1 })), Ok(()));
@@ -301,7 +301,7 @@ fn no_index_keeps_a_deleted_znode_alive() {
 }
 
 #[test]
-fn a_long_acl_is_read_once_and_a_new_one_at_the_same_path_again() {
+fn a_long_acl_check_is_cached_until_the_znode_is_replaced() {
     let mut client = Client::new();
     let create = |perms| {
         let acl = Acl::new(vec![AclEntry { perms, ..AclEntry::OPEN }; 1_000]);

@@ -19,7 +19,7 @@ fn results(Output { status, stdout, stderr }: Output) -> Vec<Value> {
 
 #[tokio::test]
 #[ignore = "overload"]
-async fn every_load_runs_against_a_member() {
+async fn every_workload_runs_against_a_member() {
     let mut cluster = Cluster::with_flags(1, &[]).await;
     let pid = cluster.members[0].process().id().to_string();
     let picture = tempfile::NamedTempFile::new().expect("a temporary file");
@@ -73,7 +73,7 @@ async fn every_load_runs_against_a_member() {
 /// A member that stands still for a second keeps every request of that second waiting, not only one of each client.
 #[tokio::test]
 #[ignore = "overload"]
-async fn an_open_loop_counts_every_request_that_fell_due_while_the_member_stood_still() {
+async fn an_open_loop_counts_every_request_scheduled_during_a_stall() {
     let mut cluster = Cluster::with_flags(1, &[]).await;
     let mut command = tenure();
     command.args(["bench", "put", "--endpoints", &cluster.endpoints(), "--clients", "4", "--rate", "500"]);

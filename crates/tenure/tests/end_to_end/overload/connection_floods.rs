@@ -89,7 +89,7 @@ async fn respond(connection: &mut TcpStream) -> std::io::Result<()> {
 #[cfg(target_os = "linux")]
 #[tokio::test]
 #[ignore = "overload"]
-async fn a_host_that_holds_all_connections_has_to_let_others_in() {
+async fn one_host_cannot_monopolize_connections() {
     let mut cluster = Cluster::of(1, &[]);
     let command = with_limit(256, &cluster.command(0));
     cluster.members[0].launch(command);

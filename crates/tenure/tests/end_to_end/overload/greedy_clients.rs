@@ -217,7 +217,7 @@ async fn requests_behind_unread_responses_do_not_starve_other_clients() {
 /// Without a quorum nothing is answered, so the renewals of one client pile up: more than a member takes at a time.
 #[tokio::test]
 #[ignore = "overload"]
-async fn renewals_of_one_client_do_not_get_those_of_others_refused() {
+async fn lease_renewals_of_one_client_do_not_starve_other_renewals() {
     let mut cluster = Cluster::with_default_timeout().await;
     cluster.members[1..].iter_mut().for_each(Member::kill);
     let member = &cluster.members[0];
@@ -267,7 +267,7 @@ async fn large_writes_of_one_client_do_not_starve_other_writes() {
 
 #[tokio::test]
 #[ignore = "overload"]
-async fn a_large_write_that_could_not_wait_is_refused_before_it_has_arrived() {
+async fn a_large_write_that_cannot_be_queued_is_refused_before_its_body_arrives() {
     let mut cluster = Cluster::with_default_timeout().await;
     // Nothing gets done without a quorum.
     cluster.members[1..].iter_mut().for_each(Member::kill);

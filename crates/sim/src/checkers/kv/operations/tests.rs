@@ -61,7 +61,7 @@ fn rule(verdict: Verdict) -> &'static str {
 }
 
 #[test]
-fn an_acknowledgement_of_what_is_not_committed_is_detected() {
+fn acknowledgement_of_an_uncommitted_write_is_detected() {
     let mut fixture = Fixture::new();
     let (id, command) = fixture.put();
     let response = fixture.store.apply(1, &command);
@@ -100,7 +100,7 @@ fn another_clients_response_is_detected() {
 }
 
 #[test]
-fn a_stale_read_is_seen_and_one_that_began_before_is_none() {
+fn stale_read_is_detected_unless_it_began_before_the_write() {
     let mut fixture = Fixture::new();
     fixture.done();
     let before = fixture.store.snapshot();
@@ -114,7 +114,7 @@ fn a_stale_read_is_seen_and_one_that_began_before_is_none() {
 }
 
 #[test]
-fn a_state_that_the_log_does_not_give_is_detected() {
+fn state_that_does_not_match_the_log_is_detected() {
     let mut fixture = Fixture::new();
     fixture.done();
     let mut other = Store::new();

@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn there_are_never_many_more_than_keys() {
+    fn tombstone_count_is_bounded_by_key_count() {
         let mut tombstones = with_deletes(0..16);
         tombstones.limit(0, 20);
         assert_eq!(tombstones.deletes.len(), 16, "a few are always kept");

@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_is_given_up_where_its_budget_ends_and_not_before() {
+    fn a_read_is_aborted_only_when_it_exceeds_its_budget() {
         let mut store = Store::new();
         for number in 1..=100 {
             let key = format!("{number:03}").into();

@@ -64,7 +64,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn records_are_in_the_order_of_their_keys_and_then_of_their_places(keys in keys()) {
+        fn sorting_by_key_is_stable(keys in keys()) {
             let change = Change::Put { create_revision: 2, version: 1, lease: 0, value: crate::ValueView::Loaded(b"") };
             let record = |key: &Vec<u8>| Record::new(Revision { main: 2, sub: 0 }, key, change, None);
             let records: Vec<Record> = keys.iter().map(record).collect();

@@ -23,7 +23,7 @@ fn a_record_whose_bytes_have_changed_is_not_intact() {
 }
 
 #[test]
-fn a_record_gives_back_what_it_was_made_of() {
+fn record_fields_round_trip() {
     let first = put(FIRST, 1, None);
     assert_eq!(first.previous(), None);
     let second = put(Revision { main: 3, sub: 1 }, 2, Some(first.as_previous()));
@@ -45,7 +45,7 @@ fn number() -> impl Strategy<Value = i64> {
 
 proptest! {
     #[test]
-    fn numbers_of_any_size_come_back(
+    fn numbers_of_any_size_round_trip(
         [first, step, create_revision, version, lease, sub] in proptest::array::uniform6(number()),
         sign in -1..=1_i64,
         key_bytes in 1..300_usize,

@@ -100,7 +100,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn it_is_a_sorted_list(steps in proptest::collection::vec(step(), 1..12), bounds in any::<(u16, u16)>()) {
+    fn tree_matches_a_btree_map(steps in proptest::collection::vec(step(), 1..12), bounds in any::<(u16, u16)>()) {
         let (mut tree, mut list) = (Tree::default(), BTreeMap::new());
         for (at, step) in steps.iter().enumerate() {
             let (before, count_before) = (tree.clone(), tree.len());

@@ -154,7 +154,7 @@ mod tests {
     const REFUSED: Result<(), Rejection> = Err(Rejection::DuplicateKey);
 
     #[test]
-    fn spans_that_overlap_become_one() {
+    fn overlapping_spans_are_merged() {
         let mut spans = Spans::default();
         for (key, end) in [("d", "f"), ("a", "c"), ("h", ""), ("b", "e"), ("x", "w"), ("q", "\0"), ("r", "s")]
         {
