@@ -149,8 +149,8 @@ impl From<ApiError> for Status {
     }
 }
 
-/// A key in the metadata of a response: the reason, if etcd's text is not specific enough. The text itself
-/// remains etcd's, since clients look up the whole of it.
+/// The response metadata key for a detailed reason, if etcd's text is not specific enough. The text itself
+/// remains etcd's, since clients match it exactly.
 pub const REASON: &str = "tenure-reason";
 
 #[cfg(test)]

@@ -10,5 +10,5 @@ pub mod session;
 
 pub use error::ApiError;
 
-/// The .proto files as a `google.protobuf.FileDescriptorSet`, for what handles messages by their names.
+/// The .proto files as a `google.protobuf.FileDescriptorSet`, for reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!("generated/descriptors.bin");

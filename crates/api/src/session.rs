@@ -1,39 +1,39 @@
-//! Writes that are executed once: what a client says beside etcd's requests, in the metadata of the call.
+//! Exactly-once writes: the gRPC metadata that a client adds to etcd's requests.
 //!
 //! A put, a delete, a transaction, or the grant or revocation of a lease, whose call carries [`SESSION`] and [`SERIAL`] can be
-//! repeated until it is answered. Another server ignores both.
+//! retried until it gets a response. Other servers, such as etcd, ignore both keys.
 
 use tonic::{Code, Status};
 
-/// The lease that is the client's session, in hexadecimal digits.
+/// The metadata key for the session: its lease id, in hexadecimal.
 pub const SESSION: &str = "tenure-session";
-/// Which of the session's writes this is: a number from 1 on, the same for each repetition.
+/// The metadata key for the serial number of a write in its session. It starts at 1, and a retry keeps its number.
 pub const SERIAL: &str = "tenure-serial";
-/// Beside [`SessionError::ResponseNotKept`]: the revision after the write.
+/// The metadata key for the revision after the write, sent with [`SessionError::ResponseNotKept`].
 pub const REVISION: &str = "tenure-revision";
 
-/// Why a session's write is refused. No client of etcd comes to see these, as none has a session.
+/// Why a write in a session was rejected. etcd's clients never see these errors, as they do not use sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SessionError {
     /// The lease does not exist, or has ended. Whether the write was executed before is not known any more.
     #[error("tenure: session not found")]
     NotFound,
-    /// The metadata are no session and no serial number, or the request is none that can be repeated.
+    /// The session or serial number in the metadata is invalid, or this kind of request cannot be made in a session.
     #[error("tenure: invalid session or serial number")]
     Invalid,
-    /// The session has made many writes since: the server does not remember this one.
+    /// The session has made too many writes since this one: the server no longer has its result.
     #[error("tenure: serial number is too old")]
     TooOld,
-    /// The write was executed, and its response was too long to be kept. [`REVISION`] says when.
+    /// The write was executed, but its response was too large to cache. [`REVISION`] has its revision.
     #[error("tenure: already done, the response was not kept")]
     ResponseNotKept,
-    /// The sessions of all clients together have too many responses kept.
+    /// The limit on cached responses, across all sessions, is reached.
     #[error("tenure: too many responses are kept for sessions")]
     TooManyResponses,
 }
 
 impl SessionError {
-    /// Every error there is.
+    /// All errors.
     pub const ALL: [SessionError; 5] =
         [Self::NotFound, Self::Invalid, Self::TooOld, Self::ResponseNotKept, Self::TooManyResponses];
 

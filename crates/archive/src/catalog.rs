@@ -8,7 +8,7 @@ use crate::error::ArchiveError;
 use crate::names::{BaseName, LogName, Name, Object};
 use crate::point::{Moment, Target, Timeline, Timestamp};
 
-/// The objects of an archive at one moment.
+/// A listing of the objects in an archive.
 #[derive(Clone, Default, Debug)]
 pub struct Catalog {
     /// With their sizes.
@@ -16,14 +16,14 @@ pub struct Catalog {
     ranges: Vec<Range>,
 }
 
-/// States that follow each other without a gap, each of which can be restored.
+/// A contiguous range of restorable states.
 #[derive(Clone, Debug)]
 pub struct Range {
-    /// The oldest.
+    /// The oldest state.
     pub first: Moment,
-    /// The newest.
+    /// The newest state.
     pub last: Moment,
-    /// Set if the log goes on after a hole, up to this time, and has no base there. So the cluster had later states than the timeline can restore.
+    /// Set if the log continues after a gap, up to this time, without a base snapshot: those later states cannot be restored.
     pub cut_off: Option<Timestamp>,
     /// The size of its objects.
     pub size_bytes: u64,
@@ -63,7 +63,7 @@ impl Target {
 }
 
 impl Catalog {
-    /// From names and sizes in any order. Those that are not of an archive are ignored.
+    /// Builds a catalog from object names and sizes, in any order. Unrecognized names are ignored.
     pub fn new(listing: impl IntoIterator<Item = (String, u64)>) -> Catalog {
         let objects =
             listing.into_iter().filter_map(|(name, bytes)| Some((Name::parse(&name)?, bytes))).collect();

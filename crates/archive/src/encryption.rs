@@ -24,7 +24,7 @@ const HEADER_BYTES: usize = MAGIC.len() + 1 + 8 + SALT_BYTES;
 /// 128 bits, in hexadecimal digits.
 const MIN_KEY_BYTES: usize = 32;
 
-/// The keys of an archive, or the decision to have none.
+/// The encryption keys of an archive, or no encryption.
 #[derive(Clone)]
 pub struct Encryption(Vec<Key>);
 
@@ -35,7 +35,7 @@ struct Key {
 }
 
 impl Encryption {
-    /// The keys in the content of a file, one on each line, as `openssl rand -hex 32` prints them. The first one encrypts, and all of them
+    /// Parses a key file with one key per line, as `openssl rand -hex 32` prints them. The first one encrypts, and all of them
     /// decrypt. So to rotate, put a new key at the top, and keep the old one for as long as objects are retained.
     ///
     /// # Errors

@@ -11,22 +11,22 @@ use crate::point::Moment;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ObjectError {
-    /// The bucket has failed.
+    /// A request to the bucket failed.
     #[error(transparent)]
     Bucket(#[from] io::Error),
-    /// It is not there.
+    /// The object does not exist.
     #[error("it is missing")]
     Missing,
     /// Its checksum is wrong, or it was written under another name.
     #[error("it is damaged")]
     Damaged,
-    /// A later release has written it.
+    /// It was written by a newer release, in an unsupported format.
     #[error("it has a newer format")]
     NewerFormat,
-    /// None of the keys is the one with this id.
+    /// It is encrypted with the key of this id, which was not provided.
     #[error("it is encrypted with a key that was not given (id {0:016x})")]
     WrongKey(u64),
-    /// Anybody who can write to the bucket could have made it.
+    /// It is not encrypted although a key was given, so it cannot be authenticated.
     #[error("it is not encrypted, although a key was given")]
     NotEncrypted,
     /// It does not continue the log before it.
@@ -34,7 +34,7 @@ pub enum ObjectError {
         "it belongs to another history: two clusters have written this timeline, as after a machine was cloned"
     )]
     Forked,
-    /// The replayed state is not the one that the cluster had.
+    /// The hash of the replayed state differs from the cluster's.
     #[error(
         "the state hash after it differs from the cluster's: the state machine is not deterministic, or has changed"
     )]

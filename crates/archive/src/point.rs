@@ -18,15 +18,15 @@ impl SettingError {
     }
 }
 
-/// One history of a cluster. A restore and a forced new cluster each begin another one. As text it has 16 hexadecimal digits.
+/// One history of a cluster. A restore and a forced new cluster each start a new one. Formatted as 16 hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Timeline(pub u64);
 
-/// A time of day, in microseconds since 1970, by the clock of the member that led then. As text it is in the format of RFC 3339.
+/// A wall-clock time in microseconds since the Unix epoch, from the clock of the leader at that time. Formatted as RFC 3339.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub struct Timestamp(pub u64);
 
-/// Exactly one state: the one after an entry of a timeline. As text it is `TIMELINE@INDEX`.
+/// A restore point: the state after a given entry of a timeline. Formatted as `TIMELINE@INDEX`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Point {
     /// The timeline.
@@ -35,7 +35,7 @@ pub struct Point {
     pub index: u64,
 }
 
-/// A point, with what people know it by.
+/// A [`Point`] with its time and cursor.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Moment {
     /// The point.
@@ -46,7 +46,7 @@ pub struct Moment {
     pub cursor: u128,
 }
 
-/// What to restore. As text it is `latest`, a time, or a point.
+/// What to restore. Parsed from `latest`, a time, or a point.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Target {
@@ -56,12 +56,12 @@ pub enum Target {
     Time(Timestamp),
     /// The first state whose [cursor](tenure_runtime::capability::Incremental::cursor) is at least `first`, if that is at most `last`.
     Cursor {
-        /// The lowest cursor that will do.
+        /// The lowest acceptable cursor.
         first: u128,
-        /// The highest.
+        /// The highest acceptable cursor.
         last: u128,
     },
-    /// This very state.
+    /// Exactly this point.
     Point(Point),
 }
 

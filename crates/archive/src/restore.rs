@@ -20,7 +20,7 @@ use crate::point::{Moment, Point, Target, Timeline, Timestamp};
 /// So many objects are downloaded at once.
 const DOWNLOADS: usize = 8;
 
-/// How a target is reached.
+/// The base snapshot and the log entries to replay in order to restore a target.
 #[derive(Clone, Debug)]
 pub struct Plan {
     range: Range,
@@ -33,22 +33,22 @@ pub struct Plan {
     pub max_unsaved_bytes: u64,
 }
 
-/// Watches a replay.
+/// Callbacks for the progress of a replay.
 pub trait Observer<M> {
-    /// So many of all objects have been read.
+    /// Called with the number of objects read so far, and their total.
     fn on_progress(&mut self, _done: usize, _total: usize) {}
 
-    /// The base has been loaded.
+    /// Called after the base snapshot has been loaded.
     fn on_loaded(&mut self, _machine: &M) {}
 
-    /// An entry has been applied, which was written at this time.
+    /// Called after each entry is applied, with the time at which it was written.
     fn on_applied(&mut self, _entry: &Entry, _time: Timestamp, _machine: &M) {}
 }
 
 impl<M> Observer<M> for () {}
 
 impl Plan {
-    /// From the last base of a range to its end.
+    /// A plan from the last base snapshot of a range to its end.
     pub fn to_end(range: &Range) -> Plan {
         Plan {
             range: range.clone(),
@@ -73,7 +73,7 @@ impl Plan {
         }
     }
 
-    /// One plan for each base, which ends with the entries of the next.
+    /// One plan for each base snapshot, ending at the next one or at the end of the range.
     pub fn stages(range: &Range) -> impl Iterator<Item = Plan> {
         (0..range.bases.len()).map(|base| {
             let last = range.bases.get(base + 1).map_or(range.last.point.index, |next| next.index);
@@ -81,7 +81,7 @@ impl Plan {
         })
     }
 
-    /// Where it begins.
+    /// The state at which the replay starts.
     pub fn first(&self) -> Moment {
         self.base().moment(self.timeline())
     }
@@ -107,8 +107,8 @@ impl Plan {
 }
 
 impl Archive {
-    /// Makes the data directory of one member of a new cluster, as [`tenure_runtime::restore`] does, with the state at `target`. `timeline`
-    /// is needed if several have the target. `machine` is in its initial state. Returns the point that it has restored.
+    /// Creates the data directory of a member of a new cluster, as [`tenure_runtime::restore`] does, with the state at `target`. `timeline`
+    /// is required if several timelines contain the target. `machine` must be in its initial state. Returns the restored point.
     ///
     /// All members need the same state, and refuse each other otherwise. So restore the others to the point that is returned for the first.
     ///
@@ -140,7 +140,7 @@ impl Archive {
         options.host.off_thread(restore).await
     }
 
-    /// Finds a target.
+    /// Finds a target in the catalog, and plans its restore.
     #[doc(hidden)]
     pub async fn plan(
         &self,
@@ -205,7 +205,7 @@ impl Archive {
         }
     }
 
-    /// Carries out a plan. It blocks while it applies entries.
+    /// Executes a plan. It blocks while it applies entries.
     #[doc(hidden)]
     pub async fn replay<M: StateMachine, D: Disk>(
         &self,

@@ -31,20 +31,20 @@ const MAX_READ_TIMEOUT: Duration = Duration::from_mins(5);
 /// While failures go on, one is logged so often.
 const LOG_INTERVAL: Duration = Duration::from_mins(1);
 
-/// How a cluster is archived.
+/// Settings of the continuous backup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Settings {
-    /// How often new entries are uploaded; 5 s by default. About this much is lost with the whole cluster.
+    /// How often new entries are uploaded; 5 s by default. If the whole cluster is lost, so are about this interval's writes.
     pub interval: Duration,
     /// For how long every state stays restorable; 7 days by default.
     pub retention: Duration,
-    /// The longest time between two bases; a day by default.
+    /// The maximum time between two base snapshots; a day by default.
     pub base_interval: Duration,
-    /// A base is also due when the log since the last one is larger than that, and than this; 64 MiB by default. That bounds both the
-    /// uploads and the replay.
+    /// A new base snapshot is also taken when the log since the last one reaches both that snapshot's size and this minimum; 64 MiB by
+    /// default. This bounds both the upload volume and the replay time.
     pub min_log_bytes: u64,
-    /// The size at which an object is cut; 8 MiB by default.
+    /// The size at which an object is closed and the next one is started; 8 MiB by default.
     pub object_bytes: usize,
 }
 
@@ -73,7 +73,7 @@ impl Settings {
 }
 
 impl Archive {
-    /// Uploads whenever `member` leads, until it has stopped. Call it on every member, each with
+    /// Uploads while `member` is the leader, until it stops. Call it on every member, each with
     /// [`max_unarchived_bytes`](field@tenure_runtime::Options::max_unarchived_bytes). Failures are logged, counted in the member's
     /// [metrics](ArchiveMetrics), and retried.
     pub async fn upload<M: StateMachine>(&self, member: Member<M>, settings: Settings) {

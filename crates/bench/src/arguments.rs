@@ -41,7 +41,7 @@ pub struct GetArguments {
 /// The arguments of `bench range`.
 #[derive(Debug, Args)]
 pub struct RangeArguments {
-    /// How many keys a request reads
+    /// Number of keys that a request reads
     #[arg(long, value_name = "KEYS", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) range_keys: u32,
     /// Let each member answer from its local state, which may be outdated
@@ -71,10 +71,10 @@ pub struct TxnArguments {
 /// The arguments of `bench watch`.
 #[derive(Debug, Args)]
 pub struct WatchArguments {
-    /// How many watches; each is of one key, and those of one connection share a stream
+    /// Number of watches, each on one key; those of one connection share a stream
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(..=1_000_000))]
     pub(crate) watches: u32,
-    /// How many different keys
+    /// Number of distinct keys
     #[arg(long, value_name = "KEYS", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) key_space: u32,
     /// The size of a value, at least 8
@@ -117,7 +117,7 @@ pub(crate) struct LoadArguments {
     /// The size of a value, or the smallest and the largest: 64-4096
     #[arg(long, value_name = "BYTES", default_value = "256")]
     value_bytes: Sizes,
-    /// How many different keys
+    /// Number of distinct keys
     #[arg(long, value_name = "KEYS", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..))]
     key_space: u32,
     /// How the keys are chosen
@@ -125,10 +125,10 @@ pub(crate) struct LoadArguments {
     distribution: Distribution,
     #[command(flatten)]
     rate: RateArguments,
-    /// Measure at one rate after the other, and draw the latency over the rate into this file
+    /// Measure at a series of rates, and plot latency against rate in this SVG file
     #[arg(long, value_name = "FILE", conflicts_with = "rate")]
     pub(crate) svg: Option<PathBuf>,
-    /// The rates to draw, separated by commas [default: from a tenth to 110 % of what a closed loop reaches]
+    /// The rates to plot, separated by commas [default: 10 % to 110 % of the closed-loop throughput]
     #[arg(long, value_name = "RATES", value_delimiter = ',', requires = "svg", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub(crate) rates: Vec<u32>,
     #[command(flatten)]
@@ -155,10 +155,10 @@ pub(crate) struct CommonArguments {
     /// The servers, separated by commas; clients are spread over all of them
     #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', default_value = "127.0.0.1:2379")]
     endpoints: Vec<String>,
-    /// How many clients, each with one request in flight
+    /// Number of clients, each with one request in flight
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) clients: u32,
-    /// How many connections they share, or use in turn if there are fewer clients [default: one for each
+    /// Number of connections that the clients share, or use in turn if there are fewer clients [default: one for each
     /// endpoint]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     connections: Option<u32>,
@@ -168,7 +168,7 @@ pub(crate) struct CommonArguments {
     /// How long to run before that, as an uncounted warm-up
     #[arg(long, value_name = "SECONDS", default_value_t = 2)]
     warm_up_seconds: u32,
-    /// The servers' process ids on this machine, to measure what they use
+    /// Process ids of local servers, to measure their CPU time, memory and disk writes
     #[arg(long, value_name = "PIDS", value_delimiter = ',')]
     pids: Vec<u32>,
     /// How to print the result

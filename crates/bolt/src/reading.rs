@@ -13,7 +13,7 @@ const MAX_DEPTH: usize = 32;
 /// A page with its overflow is no longer than this: it has two pairs or a few more, and no request is nearly as large.
 const MAX_PAGE_BYTES: usize = 1 << 30;
 
-/// A file that is no database, or a damaged one.
+/// The file is not a bbolt database, or is corrupt.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BoltError {
     /// Neither of the two first pages describes a database.

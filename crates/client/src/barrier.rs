@@ -34,7 +34,7 @@ impl Barrier {
         [&self.prefix[..], format!("{:x}", session.lease()).as_bytes()].concat().into()
     }
 
-    /// Waits until all have entered.
+    /// Waits until `count` sessions have entered the barrier.
     pub async fn enter(&self, session: &Session) -> Result<(), ClientError> {
         let (look, enter) = (self.look(session), self.put(session, ENTERED));
         let entered = self.step(session, look, enter).await?.ok_or(ClientError::SessionEnded)?;
@@ -47,7 +47,7 @@ impl Barrier {
         .await
     }
 
-    /// Waits until all have left. A session that has expired or was revoked counts as having left.
+    /// Waits until all sessions have left. A session that has expired or was revoked counts as having left.
     pub async fn leave(&self, session: &Session) -> Result<(), ClientError> {
         let (leave, look) = (self.put(session, LEFT), self.look(session));
         let Some(left) = self.step(session, leave, look).await? else { return Ok(()) };

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use crate::{Client, ClientError, KeyValue, Session};
 
-/// A chain.
+/// The ordered list of replicas for chain replication.
 #[derive(Clone, Debug)]
 pub struct Chain {
     prefix: Bytes,

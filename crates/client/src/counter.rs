@@ -7,7 +7,7 @@ use tenure_api::pb::etcdserverpb::request_op::Request as Operation;
 use crate::session::changed_at;
 use crate::{Client, ClientError, KeyValue, Session};
 
-/// A counter that starts at 0.
+/// A distributed counter that starts at 0.
 #[derive(Clone, Debug)]
 pub struct Counter {
     key: Bytes,

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use crate::claim::prefix;
 use crate::{Claim, Client, ClientError, KeyValue, Session};
 
-/// An election.
+/// A leader election among sessions.
 #[derive(Clone, Debug)]
 pub struct Election {
     name: Bytes,

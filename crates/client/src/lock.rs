@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::{Claim, ClientError, Session};
 
-/// A lock.
+/// A distributed lock with fencing tokens.
 #[derive(Clone, Debug)]
 pub struct Lock {
     name: Bytes,
@@ -16,7 +16,7 @@ impl Lock {
         Lock { name: name.into() }
     }
 
-    /// Waits until the session holds it. The session holds it as a whole: two tasks that share a session both get it, so use a
+    /// Waits until the session holds the lock. Ownership is per session: two tasks that share a session both get it, so use a
     /// session for each holder.
     ///
     /// A process that is paused for longer than its session's TTL does not know that it has lost the lock, so what it

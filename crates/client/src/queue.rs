@@ -10,7 +10,7 @@ use crate::{Change, ClientError, Session};
 /// How many values are read at a time, in case other consumers pop the first ones.
 const AT_ONCE: i64 = 16;
 
-/// A queue.
+/// A distributed FIFO queue.
 #[derive(Clone, Debug)]
 pub struct Queue {
     prefix: Bytes,

@@ -7,7 +7,7 @@ use tenure_api::pb::etcdserverpb::request_op::Request as Operation;
 use crate::session::{created_at, has_value};
 use crate::{Client, ClientError, Session};
 
-/// One value that several processes change.
+/// A shared value with an atomic test-and-set.
 #[derive(Clone, Debug)]
 pub struct Register {
     key: Bytes,

@@ -18,7 +18,7 @@ const CHUNK: usize = 64;
 /// The prefix of the names of publications.
 const VALUES: &[u8] = b"values/";
 
-/// A set of values.
+/// A group of configuration values that are published atomically.
 #[derive(Clone, Debug)]
 pub struct Settings {
     prefix: Bytes,

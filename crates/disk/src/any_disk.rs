@@ -8,19 +8,19 @@ use crate::disk::{Disk, DiskFile, SharedFile};
 use crate::memory_disk::{MemoryDisk, MemoryFile};
 use crate::real_disk::{RealDisk, RealFile};
 
-/// A directory of either kind.
+/// A real or a simulated directory.
 pub enum AnyDisk {
-    /// The operating system's.
+    /// Backed by the file system.
     Real(RealDisk),
-    /// A simulated one.
+    /// Simulated in memory.
     Memory(MemoryDisk),
 }
 
 /// An open file of an [`AnyDisk`].
 pub enum AnyFile {
-    /// The operating system's.
+    /// Backed by the file system.
     Real(RealFile),
-    /// A simulated one.
+    /// Simulated in memory.
     Memory(MemoryFile),
 }
 

@@ -51,7 +51,7 @@ pub trait Disk {
 pub trait DiskFile {
     /// The length of the file.
     fn len_bytes(&self) -> io::Result<u64>;
-    /// Reads at `offset` into `buffer`; returns how many bytes there were, 0 at the end of the file.
+    /// Reads at `offset` into `buffer`; returns the number of bytes read, 0 at the end of the file.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize>;
     /// Writes all of `data` at `offset`.
     fn write_at(&mut self, offset: u64, data: &[u8]) -> io::Result<()>;
@@ -61,7 +61,7 @@ pub trait DiskFile {
         self.write_at(offset, data)
     }
     /// Makes the file at least `len_bytes` long. The new part reads as zeros and is allocated on the disk, so that
-    /// overwriting it later can neither run out of space nor needs a change of metadata.
+    /// overwriting it later can neither run out of space nor require a metadata update.
     fn allocate(&mut self, len_bytes: u64) -> io::Result<()>;
     /// Reserves disk space for the file up to `len_bytes`, either all of it or none; content and length do not change.
     /// Returns whether the space is guaranteed: some file systems do not support it.
@@ -86,8 +86,8 @@ pub trait ForkedDisk: Disk {
     fn counterpart(&self, file: &Self::File) -> Self::File;
 }
 
-/// Whether an operation failed because of a lack of something that may be available again later: disk space, or open
-/// files of the process or the machine. It had no effect that a second attempt would not undo.
+/// Whether an operation failed for lack of a resource that may become available again: disk space or file
+/// descriptors. The operation is safe to retry.
 pub fn lacks_space(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(errno::EMFILE | errno::ENFILE)) || is_full(error)
 }

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-/// A directory that cannot be used.
+/// Why a directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum DiskError {
     /// Another process is using it.

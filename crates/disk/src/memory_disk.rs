@@ -33,7 +33,7 @@ use shared::Frozen;
 pub enum Crash {
     /// Everything that was written can still be read, but is no more durable than before.
     Process,
-    /// Any part of the unsynced data may be left.
+    /// A power failure: any subset of the unsynced data may survive.
     Power,
 }
 
@@ -69,7 +69,7 @@ pub enum FaultKind {
     TooManyFiles,
 }
 
-/// A future failure.
+/// An I/O error to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fault {
     /// The operation that will fail.
@@ -136,7 +136,7 @@ impl MemoryDisk {
         Self::default()
     }
 
-    /// An independent copy of the disk, to try several continuations. It has no open files yet: see
+    /// An independent copy of the disk, to test several scenarios from one state. It has no open files yet: see
     /// [`ForkedDisk::counterpart`].
     #[must_use]
     pub fn fork(&self) -> Self {
@@ -151,7 +151,7 @@ impl MemoryDisk {
     }
 
     /// Crashes; `choose` makes the random choices: it receives a bound and returns a number below it. First, for each
-    /// unsynced change of names that does not depend on a lost one: whether it is kept (1). Then, for each file:
+    /// unsynced directory change that does not depend on a lost one: whether it is kept (1). Then, for each file:
     /// whether it keeps its new length (1), and which of its contents each unsynced sector has, from the oldest to the
     /// newest.
     pub fn crash_choosing(&self, crash: Crash, choose: &mut dyn FnMut(u64) -> u64) {
@@ -185,7 +185,7 @@ impl MemoryDisk {
         self.state.lock().power_failed
     }
 
-    /// Makes this share of the sectors bad, in millionths, in files that are [shared](Disk::share) from now on: each read of
+    /// Sets the fraction of bad sectors, in parts per million, for files that are [shared](Disk::share) from now on: each read of
     /// such a sector fails, or has a flipped bit.
     pub fn set_bad_sectors_ppm(&self, ppm: u32) {
         self.state.lock().bad_sectors_ppm = ppm;
@@ -227,7 +227,7 @@ impl MemoryDisk {
             .sum()
     }
 
-    /// How many sectors would be uncertain if the power failed now.
+    /// The number of unsynced sectors, whose content a power failure may revert.
     pub fn unsynced_sector_count(&self) -> usize {
         self.state.lock().inodes.values().map(Inode::unsynced_sector_count).sum()
     }
@@ -246,8 +246,8 @@ impl MemoryDisk {
         self.state.lock().names.keys().cloned().collect()
     }
 
-    /// Flips a bit of a file on the medium, counted from the beginning of the file: synced data is damaged. For a disk
-    /// that has just crashed, so that nothing waits for a sync.
+    /// Simulates bit rot: flips a bit of synced data, counted from the start of the file. Call it right
+    /// after a crash, when there is no unsynced data.
     ///
     /// # Panics
     ///
@@ -258,7 +258,7 @@ impl MemoryDisk {
         state.inode(inode).content[(bit / 8) as usize] ^= 1 << (bit % 8);
     }
 
-    /// Removes a file from the medium, with its name. For a disk that has just crashed.
+    /// Simulates the loss of a file and its directory entry. Call it right after a crash.
     pub fn lose(&self, name: &str) {
         let mut state = self.state.lock();
         state.names.remove(name);
@@ -272,7 +272,7 @@ impl MemoryDisk {
         state.names.get(name).map(|inode| state.inodes[inode].content.clone())
     }
 
-    /// Changes a byte from outside, durably: `xor` gives the bits.
+    /// Durably corrupts the byte at `offset` by flipping the bits set in `xor`.
     pub fn flip(&self, name: &str, offset: usize, xor: u8) {
         let mut state = self.state.lock();
         let inode = state.names[name];

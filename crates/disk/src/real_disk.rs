@@ -30,7 +30,7 @@ const LOCK_FILE: &str = "lock";
 /// The unit in which the system reports the size of a file on the disk.
 const STAT_BLOCK_BYTES: u64 = 512;
 
-/// A directory that this process alone is using.
+/// A directory that is locked for exclusive use by this process.
 #[derive(Debug)]
 pub struct RealDisk {
     path: PathBuf,
@@ -42,7 +42,7 @@ pub struct RealDisk {
 }
 
 impl RealDisk {
-    /// Takes a directory into use, creating it (for this user only) if there is none.
+    /// Opens and locks a directory, creating it with owner-only permissions if it does not exist.
     pub fn open(path: impl Into<PathBuf>) -> Result<Self, DiskError> {
         let path = path.into();
         let io = |op| {

@@ -21,7 +21,7 @@ const MAX_FILE_BYTES: usize = 1 << 20;
 /// A kind of small file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SmallFile {
-    /// Which file it is.
+    /// The magic number that identifies the file type.
     pub magic: &'static [u8; MAGIC_BYTES],
     /// The only version of its format that is written and read.
     pub version: u32,
@@ -30,10 +30,10 @@ pub struct SmallFile {
 /// Why bytes are not a valid small file of a kind.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum FrameError {
-    /// They are damaged.
+    /// The file is corrupt.
     #[error("it is damaged")]
     Damaged,
-    /// They are intact, but have another version of the format.
+    /// The file is intact, but its format version is not supported.
     #[error(
         "its format version {found} is not known to this version of Tenure, which knows version {supported}"
     )]
@@ -76,7 +76,7 @@ impl SmallFile {
     /// The maximum size of a body.
     pub const MAX_BODY_BYTES: usize = MAX_FILE_BYTES - HEAD_BYTES - CHECKSUM_BYTES;
 
-    /// The bytes of the file.
+    /// Encodes `body` as the content of a file.
     ///
     /// # Panics
     ///
@@ -88,7 +88,7 @@ impl SmallFile {
         bytes
     }
 
-    /// The body, if the bytes are those of such a file.
+    /// Validates the content of a file and returns its body.
     pub fn decode<'a>(&self, bytes: &'a [u8]) -> Result<&'a [u8], FrameError> {
         let damaged = || FrameError::Damaged;
         let (covered, checksum) = bytes.split_last_chunk::<CHECKSUM_BYTES>().ok_or_else(damaged)?;

@@ -10,7 +10,7 @@ pub const SPACE_FILE: &str = "headroom";
 /// More than a new file and its name take on any file system.
 pub(crate) const SPACE_BYTES: u64 = 1 << 20;
 
-/// Reserves space for small files: a mebibyte, or as little as an eighth of that if there is no more.
+/// Reserves space for small files: 1 MiB, or as little as 128 KiB if the disk is nearly full.
 pub fn keep_space<D: Disk>(disk: &D) -> io::Result<()> {
     let is_there = exists(disk, SPACE_FILE)?;
     let opened = if is_there { disk.open(SPACE_FILE) } else { disk.create(SPACE_FILE) };

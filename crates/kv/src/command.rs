@@ -17,7 +17,7 @@ use tenure_store::Command;
 /// The level that this version implements.
 pub(crate) const FEATURE_LEVEL: u8 = 3;
 
-/// A command of the store, as the state machine's.
+/// A store command, wrapped as a command of the state machine.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Proposal(pub Command);
 

@@ -37,7 +37,7 @@ pub struct Status {
     pub leases: usize,
     /// The operations on keys that were applied since the start.
     pub operations: OperationCounts,
-    /// What the cluster is to be downgraded to.
+    /// The target version of a downgrade in progress.
     pub downgrade: Option<ApiVersion>,
     /// The part of the store that a compaction would leave, in bytes.
     pub live_bytes: u64,

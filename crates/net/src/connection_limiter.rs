@@ -87,7 +87,7 @@ impl ConnectionLimiter {
         (slot, evicted, has_evicted)
     }
 
-    /// Closes a connection for a new one from this host. Returns whether there is one that has to go.
+    /// Evicts a connection to make room for a new one from this host. Returns whether one was evicted.
     pub fn evict_for(&self, newcomer: Option<IpAddr>) -> bool {
         let mut slots = self.lock();
         let own = slots.hosts.get(&newcomer).map_or(0, Host::weight) + IDLE_WEIGHT;
@@ -124,7 +124,7 @@ impl Host {
 }
 
 impl ConnectionSlot {
-    /// The client has asked for something.
+    /// Records that the client has sent a request.
     pub fn on_request(&self) {
         if !self.is_established.load(Ordering::Relaxed) {
             self.establish();
@@ -145,7 +145,7 @@ impl ConnectionSlot {
         }
     }
 
-    /// Whether the client has asked for something.
+    /// Whether the client has sent a request, which makes the connection established. Never true on a port for probes.
     pub fn is_established(&self) -> bool {
         self.is_established.load(Ordering::Relaxed)
     }

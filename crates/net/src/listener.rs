@@ -7,13 +7,13 @@ use crate::socket::SocketListener;
 use crate::tls::Tls;
 use crate::url::Url;
 
-/// Where connections are accepted.
+/// A listening socket with its TLS configuration.
 pub struct Listener {
     /// The socket.
     pub socket: SocketListener,
     /// None if connections are not encrypted.
     pub tls: Option<Arc<Tls>>,
-    /// Whether connections without TLS are accepted: also beside TLS, if the address is listed with both schemes.
+    /// Whether connections without TLS are accepted: in addition to TLS, if the address is listed with both schemes.
     pub accepts_plain_text: bool,
 }
 

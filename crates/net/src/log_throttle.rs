@@ -16,7 +16,7 @@ pub struct LogThrottle {
 }
 
 impl LogThrottle {
-    /// It has happened again: returns how often since the last line, if it is time for a new one.
+    /// Records an occurrence. If a new line should be logged, returns the count since the last one.
     pub fn again(&mut self) -> Option<u64> {
         self.unsaid += 1;
         let now = Instant::now();

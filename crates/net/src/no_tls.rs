@@ -8,12 +8,12 @@ pub use crate::stream::Stream;
 pub use crate::tls_settings::{TlsProtocol, TlsSettings};
 use crate::url::Url;
 
-/// TLS is needed.
+/// TLS is required, but this build does not support it.
 #[derive(Debug, thiserror::Error)]
 #[error("this program is built without TLS: enable the Cargo feature `tls`")]
 pub struct TlsError;
 
-/// No certificates.
+/// A placeholder for the TLS configuration in builds without TLS.
 pub struct Tls;
 
 #[expect(clippy::unused_async, reason = "it has the signatures of the real one")]

@@ -26,10 +26,10 @@ pub trait Connection: AsyncRead + AsyncWrite + Send + Sync + Unpin + 'static {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin + 'static> Connection for T {}
 
-/// A connection that waits to be accepted, and where it is from.
+/// An incoming connection and its remote address.
 pub type Incoming = (Socket, RemoteAddr);
 
-/// Where connections of any kind are accepted.
+/// A listener for any kind of [`Socket`].
 pub enum SocketListener {
     /// A TCP port.
     Tcp(TcpListener),
@@ -39,7 +39,7 @@ pub enum SocketListener {
     Queue(Mutex<mpsc::UnboundedReceiver<Incoming>>),
 }
 
-/// The other end of a connection, as the log names it.
+/// The remote address of a connection, as shown in logs.
 #[derive(Clone, Copy, Debug)]
 pub enum RemoteAddr {
     /// Over TCP.
@@ -76,12 +76,12 @@ pub async fn connect(url: &Url) -> io::Result<Socket> {
     }
 }
 
-/// A connection of another kind.
+/// Wraps a custom connection, such as a simulated one.
 pub fn other(connection: impl Connection) -> Socket {
     Either::Right(Either::Right(Box::new(connection)))
 }
 
-/// Waits for the first byte, and leaves it to be read. None if the connection ends before.
+/// Waits for the first byte, without consuming it. None if the connection is closed first.
 pub async fn peek(socket: &Socket) -> io::Result<Option<u8>> {
     let peek = |socket: BorrowedFd<'_>| {
         let mut byte = [0];
@@ -106,7 +106,7 @@ impl SocketListener {
         }
     }
 
-    /// The next connection.
+    /// Accepts the next connection.
     pub async fn accept(&self) -> io::Result<(Socket, RemoteAddr)> {
         match self {
             SocketListener::Tcp(listener) => {

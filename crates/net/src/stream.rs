@@ -12,7 +12,7 @@ use tokio_rustls::TlsStream;
 
 use crate::socket::Socket;
 
-/// A connection of clients or members.
+/// A client or peer connection, with or without TLS.
 pub enum Stream {
     /// Without TLS.
     Plain(Socket),
@@ -27,7 +27,7 @@ impl Stream {
         !matches!(self, Stream::Plain(_))
     }
 
-    /// The other side's certificate, if it has shown one.
+    /// The remote certificate, if one was presented.
     #[cfg(feature = "tls")]
     pub fn certificate(&self) -> Option<Certificate> {
         let Stream::Encrypted(stream) = self else { return None };

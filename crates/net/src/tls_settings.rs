@@ -2,17 +2,17 @@
 
 use std::path::PathBuf;
 
-/// How one of the two ports is encrypted, and how this member identifies itself to such ports of others. Begin with the default,
+/// TLS settings of the client or the peer port, including the certificate for outgoing connections. Begin with the default,
 /// and assign the fields: mutual TLS needs `cert_file`, `key_file` and `trusted_ca_file`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a setting")]
 #[non_exhaustive]
 pub struct TlsSettings {
-    /// The certificate, followed by those that link it to its CA (PEM).
+    /// The certificate, followed by its intermediates (PEM).
     pub cert_file: Option<PathBuf>,
     /// Its key (PEM).
     pub key_file: Option<PathBuf>,
-    /// The certificate to show to other servers, if it is another one.
+    /// The client certificate for outgoing connections, if it differs from `cert_file`.
     pub client_cert_file: Option<PathBuf>,
     /// Its key.
     pub client_key_file: Option<PathBuf>,
@@ -21,13 +21,13 @@ pub struct TlsSettings {
     pub trusted_ca_file: Option<PathBuf>,
     /// Whether every client needs a certificate. This and the next three need CAs.
     pub requires_certificate: bool,
-    /// Lists of revoked certificates: any number, in DER or PEM.
+    /// Certificate revocation lists: any number, in DER or PEM.
     pub crl_file: Option<PathBuf>,
     /// The common names that certificates may have; empty for any.
     pub allowed_cns: Vec<String>,
-    /// The host names or addresses of which a certificate must be for one; empty for any.
+    /// The remote certificate must match one of these host names or IP addresses; empty allows any.
     pub allowed_hostnames: Vec<String>,
-    /// The name for which other servers need a certificate, in place of the host in their URL.
+    /// The name to verify in other servers' certificates, instead of the host in their URL.
     pub server_name: Option<String>,
     /// Whether a client must connect from an address that its certificate names.
     pub checks_address: bool,
@@ -39,13 +39,13 @@ pub struct TlsSettings {
     pub self_signed_dir: Option<PathBuf>,
 }
 
-/// What both ports have in common.
+/// TLS protocol settings, shared by the client and peer ports.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct TlsProtocol {
-    /// Whether TLS 1.2 is spoken.
+    /// Enables TLS 1.2.
     pub speaks_tls12: bool,
-    /// Whether TLS 1.3 is spoken.
+    /// Enables TLS 1.3.
     pub speaks_tls13: bool,
     /// The cipher suites of TLS 1.2, by their names; empty for all.
     pub cipher_suites: Vec<String>,
@@ -60,7 +60,7 @@ impl Default for TlsProtocol {
 }
 
 impl TlsSettings {
-    /// Whether there is neither a certificate nor a way to one.
+    /// Whether no certificate or key is configured and `auto_tls` is off.
     pub fn is_empty(&self) -> bool {
         self.cert_file.is_none() && self.key_file.is_none() && !self.auto_tls
     }

@@ -22,16 +22,16 @@ pub struct Url {
 /// Why a text is not a valid URL.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum UrlError {
-    /// None of the four.
+    /// The scheme is not `http`, `https`, `unix` or `unixs`.
     #[error("{0:?}: the scheme must be http, https, unix or unixs")]
     Scheme(String),
     /// A missing or invalid port.
     #[error("{0:?}: expected http://host:port")]
     Form(String),
-    /// A path, even if it is only a slash.
+    /// The URL has a path, even if only a slash.
     #[error("{0:?}: a URL must not contain a path")]
     Path(String),
-    /// No path, or one that a URL cannot have.
+    /// The path of a Unix socket is missing or invalid.
     #[error("{0:?}: expected unix:///path/of/socket, or unix://name for one in the working directory")]
     Socket(String),
 }

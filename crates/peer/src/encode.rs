@@ -82,7 +82,7 @@ pub fn encode_members_request(versions: crate::Versions, out: &mut BytesMut) {
     assert!(result.is_ok(), "two numbers are short");
 }
 
-/// Appends the response to it.
+/// Appends the response to a request for the list of members.
 pub fn encode_members(response: &Members, out: &mut BytesMut) -> Result<(), FrameTooLarge> {
     put_frame(pb::frame::Body::Members(members(response)), MAX_FRAME_BYTES, out)
 }

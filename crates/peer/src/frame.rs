@@ -31,17 +31,17 @@ impl Default for FrameDecoder {
 }
 
 impl FrameDecoder {
-    /// For a new connection: only a handshake, or the response to one, fits into the limit.
+    /// Creates a decoder for a new connection, with frames limited to the size of a handshake.
     pub fn new() -> Self {
         Self { buffer: BytesMut::new(), limit_bytes: MAX_HANDSHAKE_BYTES }
     }
 
-    /// The handshake succeeded: from now on frames may have the maximum length of messages.
+    /// Raises the frame size limit to the maximum message size, after a successful handshake.
     pub fn accept_messages(&mut self) {
         self.limit_bytes = MAX_FRAME_BYTES;
     }
 
-    /// The handshake succeeded, but the other side is unknown: from now on frames may have this length.
+    /// Sets the frame size limit to `limit_bytes`, after a successful handshake with an unknown peer.
     pub fn accept_up_to(&mut self, limit_bytes: usize) {
         self.limit_bytes = limit_bytes.min(MAX_FRAME_BYTES);
     }
@@ -57,7 +57,7 @@ impl FrameDecoder {
     }
 
     /// The next complete frame, without its length. It is a copy of exactly that size: its entries stay in memory for a
-    /// long time, and must not keep everything that was read with them. After an error the connection can no longer be
+    /// long time, and must not keep the whole receive buffer alive. After an error the connection can no longer be
     /// used.
     pub fn next_frame(&mut self) -> Result<Option<Bytes>, FrameTooLarge> {
         let Some(length) = self.buffer.first_chunk::<LENGTH_BYTES>() else { return Ok(None) };

@@ -35,7 +35,7 @@ pub const MAX_ITEMS: usize = 1 << 18;
 
 const _: () = assert!(MAX_HANDSHAKE_BYTES < MAX_FRAME_BYTES && MAX_FRAME_BYTES <= u32::MAX as usize);
 
-/// A range of protocol versions, with both ends. The two sides of a connection tell each other theirs in the handshake.
+/// A range of protocol versions (inclusive). Peers exchange their ranges in the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Versions {
     /// The lowest version.
@@ -45,7 +45,7 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// The version of a connection: the highest that both sides speak. Without one they refuse each other.
+    /// The version of a connection: the highest that both sides speak. If there is none, the connection is refused.
     pub fn common(self, other: Versions) -> Option<u32> {
         Some(self.newest.min(other.newest)).filter(|&version| version >= self.oldest.max(other.oldest))
     }
@@ -60,7 +60,7 @@ impl std::fmt::Display for Versions {
 /// The content of a frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Frame {
-    /// The first one on a connection.
+    /// The first frame of a connection.
     Handshake(Handshake),
     /// The response to it.
     HandshakeReply(HandshakeReply),
@@ -75,16 +75,16 @@ pub enum Frame {
     Members(Members),
 }
 
-/// The members of a cluster, to a server that is about to join it.
+/// The member list of a cluster, sent to a server that is about to join it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Members {
     /// The cluster.
     pub cluster_id: u64,
     /// Its members.
     pub members: Vec<MemberAddress>,
-    /// What it began with.
+    /// The state that the cluster was bootstrapped with.
     pub initial_state: InitialState,
-    /// Its history. Without one, no members are listed.
+    /// Its history id. Without one, no members are listed.
     pub history_id: Option<HistoryId>,
 }
 
@@ -95,7 +95,7 @@ pub struct MemberAddress {
     pub id: NodeId,
     /// Its name, once it has started.
     pub name: String,
-    /// The addresses for other members.
+    /// Its advertised peer URLs.
     pub peer_urls: Vec<String>,
 }
 

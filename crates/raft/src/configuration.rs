@@ -108,7 +108,7 @@ impl Voters {
         self.votes.is_empty()
     }
 
-    /// All votes together.
+    /// The sum of all votes.
     pub fn total_votes(&self) -> u64 {
         self.votes.iter().map(|&(_, votes)| u64::from(votes)).sum()
     }
@@ -166,14 +166,14 @@ impl fmt::Display for Voters {
 pub enum Learner {
     /// It stays a learner until a client promotes it.
     Waits,
-    /// It becomes a voter by itself, once it has caught up.
+    /// It is promoted automatically, once it has caught up.
     Joins {
         /// Its future number of votes.
         votes: u32,
     },
 }
 
-/// Why a set of members could not decide, or not safely.
+/// Why a configuration is invalid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum InvalidConfiguration {
     /// No decision would be possible.
@@ -185,7 +185,7 @@ pub enum InvalidConfiguration {
         /// The member.
         id: NodeId,
     },
-    /// The quorums cannot be reached, or two of them could decide against each other.
+    /// The quorums cannot be reached, or do not intersect.
     #[error(
         "{} votes to elect and {} to commit of {total_votes} in all: any two election quorums must intersect, and so must an \
          election quorum and a commit quorum",
@@ -199,7 +199,7 @@ pub enum InvalidConfiguration {
     },
 }
 
-/// The members of a cluster and their part in its decisions.
+/// The members of a cluster: its voters and learners.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(try_from = "crate::codec::DecodedConfiguration"))]

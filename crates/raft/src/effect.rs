@@ -26,14 +26,14 @@ pub enum Effect {
     Apply(Vec<Entry>),
     /// The read may be served once `index` is applied.
     ReadReady {
-        /// As [`Node::read_index`](crate::Node::read_index) returned it.
+        /// The id returned by [`Node::read_index`](crate::Node::read_index).
         read: ReadId,
         /// The index the state must have reached.
         index: Index,
     },
     /// The read was not confirmed; it has no effect, so it can be retried.
     ReadFailed {
-        /// As [`Node::read_index`](crate::Node::read_index) returned it.
+        /// The id returned by [`Node::read_index`](crate::Node::read_index).
         read: ReadId,
     },
     /// Read entries that are no longer in memory, and call [`Node::on_entries_loaded`](crate::Node::on_entries_loaded).
@@ -56,7 +56,7 @@ pub enum Effect {
         to: NodeId,
         /// The snapshot.
         last_included: EntryId,
-        /// Send only what lies above this index. A caller that always sends complete snapshots can ignore it, both here
+        /// Send only the changes after this index. A caller that always sends complete snapshots can ignore it, both here
         /// and at the receiver.
         above: Index,
         /// Where the chunk begins in that part, in bytes.
@@ -82,17 +82,17 @@ pub enum Effect {
 /// Why a leader stepped down.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum StepDownReason {
-    /// A message named a higher term.
+    /// A message had a higher term.
     HigherTerm,
     /// No quorum has responded for an election timeout.
     LostQuorum,
     /// The leader's own disk has not finished a write for too long.
     DiskStalled,
-    /// A committed change has left it without a vote.
+    /// It is no longer a voter after a committed membership change.
     Removed,
 }
 
-/// What happened. Not needed to run the protocol.
+/// A notification for logs and metrics. Not needed to run the protocol.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Event {
     /// Follows `leader_id`, or no leader yet, in this term.
@@ -102,17 +102,17 @@ pub enum Event {
         /// The leader.
         leader_id: Option<NodeId>,
     },
-    /// Asks whether an election could be won.
+    /// Started a pre-vote.
     BecamePreCandidate {
         /// The term it would campaign in.
         proposed_term: Term,
     },
-    /// Campaigns.
+    /// Started an election.
     BecameCandidate {
         /// The term it campaigns in.
         term: Term,
     },
-    /// Won the term.
+    /// Won the election.
     BecameLeader {
         /// The term.
         term: Term,
@@ -149,17 +149,17 @@ pub enum Event {
     Truncated {
         /// The first index that was truncated.
         first: Index,
-        /// The last entry before the cut.
+        /// The last entry before the truncation.
         last: EntryId,
     },
-    /// More of the log is committed.
+    /// The commit index advanced.
     CommitAdvanced {
         /// The last committed entry.
         commit: EntryId,
     },
-    /// Another configuration came into force: it was appended, or came with a snapshot, or a later one was truncated.
+    /// Another configuration took effect: it was appended, or came with a snapshot, or a later one was truncated.
     ConfigurationChanged {
-        /// The one in force now.
+        /// The active configuration.
         configuration: Box<Configuration>,
     },
     /// A snapshot replaced the log.

@@ -14,7 +14,7 @@ pub enum Payload {
     Empty,
     /// A command for the state machine, opaque to Raft.
     Command(Bytes),
-    /// A configuration, in force from the moment it is appended (paper §6).
+    /// A configuration, which takes effect as soon as it is appended (paper §6).
     Configuration(Box<Configuration>),
 }
 
@@ -31,7 +31,7 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// The size that counts towards bounds in bytes: the payload and a fixed overhead for its frame.
+    /// The size that counts towards byte limits: the payload and a fixed overhead for its frame.
     #[inline]
     pub fn size_bytes(&self) -> usize {
         const OVERHEAD_BYTES: usize = 32;
@@ -149,7 +149,7 @@ impl LogSlice {
         self.entries.is_empty()
     }
 
-    /// The size that counts towards the window.
+    /// The size that counts towards the flow control window.
     pub fn size_bytes(&self) -> usize {
         self.entries.iter().map(Entry::size_bytes).sum()
     }

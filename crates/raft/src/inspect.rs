@@ -12,7 +12,7 @@ const MAX_TERM_JUMP: u64 = 1 << 48;
 /// The status of a server, for display.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Status {
-    /// This server.
+    /// The id of this server.
     pub id: NodeId,
     /// Its role.
     pub role: RoleKind,
@@ -22,17 +22,17 @@ pub struct Status {
     pub hard_state: HardState,
     /// The last entry.
     pub last: EntryId,
-    /// Up to here its log is durable.
+    /// The last index that is durable.
     pub persisted_index: Index,
-    /// Up to here its log is known to be committed.
+    /// The last index that is known to be committed.
     pub commit_index: Index,
-    /// Up to here its log is applied.
+    /// The last index that is applied.
     pub last_applied: Index,
 }
 
-/// Any server.
+/// Accessors for all roles.
 impl Node {
-    /// This server.
+    /// The id of this server.
     pub fn id(&self) -> NodeId {
         self.id
     }
@@ -62,7 +62,7 @@ impl Node {
         }
     }
 
-    /// The cluster's clock as this server knows it: it runs at the leader; on other servers it stands at the largest
+    /// The cluster's clock as this server knows it: it advances on the leader; on other servers it is the largest
     /// value received.
     pub fn cluster_time(&self) -> ClusterTime {
         self.clock.at(self.now)
@@ -82,7 +82,7 @@ impl Node {
         }
     }
 
-    /// The configuration in force.
+    /// The active configuration.
     pub fn configuration(&self) -> &Configuration {
         self.log.configuration()
     }
@@ -112,7 +112,7 @@ impl Node {
         Some(term.min(most))
     }
 
-    /// For how long this server has neither led nor received from a leader.
+    /// For how long this server has neither been the leader nor heard from one.
     pub fn leaderless_us(&self, now: Time) -> u64 {
         if let Role::Leader(_) = self.role { 0 } else { now.since_us(self.leader_seen_at) }
     }
@@ -132,7 +132,7 @@ impl Node {
     }
 }
 
-/// A leader, and what it knows of its followers.
+/// Accessors for a leader's replication progress.
 impl Node {
     /// The lowest index that any follower which still responds needs, so that the caller can keep the log that far back
     /// for a while. A follower that receives a snapshot needs the first index after it. None if this server does not

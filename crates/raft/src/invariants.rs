@@ -52,7 +52,7 @@ pub fn loading_for(node: &Node) -> impl Iterator<Item = NodeId> + '_ {
     all.filter(|(_, progress)| progress.loading.is_some()).map(|(&id, _)| id)
 }
 
-/// Panics if the node contradicts itself.
+/// Panics if the node's state violates an invariant.
 pub fn check(node: &Node) {
     let log = &node.log;
     let snapshot = log.snapshot().last_included.index;

@@ -131,17 +131,17 @@ impl RaftLog {
         EntryId { term: self.terms.last().map_or(self.start.term, |run| run.term), index: self.last_index }
     }
 
-    /// Up to here the log is durable on this server.
+    /// The last index that is durable on this server.
     pub fn persisted_index(&self) -> Index {
         self.persisted_index
     }
 
-    /// Up to here the log is known to be committed.
+    /// The last index that is known to be committed.
     pub fn commit_index(&self) -> Index {
         self.commit_index
     }
 
-    /// Up to here the state machine has executed the log.
+    /// The last index that the state machine has applied.
     pub fn last_applied(&self) -> Index {
         self.last_applied
     }
@@ -208,17 +208,17 @@ impl RaftLog {
         (before > self.start.index || self.start.term <= id.term).then(|| self.id_at(before))
     }
 
-    /// The configuration in force: the newest in the log, committed or not.
+    /// The active configuration: the newest in the log, committed or not.
     pub fn configuration(&self) -> &Configuration {
         self.configurations.last().map_or(&self.snapshot.configuration, |(_, configuration)| configuration)
     }
 
-    /// The entry with the configuration in force; for a configuration from a snapshot, the snapshot's last entry.
+    /// The index of the entry with the active configuration; for a configuration from a snapshot, the snapshot's last entry.
     pub fn configuration_index(&self) -> Index {
         self.configurations.last().map_or(self.snapshot.last_included.index, |(at, _)| *at)
     }
 
-    /// The configuration that was in force at `index`, which must not be below the snapshot.
+    /// The configuration that was active at `index`, which must not be below the snapshot.
     pub fn configuration_at(&self, index: Index) -> &Configuration {
         let following = self.configurations.partition_point(|(at, _)| *at <= index);
         match following.checked_sub(1) {
@@ -409,7 +409,7 @@ impl RaftLog {
         }
     }
 
-    /// Describes a snapshot of the state as applied now.
+    /// The metadata for a snapshot taken at the last applied entry.
     pub fn applied_snapshot(&self) -> Snapshot {
         Snapshot {
             last_included: self.id_at(self.last_applied),

@@ -45,7 +45,7 @@ pub enum ChangeError {
     /// The cluster already has these members.
     #[error("the configuration is unchanged")]
     Unchanged,
-    /// The configuration could not decide safely.
+    /// The target configuration is invalid.
     #[error(transparent)]
     Invalid(#[from] InvalidConfiguration),
     /// The reachable servers would not be a quorum.

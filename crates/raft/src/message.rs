@@ -57,7 +57,7 @@ pub enum Message {
     RequestVote {
         /// The candidate's last entry.
         last: EntryId,
-        /// Set when the leader itself asked for this election (thesis §3.10): voters then ignore that they received
+        /// Set when the leader itself asked for this election (thesis §3.10): voters then ignore that they heard
         /// from a leader recently.
         leadership_transfer: bool,
     },
@@ -99,7 +99,7 @@ pub enum Message {
     InstallSnapshot {
         /// Describes the snapshot.
         snapshot: Box<Snapshot>,
-        /// The chunk. Without any data (and not the last) it only asks how far the receiver has come.
+        /// The chunk. Without any data (and not the last) it is a probe for the receiver's offset.
         chunk: SnapshotChunk,
     },
     /// The response to InstallSnapshot.
@@ -133,7 +133,7 @@ pub enum Message {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum AppendReply {
-    /// The follower's log agrees with the leader's up to here, durably.
+    /// The follower's log durably matches the leader's up to `match_index`.
     Accepted {
         /// The last index that this append verified (not the follower's last index).
         match_index: Index,
@@ -152,21 +152,21 @@ pub enum AppendReply {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum SnapshotReply {
-    /// Everything up to here is stored.
+    /// All data before `next_offset` is stored.
     Received {
         /// In bytes.
         next_offset: u64,
-        /// The transfer has only what lies above this index.
+        /// The transfer contains only the changes after this index.
         above: Index,
     },
-    /// A chunk does not follow the previous ones: the next one should begin here.
+    /// A chunk does not follow the previous ones: the next one should begin at `next_offset`.
     Missing {
         /// In bytes.
         next_offset: u64,
-        /// The transfer has only what lies above this index.
+        /// The transfer contains only the changes after this index.
         above: Index,
     },
-    /// The receiver's log agrees with the leader's up to here, durably.
+    /// The receiver's log durably matches the leader's up to `match_index`.
     Installed {
         /// At least the snapshot's last index.
         match_index: Index,

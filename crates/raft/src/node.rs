@@ -23,7 +23,7 @@ use crate::{
     Payload, RaftLog, Snapshot, StepDownReason, Time, WriteToken,
 };
 
-/// What a server finds on its disk when it starts.
+/// The persistent state that a server loads at startup.
 ///
 /// A new cluster begins with [`Restored::bootstrap`] on each of its servers. The default is an empty disk: a server
 /// that joins a cluster begins with it, and knows no members until a leader sends it the log.
@@ -43,7 +43,7 @@ pub struct Restored {
 }
 
 impl Restored {
-    /// What every server of a new cluster starts with: no entries, and the cluster's first configuration.
+    /// The initial state of every server of a new cluster: no entries, and the cluster's first configuration.
     ///
     /// All servers must be given the same configuration, and each only once: a server that has lost its disk could vote
     /// twice in a term. Such a server must be removed, and must join again under a new id.
@@ -115,13 +115,13 @@ pub struct Node {
 }
 
 impl Node {
-    /// A server that starts, or starts again, as a follower (paper §5.2).
+    /// Creates a node, for a first start or a restart. It begins as a follower (paper §5.2).
     ///
     /// `seed` must differ between servers and between starts of the same server: election timeouts and
     /// read ids come from it.
     ///
     /// # Panics
-    /// If `options` do not pass [`Options::check`], or `restored` contradicts itself.
+    /// If `options` do not pass [`Options::check`], or `restored` is inconsistent.
     pub fn new(id: NodeId, options: Options, seed: u64, restored: Restored, now: Time) -> Node {
         options.check().expect("the options were checked");
         let Restored { hard_state, snapshot, log_start, unread, entries } = restored;
@@ -150,14 +150,14 @@ impl Node {
         node
     }
 
-    /// From now on its random numbers come from `seed`: for simulations that continue a copy of a server differently.
+    /// Reseeds the random number generator, so that copies of a node can diverge in a simulation.
     pub fn reseed(&mut self, seed: u64) {
         self.random = Random::new(seed);
     }
 
     // ---- Inputs -------------------------------------------------------------------------------------
 
-    /// Time has passed. Call this no later than [`Node::next_deadline`]; calling it earlier does no harm.
+    /// Advances time and fires due timers. Call this no later than [`Node::next_deadline`]; calling it earlier does no harm.
     pub fn on_time(&mut self, now: Time) {
         self.observe(now);
         match &self.role {
@@ -177,7 +177,7 @@ impl Node {
         }
     }
 
-    /// A message has arrived. Messages may be lost, duplicated, delayed and reordered.
+    /// Handles a received message. Messages may be lost, duplicated, delayed and reordered.
     pub fn step(&mut self, now: Time, envelope: Envelope) {
         self.observe(now);
         if envelope.to != self.id || envelope.from == self.id || self.holds_back(&envelope) {
@@ -226,7 +226,7 @@ impl Node {
         Ok(leading.append(Payload::Command(command)))
     }
 
-    /// Appends an entry without a command to the leader's log, only for its time.
+    /// Appends an entry without a command to the leader's log, to record the current cluster time.
     pub fn propose_nothing(&mut self, now: Time) -> Result<EntryId, ProposeError> {
         self.take_proposal(now).map(|mut leading| leading.append(Payload::Empty))
     }
@@ -243,7 +243,7 @@ impl Node {
         }
     }
 
-    /// The write `token` and all writes before it are durable, and their messages have been sent.
+    /// Reports that the write `token` and all writes before it are durable, and their messages have been sent.
     pub fn on_persisted(&mut self, now: Time, token: WriteToken) {
         self.observe(now);
         let Some(durable_index) = self.outbox.on_persisted(token) else { return };
@@ -252,7 +252,7 @@ impl Node {
         self.outbox.send_what_waited(&self.log);
     }
 
-    /// The entries up to `index` have been applied.
+    /// Reports that the entries up to `index` have been applied.
     pub fn on_applied(&mut self, now: Time, index: Index) {
         self.now = self.now.max(now);
         // Only further entries and a snapshot wait for this.
@@ -263,8 +263,8 @@ impl Node {
         }
     }
 
-    /// The caller cannot apply the next entry, for example because its state is damaged, and drops all entries that it has not
-    /// applied. None are given out until [`Node::resume_apply`], or until a snapshot is installed: meanwhile one is accepted even
+    /// Pauses apply, for example because the caller's state is corrupt. The caller drops all entries that it has not
+    /// applied. None are emitted until [`Node::resume_apply`], or until a snapshot is installed: meanwhile one is accepted even
     /// if the log has its entries (see [`Node::send_snapshot`]).
     pub fn pause_apply(&mut self, now: Time) {
         self.observe(now);
@@ -276,7 +276,7 @@ impl Node {
         self.is_apply_paused
     }
 
-    /// The entries that are not applied are given out again.
+    /// Resumes apply: unapplied entries are emitted again.
     pub fn resume_apply(&mut self, now: Time) {
         self.observe(now);
         self.is_apply_paused = false;
@@ -293,7 +293,7 @@ impl Node {
         self.log.shrink(applied, self.options.max_recent_bytes);
     }
 
-    /// The connection to `peer` broke: a hint, which may be wrong or late.
+    /// Reports that the connection to `peer` broke. This is a hint, which may be wrong or late.
     pub fn on_unreachable(&mut self, now: Time, peer: NodeId) {
         self.observe(now);
         match &self.role {
@@ -307,7 +307,7 @@ impl Node {
         }
     }
 
-    /// A message was certainly not sent, because the caller's queue to its receiver is full. Its content is sent again
+    /// Reports that a message was not sent, because the caller's queue to its receiver is full. Its content is sent again
     /// once the receiver has replied to any message.
     pub fn on_not_sent(&mut self, now: Time, envelope: &Envelope) {
         self.observe(now);
@@ -318,7 +318,7 @@ impl Node {
         }
     }
 
-    /// The entries that [`Effect::LoadEntries`] requested; none if they no longer exist.
+    /// Supplies the entries that [`Effect::LoadEntries`] requested; empty if they no longer exist.
     pub fn on_entries_loaded(&mut self, now: Time, to: NodeId, entries: Vec<Entry>) {
         self.observe(now);
         if let Some(mut replication) = self.replication_to(to) {

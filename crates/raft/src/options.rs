@@ -4,14 +4,14 @@
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Options {
     /// The minimum time that a follower waits for a leader. Also how long a leader continues without replies from a
-    /// quorum, and how long a voter refuses other candidates after it received from a leader.
+    /// quorum, and how long a voter refuses other candidates after it heard from a leader.
     pub election_timeout_us: u64,
     /// The maximum additional wait. Each wait is randomized, so that split votes are rare (paper §5.2). It
     /// must be much longer than an election takes; otherwise a second election begins before the first has
     /// ended.
     pub election_spread_us: u64,
     /// If set, a server that has just started waits only between this and twice this for a leader, so that a new or
-    /// restarted cluster is available sooner. A leader that others can reach is safe from it: it begins with a pre-vote
+    /// restarted cluster is available sooner. This does not disrupt a healthy leader, because the server begins with a pre-vote
     /// (thesis §9.6).
     pub first_election_timeout_us: Option<u64>,
     /// How often a leader sends heartbeats. Much less than the election timeout.
@@ -37,8 +37,8 @@ pub struct Options {
     /// How many bytes of entries are applied in one batch.
     pub max_apply_bytes: usize,
     /// How many bytes of applied entries stay in memory for followers that are a little behind. For each that is
-    /// further behind, up to about as much is read ahead from the disk. Of entries that no follower is known to lack, a
-    /// thirty-second of this stays.
+    /// further behind, up to about as much is read ahead from the disk. Entries that no follower is known to need are
+    /// limited to 1/32 of this.
     pub max_recent_bytes: usize,
     /// A follower with more bytes of entries in memory takes no further ones while it has committed entries to apply: backpressure
     /// from a slow state machine.
@@ -49,13 +49,13 @@ pub struct Options {
     pub snapshot_chunk_bytes: usize,
     /// How many reads may wait for confirmation.
     pub max_waiting_reads: usize,
-    /// Whether the cluster was begun by another Raft implementation, which leads the terms below
+    /// Whether the cluster was created by another Raft implementation, which leads the terms below
     /// [`Term::FENCE`](crate::Term::FENCE). It must be the same on all servers. See [`Node::allow_switch`](crate::Node::allow_switch).
     pub inherits_log: bool,
-    /// This server campaigns in no lower term. A cluster that was restored from a backup uses it to continue above the terms of the
-    /// lost one. Servers may differ in it. At most [`Term::MAX_START`](crate::Term::MAX_START).
+    /// The lowest term to campaign in. A cluster that was restored from a backup uses it to continue above the terms of the
+    /// lost one. It may differ between servers. At most [`Term::MAX_START`](crate::Term::MAX_START).
     pub min_term: crate::Term,
-    /// Up to this term, this server follows a leader that it does not know yet in one step: see [`Node::believed_term`](crate::Node::believed_term).
+    /// Terms up to this one are adopted at once even from an unknown leader: see [`Node::believed_term`](crate::Node::believed_term).
     /// A server that joins a cluster with a `min_term` needs it.
     pub plausible_term: crate::Term,
 }
@@ -90,7 +90,7 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Checks that the settings can work.
+    /// Validates the options.
     pub fn check(&self) -> Result<(), OptionsError> {
         if self.heartbeat_interval_us == 0 || self.heartbeat_interval_us * 2 > self.election_timeout_us {
             return Err(OptionsError::HeartbeatTooSlow);
@@ -120,7 +120,7 @@ impl Options {
     }
 }
 
-/// Settings that cannot work.
+/// Why the options are invalid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum OptionsError {
     /// Followers would campaign between two heartbeats.

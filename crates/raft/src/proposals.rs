@@ -45,7 +45,7 @@ impl<T> Pending<T> {
         self.proposals.insert(EntryIdByIndex { index: id.index, term: id.term }, proposal);
     }
 
-    /// The committed entry `id` is applied. Returns the outcomes that this decides, in order. Every applied
+    /// Reports that the committed entry `id` is applied. Returns the outcomes that this decides, in order. Every applied
     /// entry must be reported, in order.
     pub fn on_applied(&mut self, id: EntryId) -> Vec<(ProposalOutcome, T)> {
         let mut ends = Vec::new();
@@ -64,7 +64,7 @@ impl<T> Pending<T> {
         ends
     }
 
-    /// A snapshot up to `last_included` replaced the log.
+    /// Reports that a snapshot up to `last_included` replaced the log. Returns the proposals it covers, whose outcome is unknown.
     pub fn on_snapshot_installed(&mut self, last_included: Index) -> Vec<T> {
         let mut ends = Vec::new();
         while let Some(entry) = self.proposals.first_entry()

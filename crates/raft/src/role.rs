@@ -23,7 +23,7 @@ pub(crate) enum Role {
 pub enum RoleKind {
     /// Takes entries from a leader.
     Follower,
-    /// Asks whether an election could be won.
+    /// Asks for pre-votes.
     PreCandidate,
     /// Asks for votes.
     Candidate,

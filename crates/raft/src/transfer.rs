@@ -7,7 +7,7 @@ use crate::{Event, Message, Node, NodeId, Time};
 /// Why leadership is not transferred.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum TransferError {
-    /// Only a leader can.
+    /// This server is not the leader.
     #[error("not the leader")]
     NotLeader {
         /// The leader, as far as it is known.

@@ -67,7 +67,7 @@ impl Term {
     pub const MAX_START: Term = Term(1 << 47);
 
     /// In an [inherited log](crate::Options::inherits_log), the predecessor leads the terms below this one. A power of ten, so that
-    /// its last term can be read in the later ones.
+    /// its last term is still recognizable in the digits of later terms.
     pub const FENCE: Term = Term(1_000_000_000);
 
     /// The term after this one.

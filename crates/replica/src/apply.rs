@@ -348,7 +348,7 @@ pub struct ApplyJob<M> {
     pub(crate) max_unsaved_bytes: u64,
 }
 
-/// Their results.
+/// The results of an [`ApplyJob`].
 #[derive(Clone, Debug)]
 pub struct ApplyDone<M: StateMachine> {
     pub(crate) state: Box<State<M>>,

@@ -40,7 +40,7 @@ pub enum Incompatible {
         /// What this member understands.
         own: FeatureLevel,
     },
-    /// Its types do not follow from those of the cluster's feature level.
+    /// Its types are not compatible with those of the cluster's feature level.
     #[error(
         "this release is incompatible with the cluster's feature level {cluster}: {why}. Start a release that the other members run"
     )]

@@ -14,7 +14,7 @@ use crate::machine::{Garbage, Notice, StateMachine};
 use crate::message::PeerMessage;
 use crate::request::{Reply, RequestId};
 
-/// Something to do.
+/// Work that the replica asks its caller to do.
 #[derive(Clone, Debug)]
 pub enum Job<M: StateMachine> {
     /// Send a message. It may be lost; it must not block.
@@ -32,7 +32,7 @@ pub enum Job<M: StateMachine> {
     Apply(ApplyJob<M>),
     /// [Save](MemberRecord::update) the record, and then call [`on_record_saved`](crate::Replica::on_record_saved).
     SaveRecord(Box<MemberRecord>),
-    /// To be freed in the background: it takes a while.
+    /// A value to drop on a background thread, because that is slow.
     Discard(Garbage),
     /// A request is answered.
     Reply {

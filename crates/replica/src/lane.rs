@@ -44,17 +44,17 @@ impl Lane {
         Lane { bounds, messages: VecDeque::new(), bytes: 0, term: Term(0) }
     }
 
-    /// Whether nothing waits.
+    /// Whether the queue is empty.
     pub fn is_empty(&self) -> bool {
         self.messages.is_empty()
     }
 
-    /// How many bytes wait.
+    /// The size of the queued messages, in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Takes a message, or returns it if there is no space.
+    /// Enqueues a message, or returns it if the queue is full or stalled.
     #[must_use]
     pub fn push(&mut self, now: Time, message: PeerMessage) -> Option<PeerMessage> {
         let LaneBounds { max_bytes, max_age_us } = self.bounds;

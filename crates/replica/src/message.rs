@@ -14,22 +14,22 @@ pub enum PeerMessage {
     Raft(Envelope),
     /// Writes for the leader.
     Forward(Forward),
-    /// Writes that the leader did not take.
+    /// Forwarded writes that the leader rejected.
     ForwardRefused(ForwardRefused),
     /// Asks whether the leader has received certain writes.
     ForwardProbe(ForwardProbe),
     /// The writes that the leader did not receive.
     ForwardMissing(ForwardMissing),
-    /// A change of the members, for the leader.
+    /// A membership change request, for the leader.
     ChangeMembers(ChangeMembers),
     /// The result of such a change.
     MembersChanged(MembersChanged),
     /// Whether the sender's disk is low on space. Sent when that changes, and repeatedly while the disk is short.
     DiskSpace {
-        /// Whether it is.
+        /// Whether the disk is low on space.
         is_short: bool,
     },
-    /// Up to where each member has the log.
+    /// The last durable log index of each member.
     Acknowledged(Acknowledged),
     /// What a follower has applied, for the leader. The leader returns it if its own log contradicts it.
     LogHash(LogHash),
@@ -55,7 +55,7 @@ pub enum PeerMessage {
 /// See [`Replica::extend_timers`](crate::Replica::extend_timers).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ExtendTimers {
-    /// The start of the sender.
+    /// The sender's boot number.
     pub boot: u64,
     /// The sender's number for the request.
     pub number: RequestId,
@@ -66,7 +66,7 @@ pub struct ExtendTimers {
 /// The response to [`ExtendTimers`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ExtendTimersReply {
-    /// The start of the receiver.
+    /// The receiver's boot number.
     pub boot: u64,
     /// The receiver's number for the request.
     pub number: RequestId,
@@ -121,16 +121,16 @@ pub struct LogHash {
 pub struct Acknowledged {
     /// The leader's term.
     pub term: Term,
-    /// Up to where each member has the log durably, as far as the leader knows.
+    /// The last durable log index of each member, as far as the leader knows.
     pub members: Vec<(NodeId, Index)>,
-    /// How far the continuous backup reaches.
+    /// The progress of the continuous backup.
     pub archived: Archived,
 }
 
-/// How far a continuous backup reaches. Both are 0 while that is not known.
+/// The progress of a continuous backup. Both fields are 0 while it is unknown.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Archived {
-    /// It needs no entry up to this one.
+    /// The backup no longer needs the entries up to this index.
     pub index: Index,
     /// The newest moment that can be restored, in microseconds since 1970.
     pub restorable_us: u64,
@@ -144,7 +144,7 @@ pub struct Archived {
 pub struct Forward {
     /// The term of the leader that they are for.
     pub term: Term,
-    /// The start of the sender.
+    /// The sender's boot number.
     pub boot: u64,
     /// All attempts below this one are finished: the leader need not remember them, and does not take them again.
     pub oldest_attempt: u64,
@@ -152,12 +152,12 @@ pub struct Forward {
     pub commands: Vec<Bytes>,
 }
 
-/// Attempts that the receiver did not take, and never will in that term.
+/// Attempts that the receiver rejected, and will never accept in that term.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ForwardRefused {
     /// The term they were for.
     pub term: Term,
-    /// The start of the original sender.
+    /// The original sender's boot number.
     pub boot: u64,
     /// The attempts.
     pub attempts: Vec<u64>,
@@ -165,7 +165,7 @@ pub struct ForwardRefused {
     pub why: ForwardRefusal,
 }
 
-/// Why a forwarded write was not taken.
+/// Why a forwarded write was rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ForwardRefusal {
     /// The receiver does not lead that term (any longer), or is transferring its leadership.
@@ -184,7 +184,7 @@ pub enum ForwardRefusal {
 pub struct ForwardProbe {
     /// The term that they were for.
     pub term: Term,
-    /// The start of the sender.
+    /// The sender's boot number.
     pub boot: u64,
     /// All attempts before this one are finished.
     pub oldest_attempt: u64,
@@ -197,18 +197,18 @@ pub struct ForwardProbe {
 pub struct ForwardMissing {
     /// The term that they were for.
     pub term: Term,
-    /// The start of the receiver.
+    /// The receiver's boot number.
     pub boot: u64,
     /// The attempts to send again.
     pub attempts: Vec<u64>,
 }
 
-/// A change of the members that a client requested from the sender. Only the leader answers.
+/// A membership change that a client requested from the sender. Only the leader responds.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ChangeMembers {
     /// The term whose leader is asked.
     pub term: Term,
-    /// The start of the sender.
+    /// The sender's boot number.
     pub boot: u64,
     /// The sender's number for it.
     pub number: RequestId,
@@ -225,7 +225,7 @@ pub struct ChangeMembers {
 pub struct MembersChanged {
     /// The term whose leader answers.
     pub term: Term,
-    /// The start of the receiver.
+    /// The receiver's boot number.
     pub boot: u64,
     /// The receiver's number for the change.
     pub number: RequestId,

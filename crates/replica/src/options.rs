@@ -18,7 +18,7 @@ pub struct Options {
     /// Whether a follower suspects a punctual leader that has fallen silent before the election timeout. It then acts as after
     /// [`Replica::on_unreachable`](crate::Replica::on_unreachable).
     pub suspects_silent_leader: bool,
-    /// A request is answered after this time at the latest, if only with "not known".
+    /// The request timeout. The outcome of a request that times out may be unknown.
     pub request_timeout_us: u64,
     /// A read index request is repeated if the leader has not answered it after this time.
     pub read_retry_us: u64,
@@ -63,7 +63,7 @@ pub struct Options {
     /// When the state takes more than this, the member counts as one without space: clients' puts are refused once such
     /// members are too many. Not 0; none for no limit.
     pub quota_bytes: Option<u64>,
-    /// How often a leader tells all members up to where each of them has the log.
+    /// How often a leader broadcasts the last durable log index of each member.
     pub acknowledged_us: u64,
     /// After every this many entries the members compare their states. 0 for never.
     pub compare_entries: u64,

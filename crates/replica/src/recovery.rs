@@ -49,16 +49,16 @@ pub enum RecoveryError {
         /// Where the log should be.
         path: std::path::PathBuf,
     },
-    /// A newer version has written it.
+    /// The log has an entry that was written by a newer version.
     #[error(transparent)]
     NotUnderstood(#[from] NotUnderstood),
-    /// This release does not fit the cluster.
+    /// This release is incompatible with the cluster.
     #[error(transparent)]
     Incompatible(#[from] Incompatible),
     /// The log cannot be applied to its end.
     #[error(transparent)]
     Apply(#[from] ApplyError),
-    /// Each part is intact, but they do not belong together.
+    /// The files are intact, but inconsistent with each other.
     #[error("the data directory is inconsistent: {0}")]
     Mismatch(String),
     /// A checkpoint that the start needs does not fit on the disk. Nothing has changed.
@@ -67,7 +67,7 @@ pub enum RecoveryError {
         /// The operation, and the system's error.
         why: String,
     },
-    /// Only a member can become the only member.
+    /// A new cluster cannot be forced from a server that is not a member.
     #[error(
         "according to its log, this server is not a member of the cluster: it was removed, or had not caught up when it \
          was added. It cannot form a new cluster"
@@ -94,7 +94,7 @@ impl RecoveryError {
     }
 }
 
-/// What is needed to start.
+/// The parameters for starting a replica.
 #[derive(Clone, Debug)]
 pub struct Start {
     /// The member that the data belongs to, with this start [counted](MemberRecord::count_start) and saved.

@@ -269,7 +269,7 @@ impl<M: StateMachine> Replica<M> {
 
     // ---- Time and workers ---------------------------------------------------------------------------
 
-    /// Time has passed.
+    /// Advances the clock, and handles expired timeouts.
     pub fn on_time(&mut self, now: Time) {
         self.observe(now);
         self.end_bootstrap_if_due();
@@ -301,7 +301,7 @@ impl<M: StateMachine> Replica<M> {
         self.space.expire(self.now);
     }
 
-    /// When [`Replica::on_time`] is to be called at the latest.
+    /// The time by which [`Replica::on_time`] must be called.
     pub fn next_deadline(&self) -> Time {
         let Options { read_retry_us, forward_repeat_us, max_forwarded_bytes, .. } = self.options;
         let (offer, probe) = match self.leader_for_writes() {

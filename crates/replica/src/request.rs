@@ -19,17 +19,17 @@ pub enum Reply<O> {
     Change(Result<Changed, ChangeFailure>),
 }
 
-/// The members are as requested, and this member has applied the change.
+/// A successful membership change, which this member has applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Changed {
     /// This member's term.
     pub raft_term: u64,
 }
 
-/// Why the members were not changed.
+/// Why a membership change failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ChangeFailure {
-    /// The members stay as they were.
+    /// The change was refused; the membership is unchanged.
     #[error(transparent)]
     Refused(ChangeRefusal),
     /// The request was not answered.

@@ -21,7 +21,7 @@ pub struct Restore<M, D: Disk> {
 }
 
 impl<M: StateMachine, D: Disk> Restore<M, D> {
-    /// `machine` is in its initial state.
+    /// Begins a restore. `machine` must be in its initial state.
     pub fn begin(checkpoint_disk: D, machine: M) -> Result<Self, RecoveryError> {
         let mut state = State::new(machine, Index(0));
         let (checkpoints, newest) = CheckpointWorker::open(checkpoint_disk, 0, &mut state)?;

@@ -18,7 +18,7 @@ use crate::machine::Digest;
 pub struct StateReport {
     /// The member whose database the state descends from.
     pub origin: NodeId,
-    /// What the state is.
+    /// The digest of the state.
     pub digest: Digest,
 }
 

@@ -10,7 +10,7 @@ use crate::machine::sessions::Sessions;
 use crate::machine::{SnapshotWriter, StateMachine};
 use crate::membership::cluster_state::{ClusterState, Inheritance};
 
-/// Everything that entries change: the state machine, and the replica's own part.
+/// The replicated state: the state machine, and the replica's own metadata.
 #[derive(Clone, Debug)]
 pub struct State<M> {
     pub(crate) machine: M,
@@ -49,7 +49,7 @@ impl<M: StateMachine> State<M> {
         })
     }
 
-    /// A state as if entries up to `applied_index` had made `machine`.
+    /// Wraps a `machine` that reflects the entries up to `applied_index`.
     pub fn new(machine: M, applied_index: Index) -> State<M> {
         State {
             machine,
@@ -86,7 +86,7 @@ impl<M: StateMachine> State<M> {
         self.cluster.older_state::<M>().is_some() || is_unknown && M::state_shape().is_known()
     }
 
-    /// Has the machine write its state, or the changes after a cursor, as it does for a checkpoint.
+    /// Saves the machine's state, or its changes after a cursor, as for a checkpoint.
     pub fn save_machine(&self, since: Option<u128>, out: &mut dyn Write) -> io::Result<()> {
         let mut out = SnapshotWriter::new(out, self.feature_level());
         out.older = self.cluster.older_state::<M>();

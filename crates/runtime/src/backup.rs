@@ -43,7 +43,7 @@ pub struct BackupInfo {
     pub state_machine: String,
 }
 
-/// Why a backup is incomplete. What was written of it cannot be restored.
+/// Why a backup failed. The partial output cannot be restored.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BackupError {
@@ -105,7 +105,7 @@ impl<M: StateMachine> Member<M> {
         Ok(CheckpointReader { member: self, min_index, offset: 0, hold: Arc::new(()), _turn: turn })
     }
 
-    /// Applied entries from `first` on, about a mebibyte at most. There may be none for the moment. None if they were compacted.
+    /// Reads applied entries from `first` on, up to about 1 MiB. The result may be empty. Returns `None` if they were compacted.
     #[doc(hidden)]
     pub async fn read_log(&self, first: Index, last: Index) -> Result<Option<Vec<Entry>>, Failure> {
         self.request(|reply| Request::Entries(Box::new(EntriesRequest { first, last, reply }))).await
@@ -119,7 +119,7 @@ impl<M: StateMachine> Member<M> {
     }
 }
 
-/// The chunks of a checkpoint, which is kept as long as this is.
+/// Reads a checkpoint in chunks. The checkpoint is retained until the reader is dropped.
 #[doc(hidden)]
 pub struct CheckpointReader<'a, M: StateMachine> {
     member: &'a Member<M>,
@@ -130,7 +130,7 @@ pub struct CheckpointReader<'a, M: StateMachine> {
 }
 
 impl<M: StateMachine> CheckpointReader<'_, M> {
-    /// The next chunk, and what the checkpoint stands for.
+    /// Returns the checkpoint's metadata and its next chunk.
     pub async fn next(&mut self) -> Result<(Snapshot, SnapshotChunk), BackupError> {
         let (min_index, offset, hold) = (self.min_index, self.offset, Arc::downgrade(&self.hold));
         let request = |reply| Request::Chunk(Box::new(ChunkRequest { min_index, offset, hold, reply }));

@@ -10,7 +10,7 @@ use tenure_replica::identity::IdentityFault;
 use tenure_replica::{Failure, IdentityError, RecoveryError};
 use tenure_wal::WalError;
 
-/// Why a proposal has no output.
+/// Why a proposal failed, or has an unknown outcome.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ProposeError {
     /// The command was not applied, and never will be. It is safe to propose it again.
@@ -75,7 +75,7 @@ pub enum OptionsError {
         /// The address.
         url: String,
     },
-    /// It cannot be parsed.
+    /// The initial cluster cannot be parsed.
     #[error("Options::initial_cluster: {0}")]
     InitialCluster(String),
     /// A value is out of its range.
@@ -124,7 +124,7 @@ pub enum StartError {
         /// The data directory.
         data_dir: PathBuf,
     },
-    /// A restore has begun in the directory, and its state is not there.
+    /// A restore into the directory was started, but did not finish.
     #[error(
         "the restore of a snapshot into {data_dir} is incomplete: delete that directory, and restore again"
     )]
@@ -154,7 +154,7 @@ pub enum StartError {
         /// The system's error.
         r#source: io::Error,
     },
-    /// The system provides no more threads or randomness.
+    /// An operating system resource, such as a thread, is unavailable.
     #[error("{what}: {source}")]
     Io {
         /// The operation.
@@ -171,7 +171,7 @@ pub enum StartError {
     /// The cluster that is to be joined does not know this member, or cannot be asked.
     #[error("{0}")]
     Join(String),
-    /// The cluster has not lost these members.
+    /// A new cluster cannot be forced, because other members are still running.
     #[error(
         "Options::forces_new_cluster is for a cluster whose majority is lost for good, but there is {members}. A member that is not \
          to be part of the new cluster must be stopped first, and its data directory emptied"
@@ -180,15 +180,15 @@ pub enum StartError {
         /// Their names and addresses.
         members: String,
     },
-    /// An earlier start has found that the data directory must not act as its member.
+    /// An earlier start found that the data directory is no longer valid for its member.
     #[error("{fault}. (An earlier start on {data_dir} detected this.)")]
     Refused {
-        /// What it has found.
+        /// The fault that was found.
         fault: IdentityFault,
         /// The data directory.
         data_dir: PathBuf,
     },
-    /// The name and the peer URLs are those of another member than the directory's.
+    /// The configured name and peer URLs belong to a different member than the data directory does.
     #[error(
         "{data_dir} holds the data of member {owner}, but Options::name and Options::initial_advertise_peer_urls are those of member {named}. Start \
          each member on its own directory. If the data of {named} is lost, remove that member from the cluster, and add it again with \
@@ -199,12 +199,12 @@ pub enum StartError {
         data_dir: PathBuf,
         /// The name and the id of its member.
         owner: String,
-        /// Those of the member that the options describe.
+        /// The name and the id of the member that the options describe.
         named: String,
     },
 }
 
-/// Why a member that ran had to stop.
+/// Why a running member had to stop.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StopError {
@@ -217,7 +217,7 @@ pub enum StopError {
         /// The data directory.
         data_dir: PathBuf,
     },
-    /// A peer has shown that the data directory must not act as this member. It cannot be started again.
+    /// A peer has shown that the data directory is no longer valid for this member. It cannot be started again.
     #[error(transparent)]
     Refused(IdentityFault),
     /// The disk, the state machine or another essential part has failed. The text says what to do.

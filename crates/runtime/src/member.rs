@@ -103,7 +103,7 @@ impl<M: StateMachine> Member<M> {
         self.request(|reply| Request::ProposeIf(command, Box::new(conditions), reply)).await?
     }
 
-    /// Proposes a command that extends timers, and waits for no disk: see [`Replica::extend_timers`].
+    /// Proposes a command that extends timers, without waiting for a disk write: see [`Replica::extend_timers`].
     #[doc(hidden)]
     pub async fn extend_timers(&self, command: M::Command) -> Result<(), Failure> {
         self.query(|query| Request::ExtendTimers(command, query), |_| ()).await
@@ -148,7 +148,7 @@ impl<M: StateMachine> Member<M> {
         self.query(Request::Read, read).await
     }
 
-    /// Looks at the replica as it is, without asking other members. Its state machine is present.
+    /// Inspects the local replica without contacting other members. Its state machine is present.
     #[doc(hidden)]
     pub async fn inspect<T: Send + 'static>(
         &self,
@@ -176,7 +176,7 @@ impl<M: StateMachine> Member<M> {
         self.shared.identity
     }
 
-    /// The leader, now and later. The channel closes when the member stops.
+    /// Returns a channel with the current leader. It closes when the member stops.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.shared.leadership.clone()
     }
@@ -191,7 +191,7 @@ impl<M: StateMachine> Member<M> {
         self.shared.members.clone()
     }
 
-    /// A stream of the changes of both.
+    /// Returns a stream of leadership and membership changes.
     pub fn changes(&self) -> Changes {
         Changes::new(self.leadership(), self.shared.members.clone())
     }
@@ -215,7 +215,7 @@ impl<M: StateMachine> Member<M> {
         self.add(peer_url, Learner::Waits).await
     }
 
-    /// Makes a learner that has caught up a voter.
+    /// Promotes a learner that has caught up to a voter.
     ///
     /// # Errors
     ///
@@ -233,7 +233,7 @@ impl<M: StateMachine> Member<M> {
         self.change_members(MemberChange::Remove { id }, false, None).await
     }
 
-    /// Any membership change. With `force` it is made even if the reachable members would not be a quorum afterwards. The leader
+    /// Applies any membership change. With `force` it is made even if the reachable members would not be a quorum afterwards. The leader
     /// passes `credentials` to the state machine's `may_change_members`.
     #[doc(hidden)]
     pub async fn change_members(
@@ -272,7 +272,7 @@ impl<M: StateMachine> Member<M> {
         self.inspect(Replica::status).await
     }
 
-    /// Where it runs.
+    /// The [`Host`] on which this member runs.
     pub fn host(&self) -> &Host {
         &self.shared.host
     }

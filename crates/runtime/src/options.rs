@@ -68,9 +68,9 @@ pub struct Options {
     /// The longest that a follower waits for its leader; 1 s by default, and at least five heartbeat intervals. Requests time
     /// out after twice this, plus `request_timeout`.
     pub election_timeout: Duration,
-    /// See `election_timeout`; 5 s by default.
+    /// The base timeout of proposals and reads (see `election_timeout`); 5 s by default.
     pub request_timeout: Duration,
-    /// Whether a follower gives up sooner on a leader whose heartbeats were regular and have stopped.
+    /// Whether a follower starts an election early when regular heartbeats stop.
     pub suspects_silent_leader: bool,
     /// Whether a member that has just started waits only one or two heartbeat intervals for a leader.
     pub campaigns_at_start: bool,
@@ -106,7 +106,7 @@ pub struct Options {
     pub max_unknown_peers: usize,
     /// How many connections may be in their handshake; 64 by default.
     pub max_handshakes: usize,
-    /// Where it runs: on the operating system by default, or in a [simulation](crate::simulation).
+    /// Where the member runs: on the operating system by default, or in a [simulation](crate::simulation).
     pub host: Host,
 }
 
@@ -268,7 +268,7 @@ impl Options {
         self.host.exists(&self.data_dir.join(MEMBER_DIR).join(IDENTITY_FILE))
     }
 
-    /// The id that this member gets as one of the first members of a cluster, whatever the others are.
+    /// The id that this member gets as a founder. It does not depend on the other members.
     #[doc(hidden)]
     pub fn founder_id(&self) -> Result<NodeId, OptionsError> {
         Ok(initial_cluster::member_id(&self.advertised_urls()?, self.token()))

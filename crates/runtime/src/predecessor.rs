@@ -32,7 +32,7 @@ pub trait Predecessor<M: StateMachine>: Send + 'static {
     fn after_batch(&mut self, replica: &Replica<M>);
 }
 
-/// Why a member cannot go on following.
+/// Why a member cannot continue to follow the predecessor.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum PredecessorError {
     /// The predecessor has removed it from the cluster.

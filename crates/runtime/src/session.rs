@@ -9,7 +9,7 @@ use crate::member::Member;
 /// The pause before a request is repeated.
 const BACKOFF: Duration = Duration::from_millis(20);
 
-/// Why a command of a session has no output.
+/// Why a command in a session failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SessionError {
@@ -19,7 +19,7 @@ pub enum SessionError {
     /// The command was applied, once, but its output is not available: another release stored it, and this one cannot decode that.
     #[error("the command was applied, but its stored output cannot be decoded")]
     OutputLost,
-    /// Repeating it on this member would not help now. It may be repeated with the same numbers, also on another member.
+    /// Retrying on this member would not help now. The command may be retried with the same session and sequence number, on any member.
     #[error(transparent)]
     Failed(Failure),
 }

@@ -62,7 +62,7 @@ pub struct Recovered<M: StateMachine> {
 }
 
 impl<M: StateMachine> Recovered<M> {
-    /// The first step.
+    /// Binds the peer ports and recovers the data directory, without starting the member.
     pub async fn open(options: Options, machine: M) -> Result<Recovered<M>, StartError> {
         options.check()?;
         let urls = options.listen_urls()?;
@@ -89,7 +89,7 @@ impl<M: StateMachine> Recovered<M> {
         self.opened.started.unapplied_commands()
     }
 
-    /// Where it runs.
+    /// The [`Host`] on which the member runs.
     pub fn host(&self) -> &Host {
         &self.options.host
     }
@@ -119,7 +119,7 @@ impl<M: StateMachine> Recovered<M> {
         self.predecessor = Some(predecessor);
     }
 
-    /// The second step.
+    /// Starts the recovered member.
     pub fn start(self, observer: impl Observer<M>) -> Result<Member<M>, StartError> {
         self.spawn(Box::new(observer))
             .map_err(|source| StartError::Io { what: "cannot start a thread", source })

@@ -110,7 +110,7 @@ impl Cluster {
         self.machine(number).crash(Crash::Power);
     }
 
-    /// Cuts a member off from the founders, until [`heal`](Self::heal).
+    /// Partitions a member from the founders, until [`heal`](Self::heal).
     pub fn isolate(&self, number: u8) {
         for other in (0..self.size).filter(|&other| other != number) {
             self.simulation.cut(&self.machine(number), &self.machine(other));

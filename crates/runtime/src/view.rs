@@ -4,7 +4,7 @@ use tenure_raft::{Configuration, NodeId};
 use tenure_replica::MemberInfo;
 use tokio::sync::watch;
 
-/// The leader. It may be out of date: a deposed leader learns that up to an election timeout later.
+/// The leader as known to this member. It may be stale: a deposed leader finds out up to an election timeout later.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
 pub struct Leadership {
@@ -14,7 +14,7 @@ pub struct Leadership {
     pub raft_term: u64,
     /// Whether this member is the leader.
     pub is_leader: bool,
-    /// Whether this member has no vote.
+    /// Whether this member is a learner (non-voting).
     pub is_learner: bool,
 }
 
@@ -30,7 +30,7 @@ pub struct ClusterMember {
     pub peer_urls: Vec<String>,
     /// See [`Options::client_urls`](field@crate::Options::client_urls).
     pub client_urls: Vec<String>,
-    /// Whether it has no vote.
+    /// Whether it is a learner (non-voting).
     pub is_learner: bool,
 }
 
@@ -50,7 +50,7 @@ impl ClusterMember {
 pub enum Change {
     /// The leader or the term has changed.
     Leadership(Leadership),
-    /// These are the members now.
+    /// The membership has changed to this list.
     Members(Vec<ClusterMember>),
 }
 

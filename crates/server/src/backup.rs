@@ -41,7 +41,7 @@ pub struct Recovered {
 }
 
 impl Recovered {
-    /// Carries out a plan, below `work_dir`. It blocks.
+    /// Executes a plan, with temporary files in `work_dir`. Blocks the thread.
     pub async fn replay(
         archive: &Archive,
         mut plan: Plan,

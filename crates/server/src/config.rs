@@ -26,15 +26,15 @@ pub struct Config {
     pub name: String,
     /// Where it keeps its data.
     pub data_dir: PathBuf,
-    /// Another directory for its log.
+    /// A separate directory for the WAL.
     pub wal_dir: Option<PathBuf>,
     /// Where it listens for clients.
     pub listen_client_urls: Vec<Url>,
     /// Where it listens for the other members.
     pub listen_peer_urls: Vec<Url>,
-    /// Where it listens for HTTP and JSON alone. With one, `listen_client_urls` are for gRPC alone.
+    /// URLs for HTTP and JSON only. If set, `listen_client_urls` serve only gRPC.
     pub listen_client_http_urls: Vec<Url>,
-    /// Where it listens for scrapers and probes alone.
+    /// URLs for metrics and health probes only.
     pub listen_metrics_urls: Vec<Url>,
     /// Whether other processes may listen at the same TCP ports (`SO_REUSEPORT`).
     pub reuses_port: bool,
@@ -50,23 +50,23 @@ pub struct Config {
     /// Whether the cluster exists already and has added this member: then the member joins it instead of creating
     /// one.
     pub is_cluster_existing: bool,
-    /// Whether the member goes on as the only one of its cluster, because a majority is lost for good. It acts once.
+    /// Whether to restart as a one-member cluster after a permanent loss of quorum. Takes effect only once.
     pub forces_new_cluster: bool,
-    /// How many learners there may be that wait for a manual promotion.
+    /// The maximum number of learners awaiting manual promotion.
     pub max_learners: usize,
     /// How often a leader sends heartbeats, in milliseconds.
     pub heartbeat_interval_ms: u64,
     /// How long a follower waits for the leader, in milliseconds.
     pub election_timeout_ms: u64,
-    /// Whether a follower gives up sooner on a leader that was punctual and has fallen silent.
+    /// Whether a follower campaigns early when the leader's heartbeats were regular and then stop.
     pub suspects_silent_leader: bool,
     /// Whether a member that has just started waits only one or two heartbeat intervals for a leader.
     pub campaigns_at_start: bool,
     /// The largest request, in bytes.
     pub max_request_bytes: usize,
-    /// The most operations of a transaction.
+    /// The maximum number of operations in a transaction.
     pub max_txn_ops: usize,
-    /// How much the state may take; more puts are refused then. None for no limit.
+    /// The space quota, above which puts are refused. `None` for no limit.
     pub quota_bytes: Option<u64>,
     /// The memory that this member may use, in bytes; none for no limit.
     pub memory_budget_bytes: Option<u64>,
@@ -86,13 +86,13 @@ pub struct Config {
     pub client_tls: TlsSettings,
     /// The certificates of the port for members, and of this member when it connects to others.
     pub peer_tls: TlsSettings,
-    /// What both ports have in common.
+    /// TLS settings shared by the client and peer ports.
     pub tls_protocol: TlsProtocol,
-    /// Whether a client that shows no token is the user with its certificate's common name.
+    /// Whether a client without a token is authenticated by its certificate's common name.
     pub is_certificate_a_user: bool,
-    /// The web pages that may read answers over HTTP (`--cors`); all if there are none.
+    /// The origins that CORS allows (`--cors`); all if empty.
     pub cors: Vec<Url>,
-    /// The names by which a member without a certificate can be called over HTTP; all if there are none.
+    /// The `Host` headers accepted on HTTP requests without TLS; all if empty.
     pub host_whitelist: Vec<String>,
     /// Whether the port for clients also serves calls as JSON over HTTP.
     pub is_json_served: bool,
@@ -150,7 +150,7 @@ pub enum ConfigError {
         /// The heartbeat interval.
         heartbeat_interval_ms: u64,
     },
-    /// etcd's bound.
+    /// The election timeout exceeds etcd's limit.
     #[error("--election-timeout[{0}ms] is too long, and should be set less than 50000ms")]
     ElectionTooLong(u64),
     /// Such a request would be too large for a message between members, and for a write of the log.
@@ -164,7 +164,7 @@ pub enum ConfigError {
     /// Clients would be sent to an address where no server listens.
     #[error("--advertise-client-urls is required when --listen-client-urls is set explicitly")]
     NothingAdvertised,
-    /// The members of a new cluster come from two places.
+    /// More than one bootstrap or discovery flag is set.
     #[error(
         "multiple discovery or bootstrap flags are set. Choose one of \"initial-cluster\", \"discovery-endpoints\" or \
          \"discovery-srv\""
@@ -186,7 +186,7 @@ pub enum ConfigError {
     /// An encrypted metrics address without a certificate.
     #[error("client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url")]
     NoCertificateForMetrics,
-    /// A requirement of certificates that nobody would check.
+    /// A certificate requirement without CAs to verify it.
     #[error("--{flag} needs --{authorities}: without CAs, no certificate can be checked")]
     NoAuthority {
         /// The flag.
@@ -299,13 +299,13 @@ impl Config {
         self.layout().is_tenures() || self.layout().is_etcds()
     }
 
-    /// Whether the member has bootstrapped by mistake: a peer knows it with a former data directory, so it never starts again.
+    /// Whether the member was bootstrapped by mistake: a peer knows it by an earlier data directory, so it cannot start again.
     pub fn has_lost_data(&self) -> bool {
         let file = std::fs::read(self.data_dir.join(MEMBER_DIR).join(IDENTITY_FILE)).unwrap_or_default();
         MemberRecord::parse(&file).is_some_and(|record| record.has_lost_data())
     }
 
-    /// Renames the member's directories, so that it can begin again.
+    /// Renames the member's directories, so that it can start with empty ones.
     pub fn set_data_aside(&self) -> std::io::Result<()> {
         let suffix = format!("disowned-{}", std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());
         // The directory of the log may be a mount point. It comes first: the other one has the record.

@@ -1,4 +1,4 @@
-//! The library's messages name its options. An operator of the server knows them as flags.
+//! Replaces the library's option names in messages with the server's flag names.
 
 use std::borrow::Cow;
 

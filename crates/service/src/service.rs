@@ -131,7 +131,7 @@ impl Service {
         self.with_caller(self.is_auth_enabled().then(|| Arc::new(Caller::Member)))
     }
 
-    /// In whose name requests are made.
+    /// The caller on whose behalf requests are made.
     pub fn caller(&self) -> Option<&Caller> {
         self.caller.as_deref()
     }
@@ -343,7 +343,7 @@ impl Service {
         &self.shared.limits
     }
 
-    /// The leader, now and later.
+    /// A watch channel with the current leader.
     pub fn leadership(&self) -> &watch::Receiver<Leadership> {
         &self.shared.leadership
     }
@@ -353,7 +353,7 @@ impl Service {
         &self.shared.users
     }
 
-    /// Whether these are recent enough.
+    /// Whether this member's users are recent enough to authorize requests.
     pub fn auth_readiness(&self) -> &watch::Receiver<AuthReadiness> {
         &self.shared.auth_readiness
     }
@@ -383,7 +383,7 @@ impl Service {
         &self.shared.writes
     }
 
-    /// The limits on their connections.
+    /// The limits on client connections.
     pub fn connections(&self) -> &Connections {
         &self.shared.connections
     }

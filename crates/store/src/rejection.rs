@@ -13,7 +13,7 @@ pub enum Rejection {
     /// A key is empty.
     #[error("a key is empty")]
     EmptyKey,
-    /// The value or the lease of a missing key should be kept, or an operation of a transaction is unset.
+    /// `ignore_value` or `ignore_lease` is set for a missing key, or an operation of a transaction is unset.
     #[error("the key does not exist")]
     KeyNotFound,
     /// A value is given although the present one should be kept.
@@ -49,7 +49,7 @@ pub enum Rejection {
     /// The session does not exist, or has ended. Nothing was executed now; whether an earlier attempt was is unknown.
     #[error("the session does not exist")]
     SessionNotFound,
-    /// The serial number is 0, or the request is none that a session can repeat.
+    /// The serial number is 0, or the request is of a kind that sessions do not support.
     #[error("the serial number is 0, or the request cannot be repeated")]
     InvalidSerial,
     /// The session has made so many writes since that nothing is known of this one any more.
@@ -61,7 +61,7 @@ pub enum Rejection {
         /// The store's revision after it.
         revision: i64,
     },
-    /// It has to do with users.
+    /// An authentication, authorization or user management error.
     #[error("{0}")]
     User(UserRejection),
     /// An alarm says that a member has no space for more data.

@@ -152,7 +152,7 @@ impl Snapshot {
         Snapshot::new(state, self.time_us)
     }
 
-    /// Where the values are that records have by reference.
+    /// The storage of the values that records hold by reference.
     pub fn values(&self) -> &Values {
         &self.keys().values
     }
@@ -241,7 +241,7 @@ impl Snapshot {
         self.state.cluster().alarms().iter()
     }
 
-    /// What the cluster is to be downgraded to.
+    /// The target version of a downgrade in progress.
     pub fn downgrade(&self) -> Option<ApiVersion> {
         self.state.cluster().downgrade()
     }

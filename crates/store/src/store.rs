@@ -301,7 +301,7 @@ impl Store {
         self.state.cluster().alarms().iter()
     }
 
-    /// What the cluster is to be downgraded to.
+    /// The target version of a downgrade in progress.
     pub fn downgrade(&self) -> Option<ApiVersion> {
         self.state.cluster().downgrade()
     }
@@ -316,7 +316,7 @@ impl Store {
         self.state.keys().key_count()
     }
 
-    /// Where the values are that records have by reference.
+    /// The storage of the values that records hold by reference.
     pub fn values(&self) -> &Values {
         &self.state.keys().values
     }

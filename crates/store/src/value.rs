@@ -182,7 +182,7 @@ impl<T: Into<Bytes>> From<T> for Value {
     }
 }
 
-/// A value as a record has it.
+/// A borrowed view of a record's value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ValueView<'a> {
     /// Its bytes.
@@ -210,7 +210,7 @@ impl<'a> ValueView<'a> {
         self.len() == 0
     }
 
-    /// Its bytes, if they are here.
+    /// Its bytes, if they are in memory.
     pub fn bytes(self) -> Option<&'a [u8]> {
         if let ValueView::Loaded(bytes) = self { Some(bytes) } else { None }
     }

@@ -35,14 +35,14 @@ pub(crate) enum Command {
     /// Run one member of a cluster, with etcd's flags
     #[command(after_help = SERVE_ENVIRONMENT)]
     Serve(Box<ServeArguments>),
-    /// Run a cluster of three on this machine, to try things out
+    /// Run a local three-member cluster for development
     Dev(DevArguments),
     #[command(flatten)]
     Client(ClientCommand),
-    /// List and verify the continuous backup, and restore any moment from it
+    /// List and verify the continuous backup, and restore to a point in time
     #[command(subcommand)]
     Backup(crate::backup::BackupCommand),
-    /// Check a data directory of etcd before Tenure takes it over, clean up afterwards, or go back to etcd
+    /// Check an etcd data directory before a migration, clean up afterwards, or export back to etcd
     #[command(subcommand)]
     Migrate(crate::migrate::MigrateCommand),
     /// Save the readable data of a stopped member as a snapshot, and list the keys whose values are lost
@@ -53,18 +53,18 @@ pub(crate) enum Command {
     Console {
         #[command(flatten)]
         arguments: Box<ConsoleArguments>,
-        /// Where to browse the znodes, without credentials: HOST:PORT of ZooKeeper ports, separated by commas
+        /// ZooKeeper addresses (HOST:PORT) for browsing znodes without credentials, separated by commas
         #[arg(long, value_name = "ADDRESSES", value_delimiter = ',')]
         zookeeper: Vec<tenure_zookeeper::Address>,
     },
-    /// Measure servers of the etcd v3 API
+    /// Benchmark servers that implement the etcd v3 API
     #[command(subcommand)]
     #[cfg(feature = "bench")]
     Bench(tenure_bench::BenchCommand),
     /// Run the simulator: the server's code under crashes, partitions and power loss, from a seed
     #[cfg(feature = "lab")]
     Sim(crate::sim::SimArguments),
-    /// Open the laboratory: see each rule of Raft happen on the server's code, and break things
+    /// Open the laboratory: an interactive visualization of Raft on the server's code, with fault injection
     #[cfg(feature = "lab")]
     Lab(crate::lab::LabArguments),
     /// Print the completion script of a shell: `source <(tenure completions bash)`
@@ -75,7 +75,7 @@ pub(crate) enum Command {
     /// Write the man pages of all commands into a directory
     #[command(hide = true)]
     Man {
-        /// The directory, which is made if it is missing
+        /// The output directory; created if it does not exist
         directory: PathBuf,
     },
 }

@@ -9,7 +9,7 @@ use tenure_migrate::{EtcdLock, Layout, MigrateError};
 /// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum MigrateCommand {
-    /// Tell whether a data directory of etcd can be taken over, and what that needs; nothing is written
+    /// Check whether an etcd data directory can be migrated, and what that requires (read-only)
     Check {
         #[command(flatten)]
         directories: Directories,
@@ -17,18 +17,18 @@ pub(crate) enum MigrateCommand {
         #[arg(long, value_name = "COUNT", default_value_t = 1)]
         max_learners: usize,
     },
-    /// Write a data directory for etcd, with the same ids, from that of a stopped member
+    /// Export a stopped member's data as an etcd data directory with the same ids
     Export {
         #[command(flatten)]
         directories: Directories,
         /// The new data directory, which must be empty or missing
         #[arg(long, value_name = "DIR")]
         output: PathBuf,
-        /// Write it for the member of this name [default: the one whose directory is read]
+        /// Export for the member with this name [default: the owner of the source directory]
         #[arg(long, value_name = "NAME")]
         member: Option<String>,
     },
-    /// Remove the files of etcd that a take-over has kept; the member may be running
+    /// Remove the etcd files that a migration has kept; the member may be running
     Cleanup {
         #[command(flatten)]
         directories: Directories,

@@ -28,15 +28,15 @@ const DEFAULT_SEEDS: u64 = 100;
                         stops at the first that fails."
 )]
 pub(crate) struct SimArguments {
-    /// Play this seed
+    /// Run this seed
     #[arg(long, value_name = "N", conflicts_with_all = ["seeds", "from"])]
     seed: Option<u64>,
-    /// Check every state of a small scenario instead of playing seeds; `all` for all scenarios
+    /// Check every state of a small scenario instead of running seeds; `all` for all scenarios
     #[arg(long, value_name = "SCENARIO", exclusive = true)]
     exhaustive: Option<String>,
     #[command(flatten)]
     told: Told,
-    /// Play this many seeds, on all cores
+    /// Run this many seeds, on all cores
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     seeds: Option<u64>,
     /// Begin with this seed instead of a random one
@@ -72,13 +72,13 @@ struct Changes {
     /// The kind of plan that is drawn from the seed
     #[arg(long, value_enum, default_value_t = Mix::Swarm)]
     mix: Mix,
-    /// The number of members, whatever the seed says
+    /// Override the seed's number of members
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=15))]
     members: Option<u64>,
-    /// The duration of the phase with faults in seconds, whatever the seed says
+    /// Override the seed's duration of the fault phase, in seconds
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=86_400))]
     seconds: Option<u64>,
-    /// Override another number of the plan, with the names that --shrink prints; may be repeated
+    /// Override a parameter of the plan, by the name that --shrink prints; may be repeated
     #[arg(long = "set", value_name = "NAME=N")]
     settings: Vec<Setting>,
 }

@@ -95,7 +95,7 @@ enum ZkCommand {
         /// The znode
         #[arg(value_parser = path)]
         path: String,
-        /// Each is SCHEME:ID:PERMISSIONS, as in world:anyone:r or sasl:ann:cdrwa; auth::cdrwa stands for the identities of this command
+        /// ACL entries as SCHEME:ID:PERMISSIONS, such as world:anyone:r or sasl:ann:cdrwa; auth::cdrwa means this client's identities
         #[arg(required = true, value_name = "ENTRY")]
         entries: Vec<Permission>,
         /// Only if its ACL has this version

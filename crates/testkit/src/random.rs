@@ -12,7 +12,7 @@ pub struct Random(u64);
 pub const CERTAIN_PPM: u32 = 1_000_000;
 
 impl Random {
-    /// The generator of a seed.
+    /// Creates a generator from a seed.
     pub fn new(seed: u64) -> Random {
         Random(seed)
     }
@@ -23,7 +23,7 @@ impl Random {
         Random(self.next_u64())
     }
 
-    /// Any number.
+    /// A uniformly distributed number.
     #[inline]
     pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -47,13 +47,13 @@ impl Random {
         low + self.below(high - low + 1)
     }
 
-    /// Whether an event of this probability, in millionths, happens.
+    /// Returns true with the given probability, in parts per million.
     #[inline]
     pub fn chance(&mut self, ppm: u32) -> bool {
         ppm > 0 && self.below(u64::from(CERTAIN_PPM)) < u64::from(ppm)
     }
 
-    /// A random one of these.
+    /// Picks a random element.
     #[inline]
     pub fn pick<T: Copy>(&mut self, of: &[T]) -> T {
         of[self.below(of.len() as u64) as usize]

@@ -14,7 +14,7 @@ use crate::report::{Violation, diff};
 /// After every so many entries the reference is saved and loaded.
 const ROUND_TRIP_ENTRIES: u64 = 16;
 
-/// A state machine whose commands and outputs can be shown, and whose outputs can be compared. It is implemented for all of those.
+/// A state machine with `Debug` commands and outputs, and comparable outputs. Implemented automatically.
 pub trait Testable: StateMachine<Command: Debug, Output: PartialEq + Debug> {}
 
 impl<M: StateMachine<Command: Debug, Output: PartialEq + Debug>> Testable for M {}

@@ -2,7 +2,7 @@
 
 use std::fmt::Debug;
 
-/// What has happened in one or more runs.
+/// Statistics of one or more runs.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
 pub struct Report {

@@ -14,7 +14,7 @@ use x509_parser::prelude::{
 use crate::names::{Constraint, Name};
 use crate::public_key::{Algorithm, PublicKey};
 
-/// A certificate of version 1 or 3.
+/// An X.509 certificate of version 1 or 3.
 #[derive(Clone, Debug)]
 pub struct Certificate {
     pub(crate) der: Vec<u8>,
@@ -55,7 +55,7 @@ pub(crate) struct Extensions {
 }
 
 impl Certificate {
-    /// Parses DER. The error is a sentence.
+    /// Parses DER. The error is a human-readable message.
     pub fn parse(der: &[u8]) -> Result<Certificate, String> {
         let (rest, parsed) = X509Certificate::from_der(der)
             .map_err(|error| format!("it is not a valid certificate ({error})"))?;
@@ -86,14 +86,14 @@ impl Certificate {
         })
     }
 
-    /// The subject in the form of RFC 2253, as Java writes it: `CN=ann,O=Example`. ZooKeeper takes it for the identity of a client.
+    /// The subject in the form of RFC 2253, as Java writes it: `CN=ann,O=Example`. ZooKeeper uses it as the client's identity.
     pub fn distinguished_name(&self) -> String {
         let Ok((_, name)) = X509Name::from_der(&self.subject) else { return String::new() };
         let relative = name.iter().map(|names| names.iter().map(attribute).collect::<Vec<_>>().join("+"));
         relative.collect::<Vec<_>>().into_iter().rev().collect::<Vec<_>>().join(",")
     }
 
-    /// The common name of the subject, which etcd takes for the name of a user.
+    /// The common name of the subject, which etcd uses as the user name.
     pub fn common_name(&self) -> Option<&str> {
         self.common_name.as_deref()
     }
@@ -111,12 +111,12 @@ impl Certificate {
             .filter_map(|name| if let Name::Dns(name) = name { Some(&**name) } else { None })
     }
 
-    /// The IP addresses among them.
+    /// The IP addresses among the subject alternative names.
     pub fn addresses(&self) -> impl Iterator<Item = IpAddr> {
         self.extensions.names.iter().filter_map(|name| if let Name::Ip(ip) = name { Some(*ip) } else { None })
     }
 
-    /// Whether it is for this host name or IP address. The common name does not count.
+    /// Whether it is valid for this host name or IP address. The common name is ignored.
     pub fn is_for(&self, host: &str) -> bool {
         self.extensions.names.iter().any(|name| name.matches(host))
     }

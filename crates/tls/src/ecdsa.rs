@@ -2,7 +2,7 @@
 
 use x509_parser::asn1_rs::{FromDer, Integer, Sequence};
 
-/// The two numbers of a signature in DER, each with `width` bytes. None if it is malformed.
+/// Converts a DER signature to `r` followed by `s`, each of `width` bytes. None if it is malformed.
 pub fn to_fixed(der: &[u8], width: usize) -> Option<Vec<u8>> {
     let ([], sequence) = Sequence::from_der(der).ok()? else { return None };
     let (mut rest, mut fixed) = (&sequence.content[..], Vec::with_capacity(2 * width));
@@ -18,7 +18,7 @@ pub fn to_fixed(der: &[u8], width: usize) -> Option<Vec<u8>> {
     rest.is_empty().then_some(fixed)
 }
 
-/// The DER of two numbers of equal width, at most 120 bytes each.
+/// Encodes a fixed-width signature (`r` followed by `s`, at most 120 bytes each) as DER.
 pub fn to_der(fixed: &[u8]) -> Vec<u8> {
     assert!(fixed.len() <= 240, "the largest curve has 66 bytes");
     let (r, s) = fixed.split_at(fixed.len() / 2);

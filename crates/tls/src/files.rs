@@ -32,7 +32,7 @@ pub(crate) fn certificates(file: &Path) -> Result<Vec<Certificate>, TlsError> {
     if all.is_empty() { Err(TlsError::new(file, &"there is no PEM certificate in it")) } else { Ok(all) }
 }
 
-/// The first private key in a file, and its public half.
+/// The first private key in a file, and its public key.
 pub fn read_private_key(file: &Path) -> Result<(Arc<dyn SigningKey>, PublicKey), TlsError> {
     let text = String::from_utf8_lossy(&read(file)?).into_owned();
     let block = pem::blocks(&text).into_iter().find(|block| block.label.ends_with("PRIVATE KEY"));

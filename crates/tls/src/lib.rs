@@ -33,18 +33,18 @@ pub struct TlsError {
 }
 
 impl TlsError {
-    /// An error of a file.
+    /// An error about a file.
     pub fn new(file: &Path, why: &dyn Display) -> TlsError {
         TlsError::of_setting(&file.display().to_string(), &why.to_string())
     }
 
-    /// An error of a setting.
+    /// An error about a setting.
     pub fn of_setting(subject: &str, why: &str) -> TlsError {
         TlsError { subject: subject.to_owned(), why: why.to_owned() }
     }
 }
 
-/// The algorithms.
+/// The rustls crypto provider (aws-lc-rs).
 pub fn provider() -> CryptoProvider {
     aws_lc_rs::default_provider()
 }

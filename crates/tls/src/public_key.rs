@@ -97,7 +97,7 @@ impl Algorithm {
 }
 
 impl PublicKey {
-    /// Parses a `SubjectPublicKeyInfo` in DER. The error is a sentence.
+    /// Parses a `SubjectPublicKeyInfo` in DER. The error is a human-readable message.
     pub fn parse(der: &[u8]) -> Result<PublicKey, String> {
         let (_, info) =
             SubjectPublicKeyInfo::from_der(der).map_err(|_| "it is not a valid public key".to_owned())?;
@@ -130,12 +130,12 @@ impl PublicKey {
         Ok(PublicKey { kind: Kind::Rsa, bytes: der.to_vec() })
     }
 
-    /// Whether it is the kind of key that a scheme is for.
+    /// Whether this type of key can be used with a signature scheme.
     pub fn is_for(&self, scheme: SignatureScheme) -> bool {
         SCHEMES.iter().any(|&(known, _, kind)| (known, kind) == (scheme, self.kind))
     }
 
-    /// Whether this key [is for](Self::is_for) the scheme, and the signature is valid. One of ECDSA is in DER.
+    /// Whether this key [matches](Self::is_for) the scheme, and the signature is valid. ECDSA signatures are in DER.
     pub fn verifies(&self, scheme: SignatureScheme, message: &[u8], signature: &[u8]) -> bool {
         let algorithm = Algorithm::of_scheme(scheme).filter(|_| self.is_for(scheme));
         algorithm.is_some_and(|algorithm| self.has_signed(algorithm, message, signature))

@@ -22,7 +22,7 @@ static SYSTEM: LazyLock<Vec<Certificate>> = LazyLock::new(|| {
     found.iter().filter_map(|certificate| Certificate::parse(certificate).ok()).collect()
 });
 
-/// Whom a side of a connection trusts.
+/// Verifies the remote certificate of a connection against trusted CAs.
 #[derive(Debug)]
 pub struct Verifier {
     trust: Trust,
@@ -32,9 +32,9 @@ pub struct Verifier {
     hints: Vec<DistinguishedName>,
 }
 
-/// What a certificate needs besides a trusted CA.
+/// Additional checks on a certificate, besides its chain to a trusted CA.
 pub trait Policy: std::fmt::Debug + Send + Sync {
-    /// Checks the certificates that the other side has shown, its own first; an error is the reason in words.
+    /// Checks the presented certificate chain, leaf first. The error is a human-readable reason.
     fn check(&self, chain: &[CertificateDer<'_>]) -> Result<(), String>;
 }
 
@@ -58,7 +58,7 @@ impl Verifier {
         Verifier { trust: Trust::System, is_strict: false, policy: None, hints: Vec::new() }
     }
 
-    /// Accepts every certificate: the connection is encrypted, but the other side may be anybody.
+    /// Accepts every certificate: the connection is encrypted, but the other side is not authenticated.
     pub fn insecure() -> Verifier {
         Verifier { trust: Trust::Anybody, is_strict: false, policy: None, hints: Vec::new() }
     }
@@ -111,7 +111,7 @@ fn rejected(why: String) -> Error {
     CertificateError::Other(OtherError(Arc::new(Rejected(why)))).into()
 }
 
-/// The error of a handshake, with the reason as a sentence if a certificate was rejected.
+/// Gives a handshake error a human-readable reason if a certificate was rejected.
 pub fn in_words(error: io::Error) -> io::Error {
     match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(Error::InvalidCertificate(CertificateError::Other(why))) => {

@@ -59,7 +59,7 @@ pub struct Recovered {
     pub start: Position,
     /// The requested entries, contiguous; all of them if they begin at `start.index + 1`.
     pub entries: Vec<Record>,
-    /// Traces of a write that was never acknowledged, and was truncated.
+    /// The incomplete write that was truncated at the end of the log, if any.
     pub torn_tail: Option<TornTail>,
 }
 
@@ -70,7 +70,7 @@ pub struct TornTail {
     pub segment: PathBuf,
     /// Where the log was truncated.
     pub offset: u64,
-    /// How far the traces reach beyond that.
+    /// The number of bytes that were truncated.
     pub bytes_cut: u64,
 }
 

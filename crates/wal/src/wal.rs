@@ -306,7 +306,7 @@ impl<D: Disk> Wal<D> {
         self.retire_unneeded()
     }
 
-    /// Does up to `max_bytes` of the work for the next segment, and returns whether everything possible is done. To be
+    /// Preallocates up to `max_bytes` of the next segment, and returns whether everything possible is done. To be
     /// called when the disk is idle: otherwise the append that begins a segment does the work. A full disk is not an
     /// error here: there may be space again at that append.
     pub fn prepare(&mut self, max_bytes: u64) -> Result<bool, WalError> {
@@ -319,7 +319,7 @@ impl<D: Disk> Wal<D> {
         self.segments.lacks_space()
     }
 
-    /// Makes [`prepare`](Self::prepare) try again after a lack of space: something may have changed.
+    /// Makes [`prepare`](Self::prepare) retry after it ran out of space.
     pub fn try_again(&mut self) {
         self.segments.try_again();
     }

@@ -16,15 +16,15 @@ use crate::point::SettingError;
 /// No object is larger, so nothing larger is read.
 const MAX_OBJECT_BYTES: u64 = 128 << 20;
 
-/// A request to a bucket.
+/// The future of a request to a bucket.
 pub type Pending<'a, T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'a>>;
 
 /// A store of named objects. Names have letters, digits, hyphens and one slash.
 ///
-/// Little is expected of it. A request that has failed or was dropped may still take effect, at any later time. An object may be listed late,
-/// or while it is incomplete. Requests time out, and are repeated.
+/// Few guarantees are required. A failed or dropped request may still take effect at any later time. An object may be listed late,
+/// or while it is incomplete. The caller applies timeouts and retries.
 pub trait Bucket: Debug + Send + Sync + 'static {
-    /// Stores an object. If the name is used again, it is for the same bytes.
+    /// Stores an object. A name is only ever reused with the same contents.
     fn put<'a>(&'a self, name: &'a str, object: Bytes) -> Pending<'a, ()>;
 
     /// Reads an object. The error for a missing one has the kind [`NotFound`](io::ErrorKind::NotFound).

@@ -26,25 +26,25 @@ use tenure_ctl::stdout::tell;
 enum Output {
     /// As text
     Table,
-    /// As a table of a Markdown document
+    /// As a Markdown table
     Markdown,
-    /// As JSON: all that was measured
+    /// As JSON, with all measurements
     Json,
 }
 
 /// The arguments of `bench failover`.
 #[derive(Debug, Args)]
 pub struct FailoverArguments {
-    /// How often each fault is applied to the leader, each time a system is measured
+    /// Repetitions of each leader fault in a round
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     gaps: u32,
     /// An etcd server to compare with; without it only Tenure is measured
     #[arg(long, value_name = "PATH")]
     etcd_binary: Option<PathBuf>,
-    /// The Tenure to measure [default: this program]
+    /// Path of the Tenure binary [default: this program]
     #[arg(long, value_name = "PATH")]
     tenure_binary: Option<PathBuf>,
-    /// How often each system is started and measured, in turn
+    /// Number of rounds; each one starts and measures every system
     #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
     /// Delay each fsync by this much, to model a slower disk (needs strace)

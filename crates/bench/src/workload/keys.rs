@@ -7,11 +7,11 @@ use fastrand::Rng;
 /// How the keys are chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Distribution {
-    /// One after the other, in their order
+    /// In key order
     Sequential,
-    /// Each as often as any other, at random
+    /// Uniformly at random
     Uniform,
-    /// A few much more often than the others (Zipf's law): the second most frequent one half as often as the first
+    /// Skewed by Zipf's law: the second most frequent key is chosen half as often as the first
     Zipf,
 }
 

@@ -38,7 +38,7 @@ pub struct PutBack {
     /// Only create the keys that are missing, and keep newer values
     #[arg(long, requires = "prefix", conflicts_with = "prune")]
     only_missing: bool,
-    /// Also delete the keys that did not exist then
+    /// Also delete keys that did not exist at the restore point
     #[arg(long, requires = "prefix")]
     prune: bool,
 }

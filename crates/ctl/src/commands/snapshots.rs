@@ -23,7 +23,7 @@ use crate::{Failure, exit, print};
 /// Arguments of `snapshot save`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct SaveArguments {
-    /// The file to write; one of that name is replaced when the snapshot is complete
+    /// The file to write; an existing file is replaced when the snapshot is complete
     #[arg(value_name = "FILE")]
     file: PathBuf,
 }

@@ -80,7 +80,7 @@ struct Pinned {
     since: u64,
 }
 
-/// What a connection holds.
+/// The resource usage of a connection.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Usage {
     /// The requests without a response.
@@ -150,7 +150,7 @@ impl<T> Processor<T> {
         self.connections.get(&id)?.session
     }
 
-    /// What a connection holds.
+    /// The resource usage of a connection.
     pub fn usage(&self, id: u64) -> Usage {
         self.connections.get(&id).map_or(Usage { is_closed: true, ..Usage::default() }, |connection| Usage {
             requests: connection.queue.len(),

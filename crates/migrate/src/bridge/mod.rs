@@ -97,7 +97,7 @@ impl Bridge {
         self.update_switch(now, replica);
     }
 
-    /// There is evidence that this etcd's keys are wrong; or against none any more.
+    /// Marks an etcd member whose keys appear to be wrong, or clears the mark.
     pub fn set_suspect(&mut self, suspect: Option<NodeId>) {
         self.suspect = suspect;
     }

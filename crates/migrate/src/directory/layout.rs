@@ -33,13 +33,13 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// Those of a data directory, and of `--wal-dir`.
+    /// The paths for a data directory and `--wal-dir`.
     pub fn new(data_dir: &Path, wal_dir: Option<&Path>) -> Layout {
         let log_dir = wal_dir.map_or_else(|| data_dir.join(MEMBER_DIR).join(LOG_DIR), Path::to_owned);
         Layout { data_dir: data_dir.to_owned(), log_dir }
     }
 
-    /// Those of a member with these options.
+    /// The paths for a member with these options.
     pub fn of(options: &Options) -> Layout {
         Layout::new(&options.data_dir, options.log_dir.as_deref())
     }

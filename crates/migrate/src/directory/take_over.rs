@@ -83,7 +83,7 @@ pub(crate) fn convert(
     Ok(())
 }
 
-/// Finishes what the last run has left: installs a snapshot that it has accepted from etcd's leader.
+/// Installs a snapshot that the previous run accepted from the etcd leader.
 pub fn finish_snapshot(options: &Options) -> Result<(), MigrateError> {
     let layout = Layout::of(options);
     layout.finish()?;

@@ -60,7 +60,7 @@ pub(crate) fn hex(id: NodeId) -> String {
 }
 
 impl Members {
-    /// Those of a configuration.
+    /// The members of a Raft configuration.
     pub fn of(configuration: &Configuration) -> Members {
         let member = |id| {
             (id, Member { info: MemberInfo::of(configuration, id), is_learner: !configuration.is_voter(id) })

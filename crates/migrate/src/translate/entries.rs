@@ -38,7 +38,7 @@ impl Default for Rules {
 }
 
 impl Rules {
-    /// Those of an etcd with the same flags.
+    /// The rules of an etcd member with the same flags.
     pub fn of(options: &Options) -> Rules {
         // One and a half election timeouts, in whole heartbeat intervals, rounded up to seconds.
         let heartbeat_ms = options.heartbeat_interval.as_millis().max(1);

@@ -28,7 +28,7 @@ pub use crate::stream::Stream;
 pub use crate::tls_settings::{TlsProtocol, TlsSettings};
 use crate::url::Url;
 
-/// One of the two ports: how it is encrypted, and how this member connects to such ports of others.
+/// The TLS configuration of the client or the peer port, for accepted and outgoing connections.
 pub struct Tls {
     settings: TlsSettings,
     protocol: TlsProtocol,
@@ -53,7 +53,7 @@ struct Contents {
 }
 
 impl Tls {
-    /// The certificates for a port at these addresses. A port without any can still connect to servers that ask for none.
+    /// Loads the certificates for a port with these URLs. Without any, it can still connect to servers that require no client certificate.
     pub fn for_urls(
         settings: &TlsSettings,
         protocol: &TlsProtocol,
@@ -116,7 +116,7 @@ impl Tls {
         loaded.contents.clone()
     }
 
-    /// The server's side of a handshake.
+    /// Performs the server side of a TLS handshake.
     pub async fn accept(&self, stream: Socket) -> io::Result<Stream> {
         let server = self.contents().server.clone();
         let server = server.ok_or_else(|| io::Error::other("this member has no certificate"))?;

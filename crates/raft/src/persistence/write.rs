@@ -40,7 +40,7 @@ pub struct Write {
 }
 
 impl Write {
-    /// One write in place of this one and `next`, which must be the next request after it. The result on the disk is
+    /// Merges this write with `next`, which must be the next request after it. The result on the disk is
     /// the same as that of the two writes in order. Only the merged write's own token is reported.
     ///
     /// If `next` begins a new term, the messages of earlier terms are dropped. They may acknowledge entries that `next`

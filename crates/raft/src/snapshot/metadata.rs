@@ -23,7 +23,7 @@ pub struct Snapshot {
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct SnapshotChunk {
-    /// Only what lies above this index is sent, because the receiver has a snapshot of its own up to there. Zero:
+    /// Only the changes after this index are sent, because the receiver has a snapshot of its own up to there. Zero:
     /// everything is sent.
     pub above: Index,
     /// Where the chunk begins in the sent data, in bytes.
@@ -35,7 +35,7 @@ pub struct SnapshotChunk {
 }
 
 impl SnapshotChunk {
-    /// Whether it has no data, and only asks how far the receiver has come.
+    /// Whether this is an empty probe for the receiver's offset.
     pub fn is_question(&self) -> bool {
         self.data.is_empty() && !self.done
     }

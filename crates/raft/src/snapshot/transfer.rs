@@ -14,9 +14,9 @@ use crate::{
     Snapshot, SnapshotChunk, SnapshotReply, Time,
 };
 
-/// The caller's snapshots and the log behind them.
+/// Local snapshots and log compaction.
 impl Node {
-    /// The caller has a durable snapshot of the state that matches `snapshot`, as
+    /// Reports that the caller has a durable snapshot of the state that matches `snapshot`, as
     /// [`RaftLog::applied_snapshot`](crate::RaftLog::applied_snapshot) returned it when the state was copied. The
     /// caller must be able to send it until it reports a newer one.
     pub fn on_snapshot_taken(&mut self, now: Time, snapshot: Snapshot) {
@@ -37,8 +37,8 @@ impl Node {
         }
     }
 
-    /// Whether transfers that begin from now on are of a whole snapshot, because this server's own may be wrong. Otherwise it is sent
-    /// only [what lies above](SnapshotChunk::above) its own.
+    /// Sets whether future transfers to this server must be full snapshots, because its own may be corrupt. Otherwise it receives
+    /// only [the changes since](SnapshotChunk::above) its own snapshot.
     pub fn require_whole_snapshots(&mut self, is_required: bool) {
         self.requires_whole_snapshots = is_required;
     }
@@ -123,7 +123,7 @@ impl Replication<'_> {
 
 /// Data that the caller has read for a follower.
 impl Node {
-    /// A chunk that [`Effect::LoadSnapshotChunk`] requested; it belongs to `snapshot`.
+    /// Supplies a chunk that [`Effect::LoadSnapshotChunk`] requested; it belongs to `snapshot`.
     pub fn on_snapshot_chunk_loaded(
         &mut self,
         now: Time,
@@ -137,7 +137,7 @@ impl Node {
         }
     }
 
-    /// The snapshot of a requested chunk is gone: the follower is sent the newest one instead. If the newest one itself
+    /// Reports that the snapshot of a requested chunk is gone: the follower is sent the newest one instead. If the newest one itself
     /// cannot be read now, the chunk is requested again when the follower has replied to any message.
     pub fn on_snapshot_unavailable(&mut self, now: Time, to: NodeId, last_included: EntryId) {
         self.observe(now);
@@ -193,7 +193,7 @@ impl Node {
         self.send(leader_id, Message::InstallSnapshotReply { last_included, reply });
     }
 
-    /// The caller has stored a chunk that [`Effect::StoreSnapshotChunk`] brought: the oldest that was not stored yet.
+    /// Reports that the oldest outstanding [`Effect::StoreSnapshotChunk`] has completed.
     pub fn on_snapshot_chunk_stored(&mut self, now: Time, last_included: EntryId) {
         self.observe(now);
         let Some(incoming) = arriving(&mut self.incoming, last_included) else { return };
@@ -237,9 +237,9 @@ impl Node {
         }
     }
 
-    /// The received data was damaged, or (instead of [`Node::on_snapshot_chunk_stored`]) a chunk could not be stored:
+    /// Reports that the received data was corrupt, or (instead of [`Node::on_snapshot_chunk_stored`]) a chunk could not be stored:
     /// the transfer starts again. Not at once, because the damage may be on the leader's disk, which would send the
-    /// same data again. The leader asks when it has waited long enough for a reply.
+    /// same data again. The leader probes again after a timeout.
     pub fn on_snapshot_damaged(&mut self, now: Time, last_included: EntryId) {
         self.observe(now);
         if let Some(incoming) = arriving(&mut self.incoming, last_included)
@@ -249,7 +249,7 @@ impl Node {
         }
     }
 
-    /// The snapshot of [`Effect::InstallSnapshot`] is durable and has replaced the state and the whole log (paper §7:
+    /// Reports that the snapshot of [`Effect::InstallSnapshot`] is durable and has replaced the state and the whole log (paper §7:
     /// "the follower discards its entire log").
     ///
     /// After [`Node::pause_apply`] the log may [match](RaftLog::matches) the snapshot's last entry. Then the caller makes all

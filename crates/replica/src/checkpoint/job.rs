@@ -52,7 +52,7 @@ pub enum CheckpointJob<M> {
     },
     /// Reserve space for the next checkpoint.
     Reserve {
-        /// How much.
+        /// The number of bytes.
         bytes: u64,
     },
     /// Verify the next bytes of the newest checkpoint.
@@ -77,7 +77,7 @@ pub struct CheckpointOutcome<M> {
     pub state: Option<Box<State<M>>>,
 }
 
-/// What the checkpoints' worker has done.
+/// The result of a [`CheckpointJob`].
 #[derive(Clone, Debug)]
 pub enum CheckpointDone {
     /// The checkpoint is durable.
@@ -148,7 +148,7 @@ pub enum CheckpointDone {
     },
     /// The disk reserves this much space for the next checkpoint; less than requested, if there was no more.
     Reserved {
-        /// How much.
+        /// The number of bytes.
         bytes: u64,
     },
     /// A step of the scrub is done.

@@ -170,7 +170,7 @@ impl<D: Disk> CheckpointWorker<D> {
         remove_if_there(disk, RESERVE_FILE).map_err(fault("remove", disk.path_of(RESERVE_FILE)))
     }
 
-    /// Does a complete job. An error is final: the member must stop.
+    /// Runs a job to completion. An error is fatal: the member must stop.
     pub fn run<M: StateMachine>(
         &mut self,
         mut job: CheckpointJob<M>,

@@ -39,15 +39,15 @@ pub struct Incarnation {
     pub id: u64,
 }
 
-/// The state that a cluster began with.
+/// The initial state of a cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum InitialState {
-    /// That of a new state machine.
+    /// The state of a new state machine.
     #[default]
     Empty,
     /// A backup, with its id or the [hash](crate::StateMachine::state_hash) of its state.
     Restored(u64),
-    /// That of [another Raft implementation](crate::inherit).
+    /// The state of [another Raft implementation](crate::inherit).
     Inherited,
 }
 
@@ -61,7 +61,7 @@ impl InitialState {
         }
     }
 
-    /// The reverse. None for an unknown kind.
+    /// The inverse of `to_parts`. None for an unknown kind.
     pub fn from_parts(kind: u8, number: u64) -> Option<InitialState> {
         [InitialState::Empty, InitialState::Restored(number), InitialState::Inherited]
             .get(usize::from(kind))
@@ -102,7 +102,7 @@ impl HistoryId {
         NonZeroU64::new(bits).map(HistoryId)
     }
 
-    /// The reverse.
+    /// The inverse of `new`.
     pub fn bits(id: Option<HistoryId>) -> u64 {
         id.map_or(0, |id| id.0.get())
     }
@@ -127,7 +127,7 @@ impl HistoryId {
     }
 }
 
-/// What a member has seen of a peer.
+/// What a member has recorded about a peer, to detect a wiped or rolled-back data directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Pin {
     /// The id of its data directory.
@@ -151,7 +151,7 @@ pub struct Hello {
     pub incarnation: Incarnation,
     /// Its [`StateMachine::name`](crate::StateMachine::name).
     pub state_machine: String,
-    /// What its cluster began with.
+    /// The initial state of its cluster.
     pub initial_state: InitialState,
     /// The history of its log, once it knows it.
     pub history_id: Option<HistoryId>,

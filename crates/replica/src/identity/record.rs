@@ -34,7 +34,7 @@ pub struct MemberRecord {
     pub identity: Identity,
     /// The random ids of its latest starts. The last one has the number `identity.boot`.
     pub(crate) starts: Vec<u64>,
-    /// What its cluster began with.
+    /// The initial state of its cluster.
     pub initial_state: InitialState,
     /// The history of its log. A member that restarts without a quorum cannot learn that by applying the log.
     pub history_id: Option<HistoryId>,
@@ -44,7 +44,7 @@ pub struct MemberRecord {
     pub fault: Option<IdentityFault>,
     /// [`StateMachine::name`](crate::StateMachine::name).
     pub state_machine: String,
-    /// The settings that count only at the first start.
+    /// The settings that apply only at the first start.
     pub flags: BootstrapFlags,
     /// The first configuration of the cluster, which is in no log. Empty for a member that has joined.
     pub founders: Configuration,
@@ -162,7 +162,7 @@ impl MemberRecord {
         }
     }
 
-    /// Like [`save`](Self::save), for a member that runs. The reserve is for its next start, so only a fault may use it: a pin can wait.
+    /// Like [`save`](Self::save), for a running member. The reserved space is for the next start, so it is used only to record a fault.
     pub fn update<D: Disk>(&self, disk: &D) -> Result<(), IdentityError> {
         if self.fault.is_some() { self.save(disk) } else { self.replace(disk) }
     }

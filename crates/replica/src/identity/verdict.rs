@@ -30,7 +30,7 @@ pub enum Verdict {
     Accept,
     /// It closes the connection, and goes on.
     Refuse(Mismatch),
-    /// It stops for good.
+    /// It stops permanently.
     Stop(IdentityFault),
 }
 
@@ -43,9 +43,9 @@ pub enum Mismatch {
          directory, and as joining an existing cluster"
     )]
     Cluster {
-        /// This member's.
+        /// This member's cluster id.
         own: u64,
-        /// The peer's.
+        /// The peer's cluster id.
         peers: u64,
     },
     /// The peer expects another member at this address, or is this member itself.
@@ -80,18 +80,18 @@ pub enum Mismatch {
 const REPLACE: &str = "Otherwise remove this member from the cluster, empty its data directory and add it again. If the cluster has \
     no quorum, stop all members, and restart the one with the latest data with Options::forces_new_cluster";
 
-/// Why a data directory must never act as its member again. Each names the peer that has shown it.
+/// Why a data directory is permanently invalid for its member. Each variant names the peer that reported it.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum IdentityFault {
-    /// The member has acted from another directory.
+    /// The member has previously run with a different data directory.
     #[error(
         "this member has already been bootstrapped: member {:x} knows it with another data directory, so its disk was emptied or \
          replaced. If that directory still exists, start the member on it. {REPLACE}. To restore the whole cluster from a snapshot, \
          stop all of its old members first, and restore into new directories", .0.as_u64()
     )]
     Wiped(NodeId),
-    /// The directory lacks a start, or entries, that the member has had.
+    /// The directory is an older copy: it lacks a start, or entries, that a peer has seen.
     #[error(
         "the data directory of this member was put back to an older copy: member {:x} has seen it with later data. If that data \
          still exists, and this copy has never joined a quorum, start the member on it. {REPLACE}", .0.as_u64()
@@ -104,7 +104,7 @@ pub enum IdentityFault {
          with this member's data, stop all members, and restart it with Options::forces_new_cluster. {REPLACE}", .0.as_u64()
     )]
     OtherLog(NodeId),
-    /// The cluster goes on without the member.
+    /// The member was removed from the cluster.
     #[error(
         "the member has been permanently removed from the cluster, as member {:x} reports. To add it again, empty its data \
          directory, and start it with Options::joins_existing. If the cluster was forced from another member, this data may have writes that it lacks", .0.as_u64()
@@ -140,7 +140,7 @@ pub enum IdentityFault {
 }
 
 impl IdentityFault {
-    /// Whether the directory has data that the cluster has had, so that an operator may force a new cluster from it.
+    /// Whether the directory holds valid data of the cluster, so that an operator may force a new cluster from it.
     pub fn leaves_data(&self) -> bool {
         matches!(self, Self::RolledBack(_) | Self::OtherLog(_) | Self::Removed(_) | Self::SecondCluster(_))
     }

@@ -9,7 +9,7 @@ pub enum LogJob {
     Write {
         /// The term and vote, if they changed.
         hard_state: Option<HardState>,
-        /// Entries that follow each other.
+        /// Consecutive entries.
         entries: Vec<Entry>,
         /// The token to report when the write is durable.
         token: WriteToken,
@@ -35,16 +35,16 @@ pub enum LogJob {
         /// Its last entry.
         start: EntryId,
     },
-    /// Give up space that is not needed for the next segment: others need it.
+    /// Delete spare files that are not needed for the next segment, to free disk space.
     GiveUpSpares,
 }
 
-/// What the log's worker has done.
+/// The result of a [`LogJob`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LogDone {
     /// Everything up to this write is durable.
     Written(WriteToken),
-    /// Entries that were asked for; none if they are gone.
+    /// The requested entries; empty if they were compacted.
     Read {
         /// The follower.
         to: NodeId,
@@ -53,7 +53,7 @@ pub enum LogDone {
     },
     /// The log was compacted.
     Compacted,
-    /// The spare space was given up.
+    /// The spare files were deleted.
     GaveUpSpares,
     /// Sent without a request, when it changes: whether the disk has no space for the next segment.
     Space {

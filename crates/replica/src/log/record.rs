@@ -20,7 +20,7 @@ pub(crate) const MAX_MEMBERS: usize = 1024;
 /// More than a leader produces, and less than fits into the manifest of a checkpoint.
 const MAX_CONFIGURATION_BYTES: usize = 512 << 10;
 
-/// The bytes are not an entry.
+/// Why a log record cannot be decoded as an entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RecordError {
     /// A kind that this version does not know.
@@ -37,13 +37,13 @@ pub enum RecordError {
     Time,
 }
 
-/// The entry as the log keeps it.
+/// Encodes an entry as a log record.
 pub fn to_record(entry: &Entry) -> Record {
     let (kind, data) = to_parts(&entry.payload);
     Record { index: entry.id.index.0, term: entry.id.term.0, time: entry.time.0, kind, data }
 }
 
-/// The entry that the log kept.
+/// Decodes a log record as an entry.
 pub fn from_record(record: Record) -> Result<Entry, RecordError> {
     from_parts(record.index, record.term, record.time, record.kind, record.data)
 }

@@ -156,7 +156,7 @@ impl<D: Disk> LogWorker<D> {
         Ok(begun.done)
     }
 
-    /// Does a complete job; none if it waits for space.
+    /// Runs a job to completion. Returns `None` if it has to wait for disk space.
     pub fn run(&mut self, job: LogJob) -> Result<Option<LogDone>, WalError> {
         let begun = self.begin(job)?;
         begun.map(|begun| self.finish(begun)).transpose()

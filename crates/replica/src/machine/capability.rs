@@ -157,7 +157,7 @@ pub trait Space: StateMachine {
     }
 }
 
-/// What Tenure's own server needs of the cluster. It may change in any release.
+/// Hooks for Tenure's own server. They may change in any release.
 #[doc(hidden)]
 pub trait ClusterHooks: StateMachine {
     /// Applies an entry that has no command. It must be deterministic. With these hooks the members do not stop at a
@@ -170,7 +170,7 @@ pub trait ClusterHooks: StateMachine {
     /// Whether a leader accepts a command that another member has forwarded.
     fn is_valid(command: &Self::Command) -> bool;
 
-    /// What members compare if they have inherited their states from another system.
+    /// The digest that members compare after inheriting their states from another system.
     fn digest(&self) -> Digest;
 
     /// A command that a leader proposes at most once in its term, to make its quota part of the state.

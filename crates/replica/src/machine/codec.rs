@@ -30,7 +30,7 @@ pub trait Codec: Sized {
         Self::decode(bytes)
     }
 
-    /// What this type can decode, if that is known.
+    /// The schema that this type can decode, if known.
     #[doc(hidden)]
     fn shape() -> Shape {
         Shape::default()

@@ -38,14 +38,14 @@ impl Context<'_> {
     }
 }
 
-/// What an entry without a command means.
+/// The meaning of an entry without a command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ClusterEvent<'a> {
-    /// Only that time has passed.
+    /// No change, except that time has passed.
     NoOp,
     /// These members are removed from the cluster.
     Removed(&'a [NodeId]),
-    /// A quorum agrees on another hash than this member has. It stops.
+    /// This member's state hash differs from the one that a quorum agrees on. The member stops.
     Diverged(NodeId),
     /// The members' hashes differ, and no quorum agrees on one.
     Disagreement,
@@ -85,13 +85,13 @@ impl Notice {
 #[derive(Debug)]
 pub struct StateReplaced;
 
-/// A value that only waits to be dropped. A clone is empty.
+/// A value to be dropped later. A clone is empty.
 pub struct Garbage {
     _value: Box<dyn Send>,
 }
 
 impl Garbage {
-    /// Takes over a value.
+    /// Takes ownership of a value.
     pub fn new(value: impl Send + 'static) -> Garbage {
         Garbage { _value: Box::new(value) }
     }

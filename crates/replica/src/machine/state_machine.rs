@@ -101,7 +101,7 @@ pub trait StateMachine: Send + Sized + 'static {
         path.rsplit("::").next().unwrap_or(path).to_owned()
     }
 
-    /// What `load` can decode, if that is known. `serde_snapshots!` writes it.
+    /// The schema that `load` can decode, if known. `serde_snapshots!` implements it.
     #[doc(hidden)]
     fn state_shape() -> Shape {
         Shape::default()
@@ -152,7 +152,7 @@ pub(crate) struct OutputCodec<O> {
 }
 
 impl<M: StateMachine> Capabilities<M> {
-    /// None.
+    /// No optional capabilities.
     #[expect(clippy::new_without_default, reason = "it is needed in a constant")]
     pub const fn new() -> Self {
         Capabilities {
@@ -222,6 +222,6 @@ pub struct Digest {
     /// The hash of the part that is replaced only if a quorum agrees on another. Members that agree on it take the rest from one of
     /// them.
     pub data_hash: u64,
-    /// Of two versions of the rest that equally many members have, that with the higher rank is taken.
+    /// Breaks ties: if equally many members have each version of the rest, the one with the higher rank is chosen.
     pub rank: u64,
 }

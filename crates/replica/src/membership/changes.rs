@@ -26,10 +26,10 @@ use crate::membership::cluster_state::ClusterState;
 /// the manifest of every checkpoint.
 const MAX_CONTEXT_BYTES: usize = 256 << 10;
 
-/// The state that is wanted.
+/// A membership change, expressed as the desired state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum MemberChange {
-    /// There is a new member. It is a learner until it is promoted.
+    /// Add a member. It is a learner until it is promoted.
     Add {
         /// Its id, which no member ever had before.
         id: NodeId,
@@ -38,19 +38,19 @@ pub enum MemberChange {
         /// Whether the leader promotes it, and with how many votes.
         learner: Learner,
     },
-    /// A member is removed permanently.
+    /// Remove a member permanently.
     Remove {
         /// The member.
         id: NodeId,
     },
-    /// A member has new addresses.
+    /// Change a member's peer URLs.
     Update {
         /// The member.
         id: NodeId,
         /// The addresses for other members.
         peer_urls: Vec<String>,
     },
-    /// A learner that has caught up becomes a voter.
+    /// Promote a learner that has caught up to a voter.
     Promote {
         /// The learner.
         id: NodeId,
@@ -124,9 +124,9 @@ impl From<InvalidConfiguration> for ChangeRefusal {
 /// The leader's response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ChangeResponse {
-    /// The wanted state is reached, as of the entry at this index.
+    /// The change is in effect as of the entry at this index.
     Done(Index),
-    /// It is not reached, and this request will not change that.
+    /// The change was refused, and this request will never apply it.
     Refused(ChangeRefusal),
 }
 

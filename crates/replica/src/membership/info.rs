@@ -28,7 +28,7 @@ pub struct MemberInfo {
     pub client_urls: Vec<String>,
     /// The random id of the data directory that it first started from; none until then.
     pub directory_id: Option<u64>,
-    /// What its version understands; none until it has started for the first time.
+    /// The feature level that its release supports; none until it has started for the first time.
     pub feature_level: Option<FeatureLevel>,
     /// A checksum of the types of its version; none if they are encoded by hand.
     pub schema_hash: Option<NonZeroU32>,

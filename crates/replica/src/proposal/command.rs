@@ -39,9 +39,9 @@ const FIXED_BYTES: usize = 28;
 pub struct ProposalId {
     /// The member that took the request.
     pub member: NodeId,
-    /// The start of the member that the attempt belongs to.
+    /// The member's boot number.
     pub boot: u64,
-    /// The number of the attempt in that start.
+    /// The number of the attempt within that boot.
     pub attempt: u64,
 }
 
@@ -52,7 +52,7 @@ impl ProposalId {
     }
 }
 
-/// What must hold when a command is applied. Otherwise its entry changes nothing.
+/// Preconditions of a command. If they do not hold when it is applied, its entry has no effect.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Conditions {
     /// Its entry has this term.

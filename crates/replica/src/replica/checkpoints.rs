@@ -158,7 +158,7 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Has a checkpoint taken as soon as it would cover anything new.
+    /// Requests a checkpoint, which is taken as soon as it would cover a new entry.
     pub fn ask_for_checkpoint(&mut self) {
         self.checkpoint.ask();
     }
@@ -185,7 +185,7 @@ impl<M: StateMachine> Replica<M> {
         Some((self.slot.state()?.position()?, self.cluster_time()))
     }
 
-    /// How far the continuous backup reaches, as far as this member knows.
+    /// The progress of the continuous backup, as far as this member knows.
     pub fn archived(&self) -> Archived {
         self.archived
     }

@@ -53,7 +53,7 @@ impl<M: StateMachine> Replica<M> {
         self.upkeep.needs_checkpoint = true;
     }
 
-    /// Whether a checkpoint is wanted for the sake of files.
+    /// Whether a checkpoint is needed to maintain the state machine's files.
     pub fn needs_upkeep(&self) -> bool {
         self.upkeep.needs_checkpoint || self.slot.machine().is_some_and(M::CAPABILITIES.needs_snapshot)
     }

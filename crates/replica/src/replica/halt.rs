@@ -9,13 +9,13 @@ use crate::machine::StateMachine;
 /// Why a member must stop although no operation failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Halt {
-    /// Its data directory must not act as this member.
+    /// Its data directory is no longer valid for this member.
     #[error(transparent)]
     Identity(IdentityFault),
     /// It cannot execute an entry of a newer version.
     #[error(transparent)]
     NotUnderstood(NotUnderstood),
-    /// Its release does not fit the cluster.
+    /// Its release is incompatible with the cluster.
     #[error(transparent)]
     Incompatible(Incompatible),
     /// Its state differs from the others'.

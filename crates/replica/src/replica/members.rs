@@ -40,7 +40,7 @@ impl<M: StateMachine> Replica<M> {
         self.publication.info.as_ref()
     }
 
-    /// Takes a change of the members. Always answered by a [`Job::Reply`]. With `force` the change is made even if the
+    /// Requests a membership change. Always answered by a [`Job::Reply`]. With `force` the change is made even if the
     /// reachable members would not be a quorum afterwards. The leader passes `caller` to
     /// the state machine's `may_change_members`.
     pub fn change_members(

@@ -78,7 +78,7 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// A message that was to be sent was certainly not sent, and never will be.
+    /// Reports that a message was not sent, and never will be.
     pub fn on_not_sent(&mut self, now: Time, message: PeerMessage) {
         self.observe(now);
         match message {

@@ -111,7 +111,7 @@ impl<M: StateMachine> Replica<M> {
         self.peers.touch().insert(peer.from);
     }
 
-    /// Whether the start of the peer that this member has last connected to is on its disk.
+    /// Whether the pin for the peer's most recently connected boot is durable.
     pub fn is_pinned(&self, peer: NodeId) -> bool {
         ![&self.peers.unsaved, &self.peers.saving]
             .into_iter()

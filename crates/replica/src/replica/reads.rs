@@ -7,7 +7,7 @@ use crate::machine::StateMachine;
 use crate::request::{Failure, Reply, RequestId};
 
 impl<M: StateMachine> Replica<M> {
-    /// Takes a linearizable read. Always answered by a [`Job::Reply`](crate::Job::Reply).
+    /// Starts a linearizable read. Always answered by a [`Job::Reply`](crate::Job::Reply).
     pub fn read(&mut self, now: Time) -> RequestId {
         self.observe(now);
         let request = self.next_request();

@@ -9,7 +9,7 @@ use crate::machine::StateMachine;
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct ReplicaStatus {
-    /// Consensus.
+    /// The Raft status.
     pub raft: Status,
     /// The members as of the last applied entry, or of the last one in the log until the member has caught up.
     /// [`MemberInfo::of`](crate::MemberInfo::of) reads what is known about each.
@@ -20,7 +20,7 @@ pub struct ReplicaStatus {
     pub lags: Vec<Lag>,
     /// See [`Space::size_bytes`](crate::capability::Space::size_bytes).
     pub state_bytes: u64,
-    /// How much the state may take.
+    /// The quota on the size of the state, in bytes.
     pub quota_bytes: Option<u64>,
     /// The size of the entries that are in memory.
     pub recent_log_bytes: usize,
@@ -34,12 +34,12 @@ pub struct ReplicaStatus {
     pub pending_reads: usize,
 }
 
-/// What a follower lacks of the leader's log.
+/// A follower's replication lag.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Lag {
     /// The follower.
     pub follower: NodeId,
-    /// How many entries.
+    /// The number of entries that it lacks.
     pub entries: u64,
     /// The approximate size of those that the leader has applied, and still has in its log.
     pub bytes: u64,
@@ -64,7 +64,7 @@ impl<M: StateMachine> Replica<M> {
         );
     }
 
-    /// How much the state takes of what is allowed, in percent; none without a limit.
+    /// The size of the state as a percentage of the quota; none without a quota.
     pub fn quota_percent(&self) -> Option<u64> {
         let quota = self.options.quota_bytes?;
         Some(self.slot.size_bytes().saturating_mul(100) / quota.max(1))

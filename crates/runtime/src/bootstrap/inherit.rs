@@ -42,7 +42,7 @@ pub struct InheritedMember {
     pub contacts: BTreeMap<NodeId, MemberInfo>,
 }
 
-/// Gives the directory its identity. The member is then started as usual, with a [`Predecessor`](crate::unstable::Predecessor).
+/// Writes the data directory's identity. The member is then started as usual, with a [`Predecessor`](crate::unstable::Predecessor).
 pub fn claim<M: StateMachine>(options: &Options, inherited: InheritedMember) -> Result<(), StartError> {
     let InheritedMember { cluster_id, member_id, configuration, contacts } = inherited;
     let directories = Directories::of(options);
@@ -56,7 +56,7 @@ pub fn claim<M: StateMachine>(options: &Options, inherited: InheritedMember) -> 
     Ok(record.save(&disk)?)
 }
 
-/// What a stopped member has.
+/// The data of a stopped member.
 pub struct Stopped<M> {
     /// Its ids.
     pub identity: Identity,
@@ -66,7 +66,7 @@ pub struct Stopped<M> {
     pub configuration: Configuration,
     /// The last entry.
     pub last: EntryId,
-    /// Whether that is still an entry of the predecessor, or the inherited state may not be the cluster's.
+    /// Whether the last entry is still the predecessor's, or the inherited state is not yet settled.
     pub follows_predecessor: bool,
 }
 

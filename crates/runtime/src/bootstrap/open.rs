@@ -81,7 +81,7 @@ pub async fn restore_state<M: StateMachine>(
     Ok(begin_with(checkpoint_disk, machine, term, founders)?)
 }
 
-/// Makes all of a restored data directory but its checkpoint. Returns where that belongs, and the members.
+/// Creates a restored data directory, except for its checkpoint. Returns the location for the checkpoint, and the members.
 pub async fn prepare_restore<M: StateMachine>(
     options: &Options,
     initial_state: InitialState,

@@ -31,7 +31,7 @@ pub type ThreadWork = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
 
 /// Where a member runs: on the operating system, which is the default, or in a [simulation](crate::simulation).
 ///
-/// A service that uses its member's host for these things, and tokio's clock for all others, can be simulated with it.
+/// A service can be simulated with its member if it uses this host for I/O, threads, randomness and wall time, and tokio for timers.
 #[derive(Clone, Default)]
 pub struct Host {
     process: Option<Process>,
@@ -101,7 +101,7 @@ impl Host {
         Host { process: Some(machine.spawn()), ..Host::default() }
     }
 
-    /// The same host, whose member dials and accepts its connections by `transport`.
+    /// Makes the member dial and accept peer connections through `transport`.
     #[must_use]
     pub fn with_transport(self, transport: impl Transport) -> Host {
         Host { transport: Some(Arc::new(transport)), ..self }
@@ -125,7 +125,7 @@ impl Host {
         self.process.is_some()
     }
 
-    /// Random bytes. Those of the operating system are fit for keys; simulated ones follow from the seed.
+    /// Returns random bytes: cryptographically secure on the operating system, derived from the seed in a simulation.
     pub fn random_bytes<const N: usize>(&self) -> [u8; N] {
         let mut bytes = [0; N];
         match &self.process {
@@ -140,7 +140,7 @@ impl Host {
         u64::from_le_bytes(self.random_bytes())
     }
 
-    /// The time of day, since 1970. It may jump.
+    /// The wall-clock time since the Unix epoch. It is not monotonic.
     pub fn unix_time(&self) -> Duration {
         self.process.as_ref().map_or_else(|| UNIX_EPOCH.elapsed().unwrap_or_default(), Process::unix_time)
     }
@@ -214,7 +214,7 @@ impl Host {
         Ok(())
     }
 
-    /// Runs a future that blocks, on one of tokio's threads for that. It is cancelled at its next `await` if this one is dropped.
+    /// Runs a blocking future on tokio's blocking pool. It is cancelled at its next `await` if the returned future is dropped.
     #[doc(hidden)]
     pub async fn off_thread<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> T {
         if self.is_simulated() {
@@ -231,7 +231,7 @@ impl Host {
         joined.unwrap_or_else(|error| resume_unwind(error.into_panic())).expect("it is awaited")
     }
 
-    /// The time that a simulated disk takes for a job. A real one has taken its time in the system call.
+    /// Waits for the latency of a simulated disk. Returns immediately on a real host.
     #[doc(hidden)]
     pub async fn disk_latency(&self) {
         if let Some(process) = &self.process {

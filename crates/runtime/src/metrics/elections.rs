@@ -9,14 +9,14 @@ const SOON_US: u64 = 100_000;
 
 type ByCause = Family<[(&'static str, &'static str); 1], Counter>;
 
-/// The counters, and what the event loop remembers to tell the causes apart.
+/// Metrics of elections and leader changes.
 #[derive(Clone, Default)]
 pub struct Elections {
-    /// The leaders that this member has seen.
+    /// The number of leader changes that this member has seen.
     pub leader_changes: Counter,
-    /// The elections that it has begun, by their cause.
+    /// The number of elections that it has started, by cause.
     pub campaigns: ByCause,
-    /// How often it has stopped leading, by the cause.
+    /// The number of times that it has stepped down, by cause.
     pub step_downs: ByCause,
     hint: Option<(Time, &'static str)>,
     /// Why this member asks for pre-votes, if it does. Only a transfer needs none.

@@ -5,7 +5,7 @@ mod peers;
 
 use std::time::Duration;
 
-/// The library whose types the metrics have.
+/// The metrics library, re-exported because its types appear in [`Metrics`].
 pub use prometheus_client;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
@@ -46,7 +46,7 @@ pub struct Metrics {
     pub snapshots_installed: Counter,
     /// Writes of the log that took a second or more.
     pub disk_stalls: Counter,
-    /// How long writes of the log take, with their sync.
+    /// The duration of log writes, including fsync.
     pub fsync_seconds: Histogram,
     /// How long snapshots take.
     pub snapshot_seconds: Histogram,
@@ -60,13 +60,13 @@ pub struct Metrics {
 pub struct ArchiveMetrics {
     /// When the uploader was started on this member, in microseconds since 1970; 0 if it was not.
     pub started_us: Gauge,
-    /// The newest moment that can be restored, in the same unit; 0 while none is known.
+    /// The latest restorable time, in the same unit; 0 while none is known.
     pub restorable_us: Gauge,
     /// The size of the objects that were uploaded.
     pub uploaded_bytes: Counter,
     /// Requests to the bucket that have failed.
     pub failures: Counter,
-    /// How often entries were lost to the backup, so that it had to begin again with a snapshot.
+    /// The number of gaps in the backup: entries were compacted before their upload, so it restarted from a snapshot.
     pub gaps: Counter,
 }
 
@@ -101,7 +101,7 @@ impl Metrics {
         }
     }
 
-    /// Registers all of them, with the prefix `raft_`.
+    /// Registers all metrics, with the prefix `raft_`.
     pub fn register(&self, registry: &mut Registry) {
         let (all, raft) = (self.clone(), registry.sub_registry_with_prefix("raft"));
         raft.register("has_leader", "Whether a leader is known", all.has_leader);
@@ -137,7 +137,7 @@ impl Metrics {
         raft.register("peer_round_trip_seconds", "From a heartbeat to its response", all.peers.round_trips);
     }
 
-    /// All of them in the OpenMetrics text format, for a program without a registry of its own.
+    /// Encodes all metrics in the OpenMetrics text format, for a program without a registry of its own.
     pub fn encode(&self) -> String {
         let (mut registry, mut text) = (Registry::default(), String::new());
         self.register(&mut registry);

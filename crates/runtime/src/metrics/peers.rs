@@ -14,7 +14,7 @@ fn hex(member: NodeId) -> String {
     format!("{:x}", member.as_u64())
 }
 
-/// The metrics of all peers. Only those that this member sends to have any, so unknown peers cannot add samples without end.
+/// Per-peer metrics. They exist only for peers that this member sends to, so unknown peers cannot cause unbounded cardinality.
 #[derive(Clone)]
 pub struct PeerMetrics {
     member: NodeId,

@@ -43,7 +43,7 @@ impl Simulation {
         self.0.change(|state| state.cuts.insert(sorted([first.address, second.address])));
     }
 
-    /// Ends all cuts.
+    /// Heals all network partitions.
     pub fn heal(&self) {
         self.0.change(|state| state.cuts.clear());
     }
@@ -53,7 +53,7 @@ impl Simulation {
         self.0.started.elapsed()
     }
 
-    /// A hash of the time, the ends and the length of every packet so far. Equal hashes show that a run has repeated another.
+    /// A hash of the time, endpoints and length of every packet so far. Equal hashes show that two runs were identical.
     pub fn trace_hash(&self) -> u64 {
         self.0.lock().trace_hash()
     }
@@ -97,7 +97,7 @@ impl Machine {
         self.change(|machine| machine.is_disk_stalled = is_stalled);
     }
 
-    /// Puts its time of day ahead of that of the simulation.
+    /// Sets how far its wall clock is ahead of the simulation's.
     pub fn set_clock_offset(&self, offset: Duration) {
         self.change(|machine| machine.clock_offset = offset);
     }

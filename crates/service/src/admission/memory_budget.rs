@@ -56,7 +56,7 @@ pub struct ClientId {
 }
 
 impl ClientId {
-    /// The client for whom this is called, or else the member itself.
+    /// The current client, or the member itself if there is none.
     pub fn current() -> ClientId {
         CURRENT_CLIENT.try_with(|client| client.origin).unwrap_or(ClientId { host: None, connection: 0 })
     }
@@ -83,7 +83,7 @@ pub fn unread() -> Result<Option<Reservation>, Error> {
     Ok(reserved)
 }
 
-/// How much is taken of something that has a limit.
+/// The usage of a limited resource.
 pub struct Usage {
     /// What is in use.
     pub used: usize,
@@ -244,7 +244,7 @@ impl Drop for Connection {
 }
 
 impl Client {
-    /// Calls a function in the name of the client.
+    /// Calls a function with this client as the current client.
     pub fn serve<T>(self: &Arc<Self>, work: impl FnOnce() -> T) -> T {
         CURRENT_CLIENT.sync_scope(self.clone(), work)
     }
@@ -290,7 +290,7 @@ impl Client {
     }
 }
 
-/// What was taken for one purpose; given back when it is dropped.
+/// Memory reserved for one purpose; released on drop.
 pub struct Reservation {
     client: Arc<Client>,
     bytes: AtomicUsize,
@@ -323,25 +323,25 @@ impl Reservation {
         self.client.all.stalls.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// For whom it was taken.
+    /// The client that owns the reservation.
     pub fn client(&self) -> &Arc<Client> {
         &self.client
     }
 
-    /// Takes this many more.
+    /// Grows the reservation by this many bytes.
     pub fn take(&self, bytes: usize) -> Result<(), Error> {
         self.client.take(bytes)?;
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
         Ok(())
     }
 
-    /// Returns this many of the taken ones.
+    /// Releases this many reserved bytes.
     pub fn release(&self, bytes: usize) {
         self.bytes.fetch_sub(bytes, Ordering::Relaxed);
         self.client.release(bytes);
     }
 
-    /// Takes or returns as many as are missing to this number.
+    /// Grows or shrinks the reservation to this size.
     pub fn set(&mut self, bytes: usize) -> Result<(), Error> {
         let before = *self.bytes.get_mut();
         if bytes > before {

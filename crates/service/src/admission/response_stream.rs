@@ -18,7 +18,7 @@ use crate::error::Error;
 /// How often a response that is not read is measured.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Something that is made in chunks.
+/// A response that is produced in chunks.
 pub trait Source: Send + 'static {
     /// One chunk.
     type Chunk: Send + 'static;

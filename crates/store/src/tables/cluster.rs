@@ -58,7 +58,7 @@ pub struct ApiVersion {
 /// Data about the cluster.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Cluster {
-    /// What the cluster is to be downgraded to.
+    /// The target version of a downgrade in progress.
     downgrade: Option<ApiVersion>,
     quota_bytes: Option<u64>,
     /// By member.
@@ -74,7 +74,7 @@ impl Cluster {
         &self.alarms
     }
 
-    /// What the cluster is to be downgraded to.
+    /// The target version of a downgrade in progress.
     pub(crate) fn downgrade(&self) -> Option<ApiVersion> {
         self.downgrade
     }

@@ -26,7 +26,7 @@ impl Events {
         list.iter().map(|event| WatchEvent::clone(event)).chain(of_view)
     }
 
-    /// The events, where they are in memory.
+    /// Iterates over the events without copying them.
     pub fn iter_borrowed(&self) -> impl Iterator<Item = EventRef<'_>> {
         let (list, view) = self.parts();
         let of_view = view.into_iter().flat_map(View::iter);

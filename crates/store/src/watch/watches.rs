@@ -62,7 +62,7 @@ impl Watches {
         self.queued_bytes
     }
 
-    /// What the watches of a stream take, without queued changes, in bytes.
+    /// The memory used by the watches of a stream, excluding queued changes, in bytes.
     pub fn watch_bytes(&self, stream: StreamId) -> usize {
         self.streams.get(&stream).map_or(0, Stream::watch_bytes)
     }

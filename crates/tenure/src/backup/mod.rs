@@ -26,35 +26,35 @@ use crate::stdout;
 /// `backup list|verify|log|restore`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
-    /// Show the ranges of time that can be restored
+    /// List the time ranges that can be restored
     List(Source),
-    /// Replay everything, and compare the hashes of the states with those that the cluster had
+    /// Replay the whole backup, and verify its state hashes
     Verify(Source),
-    /// Show who changed which keys when, to find the moment to restore
+    /// Show who changed which keys and when, to find a restore point
     Log {
         #[command(flatten)]
         source: Source,
-        /// Only the keys that begin with this
+        /// Only keys with this prefix
         #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]
         prefix: OsString,
-        /// Only changes from this time on, such as 2026-12-28T14:05:00Z [default: all that the backup has]
+        /// Only changes since this time, such as 2026-12-28T14:05:00Z [default: all]
         #[arg(long, value_name = "TIME")]
         from: Option<Timestamp>,
     },
-    /// Restore a moment: to a new data directory, to a snapshot file, or some keys into the running cluster
+    /// Point-in-time restore: to a new data directory, to a snapshot file, or a key prefix into the running cluster
     Restore(Box<RestoreArguments>),
 }
 
 /// The options of all these commands.
 #[derive(Debug, Args)]
 pub(crate) struct Source {
-    /// The backup, as given to `serve`
+    /// The backup URL, as given to `serve`
     #[arg(long, value_name = "URL", env = "TENURE_BACKUP_URL")]
     backup_url: String,
-    /// The file with its keys, if it is encrypted
+    /// File with the encryption keys, if the backup is encrypted
     #[arg(long, value_name = "FILE", env = "TENURE_BACKUP_KEY_FILE")]
     backup_key_file: Option<PathBuf>,
-    /// Only this timeline. Each restore and each forced new cluster begins one
+    /// Use only this timeline. Each restore and each --force-new-cluster starts a new one
     #[arg(long, value_name = "ID")]
     timeline: Option<Timeline>,
     /// Where a replay keeps its temporary files, which are up to twice as large as the state [default: beside the output, or else $TMPDIR]

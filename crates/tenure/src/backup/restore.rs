@@ -24,7 +24,7 @@ const PAGE_KEYS: i64 = 256;
 #[command(group = ArgGroup::new("of_keys").multiple(true).args(["apply", "only_missing", "prune"]).conflicts_with_all(["data_dir", "output"]))]
 #[command(group = ArgGroup::new("of_member").multiple(true).args(["keep_revisions", "wal_dir", "initial_cluster"]).conflicts_with_all(["prefix", "output"]))]
 pub(crate) struct RestoreArguments {
-    /// A time like 2026-12-28T14:05:00Z, a revision, `latest`, or TIMELINE@INDEX as an earlier restore has printed it
+    /// A time like 2026-12-28T14:05:00Z, a revision, `latest`, or TIMELINE@INDEX as printed by an earlier restore
     #[arg(long, value_name = "TARGET", value_parser = target)]
     to: Target,
     #[command(flatten)]

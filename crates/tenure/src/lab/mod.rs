@@ -28,25 +28,25 @@ pub(crate) fn usual_address() -> String {
     after_help = "Scenes are named in the page's addresses, and by --list. A number is a seed, as `tenure sim` plays it."
 )]
 pub(crate) struct LabArguments {
-    /// The port on this machine; 0 for any that is free
+    /// The local port; 0 for any free port
     #[arg(long, default_value_t = USUAL_PORT)]
     port: u16,
-    /// Write a run as one HTML file that plays anywhere, and serve nothing
+    /// Record a run as a self-contained HTML file, instead of starting the server
     #[arg(long, value_name = "SCENE|SEED", requires = "output")]
     record: Option<String>,
-    /// The file for --record
+    /// The output file for --record
     #[arg(short, long, value_name = "FILE", requires = "record")]
     output: Option<PathBuf>,
-    /// Write the page and all scenes into a directory, for any web server or none
+    /// Export the page and all scenes as a static site
     #[arg(long, value_name = "DIR", conflicts_with_all = ["record", "tell"])]
     export: Option<PathBuf>,
-    /// Put this build of crates/lab/wasm into the directory, so that runs can be changed there too
+    /// Include this build of crates/lab/wasm in the exported site, which makes its runs editable
     #[arg(long, value_name = "FILE", requires = "export")]
     engine: Option<PathBuf>,
-    /// Print what happens in a run, in words
+    /// Print a text description of a run
     #[arg(long, value_name = "SCENE|SEED", conflicts_with = "record")]
     tell: Option<String>,
-    /// From a run that breaks a rule, play others that branch off at many moments, and print which share of them fails, too
+    /// Branch a failing run at many points with new seeds, and print the share of branches that fail
     #[arg(long, value_name = "SCENE|SEED", conflicts_with_all = ["record", "tell"])]
     decide: Option<String>,
     /// Interventions for these runs, such as "900 crash n1, 1500 start n1"

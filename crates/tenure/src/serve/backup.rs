@@ -12,8 +12,8 @@ use tenure_server::BackupConfig;
 #[command(next_help_heading = "Continuous backup")]
 #[expect(clippy::struct_field_names, reason = "they are the names of the flags")]
 pub(super) struct BackupArguments {
-    /// Where the leader uploads every write: s3://BUCKET/PREFIX, with the variables AWS_…, or file:///DIRECTORY that all members share
-    /// [default: nowhere]
+    /// Backup destination: s3://BUCKET/PREFIX (configured by the AWS_* variables), or a file:///DIRECTORY that all members share
+    /// [default: none]
     #[arg(long, value_name = "URL", default_value = "", hide_default_value = true)]
     backup_url: String,
     /// A file with the key that encrypts the backup, as from `openssl rand -hex 32`. Further lines are older keys
@@ -22,7 +22,7 @@ pub(super) struct BackupArguments {
     /// Upload without encryption, including password hashes and the secret that signs tokens
     #[arg(long)]
     backup_unencrypted: bool,
-    /// For how long every moment stays restorable, such as 36h or 30d
+    /// Retention period for point-in-time restores, such as 36h or 30d
     #[arg(long, value_name = "DURATION", default_value = "7d", value_parser = |text: &str| duration(text, Duration::from_secs(10)))]
     backup_retention: Duration,
     /// How often new writes are uploaded

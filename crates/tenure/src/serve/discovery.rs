@@ -18,7 +18,7 @@ pub(super) struct DiscoveryArguments {
     /// Take the members of a new cluster from the SRV records _etcd-server-ssl._tcp and _etcd-server._tcp of this domain
     #[arg(long, value_name = "DOMAIN", default_value = "", hide_default_value = true)]
     discovery_srv: String,
-    /// The records have this suffix: _etcd-server-NAME._tcp
+    /// Suffix of the SRV service name: _etcd-server-NAME._tcp
     #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
     discovery_srv_name: String,
     /// Register at this cluster (the discovery service), and wait there for the other members; separated by commas
@@ -31,13 +31,13 @@ pub(super) struct DiscoveryArguments {
     /// Name of the new cluster at the discovery service, which has its size in /_etcd/registry/TOKEN/_config/size
     #[arg(long, value_name = "TOKEN", default_value = "", hide_default_value = true)]
     discovery_token: String,
-    /// How long connecting to the discovery service may take
+    /// Dial timeout for the discovery service
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = timeout)]
     discovery_dial_timeout: Duration,
-    /// How long a request to the discovery service may take
+    /// Timeout for requests to the discovery service
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = timeout)]
     discovery_request_timeout: Duration,
-    /// Send a ping to a silent discovery service after this time
+    /// Idle time before a keepalive ping is sent to the discovery service
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = timeout)]
     discovery_keepalive_time: Duration,
     /// Close the connection if a ping is not answered within this time

@@ -37,13 +37,13 @@ pub(crate) struct ServeArguments {
     /// Name of this member, under which --initial-cluster lists it
     #[arg(long, value_name = "NAME", default_value = "default")]
     pub(crate) name: String,
-    /// Where this member keeps its data [default: NAME.etcd]
+    /// Path to the data directory [default: NAME.etcd]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
     /// A separate directory for the WAL, such as on a dedicated disk [default: member/wal in the data directory]
     #[arg(long, value_name = "DIR", default_value = "", hide_default_value = true)]
     wal_dir: String,
-    /// Where to listen for clients, separated by commas [default: http://localhost:2379]
+    /// URLs to listen on for client traffic, separated by commas [default: http://localhost:2379]
     #[arg(long, value_name = "URLS")]
     listen_client_urls: Option<Urls>,
     /// The client URLs that this member advertises; required if --listen-client-urls is set [default:
@@ -56,7 +56,7 @@ pub(crate) struct ServeArguments {
     /// URLs for metrics and health probes only (/metrics, /health, /livez, /readyz), separated by commas
     #[arg(long, value_name = "URLS")]
     listen_metrics_urls: Option<Urls>,
-    /// Where to listen for the other members
+    /// URLs to listen on for peer traffic
     #[arg(long, value_name = "URLS", default_value = DEFAULT_PEER_URL)]
     listen_peer_urls: Urls,
     /// Set SO_REUSEPORT on all listeners
@@ -72,19 +72,19 @@ pub(crate) struct ServeArguments {
     /// Distinguishes clusters with the same members [default: etcd-cluster]
     #[arg(long, value_name = "TOKEN")]
     initial_cluster_token: Option<String>,
-    /// Whether the cluster is new, or exists and has this member's peer URLs in its member list (see `member add`)
+    /// Whether to bootstrap a new cluster, or join an existing one that has added this member (see `member add`)
     #[arg(long, value_name = "STATE", default_value = "new")]
     initial_cluster_state: ClusterState,
     /// Disaster recovery after a permanent loss of quorum: start a one-member cluster from this member's data
     #[arg(long)]
     force_new_cluster: bool,
-    /// Maximum learners that wait for a manual promotion
+    /// Maximum number of learners awaiting manual promotion
     #[arg(long, value_name = "COUNT", default_value_t = 1)]
     max_learners: usize,
     /// How often a leader sends heartbeats, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 100)]
     heartbeat_interval: u64,
-    /// How long a follower waits for the leader, in milliseconds
+    /// How long a follower waits for the leader before it starts an election, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 1000)]
     election_timeout: u64,
     /// Campaign after a third of the election timeout (at least three heartbeats) if the leader's heartbeats were regular
@@ -96,7 +96,7 @@ pub(crate) struct ServeArguments {
     /// Take a checkpoint after about this many entries
     #[arg(long, value_name = "ENTRIES", default_value_t = DEFAULT_SNAPSHOT_COUNT)]
     snapshot_count: u64,
-    /// Keep this many entries before a checkpoint, for members that are a little behind
+    /// Log entries to keep before a checkpoint, so that slow followers can catch up
     #[arg(long, value_name = "ENTRIES", default_value_t = DEFAULT_CATCHUP_ENTRIES)]
     snapshot_catchup_entries: u64,
     /// Largest request to accept, in bytes
@@ -112,13 +112,13 @@ pub(crate) struct ServeArguments {
     /// machine's memory, -1 for no limit
     #[arg(long, value_name = "BYTES", default_value_t = 0, allow_negative_numbers = true, value_parser = memory_budget)]
     memory_budget_bytes: i64,
-    /// What --auto-compaction-retention counts
+    /// Unit of --auto-compaction-retention: time or revisions
     #[arg(long, value_name = "MODE", default_value = "periodic")]
     auto_compaction_mode: CompactionMode,
     /// How much history to keep: a duration (a plain number is hours), or how many revisions; 0 for all
     #[arg(long, value_name = "RETENTION", default_value = "0", value_parser = retention)]
     auto_compaction_retention: Retention,
-    /// How often to check the state for damaged memory and files; with 0, only files, every 6 hours
+    /// Interval between corruption checks of memory and files; 0 checks only files, every 6 hours
     #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = keepalive)]
     corrupt_check_time: Duration,
     /// The cost of hashing a password with bcrypt; each step doubles the time
@@ -128,7 +128,7 @@ pub(crate) struct ServeArguments {
     /// jwt,sign-method=METHOD,priv-key=FILE,pub-key=FILE,ttl=DURATION. If it is empty, no password is accepted
     #[arg(long, value_name = "KIND", default_value = "simple")]
     auth_token: AuthToken,
-    /// How long a simple token lasts if it is not used, in seconds; 0 for the default
+    /// Idle timeout of a simple token, in seconds; 0 for the default
     #[arg(long, value_name = "SECONDS", default_value_t = DEFAULT_TOKEN_TTL_S)]
     auth_token_ttl: u64,
     /// Origins that CORS allows, separated by commas: http://host:port, or * for all
@@ -173,7 +173,7 @@ pub(crate) struct ServeArguments {
     /// The lowest level of log lines to write
     #[arg(long, value_name = "LEVEL", default_value = "info", ignore_case = true)]
     pub(crate) log_level: LogLevel,
-    /// Threads that serve requests; 1 is best on two cores [default: half the cores]
+    /// Number of worker threads; 1 is best on two cores [default: half the cores]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=1024))]
     pub(crate) worker_threads: Option<u16>,
     /// Stop when standard input is closed: `dev` holds the other end, so that no member outlives it

@@ -42,7 +42,7 @@ pub(crate) struct TlsArguments {
     /// Serve client TLS with a generated self-signed certificate
     #[arg(long)]
     auto_tls: bool,
-    /// Certificate for the other members (PEM)
+    /// Certificate for peer TLS (PEM)
     #[arg(long, value_name = "FILE", default_value = "", hide_default_value = true)]
     peer_cert_file: String,
     /// Key of --peer-cert-file (PEM)
@@ -72,19 +72,19 @@ pub(crate) struct TlsArguments {
     /// Server name to verify in peer certificates on outgoing connections [default: the host in their URL]
     #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
     peer_server_name: String,
-    /// Accept a member from an address that its certificate does not name, as behind NAT
+    /// Do not verify a connecting peer's address against its certificate, for example behind NAT
     #[arg(long)]
     peer_skip_client_san_verification: bool,
     /// Use peer TLS with generated self-signed certificates, which are not verified
     #[arg(long)]
     peer_auto_tls: bool,
-    /// Cipher suites of TLS 1.2, by Go's names, separated by commas [default: all that are secure]
+    /// TLS 1.2 cipher suites, by their Go names, separated by commas [default: all secure suites]
     #[arg(long, value_name = "SUITES", default_value = "", hide_default_value = true)]
     cipher_suites: String,
-    /// Oldest version of TLS: TLS1.2 or TLS1.3 [default: TLS1.2]
+    /// Minimum TLS version: TLS1.2 or TLS1.3 [default: TLS1.2]
     #[arg(long, value_name = "VERSION", default_value = "", hide_default_value = true)]
     tls_min_version: String,
-    /// Newest version of TLS: TLS1.2 or TLS1.3 [default: TLS1.3]
+    /// Maximum TLS version: TLS1.2 or TLS1.3 [default: TLS1.3]
     #[arg(long, value_name = "VERSION", default_value = "", hide_default_value = true)]
     tls_max_version: String,
     /// Refuse certificates that only Go's lenient rules accept: X.509 v1, a CA used as a server or client, and others

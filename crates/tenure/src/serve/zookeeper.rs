@@ -10,17 +10,17 @@ use tenure_zookeeper::{Address, Options, Scheme};
 #[command(next_help_heading = "ZooKeeper")]
 pub(super) struct ZooKeeperArguments {
     /// Where to listen for ZooKeeper's clients, separated by commas: tcp://HOST:PORT, or tls://HOST:PORT with the certificates of the
-    /// client port [default: nowhere]
+    /// client port [default: none]
     #[arg(long, value_name = "URLS", default_value = "", hide_default_value = true, value_parser = addresses)]
     pub(super) listen_zookeeper_urls: Addresses,
     /// A client address to list in /zookeeper/config. Curator replaces its connect string with these, and before 5.6 loses its chroot
     /// [default: none]
     #[arg(long, value_name = "URL")]
     pub(super) advertise_zookeeper_url: Option<Address>,
-    /// The shortest session timeout, in milliseconds
+    /// Minimum session timeout, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 4_000, value_parser = clap::value_parser!(i32).range(100..))]
     zookeeper_min_session_timeout: i32,
-    /// The longest session timeout, in milliseconds
+    /// Maximum session timeout, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 40_000, value_parser = clap::value_parser!(i32).range(100..))]
     zookeeper_max_session_timeout: i32,
     /// Largest request to accept, in bytes, as jute.maxbuffer; from 128 KiB to 16 MiB
@@ -44,7 +44,7 @@ pub(super) struct ZooKeeperArguments {
     /// The SASL users that pass every ACL check besides `super`, separated by commas, as zookeeper.superUser
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     zookeeper_super_user: Vec<String>,
-    /// The name that stands for every SASL user in ACLs, as zookeeper.letAnySaslUserDoX
+    /// The name that matches every SASL user in ACLs, as zookeeper.letAnySaslUserDoX
     #[arg(long, value_name = "NAME")]
     zookeeper_any_sasl_user: Option<String>,
     /// Serve only clients that have authenticated with one of these schemes, separated by commas: sasl, x509, digest or ip

@@ -41,7 +41,7 @@ impl<T> Processor<T> {
         (!sessions.is_empty()).then_some((Renewal { since: now, connections }, TreeCommand::Renew(sessions)))
     }
 
-    /// A renewal has become certain.
+    /// Reports that a renewal was confirmed.
     pub fn on_renewed(&mut self, now: Time, renewal: Renewal) {
         for id in renewal.connections {
             if let Some(connection) = self.connections.get_mut(&id).filter(|it| it.is_alive_at(now)) {

@@ -25,7 +25,7 @@ use crate::table::{Items, Table};
 use crate::wire::{DecodeError, Reader, put_bytes, put_signed, put_varint};
 use crate::{ClusterCommand, Command, KeyCommand, LeaseCommand, Rejection, Response};
 
-/// So many of its latest writes a session can repeat. Older serial numbers are refused.
+/// The number of most recent writes that a session can retry. Older serial numbers are rejected.
 pub const SESSION_WINDOW: u64 = 32;
 /// Responses count toward the quota, but deletes are executed beyond it. Then no more responses are kept than this. (A limit
 /// that always held would let one client with many sessions lock out all others.)

@@ -15,7 +15,7 @@ use super::rejection::UserRejection;
 use crate::Command;
 use crate::wire::{DecodeError, Reader, put_bytes, put_varint};
 
-/// In whose name a request is made, as the member that took it has verified.
+/// The identity behind a request, as verified by the member that received it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Caller {
     /// The member itself, when it compacts the history from time to time, say. It may do everything.
@@ -37,7 +37,7 @@ pub enum Caller {
     },
 }
 
-/// What a client has shown of its user.
+/// How a client has authenticated as its user.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Proof {
     /// A token that was given out for the user's password. It is valid while the user has the same
@@ -50,7 +50,7 @@ pub enum Proof {
     Certificate,
 }
 
-/// A command that is executed if its caller may do that.
+/// A command that is executed only if its caller is authorized.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CallerCommand {
     /// In whose name.

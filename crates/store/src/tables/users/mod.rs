@@ -135,7 +135,7 @@ impl Users {
         self.changes
     }
 
-    /// With it members sign the tokens that they give out.
+    /// The secret with which members sign auth tokens.
     pub fn secret(&self) -> &Bytes {
         &self.secret
     }

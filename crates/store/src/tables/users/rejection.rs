@@ -2,7 +2,7 @@
 
 use thiserror::Error;
 
-/// A reason that has to do with users. Nothing has changed.
+/// An authentication, authorization or user management error. Nothing has changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum UserRejection {
     /// Users are enabled, and the request names none; or the name of a user is empty.

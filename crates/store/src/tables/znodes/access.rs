@@ -21,7 +21,7 @@ pub struct Access<'a> {
 }
 
 impl<'a> Access<'a> {
-    /// For a client that has proved these.
+    /// Creates the access checker for a client with these authenticated identities.
     pub fn new(identities: &'a [Identity]) -> Access<'a> {
         let mut identities = Cow::from(identities);
         if !identities.is_sorted() {
@@ -76,7 +76,7 @@ fn prefix(address: IpAddr, bits: u32) -> (bool, u128) {
 }
 
 impl<'a> Readers<'a> {
-    /// Those of a znode.
+    /// The readers of a znode.
     pub fn of(node: &'a Node) -> Readers<'a> {
         let index = (node.acl_bytes() >= MIN_REMEMBERED_BYTES).then(|| {
             let mut index = ReaderIndex::default();

@@ -60,7 +60,7 @@ impl Scheme {
     }
 }
 
-/// Something that a connection has proved about its client.
+/// An authenticated identity of a connection's client.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Identity {
     /// How.

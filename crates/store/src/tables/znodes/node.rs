@@ -19,7 +19,7 @@ const OVERHEAD_BYTES: u64 = 232;
 
 const CONTENT_DOMAIN: u64 = 20;
 
-/// What ends the life of a znode, besides a delete.
+/// The kind of a znode, which determines when it is deleted automatically.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Kind {
     /// Nothing.
@@ -209,7 +209,7 @@ impl Node {
         self.encoded_acl().is_empty() || acl::granted(self.encoded_acl(), identities, wanted) != 0
     }
 
-    /// What ends its life.
+    /// Its kind, which determines when it is deleted automatically.
     pub fn kind(&self) -> Kind {
         self.0.0.meta.kind
     }

@@ -14,7 +14,7 @@ use super::tree::{Session, Tree};
 use super::writes::Execution;
 use crate::table::{Applying, Responses};
 
-/// Beyond this number no session begins. Sessions outlive their connections, and are admitted without space.
+/// The maximum number of sessions. Sessions outlive their connections, and are admitted even when space is exhausted.
 pub const MAX_SESSIONS: usize = 1 << 18;
 /// How many sessions, and how many znodes, one entry looks at to expire them.
 const MAX_EXPIRED: usize = 1024;

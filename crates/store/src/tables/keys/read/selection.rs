@@ -108,7 +108,7 @@ impl Pairs {
         }
     }
 
-    /// Passes the next pair, which [`Self::peek`] has shown.
+    /// Skips the next pair, the one that [`Self::peek`] returns.
     pub fn pass(&mut self) {
         match &mut self.source {
             Source::Listed(records) => drop(records.next()),
@@ -166,7 +166,7 @@ fn pair(record: &Record, keys_only: bool, values: Option<&Values>) -> KeyValue {
     if keys_only { KeyValue { value: Value::default(), ..pair } } else { pair }
 }
 
-/// A [`KeyValue`] where it is in memory.
+/// A [`KeyValue`] that borrows its key and value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the fields are those of KeyValue")]
 pub struct KeyValueRef<'a> {
