@@ -80,7 +80,7 @@ func diverged(c *Cluster) {
 		member.start(true)
 		if position == 1 && turn == 2 {
 			// Nobody but the damaged leader can be asked.
-			member.awaitLog("no other member tells which are right")
+			member.awaitLog("no other member can break the tie")
 			// These do not make the others take its snapshot either.
 			addManyPermissions(c.connect(odd), "many")
 			time.Sleep(3 * time.Second)

@@ -248,7 +248,7 @@ func longestLog(c *Cluster) {
 	leader.awaitReady()
 	must(client.Put(soon(), "key", "after the switch"))
 	behind.start(false)
-	follower.awaitLog("cannot take part any more")
+	follower.awaitLog("can no longer participate")
 	check(behind.isRunning(), "etcd takes itself for removed")
 	behind.stop(syscall.SIGKILL)
 	behind.start(true)

@@ -30,9 +30,7 @@ pub enum ObjectError {
     #[error("it is not encrypted, although a key was given")]
     NotEncrypted,
     /// It does not continue the log before it.
-    #[error(
-        "it belongs to another history: two clusters have written this timeline, as after a machine was cloned"
-    )]
+    #[error("it belongs to another history: two clusters wrote to this timeline (was a machine cloned?)")]
     Forked,
     /// The hash of the replayed state differs from the cluster's.
     #[error(
@@ -49,7 +47,7 @@ pub enum ArchiveError {
     #[error("cannot list the backup: {0}")]
     List(io::Error),
     /// No range contains the target.
-    #[error("the backup does not have that state{}", nearest(.before.as_deref(), .after.as_deref()))]
+    #[error("the target is not in a restorable range{}", nearest(.before.as_deref(), .after.as_deref()))]
     NotCovered {
         /// The last state before it.
         before: Option<Box<Moment>>,

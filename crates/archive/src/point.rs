@@ -109,7 +109,7 @@ impl FromStr for Timeline {
     fn from_str(text: &str) -> Result<Timeline, SettingError> {
         u64::from_str_radix(text, 16)
             .map(Timeline)
-            .map_err(|_| SettingError::new("a timeline is a hexadecimal number"))
+            .map_err(|_| SettingError::new("expected a hexadecimal timeline id"))
     }
 }
 
@@ -121,7 +121,7 @@ impl FromStr for Timestamp {
         let micros = time.and_then(|time| u64::try_from(time.unix_timestamp_nanos() / 1000).ok());
         micros
             .map(Timestamp)
-            .ok_or(SettingError::new("a time is like 2026-12-28T14:05:00Z or 2026-12-28T15:05:00+01:00"))
+            .ok_or(SettingError::new("expected e.g. 2026-12-28T14:05:00Z or 2026-12-28T15:05:00+01:00"))
     }
 }
 
@@ -131,7 +131,7 @@ impl FromStr for Target {
     fn from_str(text: &str) -> Result<Target, SettingError> {
         match text.split_once('@') {
             Some((timeline, index)) => {
-                let index = index.parse().map_err(|_| SettingError::new("a point is TIMELINE@INDEX"))?;
+                let index = index.parse().map_err(|_| SettingError::new("expected TIMELINE@INDEX"))?;
                 Ok(Target::Point(Point { timeline: timeline.parse()?, index }))
             }
             None if text == "latest" => Ok(Target::Latest),

@@ -226,7 +226,7 @@ impl Archive {
             .map_err(|why| plan.failure(Object::Base(base), why, None))?;
         if manifest.state_machine != M::name() {
             let why = format!(
-                "it is of the state machine {:?}, and this one is {:?}",
+                "it is a backup of the state machine {:?}, not of {:?}",
                 manifest.state_machine,
                 M::name()
             );

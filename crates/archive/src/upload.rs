@@ -328,7 +328,7 @@ impl<M: StateMachine> Uploader<'_, M> {
             ));
         }
         if (last, log_hash) != (mark.position.index, mark.position.log_hash) {
-            return Err("another cluster writes to the same timeline, as after a machine was cloned");
+            return Err("another cluster writes to the same timeline (was a machine cloned?)");
         }
         (log.state_hash, log.clock) = (mark.position.state_hash, mark.clock);
         let time = log.entries.last().map_or(mark.clock.time, |(_, time)| mark.clock.time.max(*time));

@@ -49,7 +49,7 @@ async fn contend(connection: &Connection, lease: i64, pace: &Pace, tally: &Tally
         let response =
             connection.call(Rpc::Lock, request.clone()).await.map_err(|error| error.to_string())?;
         let held = v3lockpb::LockResponse::decode(response);
-        let key = held.map_err(|error| format!("a lock that cannot be read: {error}"))?.key;
+        let key = held.map_err(|error| format!("cannot decode the lock response: {error}"))?.key;
         tally.on_done(due);
         let release = frame(&v3lockpb::UnlockRequest { key });
         connection.call(Rpc::Unlock, release).await.map_err(|error| error.to_string())?;

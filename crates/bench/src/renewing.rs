@@ -54,7 +54,7 @@ pub(crate) async fn grant(connection: &Connection, target: &Target) -> Result<i6
     let response = connection.call(Rpc::LeaseGrant, frame(&request)).await;
     let response = response.map_err(|error| format!("cannot grant a lease: {error}"))?;
     let granted = pb::LeaseGrantResponse::decode(response);
-    Ok(granted.map_err(|error| format!("a grant that cannot be read: {error}"))?.id)
+    Ok(granted.map_err(|error| format!("cannot decode the lease grant response: {error}"))?.id)
 }
 
 async fn renew(connection: &Connection, lease: i64, pace: &Pace, tally: &Tally) -> Result<(), String> {
@@ -63,10 +63,10 @@ async fn renew(connection: &Connection, lease: i64, pace: &Pace, tally: &Tally) 
     while let Some(due) = pace.turn().await {
         stream.requests.send(request.clone()).map_err(|error| error.to_string())?;
         let response = stream.next().await.map_err(|error| error.to_string())?;
-        let response = response.ok_or("the server ended a stream of renewals")?;
+        let response = response.ok_or("the server closed a keep-alive stream")?;
         let renewed = pb::LeaseKeepAliveResponse::decode(response);
-        if renewed.map_err(|error| format!("a renewal that cannot be read: {error}"))?.ttl == 0 {
-            return Err("a lease has ended".to_owned());
+        if renewed.map_err(|error| format!("cannot decode a keep-alive response: {error}"))?.ttl == 0 {
+            return Err("a lease has expired".to_owned());
         }
         tally.on_done(due);
     }

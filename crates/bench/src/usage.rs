@@ -54,13 +54,12 @@ pub(crate) fn own_cpu_us() -> Result<u64, String> {
 
 fn read(pid: u32, file: &str) -> Result<String, String> {
     let path = format!("/proc/{pid}/{file}");
-    fs::read_to_string(&path).map_err(|error| format!("cannot read what process {pid} uses: {path}: {error}"))
+    fs::read_to_string(&path).map_err(|error| format!("cannot read {path}: {error}"))
 }
 
 fn cpu_us(pid: u32) -> Result<u64, String> {
     let stat = read(pid, "stat")?;
-    let ticks =
-        ticks(&stat).ok_or_else(|| format!("cannot make sense of the stat of process {pid}: {stat}"))?;
+    let ticks = ticks(&stat).ok_or_else(|| format!("cannot parse /proc/{pid}/stat: {stat}"))?;
     Ok(ticks * (1_000_000 / rustix::param::clock_ticks_per_second()))
 }
 

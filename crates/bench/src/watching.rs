@@ -124,8 +124,7 @@ async fn watch(connection: &Connection, keys: impl Iterator<Item = Bytes>) -> Re
 async fn next_response(stream: &mut ResponseStream) -> Result<pb::WatchResponse, String> {
     let message = stream.next().await.map_err(|error| error.to_string())?;
     let message = message.ok_or("the server ended a watch stream")?;
-    pb::WatchResponse::decode(message)
-        .map_err(|error| format!("a watch response that cannot be read: {error}"))
+    pb::WatchResponse::decode(message).map_err(|error| format!("cannot decode a watch response: {error}"))
 }
 
 /// Counts the events of one stream.
@@ -141,7 +140,7 @@ async fn receive(mut stream: ResponseStream, shared: Rc<Shared>) {
             let after = value.map(|bytes| Duration::from_micros(u64::from_be_bytes(*bytes)));
             match after.and_then(|after| shared.began.checked_add(after)).filter(|&due| due <= now) {
                 Some(due) => shared.events.on_done_at(due, now),
-                None => shared.events.on_error("an event that no put of this load caused".to_owned()),
+                None => shared.events.on_error("unexpected event: no matching put".to_owned()),
             }
         }
         shared.in_flight.set(shared.in_flight.get() - response.events.len() as i64);

@@ -89,7 +89,7 @@ impl SignedIn {
         let state = match AuthClient::new(connection.clone()).authenticate(request).await {
             Ok(response) => {
                 let token = response.into_inner().token.parse();
-                State::In(token.map_err(|_| Status::internal("the token is no plain text"))?)
+                State::In(token.map_err(|_| Status::internal("the auth token is not a valid header value"))?)
             }
             Err(status) if is(&status, ApiError::AuthNotEnabled) => State::NotNeeded,
             Err(status) => return Err(status),

@@ -11,7 +11,7 @@ pub enum ClientError {
     Endpoint(String),
     /// No member responded before the timeout. A write in a session may have been executed, or may still be executed;
     /// the session is over.
-    #[error("no member answers: {0}")]
+    #[error("no member responded: {0}")]
     NoResponse(Status),
     /// The cluster rejected the request.
     #[error("refused: {0}")]
@@ -21,17 +21,17 @@ pub enum ClientError {
     #[error("the session has ended")]
     SessionEnded,
     /// Another process now holds the lock or the leadership: nothing was written.
-    #[error("it is now held by another process")]
+    #[error("fenced: another process has taken over")]
     Fenced,
     /// The write was executed (for a transaction, one of its branches), but its response was lost in transit, and was
     /// too large for the cluster to cache.
-    #[error("done at revision {revision}, the response is lost")]
+    #[error("the write was applied at revision {revision}, but its response was lost")]
     ResponseLost {
         /// The revision after the write.
         revision: i64,
     },
     /// A value under this key was not written by the recipe that reads it.
-    #[error("the value of {0:?} is not what this recipe writes")]
+    #[error("the value of {0:?} has an unexpected format")]
     Value(String),
 }
 

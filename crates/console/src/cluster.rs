@@ -201,7 +201,7 @@ impl Cluster {
     fn dialer(&self, endpoint: &str) -> Result<Dialer, String> {
         let is_given = self.endpoints.iter().any(|given| given == endpoint);
         if !is_given && !self.learned.lock().unwrap_or_else(PoisonError::into_inner).contains(endpoint) {
-            return Err(format!("{endpoint} is no member's"));
+            return Err(format!("{endpoint} is not an endpoint of any member"));
         }
         let dialer = Dialer::new(&self.options, endpoint, b"http/1.1")?;
         if self.is_encrypted && !dialer.is_encrypted() {

@@ -60,7 +60,7 @@ pub fn main(arguments: ConsoleArguments, znodes: ReadZnode) -> ExitCode {
     let result = runtime.context("cannot start").and_then(|runtime| {
         runtime.block_on(async {
             let console = Console::open(options, endpoints, port).await?;
-            tell(&format!("The console is at {} (Ctrl-C ends it)", console.address()));
+            tell(&format!("The console is at {} (Ctrl-C to stop)", console.address()));
             console.serve(znodes).await
         })
     });
@@ -89,7 +89,7 @@ impl Console {
         let listener = listener.with_context(|| format!("cannot listen on {address} (see --port)"))?;
         let port = listener.local_addr().context("the socket has no address")?.port();
         let mut secret = [0; SECRET_BYTES];
-        SystemRandom::new().fill(&mut secret).ok().context("the system has no random numbers")?;
+        SystemRandom::new().fill(&mut secret).ok().context("cannot get random bytes from the OS")?;
         let secret = BASE64_URL_SAFE_NO_PAD.encode(secret);
         Ok(Console { listener, port, secret, cluster: Cluster::new(options, endpoints) })
     }

@@ -42,7 +42,7 @@ impl OwnNames {
 
 /// The response to a request that is not admitted.
 pub fn refused() -> Response {
-    respond(StatusCode::FORBIDDEN, TEXT, "only this server's own page may ask for that")
+    respond(StatusCode::FORBIDDEN, TEXT, "only this server's own page may send requests")
 }
 
 /// A response that no other page may embed, and no cache may keep.

@@ -89,7 +89,7 @@ async fn pass_on(
         return refused();
     }
     let Some(call) = calls::find(&format!("/{path}")) else {
-        return respond(StatusCode::NOT_FOUND, TEXT, "the console does not make this call");
+        return respond(StatusCode::NOT_FOUND, TEXT, "the console does not proxy this call");
     };
     let endpoint = fields.iter().find(|(name, _)| name == "at").map_or("", |(_, endpoint)| endpoint);
     let asked = Instant::now();

@@ -65,7 +65,7 @@ async fn sign_in(options: &Options, channel: Channel) -> Result<Connection, Stat
     let token = match AuthClient::new(channel.clone()).authenticate(request).await {
         Ok(response) => {
             let token = response.into_inner().token.parse();
-            Some(token.map_err(|_| Status::internal("the token is no plain text"))?)
+            Some(token.map_err(|_| Status::internal("the auth token is not a valid header value"))?)
         }
         Err(status) if status.message() == ApiError::AuthNotEnabled.message() => None,
         Err(status) => return Err(status),
@@ -251,7 +251,7 @@ fn refused(endpoint: &str, kind: Kind, status: &Status) -> Failure {
         status.code() == Code::DeadlineExceeded || status.source().is_some() || is_timeout(status);
     if outcome_unknown {
         if kind == Kind::Write {
-            message.push_str("\nThe write may have been done all the same: read before you repeat it.");
+            message.push_str("\nThe write may have been applied anyway: check before you retry it.");
         }
         message.push_str("\n`tenure status --endpoints ");
         message.push_str(endpoint);

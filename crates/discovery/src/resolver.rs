@@ -129,7 +129,7 @@ impl Query {
         let invalid = |error: simple_dns::SimpleDnsError| Failure::Server(error.to_string());
         // A response must have the same id, which others cannot guess.
         let mut id = [0; 2];
-        SystemRandom::new().fill(&mut id).map_err(|_| Failure::Server("no random number".to_owned()))?;
+        SystemRandom::new().fill(&mut id).map_err(|_| Failure::Server("no random bytes".to_owned()))?;
         let id = u16::from_ne_bytes(id);
         let mut packet = Packet::new_query(id);
         packet.set_flags(PacketFlag::RECURSION_DESIRED);
@@ -192,7 +192,7 @@ fn records(packet: &Packet<'_>) -> Result<Vec<Record>, Failure> {
     match packet.rcode() {
         RCODE::NoError => {}
         RCODE::NameError => return Err(Failure::NoRecords),
-        other => return Err(Failure::Server(format!("it answers {other:?}"))),
+        other => return Err(Failure::Server(format!("response code {other:?}"))),
     }
     let mut records: Vec<_> = packet
         .answers

@@ -188,9 +188,7 @@ impl Kv {
         // Otherwise an unreadable snapshot would be noticed only at the next start, by all members at once.
         let mut verifier = Verifier::new(self.store.snapshot(), since);
         let unreadable = |why| {
-            io::Error::other(format!(
-                "a bug in this program, or faulty memory: it cannot be read back ({why})"
-            ))
+            io::Error::other(format!("checkpoint verification failed, due to a bug or faulty memory: {why}"))
         };
         for block in writer {
             verifier.push(&block).map_err(unreadable)?;

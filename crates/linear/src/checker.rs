@@ -39,7 +39,7 @@ impl fmt::Display for Verdict {
         match self {
             Verdict::Linearizable { .. } => write!(f, "linearizable"),
             Verdict::Violation(Violation { longest, stuck, .. }) => {
-                write!(f, "not linearizable: {stuck} fits nowhere behind {} operations", longest.len())
+                write!(f, "not linearizable: {stuck} cannot be linearized after {} operations", longest.len())
             }
             Verdict::BudgetSpent { partitions, max_steps } => {
                 write!(f, "unknown: {partitions} partitions were given up after {max_steps} steps")
@@ -71,7 +71,7 @@ impl Violation {
         let returned = response.as_ref().map(|response| response.at).unwrap_or_default();
         let (placed, all) = (self.longest.len(), self.operations.len());
         format!(
-            "{what} of client {client}, called at {called} and completed at {returned}, fits nowhere: \
+            "{what} of client {client}, called at {called} and completed at {returned}, cannot be linearized: \
              at best {placed} operations of {all} can be ordered, and then the state is {state}"
         )
     }

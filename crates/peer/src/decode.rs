@@ -39,7 +39,7 @@ const LISTS: [(&str, &[usize]); 7] = [
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// The bytes are not a protobuf message of this protocol.
-    #[error("not a message: {0}")]
+    #[error("invalid protobuf message: {0}")]
     Protobuf(prost::DecodeError),
     /// The bytes are not even a list of protobuf fields.
     #[error("malformed message: unknown wire type")]
@@ -317,7 +317,7 @@ fn offset(offset: u64) -> Result<u64, DecodeError> {
 fn entry_id(id: Option<pb::EntryId>) -> Result<EntryId, DecodeError> {
     let Some(id) = id else { return Ok(EntryId::ZERO) };
     if id.term == 0 || id.index == 0 {
-        return Err(DecodeError::OutOfRange("the place of an entry"));
+        return Err(DecodeError::OutOfRange("an entry id"));
     }
     Ok(EntryId::new(index(id.index)?, term(id.term)?))
 }

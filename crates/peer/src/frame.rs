@@ -9,7 +9,7 @@ pub(crate) const LENGTH_BYTES: usize = size_of::<u32>();
 
 /// A frame that is longer than allowed: the other side is not a member, or is broken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a frame of {found_bytes} bytes, which exceeds the limit of {limit_bytes}")]
+#[error("a frame of {found_bytes} bytes exceeds the limit of {limit_bytes}")]
 pub struct FrameTooLarge {
     /// Its actual or claimed length.
     pub found_bytes: usize,

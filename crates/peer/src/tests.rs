@@ -586,7 +586,7 @@ fn messages_that_could_break_the_core_are_refused() {
     assert_eq!(decoded_raft(far), Err(DecodeError::OutOfRange("an index")));
     let no_place = Some(pb::EntryId { term: 3, index: 0 });
     let vote = Pb::RequestVote(pb::RequestVote { last: no_place, leadership_transfer: false });
-    assert_eq!(decoded_raft(vote), Err(DecodeError::OutOfRange("the place of an entry")));
+    assert_eq!(decoded_raft(vote), Err(DecodeError::OutOfRange("an entry id")));
     let reply = Pb::AppendEntriesReply(pb::AppendEntriesReply { outcome: None });
     assert_eq!(decoded_raft(reply), missing("the outcome of an append"));
     let beyond = Pb::ReadIndexReply(pb::ReadIndexReply { read: 1, index: Some(u64::MAX) });

@@ -179,8 +179,8 @@ pub enum InvalidConfiguration {
     /// No decision would be possible.
     #[error("there is no voter")]
     NoVoters,
-    /// It cannot be both.
-    #[error("{id} is named as a voter and as a learner")]
+    /// A server is listed as both a voter and a learner.
+    #[error("{id} is listed as both a voter and a learner")]
     VoterAndLearner {
         /// The member.
         id: NodeId,

@@ -42,8 +42,8 @@ pub enum RecoveryError {
     Checkpoint(#[from] CheckpointFault),
     /// The directory has an identity, but no log.
     #[error(
-        "{path} has no log, but this member had one: it has forgotten what it acknowledged. If the log is in a \
-         directory of its own, name that (Options::log_dir). Otherwise remove the member from the cluster, empty its data directory and add it again"
+        "{path} has no log, but this member had one: acknowledged entries are missing. If the log is in a \
+         separate directory, set Options::log_dir. Otherwise remove the member from the cluster, empty its data directory and add it again"
     )]
     LogMissing {
         /// Where the log should be.
@@ -152,7 +152,7 @@ pub fn prepare_log<D: Disk>(
             // Under a new identity its entries could be taken for those of the new member.
             let path = path.display();
             Err(RecoveryError::Mismatch(format!(
-                "{path} holds a log that was in use, but the file identity is missing beside it. Put it back, or \
+                "{path} contains a used log, but the member's identity is missing. Restore the file `identity`, or \
                  remove the member from the cluster, empty its data directory and add it again"
             )))
         }
@@ -170,12 +170,12 @@ pub fn begin_with<M: StateMachine, D: Disk>(
     let mut state = State::new(machine, Index(1));
     if state.has_stored(Index(2)) {
         return Err(RecoveryError::Mismatch(
-            "the state machine's own storage is beyond the first entry".to_owned(),
+            "the state machine's storage has already applied entries".to_owned(),
         ));
     }
     let (mut checkpoints, newest) = CheckpointWorker::open(checkpoint_disk, 0, &mut state)?;
     if newest.is_some() {
-        return Err(RecoveryError::Mismatch("the member has a state already".to_owned()));
+        return Err(RecoveryError::Mismatch("the member is already initialized".to_owned()));
     }
     let last_included = EntryId { index: Index(1), ..first_after(EntryId::new(Index(0), term)) };
     let snapshot = Snapshot { last_included, configuration, ..Snapshot::default() };

@@ -27,7 +27,7 @@ impl<M: StateMachine, D: Disk> Restore<M, D> {
         let (checkpoints, newest) = CheckpointWorker::open(checkpoint_disk, 0, &mut state)?;
         if newest.is_some() || state.has_stored(Index(1)) {
             return Err(RecoveryError::Mismatch(
-                "the member, or the state machine's own storage, has a state already".to_owned(),
+                "the data directory or the state machine's storage is not empty".to_owned(),
             ));
         }
         Ok(Restore { checkpoints, state, offset: 0 })
@@ -49,7 +49,7 @@ impl<M: StateMachine, D: Disk> Restore<M, D> {
         loaded?;
         if state.applied_index != snapshot.last_included.index {
             return Err(RecoveryError::Mismatch(
-                "the checkpoint ends at another entry than it says".to_owned(),
+                "the checkpoint's last entry does not match its metadata".to_owned(),
             ));
         }
         Ok(Replay { checkpoints, state, snapshot })

@@ -171,7 +171,7 @@ pub async fn restore<M: StateMachine>(
     let info = frames.read_header(&mut backup).await.map_err(StartError::Backup)?;
     if info.state_machine != M::name() {
         let why =
-            format!("it is of the state machine {:?}, and this one is {:?}", info.state_machine, M::name());
+            format!("it is a backup of the state machine {:?}, not of {:?}", info.state_machine, M::name());
         return Err(StartError::Backup(io::Error::other(why)));
     }
     let (chunks, received) = mpsc::channel(1);

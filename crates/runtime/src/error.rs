@@ -94,9 +94,7 @@ pub enum StartError {
     #[error(transparent)]
     Tls(#[from] TlsError),
     /// An address cannot be bound.
-    #[error(
-        "cannot listen for peers at {url}: {source}. Is another process running there? Options::listen_peer_urls sets another address"
-    )]
+    #[error("cannot listen for peers at {url}: {source}. Options::listen_peer_urls sets another address")]
     Listen {
         /// The address.
         url: String,
@@ -173,7 +171,7 @@ pub enum StartError {
     Join(String),
     /// A new cluster cannot be forced, because other members are still running.
     #[error(
-        "Options::forces_new_cluster is for a cluster whose majority is lost for good, but there is {members}. A member that is not \
+        "Options::forces_new_cluster is for a cluster whose majority is permanently lost, but others still run: {members}. A member that is not \
          to be part of the new cluster must be stopped first, and its data directory emptied"
     )]
     OthersRun {

@@ -23,7 +23,7 @@ use crate::report::Report;
 
 pub(crate) const DATA_DIR: &str = "/nonexistent/simulated";
 const SPLIT_SYMPTOMS: [&str; 2] =
-    ["differs from the one that a quorum agrees on", "its state has another hash"];
+    ["differs from the one that a quorum agrees on", "state hash does not match the footer"];
 pub(crate) const CLIENT_PORT: u16 = 2379;
 pub(crate) const PEER_PORT: u16 = 2380;
 pub(crate) const METRICS_PORT: u16 = 2381;

@@ -154,7 +154,7 @@ pub enum ConfigError {
     #[error("--election-timeout[{0}ms] is too long, and should be set less than 50000ms")]
     ElectionTooLong(u64),
     /// Such a request would be too large for a message between members, and for a write of the log.
-    #[error("--max-request-bytes={found_bytes} is too large: at most {limit_bytes} are possible")]
+    #[error("--max-request-bytes={found_bytes} is too large: the maximum is {limit_bytes}")]
     RequestTooLarge {
         /// The requested limit.
         found_bytes: usize,
@@ -203,7 +203,7 @@ pub enum ConfigError {
     )]
     UnavailableScheme(&'static str),
     /// No password would match the super user's digest.
-    #[error("--zookeeper-super-digest is not a hash of --zookeeper-digest-algorithm")]
+    #[error("--zookeeper-super-digest does not match --zookeeper-digest-algorithm")]
     SuperDigest,
     /// A limit of zero.
     #[error("--{flag} must be at least 1")]
@@ -319,7 +319,7 @@ impl Config {
         let directory = self.data_dir.join(MEMBER_DIR);
         let aside = directory.with_extension(&suffix);
         std::fs::rename(directory, &aside)?;
-        tracing::warn!(path = %aside.display(), "moved the data of a disowned member aside");
+        tracing::warn!(path = %aside.display(), "moved aside the data that the cluster rejected");
         Ok(())
     }
 

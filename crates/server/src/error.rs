@@ -28,7 +28,7 @@ pub enum ServeError {
     FdBudget(#[from] TooFewDescriptors),
     /// A data directory of Tenure has a WAL of etcd in it.
     #[error(
-        "{path} is a file of etcd in a data directory of Tenure. etcd's files from before a migration lack what the member has done \
+        "{path} is an etcd file in a Tenure data directory. etcd's files from before a migration lack all writes made \
          since, and cannot be used again: remove them"
     )]
     EtcdData {

@@ -11,9 +11,7 @@ use crate::config::Config;
 
 /// An address cannot be bound.
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "cannot listen for {whom} at {url}: {source}. Is another process running there? --{flag} sets another address"
-)]
+#[error("cannot listen for {whom} at {url}: {source}. --{flag} sets another address")]
 pub struct ListenError {
     whom: &'static str,
     flag: &'static str,

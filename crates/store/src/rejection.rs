@@ -16,11 +16,11 @@ pub enum Rejection {
     /// `ignore_value` or `ignore_lease` is set for a missing key, or an operation of a transaction is unset.
     #[error("the key does not exist")]
     KeyNotFound,
-    /// A value is given although the present one should be kept.
-    #[error("a value is given although the current one is to be kept")]
+    /// A value is provided although `ignore_value` is set.
+    #[error("a value is provided although ignore_value is set")]
     ValueProvided,
-    /// A lease is given although the present one should be kept.
-    #[error("a lease is given although the current one is to be kept")]
+    /// A lease is provided although `ignore_lease` is set.
+    #[error("a lease is provided although ignore_lease is set")]
     LeaseProvided,
     /// The lease does not exist.
     #[error("the lease does not exist")]
@@ -56,7 +56,7 @@ pub enum Rejection {
     #[error("the serial number is too old")]
     SerialTooOld,
     /// The write was executed before, and its response was too long to be kept.
-    #[error("done at revision {revision}, the response was not kept")]
+    #[error("the write was applied at revision {revision}, but its response was not stored")]
     ResponseNotKept {
         /// The store's revision after it.
         revision: i64,
@@ -65,13 +65,13 @@ pub enum Rejection {
     #[error("{0}")]
     User(UserRejection),
     /// An alarm says that a member has no space for more data.
-    #[error("there is no space for more data")]
+    #[error("not enough space")]
     NoSpace,
     /// An alarm says that the data cannot be trusted.
     #[error("the data is corrupt")]
     Corrupt,
     /// So many responses are kept for all sessions that there is no space for another.
-    #[error("too many responses are kept for sessions")]
+    #[error("too many stored session responses")]
     TooManyResponses,
     /// This member cannot read a value that it needs. Unlike the others this is never the result of a command: see
     /// [`Store::try_apply`](crate::Store::try_apply).

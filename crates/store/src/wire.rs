@@ -8,7 +8,7 @@ use thiserror::Error;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum DecodeError {
     /// The bytes end in the middle.
-    #[error("unexpected end of input in a {0}")]
+    #[error("unexpected end of input while reading {0}")]
     Truncated(&'static str),
     /// Bytes are left after the end.
     #[error("{0} trailing bytes")]
@@ -20,7 +20,7 @@ pub enum DecodeError {
     #[error("format version {0} is not known to this version of Tenure")]
     UnknownVersion(u8),
     /// A tag or a flag is undefined.
-    #[error("{1} is no {0}")]
+    #[error("invalid {0}: {1}")]
     UnknownTag(&'static str, u8),
     /// Transactions are nested too deep.
     #[error("transactions are nested too deeply")]

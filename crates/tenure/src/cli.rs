@@ -80,8 +80,8 @@ pub(crate) enum Command {
     },
 }
 
-const SERVE_ENVIRONMENT: &str = "Every flag can be given as a variable instead: TENURE_DATA_DIR or ETCD_DATA_DIR \
-                                 for --data-dir. A flag that is repeated counts as given last.";
+const SERVE_ENVIRONMENT: &str = "Every flag has an environment variable: TENURE_DATA_DIR or ETCD_DATA_DIR \
+                                 for --data-dir. If a flag is repeated, the last value wins.";
 
 /// Parses the arguments into a command; if they ask for help or the version, or are invalid, prints that and
 /// returns the exit code.

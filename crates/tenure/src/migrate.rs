@@ -76,7 +76,7 @@ fn run(command: &MigrateCommand) -> Result<String, MigrateError> {
             let is_running = matches!(EtcdLock::take(&layout), Err(MigrateError::Locked { .. }));
             if is_running {
                 eprintln!(
-                    "etcd is running on this directory: its files change while they are read, so repeat a check that fails"
+                    "etcd is running on this directory: its files change while they are read, so retry if the check fails"
                 );
             }
             let report =

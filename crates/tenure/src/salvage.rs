@@ -34,12 +34,12 @@ pub(crate) fn main(SalvageArguments { data_dir, wal_dir, output }: &SalvageArgum
         };
     let mut text = String::new();
     for value in &lost {
-        let effect = if value.is_current { "deleted the key" } else { "it was only history" };
+        let effect = if value.is_current { "deleted the key" } else { "only an old revision" };
         let _ = writeln!(text, "lost the value of {value}: {effect}");
     }
     for index in uncertain_entries {
         let _ =
-            writeln!(text, "log entry {index} needs a lost value: if it compares it, its result is a guess");
+            writeln!(text, "log entry {index} needs a lost value: its result may be wrong if it compares it");
     }
     if !lost.is_empty() {
         let _ = writeln!(text, "compacted the history at revision {}", state.compact_revision());

@@ -24,8 +24,8 @@ const DEFAULT_SEEDS: u64 = 100;
 /// The arguments of `sim`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Without --seed it plays --seeds of them, from one that differs from call to call, and \
-                        stops at the first that fails."
+    after_help = "Without --seed, it runs --seeds consecutive seeds from a random starting point, and \
+                        stops at the first failure."
 )]
 pub(crate) struct SimArguments {
     /// Run this seed
@@ -117,7 +117,7 @@ impl Changes {
     fn how_to_see(&self, seed: u64) -> String {
         let Changes { mix, members, seconds, settings } = self;
         let is_plain = *mix == Mix::Swarm && members.is_none() && seconds.is_none() && settings.is_empty();
-        let replay = format!("to see it happen: {}", self.replay(seed));
+        let replay = format!("to reproduce it: {}", self.replay(seed));
         if is_plain {
             format!("{replay}\nor `tenure lab`, and then {}#seed={seed}", lab::usual_address())
         } else {
@@ -161,7 +161,7 @@ fn search_all(name: &str) -> ExitCode {
         Scenario::all().into_iter().partition(|it| name == "all" || it.name == name);
     if chosen.is_empty() {
         let names: Vec<&str> = others.iter().map(|scenario| scenario.name).collect();
-        eprintln!("there is no scenario {name:?}; these are: {}", names.join(", "));
+        eprintln!("unknown scenario {name:?}; available: {}", names.join(", "));
         return ExitCode::from(2);
     }
     for scenario in chosen {
@@ -216,7 +216,7 @@ fn shrink_failure(arguments: &SimArguments, failure: Failure) {
     std::panic::set_hook(Box::new(|_| {}));
     let (seed, mut changes) = (failure.seed, arguments.changes.clone());
     let Shrunk { settings, failure, runs } = shrink(&changes.plan(seed), failure);
-    tell(&format!("made smaller in {runs} runs, with {} settings: {failure}", settings.len()));
+    tell(&format!("shrunk in {runs} runs, with {} settings: {failure}", settings.len()));
     changes.settings.extend(settings);
     tell(&changes.how_to_see(seed));
 }
@@ -293,7 +293,7 @@ fn play_many(arguments: &SimArguments) -> ExitCode {
     }
     let missing = totals.coverage.missing();
     if !missing.is_empty() {
-        tell(&format!("these runs never came to: {missing:?}"));
+        tell(&format!("not covered by these runs: {missing:?}"));
     }
     ExitCode::SUCCESS
 }

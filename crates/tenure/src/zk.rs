@@ -181,7 +181,7 @@ fn run(arguments: &ZkArguments) -> anyhow::Result<Vec<u8>> {
     let tls = Tls::for_urls(&settings, &TlsProtocol::default(), &[])?;
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         let mut client = Client::connect(server, &tls).await.context(
-            "no session (check --server; a cluster grants none without a leader, or during an import)",
+            "cannot open a session (check --server; the cluster may have no leader, or be importing)",
         )?;
         if let Some(credentials) = digest {
             client.authenticate(credentials).await?;

@@ -85,8 +85,10 @@ pub enum Violation {
     /// The [two releases](crate::Simulation::upgrade_to) cannot run side by side.
     #[error("the upgrade is not safe: {0}")]
     Upgrade(String),
-    /// The same seed has ended differently a second later.
-    #[error("a second later the same seed gives another state: is a clock read?\n{diff}")]
+    /// A second run with the same seed, one second later, ended in a different state.
+    #[error(
+        "the same seed gave a different state one second later: does the state machine read a clock?\n{diff}"
+    )]
     NotRepeatable {
         /// From the last state of the first run to that of the second.
         diff: String,

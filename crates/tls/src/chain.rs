@@ -229,7 +229,7 @@ impl<'a> Search<'a> {
         // Version 1 cannot say that it is a CA. Only the operator can, by trusting it.
         let is_ca = says.is_ca.unwrap_or(is_trusted && !issuer.is_version_3);
         if !is_ca || says.may_sign_certificates == Some(false) {
-            return fail("has signed another one, but is not a CA");
+            return fail("has signed another certificate, but is not a CA");
         }
         if says.max_intermediates.is_some_and(|max| chain.len() - 1 > max as usize) {
             return fail("allows fewer intermediate CAs than the chain has");

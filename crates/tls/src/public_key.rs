@@ -115,7 +115,7 @@ impl PublicKey {
             ("1.2.840.10045.2.1", Some("1.3.132.0.34")) => Kind::P384,
             ("1.2.840.10045.2.1", Some("1.3.132.0.35")) => Kind::P521,
             ("1.3.101.112", _) => Kind::Ed25519,
-            _ => return Err("its key is none of RSA, P-256, P-384, P-521 and Ed25519".to_owned()),
+            _ => return Err("unsupported key type: expected RSA, P-256, P-384, P-521 or Ed25519".to_owned()),
         };
         Ok(PublicKey { kind, bytes: bytes.to_vec() })
     }

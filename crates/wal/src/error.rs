@@ -61,7 +61,7 @@ pub enum WalError {
         r#source: io::Error,
     },
     /// One batch is larger than a record may be. Nothing was written.
-    #[error("a batch of {bytes} bytes is more than the {limit_bytes} that one record of the log may hold")]
+    #[error("a batch of {bytes} bytes exceeds the log record size limit of {limit_bytes} bytes")]
     BatchTooLarge {
         /// Its encoded size.
         bytes: u64,

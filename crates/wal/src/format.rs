@@ -96,7 +96,7 @@ impl SegmentHeader {
     pub(crate) fn parse(block: &[u8; SEGMENT_HEADER_BYTES]) -> Result<(Self, u32), BadHeader> {
         let mut rest = &block[..];
         if rest.copy_to_bytes(MAGIC.len()) != MAGIC[..] {
-            return Err(BadHeader::Damaged("the file does not begin like a log segment"));
+            return Err(BadHeader::Damaged("invalid segment magic number"));
         }
         let version = rest.get_u32_le();
         if version != FORMAT_VERSION {
@@ -106,13 +106,13 @@ impl SegmentHeader {
         let salt = rest.get_u64_le();
         let checksum = u32_at(block, SEGMENT_HEADER_BYTES - 4);
         if Seed::new(salt).checksum(&block[..SEGMENT_HEADER_BYTES - 4]) != checksum {
-            return Err(BadHeader::Damaged("the checksum of the segment header does not fit"));
+            return Err(BadHeader::Damaged("segment header checksum mismatch"));
         }
         let (sequence, len_bytes) = (rest.get_u64_le(), rest.get_u64_le());
         let (epoch, previous_end) = (rest.get_u64_le(), rest.get_u64_le());
         let last = Position { index: rest.get_u64_le(), term: rest.get_u64_le() };
         if last.index > MAX_COUNT || epoch > MAX_COUNT {
-            return Err(BadHeader::Damaged("a number in the segment header is beyond all bounds"));
+            return Err(BadHeader::Damaged("a field of the segment header is out of range"));
         }
         let (current_term, voted_for) = (rest.get_u64_le(), rest.get_u64_le());
         let has_hard_state = rest.get_u64_le() == u64::from(HAS_HARD_STATE);

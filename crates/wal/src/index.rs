@@ -76,7 +76,7 @@ impl LogIndex {
             assert_eq!(entry.index, expected_index, "the log has no holes");
             match self.spans.back_mut() {
                 Some(span) if span.location == location && span.term == entry.term => {
-                    span.last_index = entry.index
+                    span.last_index = entry.index;
                 }
                 Some(_) | None => self.spans.push_back(Span {
                     first_index: entry.index,

@@ -92,8 +92,7 @@ fn replay_segment<D: Disk>(
     }
     match end {
         Some(end) if end != offset => {
-            let why =
-                format!("the segment after it was begun when this one had been synced up to byte {end}");
+            let why = format!("the next segment's header shows that this one was synced up to byte {end}");
             Err(segments.corrupt(sequence, offset, why))
         }
         Some(_) | None => Ok(offset),

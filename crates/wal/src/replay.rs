@@ -99,7 +99,7 @@ impl Replay {
             return Err(Rejected::Impossible("the record does not continue the one before it"));
         }
         if header.synced_offset > header.offset {
-            return Err(Rejected::Impossible("the record claims that itself had been synced"));
+            return Err(Rejected::Impossible("the record's synced offset is beyond its own start"));
         }
         self.check_terms(header, &entries).map_err(Rejected::Impossible)?;
         self.change_log(header, entries).map_err(Rejected::Impossible)?;
@@ -120,11 +120,11 @@ impl Replay {
     fn change_log(&mut self, header: &BatchHeader, entries: Vec<Record>) -> Result<(), &'static str> {
         let position = header.position;
         if header.kind != BatchKind::Append && !entries.is_empty() {
-            return Err("only an append has entries");
+            return Err("a non-append record contains entries");
         }
         match header.kind {
             BatchKind::Open if position == self.index.last() => Ok(()),
-            BatchKind::Open => Err("the log was opened with another last entry"),
+            BatchKind::Open => Err("an open record has the wrong last entry"),
             BatchKind::Append => self.append(header, entries),
             BatchKind::Compact => self.compact(position),
             BatchKind::Reset => {
@@ -181,7 +181,7 @@ impl Replay {
 
 /// Terms never decrease, and there is only one vote per term (paper, figure 2).
 pub(crate) fn check_succession(old: HardState, new: Option<HardState>) -> Result<(), &'static str> {
-    let Some(new) = new else { return Err("the hard state vanishes") };
+    let Some(new) = new else { return Err("the hard state is missing") };
     if new.current_term < old.current_term {
         return Err("the term goes backwards");
     }
@@ -299,9 +299,9 @@ mod tests {
                 (13, 5),
                 &[],
                 |header| header.synced_offset = 4104,
-                "the record claims that itself had been synced",
+                "the record's synced offset is beyond its own start",
             ),
-            (BatchKind::Append, (13, 5), &[], |header| header.hard_state = None, "the hard state vanishes"),
+            (BatchKind::Append, (13, 5), &[], |header| header.hard_state = None, "the hard state is missing"),
             (BatchKind::Append, (13, 5), &[], |header| term(header, 4, 1), "the term goes backwards"),
             (BatchKind::Append, (13, 5), &[], |header| term(header, 5, 2), "the vote changes within a term"),
             (
@@ -327,8 +327,8 @@ mod tests {
                 |_| (),
                 "the log was compacted through an entry that it does not hold",
             ),
-            (BatchKind::Reset, (20, 5), &[(21, 5)], |_| (), "only an append has entries"),
-            (BatchKind::Open, (12, 4), &[], |_| (), "the log was opened with another last entry"),
+            (BatchKind::Reset, (20, 5), &[(21, 5)], |_| (), "a non-append record contains entries"),
+            (BatchKind::Open, (12, 4), &[], |_| (), "an open record has the wrong last entry"),
             (BatchKind::Full, (13, 5), &[], |_| (), "the segment that follows this one is missing"),
         ];
         for (kind, (index, term), entries, spoil, why) in cases {

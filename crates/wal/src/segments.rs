@@ -225,8 +225,7 @@ impl<D: Disk> Segments<D> {
                 Err(self.corrupt(sequence, 0, format!("it holds the header of segment {}", header.sequence)))
             }
             Ok((header, _)) if header.len_bytes != segment.len_bytes => {
-                let why =
-                    format!("the file is {} bytes long and was {}", segment.len_bytes, header.len_bytes);
+                let why = format!("the file has {} bytes, expected {}", segment.len_bytes, header.len_bytes);
                 Err(self.corrupt(sequence, segment.len_bytes.min(header.len_bytes), why))
             }
             Ok(header) => Ok(header),

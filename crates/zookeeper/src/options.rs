@@ -151,7 +151,7 @@ fn tokens(mut text: &str) -> Result<Vec<Token>, String> {
         text = text.trim_start();
         let Some(first) = text.chars().next() else { return Ok(tokens) };
         text = if let Some(comment) = text.strip_prefix("/*") {
-            comment.split_once("*/").ok_or("a comment has no end")?.1
+            comment.split_once("*/").ok_or("unterminated comment")?.1
         } else if text.starts_with("//") {
             text.split_once('\n').unwrap_or_default().1
         } else if "{};=".contains(first) {
@@ -160,7 +160,7 @@ fn tokens(mut text: &str) -> Result<Vec<Token>, String> {
         } else if "\"'".contains(first) {
             let (mut word, mut rest) = (String::new(), text[1..].chars());
             loop {
-                match rest.next().ok_or("a string has no end")? {
+                match rest.next().ok_or("unterminated string")? {
                     '\\' => word.extend(rest.next()),
                     c if c == first => break,
                     c => word.push(c),

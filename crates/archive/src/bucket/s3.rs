@@ -125,7 +125,7 @@ impl HttpService for Http {
         let uri = request.uri().clone();
         let connect = async {
             let (scheme, host) =
-                uri.scheme_str().zip(uri.host()).ok_or(io::Error::other("the endpoint is no URL"))?;
+                uri.scheme_str().zip(uri.host()).ok_or(io::Error::other("invalid endpoint URL"))?;
             let port = uri.port_u16().unwrap_or(if scheme == "https" { 443 } else { 80 });
             let url: Url = format!("{scheme}://{host}:{port}").parse().map_err(io::Error::other)?;
             tls::connect(&url, socket::connect(&url).await?, &self.0).await

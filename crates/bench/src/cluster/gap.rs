@@ -172,7 +172,7 @@ async fn await_gap(struck: Instant, acknowledged: &RefCell<Vec<Instant>>) -> Res
         match gap {
             Some(Gap { longest, ended }) if ended.elapsed() >= CALM => return Ok(longest),
             Some(_) | None if struck.elapsed() > LIMIT => {
-                return Err(format!("no steady writes within {LIMIT:?} after the blow"));
+                return Err(format!("writes did not stabilize within {LIMIT:?} after the fault"));
             }
             Some(_) | None => tokio::time::sleep(CALM).await,
         }

@@ -169,12 +169,12 @@ impl Cluster {
                 return Ok(number);
             }
         }
-        Err("no member says that it leads".to_owned())
+        Err("no member reports being the leader".to_owned())
     }
 
     async fn status(&self, number: usize) -> Result<pb::StatusResponse, String> {
         let response = self.call(number, Rpc::Status, &pb::StatusRequest::default()).await?;
-        pb::StatusResponse::decode(response).map_err(|error| format!("a status that cannot be read: {error}"))
+        pb::StatusResponse::decode(response).map_err(|error| format!("cannot decode the status: {error}"))
     }
 
     async fn call(&self, number: usize, rpc: Rpc, message: &impl Message) -> Result<bytes::Bytes, String> {
@@ -183,13 +183,13 @@ impl Cluster {
             connection.call(rpc, frame(message)).await.map_err(|error| error.to_string())
         };
         let response = tokio::time::timeout(CALL_TIMEOUT, call).await;
-        response.map_err(|_| format!("m{number} does not answer within {CALL_TIMEOUT:?}"))?
+        response.map_err(|_| format!("m{number} did not respond within {CALL_TIMEOUT:?}"))?
     }
 
     /// Sends a member a signal.
     pub(crate) fn signal(&self, number: usize, signal: Signal) -> Result<(), String> {
         let process = self.members[number].as_ref().filter(|process| !process.has_exited());
-        process.ok_or_else(|| format!("member m{number} does not run"))?.signal(signal);
+        process.ok_or_else(|| format!("member m{number} is not running"))?.signal(signal);
         Ok(())
     }
 
@@ -198,7 +198,7 @@ impl Cluster {
         let deadline = Instant::now() + STOP_TIMEOUT;
         while self.members[number].as_ref().is_some_and(|process| !process.has_exited()) {
             if Instant::now() > deadline {
-                return Err(format!("member m{number} does not stop within {STOP_TIMEOUT:?}"));
+                return Err(format!("member m{number} did not stop within {STOP_TIMEOUT:?}"));
             }
             tokio::time::sleep(READY_POLL).await;
         }

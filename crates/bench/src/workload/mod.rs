@@ -69,13 +69,13 @@ impl Request {
     pub(crate) fn complaint(&self, reply: &Skimmed) -> Option<&'static str> {
         match self.expected {
             Expected::Values(bytes) if reply.bytes < bytes => {
-                Some("keys were not found, or their values are shorter")
+                Some("keys were not found, or their values are too short")
             }
             Expected::Anything | Expected::Values(_) => None,
             Expected::Success => match pb::TxnResponse::decode(reply.start.clone()) {
                 Ok(response) if response.succeeded => None,
                 Ok(_) => Some("a key that exists was not found by a transaction"),
-                Err(_) => Some("the response to a transaction cannot be read"),
+                Err(_) => Some("cannot decode a transaction response"),
             },
         }
     }

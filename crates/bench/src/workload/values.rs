@@ -27,7 +27,7 @@ impl FromStr for Sizes {
 
     fn from_str(text: &str) -> Result<Sizes, String> {
         let (least, most) = text.split_once('-').unwrap_or((text, text));
-        let number = |text: &str| text.parse::<usize>().map_err(|_| format!("'{text}' is no size in bytes"));
+        let number = |text: &str| text.parse::<usize>().map_err(|_| format!("'{text}' is not a valid size"));
         let (least, most) = (number(least)?, number(most)?);
         if least > most {
             return Err(format!("{least} is more than {most}"));
@@ -82,8 +82,8 @@ mod tests {
         assert_eq!("256".parse(), Ok(Sizes::from(256)));
         assert_eq!("64-4096".parse(), Ok(Sizes { least: 64, most: 4096 }));
         for (text, error) in [
-            ("", "'' is no size in bytes"),
-            ("1-x", "'x' is no size in bytes"),
+            ("", "'' is not a valid size"),
+            ("1-x", "'x' is not a valid size"),
             ("2-1", "2 is more than 1"),
             ("1-1572001", "a value has at most 1572000 bytes"),
         ] {

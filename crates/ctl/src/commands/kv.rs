@@ -116,7 +116,7 @@ pub(crate) async fn compact(options: &Options, arguments: &CompactArguments) -> 
         return Err(Failure::new(exit::BAD_ARGUMENTS, "compaction command needs 1 argument"));
     };
     let revision = revision.parse().map_err(|_| {
-        Failure::new(exit::ERROR, format!("the revision is a whole number, not {revision:?}"))
+        Failure::new(exit::ERROR, format!("invalid revision {revision:?}: expected an integer"))
     })?;
     let request = CompactionRequest { revision, physical: arguments.physical };
     let call = async |channel| client(options, channel).compact(request).await;

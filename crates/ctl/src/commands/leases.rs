@@ -66,7 +66,7 @@ impl LeaseArguments {
             return Err(Failure::new(exit::BAD_ARGUMENTS, message));
         };
         i64::from_str_radix(id, 16).map_err(|_| {
-            Failure::new(exit::BAD_ARGUMENTS, format!("a lease is a number in hexadecimal, not {id:?}"))
+            Failure::new(exit::BAD_ARGUMENTS, format!("invalid lease ID {id:?}: expected hexadecimal"))
         })
     }
 }
@@ -77,7 +77,7 @@ pub(crate) async fn grant(options: &Options, arguments: &GrantArguments) -> Resu
         return Err(Failure::new(exit::BAD_ARGUMENTS, "lease grant command needs TTL argument"));
     };
     let ttl = ttl.parse().map_err(|_| {
-        Failure::new(exit::BAD_ARGUMENTS, format!("the time is a whole number of seconds, not {ttl:?}"))
+        Failure::new(exit::BAD_ARGUMENTS, format!("invalid TTL {ttl:?}: expected a number of seconds"))
     })?;
     let printer = LeasePrinter::new(options)?;
     let request = LeaseGrantRequest { ttl, id: 0 };

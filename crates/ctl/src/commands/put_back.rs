@@ -113,7 +113,7 @@ impl PutBack {
             if next.is_none() {
                 print(b"No key had this prefix at that moment.\n")?;
             } else if self.apply {
-                print(b"Putting the keys back. If this is interrupted, run it again to finish.\n")?;
+                print(b"Restoring the keys. If this is interrupted, run it again to finish.\n")?;
             }
             let (key, range_end) = if prefix.is_empty() {
                 (NO_END.into(), NO_END.into())
@@ -271,7 +271,7 @@ impl Writer<'_> {
         text += match (self.counts.keys().any(|&action| action <= Action::Delete), self.how.apply) {
             (false, _) => "There is nothing to change.\n",
             (true, false) => "This was a dry run. Add --apply to make these changes.\n",
-            (true, true) => "The keys are put back.\n",
+            (true, true) => "The keys were restored.\n",
         };
         print(text.as_bytes())
     }

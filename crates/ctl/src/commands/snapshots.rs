@@ -68,7 +68,7 @@ async fn receive(mut chunks: Streaming<SnapshotResponse>, path: &Path) -> io::Re
         version = chunk.version;
     }
     if digest.finish().as_ref() != last {
-        return Err(io::Error::other("it did not arrive as it was sent"));
+        return Err(io::Error::other("checksum mismatch"));
     }
     file.sync_all()?;
     Ok(version)

@@ -85,7 +85,7 @@ fn read_part<T>(
         if !line.ends_with('\n') {
             // An input without the final empty line may have been cut off, and half a transaction is a
             // different one.
-            return Err(invalid("EOF: each of the three parts ends with an empty line, the last one too"));
+            return Err(invalid("EOF: each of the three parts must end with an empty line, even the last"));
         }
         match line.trim() {
             "" => return Ok(parsed),
@@ -112,7 +112,7 @@ fn parse_compare(line: &str) -> Result<Compare, Failure> {
         "!=" => CompareResult::NotEqual,
         ">" => CompareResult::Greater,
         "<" => CompareResult::Less,
-        other => return Err(invalid(format!("unknown operator {other:?} in {line}; there are =, !=, <, >"))),
+        other => return Err(invalid(format!("unknown operator {other:?} in {line}; expected =, !=, <, >"))),
     };
     let (target, operand) = parse_operand(line, target, operand)?;
     Ok(Compare {
@@ -188,7 +188,7 @@ fn plain_operation(words: Vec<OsString>) -> Vec<OsString> {
 
 /// Splits a line into words: unquoted, in single quotes, or in double quotes with escapes.
 pub(crate) fn split_words(line: &str) -> Result<Vec<OsString>, Failure> {
-    let unclosed = || invalid(format!("a quoted string does not end or has a wrong escape: {line}"));
+    let unclosed = || invalid(format!("unterminated quoted string or invalid escape: {line}"));
     let mut words = Vec::new();
     let mut rest = line.trim_start();
     while let Some(first) = rest.chars().next() {

@@ -154,7 +154,7 @@ type Stream = (mpsc::UnboundedSender<WatchRequest>, tonic::Streaming<WatchRespon
 async fn open(connection: Connection, create: WatchCreateRequest) -> Result<Stream, Status> {
     let (requests, stream) = mpsc::unbounded_channel();
     let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-    requests.send(create).map_err(|_| Status::internal("the stream was just made"))?;
+    requests.send(create).map_err(|_| Status::internal("the watch stream is closed"))?;
     // A member without a leader reports it, and the watch fails over to another one.
     let mut request = Request::new(UnboundedReceiverStream::new(stream));
     request.metadata_mut().insert("hasleader", "true".parse().map_err(|_| Status::internal("plain text"))?);

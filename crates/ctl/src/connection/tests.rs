@@ -110,7 +110,7 @@ async fn request_without_a_response_times_out() {
     let options = Options { command_timeout: Duration::from_millis(20), ..options_for(&[&silent]) };
     let failure = put(&options).await.expect_err("nobody answers").to_string();
     assert!(failure.starts_with("Error: context deadline exceeded (no response within 20ms)"), "{failure}");
-    assert!(failure.contains("may have been done"), "{failure}");
+    assert!(failure.contains("may have been applied"), "{failure}");
 }
 
 /// A server that is not one of HTTP/2: it sends these bytes, and then waits for the client to leave.
@@ -162,9 +162,9 @@ fn errors_of_etcd_are_shown_as_etcdctl_shows_them() {
 fn write_without_a_response_reports_an_unknown_outcome() {
     for status in [Status::from(ApiError::Timeout), Status::deadline_exceeded("no response within 5s")] {
         let write = refused("a:1", Kind::Write, &status).to_string();
-        assert!(write.contains("may have been done all the same"), "{write}");
+        assert!(write.contains("may have been applied anyway"), "{write}");
         let read = refused("a:1", Kind::Read, &status).to_string();
-        assert!(!read.contains("may have been done"), "{read}");
+        assert!(!read.contains("may have been applied"), "{read}");
         assert!(read.contains("tenure status --endpoints a:1"), "{read}");
     }
     let definite = refused("a:1", Kind::Write, &Status::from(ApiError::NoLeader)).to_string();

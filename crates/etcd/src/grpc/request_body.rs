@@ -153,7 +153,7 @@ where
                 std::task::ready!(alarm.as_mut().poll(cx));
                 self.reserved.on_stall();
                 Poll::Ready(Some(Err(Status::deadline_exceeded(
-                    "the rest of the request did not come in time",
+                    "timed out waiting for the rest of the request",
                 ))))
             }
         }

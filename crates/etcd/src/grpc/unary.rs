@@ -59,7 +59,8 @@ where
             length = whole_length(&bytes, &mut admit)?;
         }
     }
-    let length = length.ok_or_else(|| Status::internal("the request ends before its message does"))?;
+    let length =
+        length.ok_or_else(|| Status::internal("the request body ends in the middle of a message"))?;
     bytes.advance(PREFIX_BYTES);
     bytes.truncate(length);
     In::decode(bytes.freeze()).map_err(|error| Status::internal(error.to_string()))

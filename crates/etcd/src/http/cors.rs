@@ -112,7 +112,7 @@ fn host(authority: &str) -> &str {
 
 fn misdirected(host: &str) -> Response<Body> {
     let text = format!(
-        "This member does not know itself as {host:?}, which may be the name of a foreign page (DNS rebinding).\n\
+        "The host name {host:?} is not allowed (protection against DNS rebinding).\n\
          Add the name to --host-whitelist, or use https, where every name is accepted.\n"
     );
     (StatusCode::MISDIRECTED_REQUEST, [NOSNIFF], text).into_response().map(Body::new)

@@ -88,17 +88,13 @@ impl CallMetrics {
         };
         let methods = DESCRIPTORS.services().flat_map(|service| service.methods().collect::<Vec<_>>());
         let methods = methods.map(metrics_of).collect();
-        registry.register("grpc_server_started", "Calls that have begun", started);
-        registry.register("grpc_server_handled", "Calls that have ended", handled);
+        registry.register("grpc_server_started", "RPCs started", started);
+        registry.register("grpc_server_handled", "RPCs completed", handled);
         registry.register("grpc_server_msg_received", "Messages from clients", received);
         registry.register("grpc_server_msg_sent", "Messages to clients", sent);
         registry.register("etcd_network_client_grpc_received_bytes", "Bytes from clients", received_bytes);
         registry.register("etcd_network_client_grpc_sent_bytes", "Bytes to clients", sent_bytes);
-        registry.register(
-            "grpc_server_handling_seconds",
-            "With --metrics=extensive: how long calls take",
-            seconds,
-        );
+        registry.register("grpc_server_handling_seconds", "RPC latency (with --metrics=extensive)", seconds);
         CallMetrics(methods)
     }
 

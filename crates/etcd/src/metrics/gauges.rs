@@ -110,9 +110,9 @@ impl Gauges {
         ];
         self.by("tenure_log_index", "stage", stages, "The last entry that has reached a stage");
         let entries = lags.iter().map(|lag| (hex(lag.follower), lag.entries));
-        self.by("tenure_follower_lag_entries", "To", entries, "At the leader: entries that a follower lacks");
+        self.by("tenure_follower_lag_entries", "To", entries, "Follower lag in entries (leader only)");
         let bytes = lags.iter().map(|lag| (hex(lag.follower), lag.bytes));
-        self.by("tenure_follower_lag_bytes", "To", bytes, "At the leader: about the size of what it lacks");
+        self.by("tenure_follower_lag_bytes", "To", bytes, "Estimated follower lag in bytes (leader only)");
     }
 
     fn state(&mut self, Moment { status, auth_revision, .. }: &Moment) {
@@ -122,13 +122,13 @@ impl Gauges {
             bytes,
             "The size of keys and values with their history, before compression",
         );
-        self.one("etcd_mvcc_db_total_size_in_use_in_bytes", bytes, "All of it: nothing is fragmented");
-        self.one("etcd_server_quota_backend_bytes", quota, "How much the store may take; 0 for any amount");
+        self.one("etcd_mvcc_db_total_size_in_use_in_bytes", bytes, "Same as the total size");
+        self.one("etcd_server_quota_backend_bytes", quota, "The storage quota; 0 if unlimited");
         self.one("etcd_debugging_mvcc_current_revision", status.revision, "The store's revision");
         self.one("etcd_debugging_mvcc_compact_revision", status.compact_revision, "The last compaction");
         self.one("etcd_debugging_mvcc_keys_total", status.keys, "Keys that are present");
         self.one("etcd_debugging_auth_revision", *auth_revision, "The revision of users and roles");
-        self.one("tenure_leases", status.leases, "Leases that have not ended");
+        self.one("tenure_leases", status.leases, "Active leases");
         self.one("tenure_alarms", status.alarms.len(), "Alarms in the replicated state");
         self.one("tenure_refuses_puts", status.refuses_puts, "Whether puts are refused for lack of space");
         self.one(
@@ -156,7 +156,7 @@ impl Gauges {
             "Two thirds of the smallest memory budget",
         );
         self.one("tenure_value_files", values.files, "Files with values");
-        self.one("tenure_value_file_bytes", values.file_bytes, "Their size on the disk");
+        self.one("tenure_value_file_bytes", values.file_bytes, "Size of the value files");
         self.one("tenure_damaged_values", values.damaged, "Values that wait for a repair");
         self.0.register(
             "tenure_repaired_values",
@@ -210,9 +210,9 @@ impl Gauges {
         self.one("etcd_debugging_mvcc_slow_watcher_total", cursors.get(), "Watches that read the history");
         let queues = [("writes", writes), ("clients", clients)];
         let reserved = queues.map(|(name, queue)| (name, queue.used as u64));
-        self.by("tenure_queue_bytes", "queue", reserved, "Writes in flight, and what is kept for clients");
+        self.by("tenure_queue_bytes", "queue", reserved, "Bytes of in-flight writes and client buffers");
         let limits = queues.map(|(name, queue)| (name, queue.limit as u64));
-        self.by("tenure_queue_limit_bytes", "queue", limits, "The limits of these");
+        self.by("tenure_queue_limit_bytes", "queue", limits, "Limit of each queue");
         let parts = [
             ("index", status.resident_bytes - status.values.unsaved_bytes),
             ("unsaved", status.values.unsaved_bytes),
@@ -221,7 +221,7 @@ impl Gauges {
             ("events", queued_bytes.get() as u64),
             ("clients", clients.used as u64),
         ];
-        self.by("tenure_memory_bytes", "part", parts, "What the memory is taken for, about");
+        self.by("tenure_memory_bytes", "part", parts, "Estimated memory usage by component");
     }
 }
 

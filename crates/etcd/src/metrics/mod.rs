@@ -49,9 +49,9 @@ impl Metrics {
         let tenure_service::Metrics { connections, zookeeper, .. } = &self.service;
         for (name, help, gauge) in [
             ("tenure_clients", "Connections of clients", &connections.open),
-            ("tenure_max_clients", "Most connections that clients may have; others wait", &connections.limit),
+            ("tenure_max_clients", "Client connection limit; further connections wait", &connections.limit),
             ("tenure_zookeeper_connections", "Connections at the ZooKeeper port", &zookeeper.connections),
-            ("tenure_zookeeper_watches", "Watches of those connections", &zookeeper.watches),
+            ("tenure_zookeeper_watches", "Watches of ZooKeeper connections", &zookeeper.watches),
             ("tenure_zookeeper_sessions", "ZooKeeper sessions in the cluster", &zookeeper.sessions),
             ("tenure_zookeeper_znodes", "Znodes", &zookeeper.znodes),
             ("tenure_zookeeper_ephemerals", "Ephemeral znodes", &zookeeper.ephemerals),
@@ -78,7 +78,7 @@ impl Metrics {
                 "Responses and watch events at the ZooKeeper port",
                 &zookeeper.responses,
             ),
-            ("tenure_disk_stalls", "Writes of the log that took a second or more", &member.disk_stalls),
+            ("tenure_disk_stalls", "WAL writes that took a second or more", &member.disk_stalls),
             (
                 "tenure_client_connections_over_limit",
                 "Client connections that were queued or refused at the limit",
@@ -99,13 +99,17 @@ impl Metrics {
         }
         let (fsync, checkpoint) = (&member.fsync_seconds, &member.snapshot_seconds);
         for (name, help, histogram) in [
-            ("etcd_disk_wal_fsync_duration_seconds", "Writes of the log, with their sync", fsync),
+            ("etcd_disk_wal_fsync_duration_seconds", "Latency of WAL writes, including fsync", fsync),
             (
                 "etcd_disk_backend_commit_duration_seconds",
-                "Writes of the log: nothing else is waited for",
+                "Same as the WAL fsync latency: there is no backend commit",
                 fsync,
             ),
-            ("etcd_debugging_snap_save_total_duration_seconds", "Checkpoints, in the background", checkpoint),
+            (
+                "etcd_debugging_snap_save_total_duration_seconds",
+                "Duration of background checkpoints",
+                checkpoint,
+            ),
         ] {
             self.registry.register(name, help, histogram.clone());
         }
@@ -113,11 +117,7 @@ impl Metrics {
 
     fn register_cluster(&mut self, MemberMetrics { elections, peers, archive, .. }: MemberMetrics) {
         let registry = &mut self.registry;
-        registry.register(
-            "etcd_server_leader_changes_seen",
-            "Leaders that were seen",
-            elections.leader_changes,
-        );
+        registry.register("etcd_server_leader_changes_seen", "Leader changes seen", elections.leader_changes);
         registry.register(
             "tenure_backup_uploaded_bytes",
             "Bytes uploaded to the continuous backup",
@@ -144,7 +144,7 @@ impl Metrics {
         network.register("peer_received_bytes", "Bytes received from a member", peers.received_bytes);
         network.register("peer_sent_failures", "Messages that could not be sent to a member", peers.not_sent);
         network.register("active_peers", "Whether there is a connection to a member", peers.is_connected);
-        let help = "At the leader: from a heartbeat that confirms reads to its reply";
+        let help = "Round-trip time of heartbeats that confirm reads (leader only)";
         network.register("peer_round_trip_time_seconds", help, peers.round_trips);
     }
 

@@ -31,7 +31,7 @@ impl Collector for ProcessMetrics {
             metric.encode(encoder.encode_descriptor(name, help, None, metric.metric_type())?)
         };
         let started_at_s = ConstGauge::new(self.started_at_s);
-        add("process_start_time_seconds", "When the process began, in seconds since 1970", &started_at_s)?;
+        add("process_start_time_seconds", "Process start time in Unix seconds", &started_at_s)?;
         let cpu = clock_gettime(ClockId::ProcessCPUTime);
         let cpu_s = ConstCounter::new(cpu.tv_sec as f64 + cpu.tv_nsec as f64 / 1e9);
         add("process_cpu_seconds", "CPU time that the process has used", &cpu_s)?;
@@ -47,7 +47,7 @@ impl Collector for ProcessMetrics {
             )?;
         }
         if let Some(bytes) = resident_bytes(&fs::read_to_string("/proc/self/status").unwrap_or_default()) {
-            add("process_resident_memory_bytes", "Memory that the process takes", &ConstGauge::new(bytes))?;
+            add("process_resident_memory_bytes", "Resident memory size", &ConstGauge::new(bytes))?;
         }
         Ok(())
     }

@@ -95,7 +95,7 @@ impl ClientPort {
         let stream = TokioIo::new(Coalescing::new(MaskedAuthority::new(FirstBytesTimeout::new(stream))));
         let connection = self.http.serve_connection_with_upgrades(stream, service).into_owned();
         if let Err(error) = graceful.watch(connection).await {
-            tracing::debug!(%error, "a client's connection broke");
+            tracing::debug!(%error, "client connection failed");
         }
         // Here, so that a WebSocket keeps the connection's descriptor permit and can be evicted like it.
         upgrade.run().await;
@@ -158,7 +158,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for FirstBytesTimeout<S> {
         }
         let Some(alarm) = &mut self.alarm else { return Poll::Pending };
         ready!(alarm.as_mut().poll(cx));
-        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "it said nothing")))
+        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "timed out waiting for the first request")))
     }
 }
 

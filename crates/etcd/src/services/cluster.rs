@@ -48,7 +48,7 @@ impl Extras {
             force: text(FORCE) == Some("true"),
             votes: votes.map(|votes| votes.ok_or_else(|| invalid(VOTES, "a number of votes"))).transpose()?,
             replaces: replaces
-                .map(|id| id.ok_or_else(|| invalid(REPLACES, "a member's id in hexadecimal digits")))
+                .map(|id| id.ok_or_else(|| invalid(REPLACES, "a hexadecimal member id")))
                 .transpose()?,
         })
     }

@@ -151,7 +151,7 @@ fn agree(model: &Numbers, history: &Numbered) -> Result<bool, TestCaseError> {
             violation.longest.iter().filter(|&&id| history.operation(id).response.is_some()).count();
         prop_assert_eq!(completed, longest_by_trying_all(model, &of_partition, &mut Vec::new()));
         // Panics unless the model allows the longest order.
-        prop_assert!(violation.explain(model, history).contains("fits nowhere"));
+        prop_assert!(violation.explain(model, history).contains("cannot be linearized"));
     }
     Ok(expected)
 }

@@ -44,9 +44,9 @@ pub fn check(
 ) -> Result<Report, MigrateError> {
     if !layout.is_etcds() {
         let why = if layout.is_tenures() {
-            "it is a data directory of Tenure already"
+            "it is already a Tenure data directory"
         } else {
-            "it has no data of etcd"
+            "it contains no etcd data"
         };
         return Err(MigrateError::Refused(format!("there is nothing to take over: {why}")));
     }
@@ -75,16 +75,16 @@ pub(super) fn load(
     let warnings = [
         (
             is_read_only(&layout.snap_dir()) || is_read_only(layout.log_dir()),
-            "this process cannot write to the directory (a read-only mount, or another owner), and the take-over must",
+            "this process cannot write to the directory (a read-only mount, or another owner); the take-over needs write access",
         ),
         (source.has_v2_keys, "keys of the v2 API are not taken over; they stay in etcd's files"),
         (
             matches!(source.end, End::Torn(_)),
-            "the WAL ends in an interrupted write, which was not acknowledged and is left out",
+            "the WAL ends in an interrupted write, which was not acknowledged and is ignored",
         ),
         (
             matches!(source.end, End::Gap(_)),
-            "the WAL has a gap, and what follows it is left out, as by etcd. Unless a power loss has interrupted a write, the disk \
+            "the WAL has a gap, and the entries after it are ignored, as in etcd. Unless a power loss has interrupted a write, the disk \
              has lost entries that may have been acknowledged: replace this member if the cluster has a quorum without it",
         ),
         (

@@ -54,7 +54,7 @@ pub fn export(
 ) -> Result<Exported, MigrateError> {
     let refused = |why: String| Err(MigrateError::Refused(why));
     if !Layout::new(data_dir, wal_dir).is_tenures() {
-        return refused(format!("{} is not a data directory of Tenure", data_dir.display()));
+        return refused(format!("{} is not a Tenure data directory", data_dir.display()));
     }
     if output
         .read_dir()

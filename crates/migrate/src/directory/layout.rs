@@ -181,7 +181,7 @@ impl Layout {
         }
         if self.backups() == [self.snap_dir().join(BACKUP_DIR)] {
             return Err(MigrateError::Refused(format!(
-                "{} has no backup of etcd's WAL: give the member's --wal-dir. Nothing is removed",
+                "{} has no backup of etcd's WAL: pass the member's --wal-dir. Nothing is removed",
                 self.log_dir.display()
             )));
         }

@@ -81,8 +81,8 @@ impl Database {
             }
             let known = minor_version(&version).filter(|minor| (OLDEST_MINOR..=NEWEST_MINOR).contains(minor));
             let why = format!(
-                "{} is of etcd {version}, and this Tenure reads those of 3.{OLDEST_MINOR} to 3.{NEWEST_MINOR}: upgrade the older \
-                 program, or move by a snapshot",
+                "{} was written by etcd {version}, but this Tenure supports only 3.{OLDEST_MINOR} to 3.{NEWEST_MINOR}: upgrade the older \
+                 program, or migrate with a snapshot",
                 path.display()
             );
             minor = minor.max(Some(known.ok_or(MigrateError::Unsupported { why })?));
@@ -109,7 +109,7 @@ impl Database {
             && self.is_old()
             && (matches!(**command, Command::Users(_)) || !name.is_empty() && name != ROOT)
         {
-            return Meaning::Unknown("a request that etcd 3.4 authorizes by other rules");
+            return Meaning::Unknown("a request that etcd 3.4 authorizes differently");
         }
         meaning
     }
@@ -119,7 +119,7 @@ impl Database {
         tenure_bolt::read_all(&self.file, |_, _| {}).map_err(|why| damaged(&self.path, why))?;
         let members = self.members_at(snapshot, V2Store::decode(&snapshot.data));
         let is_valid = members.is_some_and(|members| members.configuration().check().is_ok());
-        if is_valid { Ok(()) } else { Err(damaged(&self.path, "the members of the snapshot are unknown")) }
+        if is_valid { Ok(()) } else { Err(damaged(&self.path, "cannot determine the snapshot's membership")) }
     }
 
     /// The members at a snapshot that was made with this database.
@@ -178,9 +178,9 @@ impl Source {
         let end = read_log(&segments, &mut |record| outline.take(record))?;
         outline.metadata.dedup();
         let [Metadata { member_id, cluster_id }] = outline.metadata[..] else {
-            return Err(damaged(log_dir, "the WAL names no member, or several"));
+            return Err(damaged(log_dir, "the WAL has missing or conflicting member metadata"));
         };
-        let member_id = NodeId::new(member_id).ok_or_else(|| damaged(log_dir, "the WAL names no member"))?;
+        let member_id = NodeId::new(member_id).ok_or_else(|| damaged(log_dir, "the WAL has no member id"))?;
         let (start, database, store) = base(layout, &outline)?;
         let entries = entries_after(&segments, start, database.index, rules)?;
         let last_index = start.index.0 + entries.len() as u64;
@@ -311,7 +311,7 @@ impl Source {
         }
         let is_possible = last_included.term > Term(0) && self.last().index < Index::LIMIT;
         if !is_possible || self.log.hard_state.current_term >= Term::FENCE || !ids().is_sorted() {
-            return Err(damaged(layout.log_dir(), "the terms in the WAL are impossible"));
+            return Err(damaged(layout.log_dir(), "the WAL has invalid terms or indexes"));
         }
         Ok(())
     }
@@ -326,7 +326,7 @@ pub(crate) fn segments(layout: &Layout) -> Result<Vec<PathBuf>, MigrateError> {
     let files = layout.etcd_files(layout.log_dir()).into_iter();
     let segments: Vec<_> = files.filter_map(|(name, path)| Some((wal::sequence_of(&name)?, path))).collect();
     if segments.is_empty() {
-        let why = "there is no WAL of etcd here: give the same --wal-dir as to etcd. A database alone may lack acknowledged writes; \
+        let why = "no etcd WAL found: pass the --wal-dir that etcd used. A database alone may lack acknowledged writes; \
                    `tenure snapshot restore --skip-hash-check` reads it";
         return Err(MigrateError::Unsupported { why: format!("{}: {why}", layout.log_dir().display()) });
     }
@@ -389,7 +389,7 @@ fn base(layout: &Layout, outline: &Outline) -> Result<(EntryId, Database, V2Stor
     let has_keys = store.has_keys;
     let members = database
         .members_at(&snapshot, store)
-        .ok_or_else(|| damaged(&snap_dir, "the members of the snapshot are unknown"))?;
+        .ok_or_else(|| damaged(&snap_dir, "cannot determine the snapshot's membership"))?;
     Ok((last, database, V2Store { members, has_keys }))
 }
 

@@ -97,7 +97,7 @@ pub fn finish_snapshot(options: &Options) -> Result<(), MigrateError> {
         let database = Database::open(&database_path)?;
         let members = database.members_at(&snapshot, V2Store::decode(&snapshot.data));
         let members =
-            members.ok_or_else(|| damaged(&message_path, "the members of the snapshot are unknown"))?;
+            members.ok_or_else(|| damaged(&message_path, "cannot determine the snapshot's membership"))?;
         let metadata = snapshot.metadata.unwrap_or_default();
         let last_included = match database.term {
             Some(term) if database.index > metadata.index => EntryId::new(Index(database.index), Term(term)),

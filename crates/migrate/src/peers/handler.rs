@@ -149,7 +149,7 @@ async fn raft(
             tracing::warn!(
                 peer,
                 times,
-                "an etcd member is running, and cannot take part any more: start Tenure on its data directory"
+                "an etcd member is running but can no longer participate: start Tenure on its data directory"
             );
         }
         return refused(SWITCHED);
@@ -192,7 +192,7 @@ async fn receive_snapshot(shared: &Arc<Shared>, body: Body) -> io::Result<()> {
         .receiving
         .clone()
         .try_acquire_owned()
-        .map_err(|_| io::Error::other("another one is being received"))?;
+        .map_err(|_| io::Error::other("another snapshot is being received"))?;
     let mut reader = Reader::new(body);
     let message = reader.message().await?;
     let snapshot = message.snapshot.clone().ok_or_else(|| io::Error::other("the message has no snapshot"))?;

@@ -78,7 +78,7 @@ fn check_name(options: &Options, source: &Source) -> Result<(), MigrateError> {
     match members.get(&source.member_id).map(|own| &own.info.name) {
         Some(own) if *own != options.name && members.values().any(|it| it.info.name == options.name) => {
             let why = format!(
-                "the WAL in {} is that of member {own}, not of {}: check --name, --data-dir and --wal-dir",
+                "the WAL in {} belongs to member {own}, not to {}: check --name, --data-dir and --wal-dir",
                 Layout::of(options).log_dir().display(),
                 options.name
             );
@@ -110,7 +110,7 @@ async fn check_peers(options: &Options, source: &Source) -> Result<(), MigrateEr
         Some((url, other)) if clusters.iter().all(|(_, cluster)| *cluster != own) => {
             Err(MigrateError::Unsupported {
                 why: format!(
-                    "this data directory is of cluster {own}, and the member at {url} is of cluster {other}: check that both were \
+                    "this data directory belongs to cluster {own}, but the member at {url} to cluster {other}: check that both were \
                  started on the right directories"
                 ),
             })

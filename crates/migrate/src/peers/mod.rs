@@ -159,7 +159,7 @@ impl Migration {
         });
         recovered.serve_http(handler::new(shared.clone()));
         if is_following {
-            tracing::info!("following etcd until no etcd leads any more");
+            tracing::info!("following etcd until no etcd member is the leader");
         }
         if is_inheriting {
             let driver = Driver::new(shared.clone(), queue, options, recovered);

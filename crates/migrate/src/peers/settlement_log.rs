@@ -41,7 +41,7 @@ impl SettlementLog {
 fn log_change(settlement: Settlement) {
     match settlement {
         Settlement::Pending => {}
-        Settlement::Settled => tracing::info!("this member's state is the one that the cluster has chosen"),
+        Settlement::Settled => tracing::info!("this member's state matches the state chosen by the cluster"),
         Settlement::Rejected(Rejection::UnknownEntry(index)) => {
             tracing::warn!(
                 index = index.0,
@@ -81,8 +81,8 @@ fn log_wait(replica: &Replica) {
             );
         }
         Settlement::Rejected(_) => tracing::warn!(
-            "waiting for a snapshot from a member with the right state. Start those that are down, an etcd as an etcd; if they are lost, \
-             --force-new-cluster goes on with this member's state, without the entries that only etcd can execute"
+            "waiting for a snapshot from a member with the right state. Start the stopped members (etcd ones as etcd); if they are lost, \
+             --force-new-cluster continues with this member's state, without the entries that only etcd can execute"
         ),
         Settlement::Replaced | Settlement::Disputed | Settlement::Settled => {}
     }

@@ -44,7 +44,7 @@ pub(super) fn frame(message: &raftpb::Message) -> Bytes {
 pub fn next_message(buffer: &mut BytesMut) -> io::Result<Option<raftpb::Message>> {
     let Some(len) = buffer.first_chunk().map(|len| u64::from_be_bytes(*len)) else { return Ok(None) };
     if len > MAX_MESSAGE_BYTES as u64 {
-        return Err(io::Error::other(format!("a message of {len} bytes")));
+        return Err(io::Error::other(format!("message too large: {len} bytes")));
     }
     let Some(bytes) = buffer.get(8..8 + len as usize) else { return Ok(None) };
     // A copy: its entries stay in memory for a while, and must not keep the buffer there.
@@ -162,7 +162,7 @@ async fn open(shared: &Shared, peer: NodeId, url: &Url) -> io::Result<Option<Rea
             .is_some_and(|minor| (OLDEST_FOLLOWED_MINOR..=NEWEST_MINOR).contains(&minor))
         {
             return Err(io::Error::other(format!(
-                "it is an etcd {version}, which this version cannot follow"
+                "the peer runs etcd {version}, which this version cannot follow"
             )));
         }
         return Ok(Some(Reader::new(Body::new(response.into_body()))));

@@ -126,7 +126,7 @@ impl Verifier {
                     return drop(self.shared.events.send(Event::Differs).await);
                 }
                 Verdict::Unknown(reason) if warned_at.elapsed() >= WARN_INTERVAL => {
-                    tracing::warn!(leader, reason, "cannot confirm this member's keys");
+                    tracing::warn!(leader, reason, "cannot verify this member's keys");
                     warned_at = Instant::now();
                 }
                 Verdict::Unknown(_) => {}
@@ -148,12 +148,12 @@ impl Verifier {
     /// entries. They lose if more etcd members have this member's.
     async fn judge(&mut self, view: &View) -> Verdict {
         let Some((leader, url)) = view.leader_id.zip(view.leader.first()) else {
-            return Verdict::Unknown("no etcd leads");
+            return Verdict::Unknown("no etcd member is the leader");
         };
         match self.compare(url, None).await {
             Comparison::Equal(revision) => return Verdict::Matches(revision),
             Comparison::Impossible(reason) => return Verdict::Unknown(reason),
-            Comparison::Vouches(_) => return Verdict::Unknown("no etcd leads"),
+            Comparison::Vouches(_) => return Verdict::Unknown("no etcd member is the leader"),
             Comparison::Different => *lock(&self.shared.vouched) = None,
         }
         let others = join_all(view.others.iter().map(|url| self.compare(url, None))).await;
@@ -180,11 +180,11 @@ impl Verifier {
                 Comparison::Impossible(COMPACTED) if self.matched == Some(leader) => return Verdict::Differs,
                 Comparison::Different | Comparison::Impossible(COMPACTED) => self.suspect = Some(leader),
                 Comparison::Impossible(reason) => return Verdict::Unknown(reason),
-                Comparison::Vouches(_) => return Verdict::Unknown("no etcd leads"),
+                Comparison::Vouches(_) => return Verdict::Unknown("no etcd member is the leader"),
             }
         }
         Verdict::Unknown(
-            "they differ from those of etcd's leader, and no other member tells which are right. Go on with the migration: at the \
+            "they differ from those of etcd's leader, and no other member can break the tie. Continue the migration: at the \
              switch a quorum decides",
         )
     }
@@ -217,7 +217,9 @@ impl Verifier {
                 return Some(Comparison::Different);
             }
             if compacted > compact_revision || asked == 0 && latest > revision {
-                return Some(Comparison::Impossible("the keys were compacted or changed meanwhile"));
+                return Some(Comparison::Impossible(
+                    "the keys were compacted or changed during the comparison",
+                ));
             }
             match response {
                 // After a compaction at 0, etcd keeps a hash for that too. Only the revisions can be compared until the next write.

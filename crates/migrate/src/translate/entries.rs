@@ -105,7 +105,7 @@ impl Meaning {
 /// An entry that no etcd up to 3.7 writes. It may change the members, so it cannot even be stored.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
-    "entry {index} of etcd's log is of a kind that this version does not know: use a newer Tenure, or an etcd from 3.5 to 3.7"
+    "entry {index} of etcd's log has a type that this version does not support: use a newer Tenure, or an etcd from 3.5 to 3.7"
 )]
 pub struct UnknownEntry {
     /// Its index.

@@ -57,10 +57,10 @@ impl Policy for Rules {
         let Some(own) = chain.first() else { return Ok(()) };
         let name = own.common_name().unwrap_or_default();
         if !self.allowed_cns.is_empty() && !self.allowed_cns.iter().any(|allowed| allowed == name) {
-            return refuse(&format!("the certificate's common name {name:?} is not an allowed one"));
+            return refuse(&format!("the certificate's common name {name:?} is not allowed"));
         }
         if !self.allowed_hostnames.is_empty() && !self.allowed_hostnames.iter().any(|host| own.is_for(host)) {
-            return refuse("the certificate is for none of the allowed host names");
+            return refuse("the certificate matches none of the allowed host names");
         }
         Ok(())
     }

@@ -20,7 +20,7 @@ impl TlsSettings {
 
     pub(super) fn server_identity(&self) -> Result<Arc<CertifiedKey>, TlsError> {
         let (Some(certificate), Some(key)) = (&self.cert_file, &self.key_file) else {
-            return Err(TlsError::of_setting("TLS", "a certificate and a key are needed, each in a file"));
+            return Err(TlsError::of_setting("TLS", "both a certificate file and a key file are required"));
         };
         identity(certificate, key)
     }
@@ -31,7 +31,7 @@ impl TlsSettings {
             (Some(certificate), Some(key)) => identity(certificate, key),
             _ => Err(TlsError::of_setting(
                 "TLS",
-                "a certificate for clients needs a key, and a key a certificate",
+                "the client certificate and the client key must be set together",
             )),
         }
     }
@@ -89,7 +89,7 @@ impl TlsProtocol {
                 .filter(|&suite| !is_tls13(suite))
                 .map(|suite| format!("{suite:?}"))
                 .collect();
-            let why = format!("none of them is supported; these are: {}", names.join(","));
+            let why = format!("none of them is supported; supported suites: {}", names.join(","));
             return Err(TlsError::of_setting("TlsProtocol::cipher_suites", &why));
         }
         Ok(provider)

@@ -26,7 +26,7 @@ pub(crate) fn parse_members(members: pb::Members) -> Result<Members, DecodeError
 
 pub(crate) fn parse_change_members(asked: pb::ChangeMembers) -> Result<ChangeMembers, DecodeError> {
     use pb::change_members::Change;
-    let change = match asked.change.ok_or(DecodeError::Missing("a change of the members"))? {
+    let change = match asked.change.ok_or(DecodeError::Missing("the membership change"))? {
         Change::Add(add) => {
             let learner = if add.votes == 0 { Learner::Waits } else { Learner::Joins { votes: add.votes } };
             MemberChange::Add { id: node_id(add.id)?, peer_urls: add.peer_urls, learner }
@@ -44,7 +44,7 @@ pub(crate) fn parse_change_members(asked: pb::ChangeMembers) -> Result<ChangeMem
             MemberChange::Promote { id: node_id(id)?, votes, replaces: replaces.map(node_id).transpose()? }
         }
         Change::Publish(publish) => {
-            let info = MemberInfo::decode(&publish.info).ok_or(DecodeError::Missing("what a member says"))?;
+            let info = MemberInfo::decode(&publish.info).ok_or(DecodeError::Missing("the member info"))?;
             MemberChange::Publish { id: node_id(publish.id)?, info }
         }
     };

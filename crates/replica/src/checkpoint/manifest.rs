@@ -47,7 +47,7 @@ pub(crate) enum ManifestError {
     #[error(transparent)]
     Frame(#[from] FrameError),
     /// They contradict each other.
-    #[error("it contradicts itself")]
+    #[error("the manifest is inconsistent")]
     Invalid,
 }
 

@@ -390,7 +390,7 @@ impl<D: Disk> CheckpointWorker<D> {
         match result {
             // For example, too many files are open: the previous reservation still exists.
             Err(error) if !lacks_space(&error) => {
-                Err(fault("keep space in", self.disk.path_of(RESERVE_FILE))(error))
+                Err(fault("reserve space in", self.disk.path_of(RESERVE_FILE))(error))
             }
             Ok(()) | Err(_) => Ok(CheckpointDone::Reserved { bytes: self.reserved_bytes }),
         }
@@ -440,7 +440,7 @@ impl<D: Disk> CheckpointWorker<D> {
             let mut reader = SegmentReader::new(&file, found_bytes);
             reader.load(state).map_err(|error| not_loaded(error, &path))?;
             if reader.crc != segment.crc || state.applied_index != segment.last_included.index {
-                return Err(damaged("it is not the segment that its manifest names".into()));
+                return Err(damaged("the segment does not match the manifest".into()));
             }
         }
         Ok(())
@@ -455,7 +455,7 @@ impl<D: Disk> CheckpointWorker<D> {
         let bytes = read_exact(&file, 0, len as usize).map_err(&io)?;
         match Manifest::decode(&bytes) {
             Ok(manifest) if manifest.snapshot.last_included == last_included => Ok(manifest),
-            Ok(_) => Err(CheckpointFault::Damaged { path, why: "it names another checkpoint".into() }),
+            Ok(_) => Err(CheckpointFault::Damaged { path, why: "manifest of another checkpoint".into() }),
             Err(error) => Err(CheckpointFault::Damaged { path, why: error.to_string() }),
         }
     }

@@ -71,8 +71,8 @@ pub enum Mismatch {
     /// The peer was removed.
     #[error("member {:x} was removed from the cluster", .0.as_u64())]
     Removed(NodeId),
-    /// One of the two knows the other with another data directory.
-    #[error("member {:x} is known with another data directory", .0.as_u64())]
+    /// One of the two members has recorded a different data directory for the other.
+    #[error("member {:x} previously used another data directory", .0.as_u64())]
     Directory(NodeId),
 }
 
@@ -93,13 +93,13 @@ pub enum IdentityFault {
     Wiped(NodeId),
     /// The directory is an older copy: it lacks a start, or entries, that a peer has seen.
     #[error(
-        "the data directory of this member was put back to an older copy: member {:x} has seen it with later data. If that data \
+        "the data directory of this member was rolled back to an older copy: member {:x} has seen it with later data. If that data \
          still exists, and this copy has never joined a quorum, start the member on it. {REPLACE}", .0.as_u64()
     )]
     RolledBack(NodeId),
     /// The member has applied entries that the leader does not have.
     #[error(
-        "this member has applied other entries than its leader, member {:x}: some member was put back to an older copy of its data, and \
+        "this member's log has diverged from that of its leader, member {:x}: a member was rolled back to an older copy of its data, and \
          has formed a quorum. Each of the two may have acknowledged writes that the other lacks, so keep both data directories. To continue \
          with this member's data, stop all members, and restart it with Options::forces_new_cluster. {REPLACE}", .0.as_u64()
     )]

@@ -116,7 +116,7 @@ mod with_serde {
         let (bytes, level) = (rmp_serde::to_vec_named(state).map_err(io::Error::other)?, out.feature_level());
         restrict(&bytes, older, out, &mut |_| ()).map_err(|error| {
             io::Error::other(format!(
-                "the state has something that feature level {level} lacks ({error}). `apply` must behave as that release does until \
+                "the state uses a field or variant that feature level {level} does not have ({error}). `apply` must behave as that release does until \
                  `context.feature_level` is higher: roll this member back"
             ))
         })

@@ -198,7 +198,7 @@ pub(crate) fn decode<M: StateMachine>(
 ) -> Result<(ProposalId, Body<M::Command>), CommandError> {
     let (id, conditions) = decode_header(bytes, level)?;
     if conditions.session.is_some() && !M::CAPABILITIES.has_sessions() {
-        return Err(CommandError::Undecodable("it has no sessions".to_owned()));
+        return Err(CommandError::Undecodable("sessions are not enabled".to_owned()));
     }
     let body = match command_bytes(bytes) {
         Some(command) => Body::Machine(

@@ -36,7 +36,7 @@ pub(crate) async fn find_assignment(
     if urls.is_empty() {
         return Err(
             "Options::joins_existing needs the members of the cluster in Options::initial_cluster, to ask \
-                    them which one this is"
+                    them for this member's ID"
                 .to_owned(),
         );
     }
@@ -89,7 +89,7 @@ pub(crate) async fn ask_on(mut stream: tls::Stream) -> io::Result<Members> {
     match decode_frame(read_frame(&mut stream, &mut decoder).await?).map_err(invalid)? {
         Frame::Members(members) => Ok(members),
         Frame::Handshake(_) | Frame::HandshakeReply(_) | Frame::Message(_) | Frame::MembersRequest { .. } => {
-            Err(invalid("no list of members"))
+            Err(invalid("expected a member list"))
         }
     }
 }

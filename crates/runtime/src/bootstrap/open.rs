@@ -135,7 +135,7 @@ pub(crate) async fn open<M: StateMachine>(
     let member_disk = directories.member_disk()?;
     let path = &directories.member;
     let file = |op| move |source| StartError::File { op, path: path.clone(), source };
-    clear_leftovers(&member_disk).map_err(file("clear what an earlier start left in"))?;
+    clear_leftovers(&member_disk).map_err(file("remove temporary files in"))?;
     CheckpointWorker::clear_leftovers(&directories.checkpoint_disk()?).map_err(RecoveryError::from)?;
     let has_checkpoint =
         CheckpointWorker::has_checkpoint(&directories.checkpoint_disk()?).map_err(RecoveryError::from)?;
@@ -145,7 +145,7 @@ pub(crate) async fn open<M: StateMachine>(
     let is_forcing = options.forces_new_cluster && !record.was_forced && !is_new;
     if options.forces_new_cluster && record.was_forced {
         tracing::warn!(
-            "Options::forces_new_cluster is ignored: an earlier start had it too, and members that were added since stay. It \
+            "Options::forces_new_cluster is ignored: it was already set at the previous start; members added since are kept. It \
              should be removed. If a majority is lost again, start this member without it, and then with it"
         );
     } else if record.was_forced && record.fault.is_some() {
@@ -156,7 +156,7 @@ pub(crate) async fn open<M: StateMachine>(
     check(options, &record, &state_machine_name::<M>(options), is_forcing, has_checkpoint)?;
 
     // Before it has a record, so that no later start needs more space than there is.
-    keep_space(&member_disk).map_err(file("keep space in"))?;
+    keep_space(&member_disk).map_err(file("reserve space in"))?;
     directories.with_space(|| Ok(prepare_log(!is_new, directories.log_disk()?, log_options)?))?;
     if !is_new {
         log_owner::check(&directories.log_disk()?, record.identity)?;
@@ -177,7 +177,7 @@ pub(crate) async fn open<M: StateMachine>(
         (start.record.was_forced, start.record.fault) = (true, None);
         directories.with_space(|| Ok(start.record.save(&member_disk)?))?;
     }
-    keep_space(&member_disk).map_err(file("keep space in"))?;
+    keep_space(&member_disk).map_err(file("reserve space in"))?;
     let recovery = directories.with_space(|| {
         Ok(recover(&start, &mut state, directories.log_disk()?, directories.checkpoint_disk()?)?)
     })?;

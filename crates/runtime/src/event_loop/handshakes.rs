@@ -55,7 +55,7 @@ fn on_reply<M: StateMachine>(
     let own = reply.hello.as_ref().and_then(|hello| refusal(replica.on_hello(hello), own_id(replica)));
     match (reply.refusal.or(own), reply.hello) {
         (None, Some(hello)) if hello.from == peer => Ok(hello),
-        (why, _) => Err(why.unwrap_or_else(|| "another member has responded".to_owned())),
+        (why, _) => Err(why.unwrap_or_else(|| "unexpected member responded".to_owned())),
     }
 }
 
@@ -70,7 +70,7 @@ fn refusal(verdict: Verdict, own_id: NodeId) -> Option<String> {
         Verdict::Refuse(mismatch) => Some(mismatch.to_string()),
         // Its advice is not for the peer's operator.
         Verdict::Stop(_) => {
-            Some(format!("member {:x} cannot go on with its data directory: see its log", own_id.as_u64()))
+            Some(format!("member {:x} has an invalid data directory: see its log", own_id.as_u64()))
         }
     }
 }

@@ -361,7 +361,7 @@ impl<M: StateMachine> EventLoop<M> {
         {
             tracing::warn!(
                 seconds = delay_us / 1_000_000,
-                "a timer is still expired: its command does not move it, needs a higher feature level, or has a backlog"
+                "an expired timer was not advanced: its command does not reset it, needs a higher feature level, or is backlogged"
             );
         }
         let is_low = self.replica.is_low_on_space();

@@ -53,7 +53,7 @@ impl Ports {
         if routes.get(group.as_bytes()).is_some_and(|route| !route.is_closed()) {
             return Err(io::Error::new(
                 io::ErrorKind::AddrInUse,
-                format!("the group {group:?} runs already"),
+                format!("the group {group:?} is already running"),
             ));
         }
         let (sender, backlog) = mpsc::unbounded_channel();
@@ -98,7 +98,7 @@ async fn route(listener: SocketListener, routes: Routes) {
                 let (address, route) = (incoming.1, group.as_ref().ok().and_then(|group| routes.get(group)));
                 if route.is_none_or(|route| route.send(incoming).is_err()) && let Some(times) = refusals.again() {
                     let group = group.ok().map(|name| String::from_utf8_lossy(&name).into_owned());
-                    tracing::info!(%address, ?group, times, "closed a peer connection that is for no group that runs here");
+                    tracing::info!(%address, ?group, times, "closed a peer connection for an unknown group");
                 }
             },
         }

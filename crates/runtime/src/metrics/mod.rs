@@ -128,8 +128,8 @@ impl Metrics {
             "Bytes uploaded to the continuous backup",
             all.archive.uploaded_bytes,
         );
-        raft.register("archive_failures", "Requests to its bucket that have failed", all.archive.failures);
-        raft.register("archive_gaps", "How often entries were lost to it", all.archive.gaps);
+        raft.register("archive_failures", "Failed requests to the backup bucket", all.archive.failures);
+        raft.register("archive_gaps", "Gaps in the continuous backup", all.archive.gaps);
         raft.register("peer_sent_bytes", "Bytes sent to a peer", all.peers.sent_bytes);
         raft.register("peer_received_bytes", "Bytes received from a peer", all.peers.received_bytes);
         raft.register("peer_sent_failures", "Messages that could not be sent to a peer", all.peers.not_sent);

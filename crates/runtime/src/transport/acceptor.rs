@@ -168,11 +168,11 @@ async fn handshake(
     let error = match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await {
         Ok(Ok(accepted)) => return Ok(accepted),
         Ok(Err(error)) => error,
-        Err(_) => io::Error::new(io::ErrorKind::TimedOut, "no handshake in time"),
+        Err(_) => io::Error::new(io::ErrorKind::TimedOut, "handshake timed out"),
     };
     if decoder.buffer().is_empty() && is_end(&error) {
         // Probes and scans only check whether the port is open.
-        tracing::debug!(address = %remote, %error, "a connection at the peer port said nothing");
+        tracing::debug!(address = %remote, %error, "peer connection closed without sending data");
         return Ok(None);
     }
     Err((remote, error))
@@ -229,7 +229,7 @@ async fn read_messages(
                 Frame::Handshake(_)
                 | Frame::HandshakeReply(_)
                 | Frame::MembersRequest { .. }
-                | Frame::Members(_) => return Err(invalid("a second handshake")),
+                | Frame::Members(_) => return Err(invalid("unexpected handshake")),
             }
         }
         if !messages.is_empty() {

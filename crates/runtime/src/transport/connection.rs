@@ -35,7 +35,7 @@ pub(crate) fn prepare(socket: &Socket) -> io::Result<()> {
 pub(crate) async fn read_frame(stream: &mut Stream, decoder: &mut FrameDecoder) -> io::Result<Bytes> {
     loop {
         if decoder.buffer().starts_with(b"HTTP") {
-            return Err(invalid("it responds with HTTP: it is an etcd, or no member at all"));
+            return Err(invalid("the peer responded with HTTP: it is etcd, or not a Tenure peer port"));
         }
         if let Some(frame) = decoder.next_frame().map_err(invalid)? {
             return Ok(frame);

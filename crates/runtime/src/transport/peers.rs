@@ -72,7 +72,7 @@ impl Peers {
             Lane::Bulk => &peer.bulk,
         };
         let refused = queue.push(now, message)?;
-        tracing::debug!(peer = %format_args!("{:x}", to.as_u64()), ?lane, "the queue is full: a message is not sent");
+        tracing::debug!(peer = %format_args!("{:x}", to.as_u64()), ?lane, "send queue is full; dropped a message");
         peer.link.not_sent.inc();
         Some(refused)
     }

@@ -68,7 +68,7 @@ impl Sender {
                     let error = self.pump(stream).await;
                     self.show_connected(false);
                     let Some(error) = error else { return };
-                    tracing::debug!(peer = %format_args!("{:x}", self.peer.as_u64()), lane = ?self.lane, %error, "the connection broke");
+                    tracing::debug!(peer = %format_args!("{:x}", self.peer.as_u64()), lane = ?self.lane, %error, "peer connection lost");
                     if self.transport.inputs.send(Input::Unreachable { peer: self.peer }).await.is_err() {
                         return;
                     }
@@ -218,7 +218,7 @@ async fn closed(stream: &mut Stream) -> io::Error {
     let mut byte = [0];
     match stream.read(&mut byte).await {
         Ok(0) => io::ErrorKind::ConnectionReset.into(),
-        Ok(_) => invalid("the receiver of a connection spoke on it"),
+        Ok(_) => invalid("unexpected data on a send-only connection"),
         Err(error) => error,
     }
 }

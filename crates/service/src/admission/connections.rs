@@ -126,7 +126,7 @@ impl Connections {
 
     fn on_evicted(&self, remote: RemoteAddr, slot: &ConnectionSlot) {
         if !slot.is_established() {
-            tracing::debug!(address = %remote, "a silent connection made space for a new one");
+            tracing::debug!(address = %remote, "evicted a connection that had sent no request");
             return;
         }
         let times = self.evictions.lock().unwrap_or_else(PoisonError::into_inner).again();

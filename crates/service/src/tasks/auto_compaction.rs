@@ -87,7 +87,7 @@ async fn compact(service: &Service, revision: i64) {
     match service.as_member().execute(command, 0).await {
         Ok(_) => tracing::info!(revision, "completed auto compaction"),
         // Somebody else has compacted more, or there is no leader now: there will be a next time.
-        Err(error) => tracing::debug!(revision, %error, "no automatic compaction"),
+        Err(error) => tracing::debug!(revision, %error, "skipped auto compaction"),
     }
 }
 

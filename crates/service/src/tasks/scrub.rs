@@ -27,7 +27,7 @@ pub(crate) async fn run(service: Service, faults: mpsc::UnboundedSender<String>,
         });
         let Ok(Some(revision)) = damaged.await else { continue };
         let why = format!(
-            "the memory of this machine is damaged: a record of revision {revision} has changed. What is on the disk is checked \
+            "memory corruption detected: a record of revision {revision} has changed. The data on disk is verified \
              when the member starts again"
         );
         let _ = faults.send(why);

@@ -30,7 +30,7 @@ pub(crate) struct Header {
 impl Header {
     pub(super) fn parse(payload: &[u8]) -> Result<Self, CheckpointError> {
         let Some(rest) = payload.strip_prefix(MAGIC) else {
-            return Err(CheckpointError::Invalid { why: "it does not begin like a checkpoint" });
+            return Err(CheckpointError::Invalid { why: "invalid magic number" });
         };
         let mut reader = Reader::copying(rest);
         match reader.byte("format version")? {
@@ -42,8 +42,8 @@ impl Header {
         let (revision, compact_revision) = (reader.signed()?, reader.signed()?);
         reader.finish()?;
         let is_possible = (1..=MAX_COUNT).contains(&revision) && (-1..=revision).contains(&compact_revision);
-        require(is_possible, "its revisions are impossible")?;
-        require(applied_index <= MAX_COUNT as u64, "its index is impossible")?;
+        require(is_possible, "invalid revisions in the header")?;
+        require(applied_index <= MAX_COUNT as u64, "invalid applied index in the header")?;
         Ok(Self { since, revision, compact_revision, applied_index })
     }
 }
@@ -76,7 +76,7 @@ impl Footer {
         for _ in 0..reader.varint()? {
             let table = reader.byte("table")?;
             let is_next = counts.last_key_value().is_none_or(|(&last, _)| last < table);
-            require(is_next, "its tables are out of order")?;
+            require(is_next, "tables in the footer are out of order")?;
             counts.insert(table, reader.varint()?);
         }
         let state_hash = StateHash(u64::from_le_bytes(reader.array("state hash")?));

@@ -99,7 +99,7 @@ impl Reader {
             (Kind::Header, 1..) | (Kind::Body | Kind::Footer, 0) => {
                 return Err(CheckpointError::Damaged {
                     block: self.next_block,
-                    why: "not the kind due here",
+                    why: "unexpected block kind",
                 });
             }
         }
@@ -115,7 +115,7 @@ impl Reader {
             (Some(restoring), _) => restoring,
             (None, Some(base)) => self.restoring.insert(Restoring::onto(base)),
             (None, None) => {
-                require(header.since == 0, "its first part is missing")?;
+                require(header.since == 0, "the first part is missing")?;
                 self.restoring = Some(Restoring::first_part(header));
                 return Ok(());
             }
@@ -141,13 +141,13 @@ impl Reader {
     }
 
     fn on_footer(&mut self, payload: &[u8]) -> Result<(), CheckpointError> {
-        require(self.items.is_empty(), "an item is cut off")?;
+        require(self.items.is_empty(), "an item is truncated")?;
         let restoring = self.restoring.as_mut().expect("a header is the first block");
         let Footer { counts, state_hash, part_crc } = Footer::parse(payload)?;
         require(counts == restoring.progress.counts, "items are missing")?;
-        require(part_crc == self.part_crc, "blocks are not those that were written")?;
+        require(part_crc == self.part_crc, "part checksum mismatch")?;
         restoring.end_part()?;
         let is_as_it_says = restoring.progress.is_known || state_hash == restoring.state.hash();
-        require(is_as_it_says, "its state has another hash than it says")
+        require(is_as_it_says, "state hash does not match the footer")
     }
 }

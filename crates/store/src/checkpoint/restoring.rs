@@ -35,7 +35,7 @@ impl Restoring {
         let (state, keys) = (&self.state, self.state.keys());
         // A first part does not contain earlier deletes, so a state can only begin with it.
         let is_next = since <= keys.revision() && (since > 0 || applied_index <= state.applied_index());
-        require(is_next, "a part does not begin where the one before it ends")?;
+        require(is_next, "a part does not start where the previous one ends")?;
         // Records up to the state's revision are known, wherever the part begins.
         self.progress = Progress::new(since, keys.revision());
         if applied_index <= state.applied_index() {
@@ -43,7 +43,7 @@ impl Restoring {
             return Ok(());
         }
         let goes_on = revision >= keys.revision() && compact_revision >= keys.compact_revision();
-        require(goes_on, "a part goes back behind the one before it")?;
+        require(goes_on, "a part has lower revisions than the previous one")?;
         self.begin_part(&header);
         Ok(())
     }

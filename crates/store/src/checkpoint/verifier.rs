@@ -40,11 +40,11 @@ impl Verifier {
 
     /// Checks the next block. The error is the one that a reader would report.
     pub fn push(&mut self, block: &[u8]) -> Result<(), CheckpointError> {
-        require(!self.is_done, "it goes on behind its end")?;
+        require(!self.is_done, "data after the footer")?;
         let head = *block.first_chunk::<HEAD_BYTES>().ok_or(CheckpointError::Truncated)?;
         let head = Head::parse(head, self.next_block)?;
         let payload = &block[HEAD_BYTES..];
-        require(payload.len() == head.length, "a block has another length than it says")?;
+        require(payload.len() == head.length, "block length mismatch")?;
         head.check(self.next_block, payload)?;
         match (head.kind, self.next_block) {
             (Kind::Header, 0) => self.on_header(payload)?,
@@ -53,7 +53,7 @@ impl Verifier {
             (Kind::Header, 1..) | (Kind::Body | Kind::Footer, 0) => {
                 return Err(CheckpointError::Damaged {
                     block: self.next_block,
-                    why: "not the kind due here",
+                    why: "unexpected block kind",
                 });
             }
         }
@@ -73,7 +73,7 @@ impl Verifier {
             && header.revision == self.snapshot.revision()
             && header.compact_revision == self.snapshot.compact_revision()
             && header.applied_index == self.snapshot.applied_index();
-        require(is_the_states, "its header is another state's")
+        require(is_the_states, "the header does not match the state")
     }
 
     fn on_body(&mut self, payload: &[u8]) -> Result<(), CheckpointError> {
@@ -106,7 +106,7 @@ impl Verifier {
     }
 
     fn on_footer(&mut self, payload: &[u8]) -> Result<(), CheckpointError> {
-        require(self.rest.is_empty(), "an item is cut off")?;
+        require(self.rest.is_empty(), "an item is truncated")?;
         let Footer { counts, state_hash, part_crc } = Footer::parse(payload)?;
         let is_complete = self
             .snapshot
@@ -116,8 +116,8 @@ impl Verifier {
             .into_iter()
             .all(|(number, table)| table.item_count().is_none_or(|count| count == counts.of(number)));
         require(counts == self.progress.counts && is_complete, "items are missing")?;
-        require(part_crc == self.part_crc, "blocks are not those that were written")?;
-        require(state_hash == self.snapshot.state_hash(), "its state has another hash than it says")?;
+        require(part_crc == self.part_crc, "part checksum mismatch")?;
+        require(state_hash == self.snapshot.state_hash(), "state hash does not match the footer")?;
         self.is_done = true;
         Ok(())
     }

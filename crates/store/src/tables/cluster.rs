@@ -155,7 +155,7 @@ impl ClusterCommand {
     }
 
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        match reader.byte("command on the cluster")? {
+        match reader.byte("cluster command")? {
             DOWNGRADE => Ok(Self::Downgrade(Some(take_version(reader)?))),
             END_DOWNGRADE => Ok(Self::Downgrade(None)),
             RAISE_ALARM => Alarm::decode(reader).map(Self::Raise),
@@ -163,7 +163,7 @@ impl ClusterCommand {
             NO_SPACE => Ok(Self::NoSpace),
             SET_QUOTA => Ok(Self::SetQuota(Some(reader.varint()?).filter(|&bytes| bytes > 0))),
             SET_BUDGET => Ok(Self::SetMemoryBudget { member: reader.varint()?, bytes: reader.varint()? }),
-            other => Err(DecodeError::UnknownTag("command on the cluster", other)),
+            other => Err(DecodeError::UnknownTag("cluster command", other)),
         }
     }
 }
@@ -211,13 +211,13 @@ impl Cluster {
 }
 
 fn take_item(reader: &mut Reader<'_>) -> Result<Item, DecodeError> {
-    match reader.byte("item of the cluster")? {
+    match reader.byte("cluster item")? {
         DOWNGRADE_ITEM => take_version(reader).map(Item::Downgrade),
         ALARM_ITEM => Alarm::decode(reader).map(Item::Alarm),
         QUOTA_ITEM => reader.varint().map(Item::Quota),
         BUDGET_ITEM => Ok(Item::Budget(reader.varint()?, reader.varint()?)),
         TIMELINE_ITEM => Ok(Item::AwaitsTimeline),
-        other => Err(DecodeError::UnknownTag("item of the cluster", other)),
+        other => Err(DecodeError::UnknownTag("cluster item", other)),
     }
 }
 
@@ -306,7 +306,7 @@ impl Table for Cluster {
             Item::Budget(member, bytes) => self.set_budget(member, bytes),
             Item::Downgrade(target) => self.downgrade = Some(target),
             Item::Alarm(alarm) => {
-                require(self.alarms.iter().len() < MAX_ALARMS, "more alarms than there can be")?;
+                require(self.alarms.iter().len() < MAX_ALARMS, "too many alarms")?;
                 self.alarms.raise(alarm);
             }
         }
@@ -315,7 +315,7 @@ impl Table for Cluster {
 
     fn verify(&self, item: &mut Reader<'_>, progress: &mut Progress) -> Result<(), CheckpointError> {
         let expected = self.item(progress.position());
-        require(Some(take_item(item)?) == expected, "an item of the cluster is not the state's")
+        require(Some(take_item(item)?) == expected, "a cluster item does not match the state")
     }
 
     fn check_invariants(&self) {

@@ -241,12 +241,12 @@ impl LeaseCommand {
     }
 
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(match reader.byte("command on leases")? {
+        Ok(match reader.byte("lease command")? {
             GRANT => Self::Grant { id: reader.signed()?, ttl_s: reader.signed()? },
             REVOKE => Self::Revoke { id: reader.signed()? },
             RENEW => Self::Renew { ids: take_list(reader, take_id)? },
             EXPIRE => Self::Expire { ids: take_list(reader, take_id)? },
-            other => return Err(DecodeError::UnknownTag("command on leases", other)),
+            other => return Err(DecodeError::UnknownTag("lease command", other)),
         })
     }
 }
@@ -331,14 +331,14 @@ impl Table for Leases {
         }
         let last = self.by_id.values().next_back();
         require(last.is_none_or(|last| last.id < lease.id), "leases are out of order")?;
-        require(lease.id != 0 && lease.ttl_s <= MAX_TTL_S, "a lease is impossible")?;
+        require(lease.id != 0 && lease.ttl_s <= MAX_TTL_S, "invalid lease")?;
         self.set(lease);
         Ok(())
     }
 
     fn verify(&self, item: &mut Reader<'_>, _progress: &mut Progress) -> Result<(), CheckpointError> {
         let lease = take_lease(item)?;
-        require(self.get(lease.id) == Some(&lease), "a lease is not as the state has it")
+        require(self.get(lease.id) == Some(&lease), "a lease does not match the state")
     }
 
     fn check_invariants(&self) {

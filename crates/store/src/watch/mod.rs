@@ -117,7 +117,7 @@ pub enum WatchBody {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum WatchRefusal {
     /// Another watch of the stream has this id.
-    #[error("the id is taken")]
+    #[error("the watch id is already in use")]
     DuplicateId,
     /// The range ends before it begins.
     #[error("the range is empty")]

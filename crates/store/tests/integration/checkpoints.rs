@@ -124,7 +124,7 @@ fn a_header_with_another_applied_index_is_noticed() {
     let theirs: Vec<Bytes> = Writer::new(store.snapshot()).collect();
     assert_eq!(ours[1], theirs[1]);
     let mixed = [&theirs[..1], &ours[1..]].concat().concat();
-    let why = "blocks are not those that were written";
+    let why = "part checksum mismatch";
     assert_eq!(restore(&mixed).err(), Some(CheckpointError::Invalid { why }));
 }
 
@@ -179,15 +179,15 @@ fn counters_that_would_overflow_are_rejected() {
     let put = |sub: &[u8], version: &[u8]| [&[4], sub, b"\x01k", &[4], version, &[0, 0]].concat();
     let sound = put(&[0], &[2]);
     for (header, put, why) in [
-        (header(&max, &[4], &[4]), &sound, "its index is impossible"),
-        (header(&[9], &max_signed, &[4]), &sound, "its revisions are impossible"),
-        (header(&[9], &max_signed, &max_signed), &sound, "its revisions are impossible"),
+        (header(&max, &[4], &[4]), &sound, "invalid applied index in the header"),
+        (header(&[9], &max_signed, &[4]), &sound, "invalid revisions in the header"),
+        (header(&[9], &max_signed, &max_signed), &sound, "invalid revisions in the header"),
         (
             header(&[9], &[4], &[4]),
             &put(&[0xff, 0xff, 0xff, 0xff, 0x0f], &[2]),
-            "a revision has more changes than can be counted",
+            "too many changes in one revision",
         ),
-        (header(&[9], &[4], &[4]), &put(&[0], &max_signed), "a pair has impossible revisions"),
+        (header(&[9], &[4], &[4]), &put(&[0], &max_signed), "invalid create revision or version"),
     ] {
         assert_eq!(refusal(header, put), CheckpointError::Invalid { why });
     }
@@ -205,9 +205,9 @@ fn what_a_compaction_drops_is_not_in_the_first_part() {
     let put = |main: u8| [2, 1, main, 0, 1, b'k', 4, 2, 0, 0];
     let delete = [2, 2, 6, 0, 1, b'k'];
     for (count, items, why) in [
-        (2, [&put(4)[..], &put(6)].concat(), "a superseded record was compacted"),
-        (2, [&put(4)[..], &delete].concat(), "a superseded record was compacted"),
-        (1, delete.to_vec(), "a tombstone was compacted"),
+        (2, [&put(4)[..], &put(6)].concat(), "a superseded record should have been compacted"),
+        (2, [&put(4)[..], &delete].concat(), "a superseded record should have been compacted"),
+        (1, delete.to_vec(), "a tombstone should have been compacted"),
     ] {
         let blocks = [header.clone(), block(2, 1, &items)].concat();
         // One table, its number, how many items it has, a hash that is not looked at any more, and the checksum.
@@ -240,10 +240,10 @@ fn items_of_tables_out_of_order_or_unknown_are_refused() {
         restore(&[&header[..], &body, &footer].concat()).err()
     };
     let invalid = |why| Some(CheckpointError::Invalid { why });
-    assert_eq!(end(&[2, 1, 1, 2, 1]), invalid("blocks are not those that were written"));
+    assert_eq!(end(&[2, 1, 1, 2, 1]), invalid("part checksum mismatch"));
     assert_eq!(end(&[2, 1, 1, 2, 2]), invalid("items are missing"));
     assert_eq!(end(&[1, 2, 1]), invalid("items are missing"));
-    assert_eq!(end(&[2, 2, 1, 1, 1]), invalid("its tables are out of order"));
+    assert_eq!(end(&[2, 2, 1, 1, 1]), invalid("tables in the footer are out of order"));
 }
 
 proptest! {

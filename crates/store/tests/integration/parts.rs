@@ -372,12 +372,12 @@ fn truncation_is_detected_or_yields_an_older_state() {
 #[test]
 fn parts_that_do_not_follow_each_other_are_refused() {
     let [first, second, third] = &three_parts();
-    let not_next = "a part does not begin where the one before it ends";
+    let not_next = "a part does not start where the previous one ends";
     for (parts, why) in [
-        (vec![second], "its first part is missing"),
+        (vec![second], "the first part is missing"),
         (vec![first, third], not_next),
         (vec![first, third, second], not_next),
-        (vec![second, first, third], "its first part is missing"),
+        (vec![second, first, third], "the first part is missing"),
     ] {
         let bytes: Vec<&[u8]> = parts.into_iter().map(Vec::as_slice).collect();
         assert_eq!(restore(&bytes.concat()).err(), Some(CheckpointError::Invalid { why }));
@@ -423,7 +423,7 @@ fn a_part_with_a_wrong_base_revision_is_rejected() {
     for since in [0, 8] {
         blocks[0].1[9] = since;
         let bytes = [first.clone(), sealed(blocks.clone())].concat();
-        let why = "a part does not begin where the one before it ends";
+        let why = "a part does not start where the previous one ends";
         assert_eq!(restore(&bytes).err(), Some(CheckpointError::Invalid { why }), "{since}");
     }
 }
@@ -434,7 +434,7 @@ fn a_part_from_a_different_history_is_rejected() {
     other.run_all(&["put k=x v=1", "put k=b v=1", "quota gib=1"]);
     other.write_part(0).unwrap();
     let [_, second, _] = three_parts();
-    let why = "its state has another hash than it says";
+    let why = "state hash does not match the footer";
     let bytes = [&other.parts[0].bytes[..], &second].concat();
     assert_eq!(restore(&bytes).err(), Some(CheckpointError::Invalid { why }));
 }

@@ -205,10 +205,10 @@ fn explain(error: ArchiveError) -> String {
     let advice = match &error {
         ArchiveError::Ambiguous(_) => ". Add --timeline, or give one of these points to --to",
         ArchiveError::Object { why: ObjectError::WrongKey(_), .. } => {
-            ". --backup-key-file needs a line with the key that the members had then"
+            ". --backup-key-file must contain the key that was in use at that time"
         }
         ArchiveError::Object { why: ObjectError::NotEncrypted, .. } => {
-            ". If the members had --backup-unencrypted then, leave out --backup-key-file"
+            ". If it was written with --backup-unencrypted, leave out --backup-key-file"
         }
         ArchiveError::NotCovered { .. } => ". `tenure backup list` shows what it has",
         _ => "",

@@ -34,10 +34,10 @@ pub(crate) struct RestoreArguments {
     output: Option<PathBuf>,
     #[command(flatten, next_help_heading = "A new data directory")]
     member: MemberArguments,
-    /// Show how the keys that begin with this would be put back into the cluster at --endpoints
-    #[arg(long, value_name = "PREFIX", help_heading = "Keys into the running cluster")]
+    /// Restore the keys with this prefix into the cluster at --endpoints (a dry run without --apply)
+    #[arg(long, value_name = "PREFIX", help_heading = "Restore into a live cluster")]
     prefix: Option<OsString>,
-    #[command(flatten, next_help_heading = "Keys into the running cluster")]
+    #[command(flatten, next_help_heading = "Restore into a live cluster")]
     put_back: PutBack,
     #[command(flatten)]
     connection: Options,

@@ -58,7 +58,7 @@ impl<'a> Members<'a> {
     }
 
     fn command(&self, member: &MemberPlan) -> anyhow::Result<Command> {
-        let program = env::current_exe().context("cannot find this program's file")?;
+        let program = env::current_exe().context("cannot find the current executable")?;
         let path = member.log_path();
         let log = open_log(&path).with_context(|| format!("cannot open {}", path.display()))?;
         let mut command = Command::from(tenure_launcher::command(program));
@@ -112,7 +112,7 @@ impl<'a> Members<'a> {
             failed
         };
         let failed = tokio::time::timeout(STOP_TIMEOUT, all).await.context("a member had to be killed")?;
-        anyhow::ensure!(failed.is_empty(), "{} did not stop in good order: see the log", failed.join(", "));
+        anyhow::ensure!(failed.is_empty(), "{} did not shut down cleanly: see the log", failed.join(", "));
         Ok(())
     }
 }

@@ -80,7 +80,7 @@ async fn run(arguments: &DevArguments) -> anyhow::Result<()> {
             death = members.next_death() => {
                 display.note(&death);
                 if members.are_all_dead() && !arguments.restart {
-                    bail!("no member is left: their logs in {} say why", arguments.data.display());
+                    bail!("all members have exited: see their logs in {}", arguments.data.display());
                 }
             }
             _ = tick.tick() => {
@@ -98,7 +98,7 @@ async fn run(arguments: &DevArguments) -> anyhow::Result<()> {
             }
         }
     }
-    display.note("Stopping. The data stays, and the next start goes on from it.");
+    display.note("Stopping. The data is kept for the next start.");
     members.stop().await
 }
 
@@ -121,7 +121,7 @@ fn greeting(plan: &Plan, members: &str, console: &str, restarts: bool) -> String
     let tenure = program();
     let (endpoints, zookeeper) = (plan.endpoints(), plan.connect_string());
     let data = plan.data.display();
-    let deaths = if restarts { "is started again" } else { "stays dead (see --restart)" };
+    let deaths = if restarts { "is restarted" } else { "stays down (see --restart)" };
     format!(
         "Three members, with data and logs in {data}:\n\
          \n\

@@ -25,7 +25,7 @@ pub(crate) fn usual_address() -> String {
 /// `tenure lab`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(
-    after_help = "Scenes are named in the page's addresses, and by --list. A number is a seed, as `tenure sim` plays it."
+    after_help = "A run is a scene name (see --list, or the page's URL), or a number: a seed, as in `tenure sim`."
 )]
 pub(crate) struct LabArguments {
     /// The local port; 0 for any free port
@@ -133,7 +133,7 @@ fn record(order: &Order, output: &Path) -> anyhow::Result<()> {
 fn export(directory: &Path, engine: Option<&Path>) -> anyhow::Result<()> {
     let read = |file: &Path| {
         let code = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
-        anyhow::ensure!(code.starts_with(b"\0asm"), "{} is no WebAssembly", file.display());
+        anyhow::ensure!(code.starts_with(b"\0asm"), "{} is not a Wasm module", file.display());
         Ok(code)
     };
     let engine = engine.map(read).transpose()?;
@@ -155,7 +155,7 @@ fn serve(port: u16) -> anyhow::Result<()> {
         let listener =
             TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))?;
         let address = listener.local_addr().context("the socket has no address")?;
-        tell(&format!("The laboratory is at http://{address}/ (Ctrl-C ends it)"));
+        tell(&format!("The laboratory is at http://{address}/ (Ctrl-C to stop)"));
         server::run(listener, address.port()).await.context("the server failed")
     })
 }

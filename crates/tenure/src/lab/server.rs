@@ -73,7 +73,7 @@ impl Lab {
         match tokio::task::spawn_blocking(make).await {
             Ok(Ok(json)) => respond(StatusCode::OK, "application/json", json),
             Ok(Err(why)) => respond(StatusCode::BAD_REQUEST, TEXT, why),
-            Err(_) => respond(StatusCode::INTERNAL_SERVER_ERROR, TEXT, "the laboratory itself has failed"),
+            Err(_) => respond(StatusCode::INTERNAL_SERVER_ERROR, TEXT, "internal error in the laboratory"),
         }
     }
 }

@@ -197,7 +197,7 @@ impl Parser<'_> {
     fn file(&mut self, path: &str) -> Result<(), clap::Error> {
         if !self.values.is_empty() {
             let ignored: Vec<String> = std::mem::take(&mut self.values).into_keys().collect();
-            self.warnings.push(format!("ignored, since {path} has all settings: {}", ignored.join(", ")));
+            self.warnings.push(format!("ignored, because {path} overrides them: {}", ignored.join(", ")));
         }
         let text = fs::read_to_string(path).map_err(|error| error.to_string());
         let is_flag = |name: &str| !matches!(self.standing(name), Incarnation::Unknown);
@@ -256,7 +256,7 @@ impl Parser<'_> {
             Effect::NoneIf(_) => {
                 let message = format!(
                     "--{name} is a setting of etcd that Tenure does not support yet: start without it, if you \
-                     can do without what {value:?} asks for"
+                     do not need the value {value:?}"
                 );
                 Err(self.error(ErrorKind::UnknownArgument, &message))
             }

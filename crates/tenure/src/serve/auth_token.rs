@@ -31,7 +31,7 @@ impl FromStr for AuthToken {
             let option = part.split_once('=').filter(|(_, value)| !value.contains('='));
             let option = option.ok_or_else(|| format!("{part:?} is not of the form option=value"))?;
             if options.iter().any(|(name, _)| *name == option.0) {
-                return Err(format!("{} is there twice", option.0));
+                return Err(format!("duplicate option {}", option.0));
             }
             options.push(option);
         }

@@ -297,7 +297,7 @@ impl EtcdFlag {
             },
             Kind::Unsigned { bits } => match go::unsigned(value, bits) {
                 Some(number) => Ok(number.to_string()),
-                None => Err("expected a number that is not negative, and not too large".to_owned()),
+                None => Err("expected a non-negative number within the allowed range".to_owned()),
             },
             Kind::Signed => match go::signed(value) {
                 Some(number) => Ok(number.to_string()),

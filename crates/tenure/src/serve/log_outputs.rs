@@ -52,10 +52,8 @@ pub(super) fn outputs(list: &str, rotation: Option<&str>) -> Result<Vec<Output>,
     let output = |name| match name {
         "default" | "stderr" => Ok(Output::Stderr),
         "stdout" => Ok(Output::Stdout),
-        "" => Err("--log-outputs: a name is empty".to_owned()),
-        "systemd/journal" => {
-            Err("--log-outputs: under systemd, its journal is what `stderr` goes to".to_owned())
-        }
+        "" => Err("--log-outputs: empty file name".to_owned()),
+        "systemd/journal" => Err("--log-outputs: to log to the systemd journal, use `stderr`".to_owned()),
         path => Ok(Output::File { path: path.into(), rotation }),
     };
     names.into_iter().map(output).collect()

@@ -24,7 +24,7 @@ pub(crate) fn requested(with_stdin: bool, log: Log) -> io::Result<impl Future<Ou
         tracing::info!("stopping: {why}");
         tokio::spawn(async move {
             let why = next(&mut terminate, &mut interrupt).await;
-            tracing::warn!("stopping at once: {why} again");
+            tracing::warn!("forced shutdown: {why} again");
             log.flush();
             process::exit(1);
         });

@@ -37,7 +37,7 @@ fn invalid_flags_are_named_in_the_error() {
         (&["--config-file", "/does/not/exist"], "/does/not/exist: No such file"),
         (
             &["--heartbeat-interval", "soon"],
-            "invalid value \"soon\" for --heartbeat-interval: expected a number",
+            "invalid value \"soon\" for --heartbeat-interval: expected a non-negative number",
         ),
         (&["--listen-peer-urls", "unix:socket"], "expected unix:///path/of/socket"),
         (

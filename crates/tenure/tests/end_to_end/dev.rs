@@ -117,7 +117,7 @@ async fn dev_says_why_it_cannot_start() {
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(!output.status.success());
     assert!(
-        said.contains(&format!("cannot listen at port {port}")) && said.contains("--base-port"),
+        said.contains(&format!("cannot listen on port {port}")) && said.contains("--base-port"),
         "{said}"
     );
     dev.process.kill();
@@ -125,5 +125,5 @@ async fn dev_says_why_it_cannot_start() {
     let output = again(free_ports(9));
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(!output.status.success());
-    assert!(said.contains(&format!("was made with --base-port {port}")), "{said}");
+    assert!(said.contains(&format!("was created with --base-port {port}")), "{said}");
 }

@@ -9,7 +9,7 @@ use crate::cluster::{Cluster, Member};
 use crate::eventually;
 
 const PUTS: usize = 50;
-const ROLLED_BACK: &str = "put back to an older copy";
+const ROLLED_BACK: &str = "rolled back to an older copy";
 
 fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("a directory");

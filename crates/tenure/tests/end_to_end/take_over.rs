@@ -72,7 +72,7 @@ async fn a_cluster_keeps_its_ids_and_etcds_files_until_they_are_removed() {
     fs::rename(data_dir.join(SEGMENT), &aside)
         .and_then(|()| fs::copy(other, data_dir.join(SEGMENT)))
         .expect("a copy");
-    refuses(&mut cluster, "is that of member").await;
+    refuses(&mut cluster, "belongs to member").await;
     fs::rename(aside, data_dir.join(SEGMENT)).expect("its own");
     cluster.start().await;
     let client = cluster.members[0].client();
@@ -115,14 +115,14 @@ async fn an_unmigratable_directory_is_reported_and_left_unchanged() {
     let data_dir = cluster.members[0].data_dir.clone();
     let cases: [(&str, Option<Damage>, &str); 7] = [
         (SEGMENT, Some(|bytes| bytes[30] ^= 1), "is damaged"),
-        (SEGMENT, Some(|bytes| append(bytes, 2, b"")), "of a kind that this version does not know"),
+        (SEGMENT, Some(|bytes| append(bytes, 2, b"")), "has a type that this version does not support"),
         // The field 77, which no request has.
         (
             SEGMENT,
             Some(|bytes| append(bytes, 0, b"\xea\x04\x00")),
             "a request that this version cannot decode",
         ),
-        (SEGMENT, None, "give the same --wal-dir"),
+        (SEGMENT, None, "pass the --wal-dir that etcd used"),
         (DATABASE, None, "the database is missing"),
         (DATABASE, Some(|bytes| bytes.truncate(10_000)), "truncated"),
         (DATABASE, Some(|bytes| bytes.fill(7)), "not a bbolt database"),

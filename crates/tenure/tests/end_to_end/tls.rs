@@ -276,7 +276,7 @@ async fn an_invalid_certificate_is_reported_at_startup() {
     fs::write(directory.join("text.pem"), "hello").expect("a file");
     for (flags, said) in [
         (vec![], "needs a certificate and a key: --cert-file and --key-file, or --auto-tls"),
-        (vec![("cert-file", "one.pem")], "a certificate and a key are needed"),
+        (vec![("cert-file", "one.pem")], "both a certificate file and a key file are required"),
         (vec![("cert-file", "none.pem"), ("key-file", "one.key")], "none.pem: No such file"),
         (
             vec![("cert-file", "text.pem"), ("key-file", "one.key")],

@@ -113,7 +113,7 @@ fn lost_write_is_detected() {
     let mut books = Books::default();
     books.put(0, None, 2);
     books.get(0, None, 2);
-    books.fails(LINEAR, "fits nowhere");
+    books.fails(LINEAR, "cannot be linearized");
 }
 
 #[test]
@@ -194,7 +194,7 @@ fn partially_applied_transaction_is_detected() {
     books.told(swap, 2, true, [one(0, None), one(1, None)].concat());
     books.get(0, pair(swap, 2), 2);
     books.get(1, None, 2);
-    books.fails(LINEAR, "fits nowhere");
+    books.fails(LINEAR, "cannot be linearized");
 }
 
 #[test]
@@ -204,7 +204,7 @@ fn a_swap_that_should_have_failed_is_detected() {
     let second = books.put(0, pair(first, 2), 3);
     let swap = books.call(Ask::Swap { key: 0, guard: Guard::ModRevision(2), also: 1 });
     books.told(swap, 4, true, [one(0, again(pair(first, 2), second, 3)), one(1, None)].concat());
-    books.fails(LINEAR, "fits nowhere");
+    books.fails(LINEAR, "cannot be linearized");
 }
 
 #[test]
@@ -223,5 +223,5 @@ fn write_without_a_response_must_stay_visible_once_read() {
     let lost = books.call(Ask::Put(0));
     books.get(0, pair(lost, 2), 2);
     books.get(0, None, 2);
-    books.fails(LINEAR, "fits nowhere");
+    books.fails(LINEAR, "cannot be linearized");
 }

@@ -32,7 +32,7 @@ impl Database {
             return Ok(true);
         }
         if !bytes.starts_with(b"ZKLG\0\0\0\x02") {
-            return Err("this is no log of a known version".to_owned());
+            return Err("not a ZooKeeper transaction log, or an unsupported version".to_owned());
         }
         let mut reader = Reader(bytes.split_off(HEADER_BYTES));
         loop {

@@ -105,7 +105,7 @@ pub fn read(data_dir: &Path, log_dir: &Path) -> Result<Database, ImportError> {
         let database = found.insert(Database::default());
         if first >> 32 > 1 {
             database.warnings.push(format!(
-                "there is no snapshot, and the log begins in epoch {}: if that was not the first with writes, znodes are missing",
+                "there is no snapshot, and the log begins in epoch {}: if an earlier epoch had writes, znodes are missing",
                 first >> 32
             ));
         }
@@ -167,7 +167,7 @@ pub async fn load(database: &Database, client: &mut Client) -> Result<(), Import
             }
             Some(Code::NoAuth) => "an import needs the permission ADMIN on / (see --digest)".to_owned(),
             Some(Code::Unimplemented) => "this server is not Tenure".to_owned(),
-            _ => format!("the import has failed: {error}"),
+            _ => format!("the import failed: {error}"),
         })
     };
     let owners = database.owners();

@@ -25,7 +25,7 @@ impl Database {
     /// The state in a snapshot file whose name has this zxid.
     pub fn from_snapshot(bytes: &Bytes, zxid: i64) -> Result<Database, String> {
         if !bytes.starts_with(b"ZKSN\0\0\0\x02") {
-            return Err("this is no snapshot of a known version".to_owned());
+            return Err("not a ZooKeeper snapshot, or an unsupported version".to_owned());
         }
         let reader = &mut Reader(bytes.slice(8..));
         let mut database = Database { last_zxid: zxid, ..Database::default() };

@@ -252,7 +252,7 @@ impl Connection {
                 result = poll_fn(|context| proposal.as_mut().expect("there is one").as_mut().poll(context)), if proposal.is_some() => {
                     self.proposal = None;
                     if let Err(error) = result {
-                        tracing::debug!(address = %self.remote, %error, "a ZooKeeper request has failed");
+                        tracing::debug!(address = %self.remote, %error, "ZooKeeper request failed");
                         self.server.lock().processor.on_failure(self.id);
                     }
                 }
@@ -398,7 +398,7 @@ impl Connection {
                 Output::Connected(Err(refusal)) => {
                     if let Some(times) = self.server.lock().refusals.again() {
                         let reason = if refusal == Refusal::Ahead {
-                            "it has seen a later zxid than this cluster has, and must be restarted"
+                            "the client has seen a zxid ahead of this cluster's and must be restarted"
                         } else {
                             "an import is in progress, or there are too many sessions"
                         };

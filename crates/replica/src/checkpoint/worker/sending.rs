@@ -80,7 +80,7 @@ impl<D: Disk> CheckpointWorker<D> {
             .then(|| self.disk.open(&name).and_then(|opened| read_exact(&opened, within, len as usize)));
         let why = match read {
             Some(Ok(data)) if self.reads.on_read(reader, file, within, &data) => return Ok(data),
-            Some(Ok(_)) | None => format!("{} is not what was written", path.display()),
+            Some(Ok(_)) | None => format!("checksum mismatch in {}", path.display()),
             Some(Err(error)) if lacks_space(&error) => return Err(None),
             Some(Err(error)) => format!("cannot read {}: {error}", path.display()),
         };

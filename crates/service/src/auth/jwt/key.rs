@@ -62,11 +62,11 @@ impl Key {
             Algorithm::Pair(scheme) => scheme,
             Algorithm::Secret(algorithm) => {
                 let file =
-                    private_key.as_deref().ok_or_else(|| missing("priv-key is missing: it is the secret"))?;
+                    private_key.as_deref().ok_or_else(|| missing("missing priv-key (the HMAC secret)"))?;
                 let secret = tenure_tls::read(file)?;
                 // Everybody knows the empty secret.
                 return if secret.is_empty() {
-                    Err(TlsError::new(file, &"it is empty"))
+                    Err(TlsError::new(file, &"the secret is empty"))
                 } else {
                     Ok(Key::Secret(hmac::Key::new(algorithm, &secret)))
                 };
@@ -75,7 +75,7 @@ impl Key {
         let private = private_key.as_deref().map(|file| read_private(file, scheme)).transpose()?;
         let public = public_key.as_deref().map(|file| read_public(file, scheme)).transpose()?;
         let (public, signer) = match (public, private) {
-            (None, None) => return Err(missing("priv-key and pub-key are missing: one of them is needed")),
+            (None, None) => return Err(missing("missing priv-key or pub-key")),
             (Some(public), None) => (public, None),
             (Some(public), Some((own, _))) if public != own => {
                 return Err(missing("public and private keys don't match"));
@@ -135,5 +135,5 @@ fn read_public(file: &Path, scheme: SignatureScheme) -> Result<PublicKey, TlsErr
 }
 
 fn of_another_kind(file: &Path) -> TlsError {
-    TlsError::new(file, &"the key is not one for this sign-method")
+    TlsError::new(file, &"the key type does not match the sign-method")
 }

@@ -42,7 +42,7 @@ fn verifier_rejects_what_the_reader_rejects() {
     let later = Revision { main: 3, ..FIRST };
     for (state, why) in [
         (state_of(FIRST, b"", 2, 1), "a key is empty"),
-        (state_of(later, b"key", 3, 1), "a record lies above the latest revision"),
+        (state_of(later, b"key", 3, 1), "a record is newer than the latest revision"),
     ] {
         let refusal = Err(CheckpointError::Invalid { why });
         assert_eq!(verify(&state, 0, Writer::new(state.clone())), refusal);

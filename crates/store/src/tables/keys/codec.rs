@@ -44,7 +44,7 @@ impl KeyCommand {
     }
 
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(match reader.byte("command on keys")? {
+        Ok(match reader.byte("key command")? {
             PUT => Self::Put(take_put(reader)?),
             DELETE_RANGE => Self::DeleteRange(take_delete_range(reader)?),
             TXN => Self::Txn(take_txn(reader, MAX_TXN_DEPTH)?),
@@ -52,7 +52,7 @@ impl KeyCommand {
                 let [physical] = take_flags(reader)?;
                 Self::Compact { revision: reader.signed()?, physical }
             }
-            other => return Err(DecodeError::UnknownTag("command on keys", other)),
+            other => return Err(DecodeError::UnknownTag("key command", other)),
         })
     }
 }

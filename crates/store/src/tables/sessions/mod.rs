@@ -235,16 +235,16 @@ impl Table for Sessions {
             return Ok(());
         }
         let last = self.kept.get_max().map(|(last, _)| *last);
-        require(last.is_none_or(|last| last < key), "answers to sessions are out of order")?;
+        require(last.is_none_or(|last| last < key), "session responses are out of order")?;
         let is_readable = kept.response.is_empty() || response::decode(&kept.response).is_ok();
-        require(key.1 > 0 && is_readable, "a response to a session is impossible")?;
+        require(key.1 > 0 && is_readable, "invalid session response")?;
         self.insert(key, kept);
         Ok(())
     }
 
     fn verify(&self, item: &mut Reader<'_>, _progress: &mut Progress) -> Result<(), CheckpointError> {
         let (key, kept) = take_item(item)?;
-        require(self.kept.get(&key) == Some(&kept), "a response to a session is not as the state has it")
+        require(self.kept.get(&key) == Some(&kept), "a session response does not match the state")
     }
 
     fn check_invariants(&self) {

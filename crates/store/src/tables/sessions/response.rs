@@ -175,7 +175,7 @@ fn operation(response: &ResponseOp, out: &mut Vec<u8>) {
 }
 
 fn take_operation(reader: &mut Reader<'_>, depth: usize) -> Result<ResponseOp, DecodeError> {
-    Ok(match reader.byte("answer to an operation")? {
+    Ok(match reader.byte("operation response")? {
         PUT => ResponseOp::Put(take_put(reader)?),
         DELETE => ResponseOp::DeleteRange(take_delete(reader)?),
         TXN => ResponseOp::Txn(take_txn(reader, depth)?),
@@ -183,7 +183,7 @@ fn take_operation(reader: &mut Reader<'_>, depth: usize) -> Result<ResponseOp, D
             let (revision, more, count) = (reader.signed()?, reader.byte("flag")? == 1, reader.signed()?);
             ResponseOp::Range(RangeResponse { revision, more, count, kvs: take_list(reader, take_pair)? })
         }
-        other => return Err(DecodeError::UnknownTag("answer to an operation", other)),
+        other => return Err(DecodeError::UnknownTag("operation response", other)),
     })
 }
 

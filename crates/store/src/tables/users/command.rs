@@ -158,7 +158,7 @@ impl UserCommand {
     }
 
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(match reader.byte("command on users")? {
+        Ok(match reader.byte("auth command")? {
             ENABLE => Self::Enable { secret: reader.bytes()? },
             SET_SECRET => Self::SetSecret { secret: reader.bytes()? },
             DISABLE => Self::Disable,
@@ -177,7 +177,7 @@ impl UserCommand {
                 key: reader.bytes()?,
                 range_end: reader.bytes()?,
             },
-            other => return Err(DecodeError::UnknownTag("command on users", other)),
+            other => return Err(DecodeError::UnknownTag("auth command", other)),
         })
     }
 }

@@ -72,7 +72,7 @@ impl Item {
     }
 
     fn take(reader: &mut Reader<'_>) -> Result<Item, DecodeError> {
-        Ok(match reader.byte("item of the users")? {
+        Ok(match reader.byte("auth item")? {
             SETTINGS => {
                 let is_enabled = match reader.byte("flag")? {
                     flag @ (0 | 1) => flag == 1,
@@ -88,7 +88,7 @@ impl Item {
                 let roles = take_list(reader, take_name)?;
                 Self::User(name, User { password, credential, roles, rights: Arc::default() })
             }
-            other => return Err(DecodeError::UnknownTag("item of the users", other)),
+            other => return Err(DecodeError::UnknownTag("auth item", other)),
         })
     }
 }
@@ -223,10 +223,7 @@ impl Table for Users {
         }
         match item {
             Item::Settings { is_enabled, revision, changes, secret } => {
-                require(
-                    self.changes == 0 && changes > 0 && revision > 0,
-                    "the users' settings are impossible",
-                )?;
+                require(self.changes == 0 && changes > 0 && revision > 0, "invalid auth settings")?;
                 (self.is_enabled, self.secret) = (is_enabled, secret);
                 (self.revision, self.changes) = (revision, changes);
             }
@@ -234,14 +231,14 @@ impl Table for Users {
                 let last = self.roles.get_max().map(|(last, _)| last);
                 require(last.is_none_or(|last| *last < name), "roles are out of order")?;
                 let is_sorted = permissions.is_sorted_by(|one, next| one.key <= next.key);
-                require(self.changes > 0 && is_sorted, "a role is impossible")?;
+                require(self.changes > 0 && is_sorted, "invalid role")?;
                 self.put_role(&name, permissions);
             }
             Item::User(name, user) => {
                 let last = self.by_name.get_max().map(|(last, _)| last);
                 require(last.is_none_or(|last| *last < name), "users are out of order")?;
                 let is_sorted = user.roles.is_sorted_by(|one, next| one < next);
-                require(self.changes >= user.credential && is_sorted, "a user is impossible")?;
+                require(self.changes >= user.credential && is_sorted, "invalid user")?;
                 self.put_user(&name, user);
             }
         }
@@ -258,7 +255,7 @@ impl Table for Users {
                     == (&user.password, user.credential, &user.roles)
             }),
         };
-        require(is_the_same, "a user or a role is not as the state has it")
+        require(is_the_same, "a user or role does not match the state")
     }
 
     fn check_invariants(&self) {

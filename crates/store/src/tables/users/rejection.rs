@@ -6,34 +6,34 @@ use thiserror::Error;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum UserRejection {
     /// Users are enabled, and the request names none; or the name of a user is empty.
-    #[error("a user's name is empty")]
+    #[error("the user name is empty")]
     NoUser,
     /// The user does not exist any more, or has another password since.
     #[error("the token is invalid")]
     InvalidToken,
     /// Users or roles have changed since the token was signed.
-    #[error("the token is older than the last change of the users")]
+    #[error("the token's auth revision is outdated")]
     OldRevision,
     /// The user lacks a right.
     #[error("permission denied")]
     PermissionDenied,
     /// Users cannot be enabled without the user `root`.
-    #[error("there is no user root")]
+    #[error("the root user does not exist")]
     NoRootUser,
     /// Users cannot be enabled while the user `root` lacks the role `root`.
-    #[error("the user root does not have the role root")]
+    #[error("the root user does not have the root role")]
     NoRootRole,
     /// There is a user of this name.
-    #[error("the user exists")]
+    #[error("the user already exists")]
     UserExists,
     /// There is no user of this name.
     #[error("the user does not exist")]
     UserNotFound,
     /// The name of a role is empty.
-    #[error("a role's name is empty")]
+    #[error("the role name is empty")]
     NoRole,
     /// There is a role of this name.
-    #[error("the role exists")]
+    #[error("the role already exists")]
     RoleExists,
     /// There is no role of this name.
     #[error("the role does not exist")]

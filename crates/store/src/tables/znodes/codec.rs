@@ -54,7 +54,7 @@ impl TreeCommand {
     }
 
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<TreeCommand, DecodeError> {
-        Ok(match reader.byte("command on znodes")? {
+        Ok(match reader.byte("znode command")? {
             1 => {
                 let [connection, last_zxid, timeout_ms, session] = take_numbers(reader)?;
                 let (connection, timeout_ms, password) =
@@ -76,7 +76,7 @@ impl TreeCommand {
                 time_ms: reader.signed()?,
             },
             5 => TreeCommand::Renew(take_list(reader, take_session)?),
-            other => return Err(DecodeError::UnknownTag("command on znodes", other)),
+            other => return Err(DecodeError::UnknownTag("znode command", other)),
         })
     }
 }

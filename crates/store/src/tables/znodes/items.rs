@@ -68,7 +68,7 @@ impl Item {
     }
 
     fn decode(reader: &mut Reader<'_>) -> Result<Item, DecodeError> {
-        Ok(match reader.byte("item of the tree")? {
+        Ok(match reader.byte("znode tree item")? {
             1 => {
                 let [since, zxid, term, importer] = take_numbers(reader)?;
                 Item::Header { since, zxid, term: term as u64, importer }
@@ -93,7 +93,7 @@ impl Item {
                 Item::Node(Node::new(&path, data.as_deref(), &acl.0, fields))
             }
             5 => Item::Restarted(reader.signed()? as u64),
-            other => return Err(DecodeError::UnknownTag("item of the tree", other)),
+            other => return Err(DecodeError::UnknownTag("znode tree item", other)),
         })
     }
 }
@@ -171,8 +171,11 @@ impl Table for Tree {
         }
         match item {
             Item::Header { since, zxid, term, importer } => {
-                require((FIRST_ZXID + 1..MAX_ZXID + MAX_ZXID / 2).contains(&zxid), "its zxid is impossible")?;
-                require((since..=zxid).contains(&self.zxid), "the tree does not go on from the part before")?;
+                require((FIRST_ZXID + 1..MAX_ZXID + MAX_ZXID / 2).contains(&zxid), "invalid zxid")?;
+                require(
+                    (since..=zxid).contains(&self.zxid),
+                    "the znode tree does not continue from the previous part",
+                )?;
                 progress.known_zxid = self.zxid;
                 if since == 0 {
                     *self = Tree::without_root(zxid);
@@ -203,7 +206,7 @@ impl Table for Tree {
             Item::Deletion(zxid, _) => zxid <= self.zxid,
             Item::Node(node) => self.nodes.get(node.path()).is_some_and(|own| own.hash() == node.hash()),
         };
-        require(is_the_same, "the tree is not as the state has it")
+        require(is_the_same, "the znode tree does not match the state")
     }
 
     fn check_invariants(&self) {

@@ -20,7 +20,7 @@ const AHEAD: usize = 64;
 /// The record of an item, until [`add`] gives it its place.
 pub(crate) fn record(revision: Revision, key: &[u8], change: Change<'_>) -> Result<Record, CheckpointError> {
     if let Change::Put { version, .. } = change {
-        require((1..=MAX_COUNT).contains(&version), "a pair has impossible revisions")?;
+        require((1..=MAX_COUNT).contains(&version), "invalid create revision or version")?;
     }
     Ok(Record::unlinked(revision, key, change))
 }

@@ -163,9 +163,9 @@ pub(crate) struct Item<'a> {
 }
 
 pub(crate) fn take_item<'a>(reader: &mut Reader<'a>) -> Result<Item<'a>, DecodeError> {
-    let kind = reader.byte("item of the keys")?;
+    let kind = reader.byte("key item")?;
     if ![PUT, DELETE, PUT_BY_REFERENCE].contains(&kind) {
-        return Err(DecodeError::UnknownTag("item of the keys", kind));
+        return Err(DecodeError::UnknownTag("key item", kind));
     }
     let (revision, key) = (take_revision(reader)?, reader.slice()?);
     if kind == DELETE {

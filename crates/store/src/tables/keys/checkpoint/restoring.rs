@@ -110,7 +110,7 @@ fn same<'a>(
 ) -> Result<&'a Record, CheckpointError> {
     let is_this =
         |record: &&Record| record.revision() == revision && record.key() == key && record.change() == change;
-    record.filter(is_this).ok_or(CheckpointError::Invalid { why: "a record is not as the state has it" })
+    record.filter(is_this).ok_or(CheckpointError::Invalid { why: "a record does not match the state" })
 }
 
 /// The pair that a record of the table has replaced.

@@ -14,8 +14,8 @@ pub(crate) fn check_place(
     key: &[u8],
 ) -> Result<(), CheckpointError> {
     require(progress.last_revision < revision, "records are out of order")?;
-    require(revision.sub < u32::MAX, "a revision has more changes than can be counted")?;
-    require(revision.main <= keys.revision(), "a record lies above the latest revision")?;
+    require(revision.sub < u32::MAX, "too many changes in one revision")?;
+    require(revision.main <= keys.revision(), "a record is newer than the latest revision")?;
     // etcd's restore marks a bumped revision with the empty key, and compacts there.
     require(!key.is_empty() || revision.main <= keys.compact_revision(), "a key is empty")
 }
@@ -34,19 +34,21 @@ pub(crate) fn check_change(
     {
         // Only in the compact revision itself may a key have two records.
         let is_possible = old.revision().main == compact_revision || old.revision().main <= since;
-        require(is_possible, "a superseded record was compacted")?;
+        require(is_possible, "a superseded record should have been compacted")?;
     }
     match change {
-        Change::Delete if revision.main < compact_revision => require(since > 0, "a tombstone was compacted"),
+        Change::Delete if revision.main < compact_revision => {
+            require(since > 0, "a tombstone should have been compacted")
+        }
         Change::Delete if revision.main == compact_revision => Ok(()),
         Change::Put { create_revision, version, .. } if revision.main <= compact_revision => {
             let is_possible =
                 (2..=revision.main).contains(&create_revision) && (1..=MAX_COUNT).contains(&version);
-            require(is_possible, "a pair has impossible revisions")
+            require(is_possible, "invalid create revision or version")
         }
         Change::Delete | Change::Put { .. } => {
             let follows = change.follows(revision, old);
-            require(follows, "a record does not follow from the one before it")
+            require(follows, "a record is inconsistent with the previous record of its key")
         }
     }
 }
