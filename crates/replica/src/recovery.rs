@@ -42,8 +42,8 @@ pub enum RecoveryError {
     Checkpoint(#[from] CheckpointFault),
     /// The directory has an identity, but no log.
     #[error(
-        "{path} has no log, but this member had one: acknowledged entries are missing. If the log is in a \
-         separate directory, set Options::log_dir. Otherwise remove the member from the cluster, empty its data directory and add it again"
+        "{path} has no log, but this member had one: acknowledged entries are missing. If the log is elsewhere, \
+         move it here or correct Options::log_dir. If it is lost, remove the member from the cluster, empty its data directory and add it again"
     )]
     LogMissing {
         /// Where the log should be.

@@ -265,7 +265,8 @@ impl Options {
 
     /// Whether the member was started or restored before. Then its data directory says which cluster it belongs to.
     pub fn is_bootstrapped(&self) -> bool {
-        self.host.exists(&self.data_dir.join(MEMBER_DIR).join(IDENTITY_FILE))
+        // A directory that cannot be read must not pass for an empty one. Opening it reports the error.
+        self.host.exists(&self.data_dir.join(MEMBER_DIR).join(IDENTITY_FILE)) != Some(false)
     }
 
     /// The id that this member gets as a founder. It does not depend on the other members.

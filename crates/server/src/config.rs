@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use tenure_etcd::OnLogLevel;
-use tenure_migrate::Layout;
+use tenure_migrate::{Layout, MigrateError};
 use tenure_net::Url;
 use tenure_net::tls::{TlsProtocol, TlsSettings};
 use tenure_replica::MemberRecord;
@@ -291,6 +291,11 @@ impl Config {
         }
         check_authorities(&self.client_tls, "trusted-ca-file", CLIENT_REQUIREMENTS)?;
         check_authorities(&self.peer_tls, "peer-trusted-ca-file", PEER_REQUIREMENTS)
+    }
+
+    /// Fails if the data directory exists but cannot be read. It would look empty, and the member would try to join as a new one.
+    pub fn check_access(&self) -> Result<(), MigrateError> {
+        if matches!(self.data_dir.try_exists(), Ok(false)) { Ok(()) } else { self.layout().check_access() }
     }
 
     /// Whether the member was started before, by Tenure or by etcd. Then the flags that describe a new cluster are ignored, and may be invalid, as

@@ -73,7 +73,7 @@ pub async fn restore_state<M: StateMachine>(
     machine: M,
     term: Term,
 ) -> Result<(), StartError> {
-    if options.host.exists(&Directories::of(options).member) {
+    if options.host.exists(&Directories::of(options).member) == Some(true) {
         return Err(StartError::NotEmpty { data_dir: options.data_dir.clone() });
     }
     let initial_state = InitialState::Restored(machine.state_hash().unwrap_or_default() ^ term.0);
@@ -96,7 +96,9 @@ pub async fn prepare_restore<M: StateMachine>(
         {
             return Err(StartError::NotEmpty { data_dir: options.data_dir.clone() });
         }
-    } else if options.host.exists(&directories.log) && tenure_wal::Wal::exists(&directories.log_disk()?)? {
+    } else if options.host.exists(&directories.log) != Some(false)
+        && tenure_wal::Wal::exists(&directories.log_disk()?)?
+    {
         return Err(StartError::NotEmpty { data_dir: directories.log });
     }
     let mut record = founder_record::<M>(options).await?;

@@ -239,9 +239,9 @@ impl Host {
         }
     }
 
-    /// Whether there is a file or a directory.
-    pub(crate) fn exists(&self, path: &Path) -> bool {
-        self.process.as_ref().map_or_else(|| path.exists(), |process| process.exists(path))
+    /// Whether there is a file or a directory; `None` if that cannot be determined, such as without permission.
+    pub(crate) fn exists(&self, path: &Path) -> Option<bool> {
+        self.process.as_ref().map_or_else(|| path.try_exists().ok(), |process| Some(process.exists(path)))
     }
 
     /// Opens a directory, and creates it if there is none.

@@ -94,6 +94,7 @@ fn run(arguments: &ServeArguments, log: &Log) -> anyhow::Result<()> {
         Ok(config) => config,
         Err(why) => return Err(ServeError::from(why).into()),
     };
+    config.check_access()?;
     let runtime = runtime(arguments.worker_threads).context("cannot start the runtime")?;
     runtime.block_on(arguments.discovery.discover(&mut config))?;
     let stop_with_stdin = arguments.stop_with_stdin;

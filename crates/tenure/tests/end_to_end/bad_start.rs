@@ -141,6 +141,26 @@ fn a_port_in_use_is_reported() {
     assert!(said.contains("--listen-peer-urls"), "{said}");
 }
 
+#[test]
+fn an_unreadable_data_directory_is_not_taken_for_an_empty_one() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    // Unlike a missing permission, a symbolic link to itself also stops root.
+    std::os::unix::fs::symlink("member", directory.path().join("member")).expect("a link");
+    let (data_dir, port) = (directory.path().to_str().expect("text"), free_ports(3));
+    let [client, own, other] = [port, port + 1, port + 2].map(|port| format!("http://127.0.0.1:{port}"));
+    let flags = [
+        format!("--data-dir={data_dir}"),
+        format!("--listen-client-urls={client}"),
+        format!("--advertise-client-urls={client}"),
+        format!("--listen-peer-urls={own}"),
+        format!("--initial-advertise-peer-urls={own}"),
+        format!("--initial-cluster=default={own},other={other}"),
+        "--initial-cluster-state=existing".to_owned(),
+    ];
+    let said = failed(&flags.each_ref().map(String::as_str), &[], 1);
+    assert!(said.contains(&format!("cannot read {data_dir}/member")), "{said}");
+}
+
 #[tokio::test]
 async fn a_second_process_on_the_same_data_is_refused() {
     let cluster = Cluster::with_flags(1, &[]).await;
