@@ -1,6 +1,6 @@
 //! Raft events as log lines: a short message, and fields.
 
-use tenure_raft::{Event, NodeId};
+use tenure_raft::{Event, NodeId, StepDownReason};
 use tracing::{debug, info, trace, warn};
 
 /// A member id, as `member list` prints it.
@@ -25,6 +25,9 @@ pub(crate) fn log(member: NodeId, event: &Event) {
         Event::BecameCandidate { term } => info!(member, term = term.0, "became candidate"),
         Event::BecamePreCandidate { proposed_term } => {
             debug!(member, term = proposed_term.0, "became pre-candidate");
+        }
+        Event::SteppedDown { term, reason: reason @ StepDownReason::HigherTerm } => {
+            info!(member, term = term.0, ?reason, "stepped down as leader");
         }
         Event::SteppedDown { term, reason } => {
             warn!(member, term = term.0, ?reason, "stepped down as leader");

@@ -198,7 +198,8 @@ impl Connection {
         let RemotePeer { from, directory_id, .. } = self.peer;
         let messages = read_messages(&mut self.stream, &mut self.decoder, &self.peer, &transport);
         tokio::select! {
-            result = messages => if let Err(error) = result {
+            // A peer that stops just closes its socket, without TLS's close_notify.
+            result = messages => if let Some(error) = result.err().filter(|error| !is_end(error)) {
                 tracing::warn!(address = %self.remote, %error, "closed a peer connection");
             },
             () = transport.outdated(from, directory_id) => {}
