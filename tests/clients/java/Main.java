@@ -190,10 +190,14 @@ public class Main {
             next.compareAndSet(0, response.getHeader().getRevision() + 1);
             created.countDown();
         }, error -> {
-            if (!isUnavailable(error)) {
+            // jetcd continues the watch by itself after these errors, and ends it after others.
+            String message = String.valueOf(error.getMessage());
+            boolean isExpired = message.equals("rpc error: code = Unauthenticated desc = etcdserver: invalid auth token");
+            boolean hasEtcdStopped = message.startsWith("Received unexpected EOS");
+            if (!isUnavailable(error) && !isExpired && !hasEtcdStopped) {
                 events.add(error);
+                created.countDown();
             }
-            // jetcd continues the watch by itself if the error has the code UNAVAILABLE, and ends it otherwise.
         }, () -> watchFrom(client, prefix, next.get(), events, created));
     }
 
@@ -312,11 +316,17 @@ public class Main {
         // jetcd renews a lease with an expired JWT until the lease is lost, also at etcd. Only a unary call makes it sign in again.
         Executors.newSingleThreadScheduledExecutor()
                 .scheduleAtFixedRate(() -> keys.get(bytes("expiry/leased")), 0, 500, TimeUnit.MILLISECONDS);
+        // This client opens a watch after its token has expired.
+        Client idle = connect(endpoints);
+        idle.getKVClient().get(bytes("expiry/leased")).get();
         for (String key : List.of("expiry/0", "expiry/1", "expiry/2")) {
             killLeader();
+            var watches = key.equals("expiry/0") ? List.of(events, watch(idle, key)) : List.of(events);
             writeOnce(key);
-            WatchEvent event = next(events);
-            expect(event.getKeyValue().getKey().equals(bytes(key)), event);
+            for (var each : watches) {
+                WatchEvent event = next(each);
+                expect(event.getKeyValue().getKey().equals(bytes(key)), event);
+            }
         }
         Thread.sleep((TTL + 1) * 1000);
         expect(retry(() -> keys.get(bytes("expiry/leased"))).getCount() == 1, "a lease that was kept alive has ended");

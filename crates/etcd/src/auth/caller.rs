@@ -82,7 +82,11 @@ pub(crate) async fn identify(
     }
     let identified = async {
         ready::wait(service, kind).await?;
-        let caller = credentials.caller(service).await.map_err(to_status)?;
+        let caller = match credentials.caller(service).await {
+            // As in etcd, the stream opens and each watch is cancelled: only then does jetcd authenticate again and retry.
+            Err(error) if name == WATCH && error == Error::INVALID_TOKEN => None,
+            caller => caller.map_err(to_status)?,
+        };
         // An anonymous call is refused before its request is read. (A watch is created first, and then cancelled.)
         let is_left_to_handler = rule == Rule::Request && (caller.is_some() || name == WATCH);
         if is_left_to_handler || !service.is_auth_enabled() {

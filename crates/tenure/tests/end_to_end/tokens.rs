@@ -41,6 +41,25 @@ async fn authenticate_ignores_a_stale_token() {
     }
 }
 
+/// jetcd 0.8.7 authenticates again after this response, but gives a watch up if its stream fails.
+#[tokio::test]
+async fn a_new_stream_with_an_invalid_token_cancels_its_watches() {
+    let cluster = Cluster::with_flags(1, &FLAGS).await;
+    let port = cluster.members[0].client_port;
+    enable(port).await;
+    let create = pb::WatchCreateRequest { key: "b".into(), ..pb::WatchCreateRequest::default() };
+    let creates =
+        tokio_stream::once(pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) });
+    let watching = WatchClient::new(stream_channel(port)).watch(with("an.old.token", creates)).await;
+    let response =
+        watching.expect("a stream").into_inner().message().await.expect("it goes on").expect("a response");
+    assert_eq!((response.created, response.canceled, response.watch_id), (true, true, -1));
+    assert_eq!(
+        response.cancel_reason,
+        "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token"
+    );
+}
+
 #[tokio::test(flavor = "local", start_paused = true)]
 async fn a_restart_does_not_revive_an_expired_token() {
     let mut cluster = Cluster::in_process(1, |config| config.auth_token_ttl = Duration::from_secs(2)).await;
