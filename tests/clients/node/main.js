@@ -1,11 +1,11 @@
 // A client of etcd in JavaScript: etcd3. Leaders are killed meanwhile.
 
 import assert from 'node:assert/strict';
-import { on, once } from 'node:events';
+import { EventEmitter, on, once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { createInterface } from 'node:readline';
 
-import { Etcd3, EtcdLockFailedError, GRPCDeadlineExceededError, GRPCUnavailableError } from 'etcd3';
+import { Etcd3, EtcdInvalidAuthTokenError, EtcdLockFailedError, GRPCDeadlineExceededError, GRPCUnavailableError } from 'etcd3';
 
 const WRITERS = 8;
 // How many changes a writer makes, and how often a contender gets the lock, before a leader is killed and after it.
@@ -223,10 +223,23 @@ async function checkElection() {
 async function checkExpiry() {
   const kept = client.lease(TTL);
   kept.on('lost', (error) => assert.fail(error));
-  await kept.put('expiry/leased').value('');
+  const leased = await kept.put('expiry/leased').value('');
   // etcd3 renews a lease with an expired JWT until the lease is lost, also at etcd. Only a unary call makes it log in again.
   setInterval(() => client.get('expiry/leased').catch(() => {}), 500);
-  const puts = on(await client.watch().prefix('expiry/').create(), 'put');
+  const changes = new EventEmitter();
+  const puts = on(changes, 'put');
+  // etcd3 ends a watch that it resumes with an expired token, also at etcd. The application has to create another.
+  const watchFrom = (revision) =>
+    client.watch().prefix('expiry/').startRevision(String(revision)).watcher()
+      .on('put', (change) => {
+        revision = Number(change.mod_revision) + 1;
+        changes.emit('put', change);
+      })
+      .on('error', (error) => {
+        assert(error instanceof EtcdInvalidAuthTokenError, error);
+        setTimeout(() => watchFrom(revision), 100);
+      });
+  watchFrom(Number(leased.header.revision) + 1);
   for (const key of ['expiry/0', 'expiry/1', 'expiry/2']) {
     await killLeader();
     await writeOnce(key);

@@ -166,6 +166,10 @@ fn watch(mut client: Client, prefix: &'static str, mut revision: i64) -> mpsc::U
                 match responses.message().await {
                     Ok(response) => {
                         let response = response.expect("a watch does not end without an error");
+                        if is_about_token(response.cancel_reason()) {
+                            tokio::time::sleep(Duration::from_millis(100)).await;
+                            break;
+                        }
                         assert!(!response.canceled(), "{response:?}");
                         for event in response.events() {
                             let pair = event.kv().expect("an event has a key");
