@@ -228,9 +228,9 @@ async function checkExpiry() {
   setInterval(() => client.get('expiry/leased').catch(() => {}), 500);
   const changes = new EventEmitter();
   const puts = on(changes, 'put');
-  // etcd3 ends a watch that it resumes with an expired token, also at etcd. The application has to create another.
+  // etcd3 ends a watch that it resumes with an expired token, also at etcd. A new client has a new token.
   const watchFrom = (revision) =>
-    client.watch().prefix('expiry/').startRevision(String(revision)).watcher()
+    connect(endpoints).watch().prefix('expiry/').startRevision(String(revision)).watcher()
       .on('put', (change) => {
         revision = Number(change.mod_revision) + 1;
         changes.emit('put', change);
