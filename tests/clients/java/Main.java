@@ -193,7 +193,8 @@ public class Main {
             // jetcd continues the watch by itself after these errors, and ends it after others.
             String message = String.valueOf(error.getMessage());
             boolean isExpired = message.equals("rpc error: code = Unauthenticated desc = etcdserver: invalid auth token");
-            boolean hasEtcdStopped = message.startsWith("Received unexpected EOS");
+            boolean isControl = !System.getenv().getOrDefault("ETCD", "").isEmpty();
+            boolean hasEtcdStopped = isControl && message.startsWith("Received unexpected EOS");
             if (!isUnavailable(error) && !isExpired && !hasEtcdStopped) {
                 events.add(error);
                 created.countDown();
