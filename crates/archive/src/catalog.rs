@@ -129,6 +129,8 @@ impl Catalog {
             let range = ranges.last_mut().expect("there is one now");
             range.bases.push(base);
             range.size_bytes += base_bytes;
+            // A log object that was closed at its size limit has the cursor of the one before it.
+            range.last.cursor = range.last.cursor.max(base.cursor);
             if range.last.point.index == base.index {
                 range.last.time = range.last.time.max(base.time);
             }
@@ -274,6 +276,15 @@ mod tests {
             panic!("it is in a gap")
         };
         assert_eq!([before, after].map(|it| it.map(|it| it.point.index)), [Some(20), Some(40)]);
+    }
+
+    #[test]
+    fn a_range_does_not_end_before_the_cursor_of_its_base() {
+        let base = BaseName { index: 10, time: Timestamp(10), cursor: 7, parts: 1 };
+        let log = LogName { after: 5, last: 12, time: Timestamp(12), cursor: 3, log_hash: 0 };
+        let objects = [Object::Base(base), base.part(0), Object::Log(log)];
+        let catalog = Catalog::new(objects.map(|object| (Name(Timeline(0), object).to_string(), 1)));
+        assert!(catalog.find(None, Target::Cursor { first: 7, last: 7 }).is_ok());
     }
 
     #[test]

@@ -31,7 +31,7 @@ pub(crate) struct LogName {
 pub(crate) struct BaseName {
     pub(crate) index: u64,
     pub(crate) time: Timestamp,
-    /// That of its state, or a slightly later one.
+    /// That of its state.
     pub(crate) cursor: u128,
     pub(crate) parts: u64,
 }

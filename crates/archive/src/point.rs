@@ -42,7 +42,8 @@ pub struct Moment {
     pub point: Point,
     /// A time at which the cluster had this state.
     pub time: Timestamp,
-    /// The state machine's [cursor](tenure_runtime::capability::Incremental::cursor) at about that time; 0 if it has none.
+    /// The state machine's [cursor](tenure_runtime::capability::Incremental::cursor) at the point; 0 if it has none. At the end of a range
+    /// it may be an earlier one.
     pub cursor: u128,
 }
 

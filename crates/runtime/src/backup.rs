@@ -82,14 +82,14 @@ impl<M: StateMachine> Member<M> {
     pub async fn backup(&self, mut out: impl AsyncWrite + Unpin) -> Result<BackupInfo, BackupError> {
         let (mut checkpoint, id, mut frames) =
             (self.read_checkpoint().await?, self.host().random(), Frames::default());
-        let (snapshot, mut chunk) = checkpoint.next().await?;
+        let (snapshot, _, mut chunk) = checkpoint.next().await?;
         let EntryId { index, term } = snapshot.last_included;
         let info = BackupInfo { id, index, term: term.0, time: snapshot.time, state_machine: M::name() };
         out.write_all(PREFIX).await?;
         frames.write(&mut out, &info.encode()).await?;
         frames.write(&mut out, &chunk.data).await?;
         while !chunk.done {
-            (_, chunk) = checkpoint.next().await?;
+            (.., chunk) = checkpoint.next().await?;
             frames.write(&mut out, &chunk.data).await?;
         }
         frames.write(&mut out, &[]).await?;
@@ -130,13 +130,13 @@ pub struct CheckpointReader<'a, M: StateMachine> {
 }
 
 impl<M: StateMachine> CheckpointReader<'_, M> {
-    /// Returns the checkpoint's metadata and its next chunk.
-    pub async fn next(&mut self) -> Result<(Snapshot, SnapshotChunk), BackupError> {
+    /// Returns the checkpoint's metadata, the [cursor](crate::capability::Incremental::cursor) of its state, and its next chunk.
+    pub async fn next(&mut self) -> Result<(Snapshot, u128, SnapshotChunk), BackupError> {
         let (min_index, offset, hold) = (self.min_index, self.offset, Arc::downgrade(&self.hold));
         let request = |reply| Request::Chunk(Box::new(ChunkRequest { min_index, offset, hold, reply }));
-        let (snapshot, chunk) = self.member.request(request).await?.ok_or(BackupError::Unreadable)?;
+        let (snapshot, cursor, chunk) = self.member.request(request).await?.ok_or(BackupError::Unreadable)?;
         self.offset += chunk.data.len() as u64;
-        Ok((snapshot, chunk))
+        Ok((snapshot, cursor, chunk))
     }
 }
 

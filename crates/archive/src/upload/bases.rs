@@ -115,11 +115,10 @@ impl<M: StateMachine> Uploader<'_, M> {
         let before = self.mark().await;
         let log_bytes = self.progress().log_bytes;
         let mut checkpoint = self.member.read_checkpoint().await.ok()?;
-        let (snapshot, mut chunk) = self.next_chunk(&mut checkpoint).await?;
+        let (snapshot, cursor, mut chunk) = self.next_chunk(&mut checkpoint).await?;
         let after = self.mark().await;
         let time = before.clock.time.max(after.clock.time_of(snapshot.time));
-        let mut base =
-            BaseName { index: snapshot.last_included.index.0, time, cursor: after.position.cursor, parts: 0 };
+        let mut base = BaseName { index: snapshot.last_included.index.0, time, cursor, parts: 0 };
         let (mut part, mut bytes) = (Vec::new(), 0);
         let abandoned = std::mem::replace(&mut self.progress().abandoned, (base.index, time));
         loop {
@@ -132,11 +131,11 @@ impl<M: StateMachine> Uploader<'_, M> {
             if chunk.done {
                 break;
             }
-            (_, chunk) = self.next_chunk(&mut checkpoint).await?;
+            (.., chunk) = self.next_chunk(&mut checkpoint).await?;
         }
         drop(checkpoint);
         // A base that is ahead of the log would look as if there were a gap before it.
-        while self.progress().archived.index < after.position.index {
+        while self.progress().archived.index.0 < base.index {
             sleep(self.settings.interval / 10).await;
         }
         // A manifest may take effect although its upload fails.
@@ -160,7 +159,7 @@ impl<M: StateMachine> Uploader<'_, M> {
     async fn next_chunk(
         &self,
         checkpoint: &mut CheckpointReader<'_, M>,
-    ) -> Option<(Snapshot, SnapshotChunk)> {
+    ) -> Option<(Snapshot, u128, SnapshotChunk)> {
         match checkpoint.next().await {
             Ok(next) => return Some(next),
             Err(error) => self.failed("read a snapshot", &io::Error::other(error)).await,

@@ -107,6 +107,8 @@ pub enum CheckpointDone {
         to: NodeId,
         /// The snapshot's description.
         snapshot: Snapshot,
+        /// The [cursor](crate::capability::Incremental::cursor) of the snapshot's state.
+        cursor: u128,
         /// The chunk.
         chunk: SnapshotChunk,
     },

@@ -79,7 +79,7 @@ impl<M: StateMachine> Replica<M> {
                 self.checkpoint.fail(self.now, &self.options);
                 self.space.on_reserve_used();
             }
-            CheckpointDone::Loaded { to, snapshot, chunk } => {
+            CheckpointDone::Loaded { to, snapshot, chunk, .. } => {
                 self.jobs.extend(self.loads.end(to).map(Job::Checkpoint));
                 self.node.on_snapshot_chunk_loaded(self.now, to, snapshot, chunk);
             }

@@ -10,8 +10,8 @@ use tokio::sync::oneshot;
 /// The size of a chunk.
 pub(crate) const CHUNK_BYTES: usize = 1 << 20;
 
-/// None if the checkpoint cannot be read.
-type ChunkReply = oneshot::Sender<Option<(Snapshot, SnapshotChunk)>>;
+/// The checkpoint's metadata, the cursor of its state, and a chunk; none if the checkpoint cannot be read.
+type ChunkReply = oneshot::Sender<Option<(Snapshot, u128, SnapshotChunk)>>;
 
 /// A request for the next chunk. Offset 0 begins a backup, with a checkpoint that covers `min_index`.
 pub(crate) struct ChunkRequest {
@@ -86,8 +86,8 @@ impl Backup {
     /// Takes a chunk that was read for this member itself. The replica ignores it.
     pub(super) fn on_done(&mut self, own_id: NodeId, done: &CheckpointDone) {
         let chunk = match done {
-            CheckpointDone::Loaded { to, snapshot, chunk } if *to == own_id => {
-                Some((snapshot.clone(), chunk.clone()))
+            CheckpointDone::Loaded { to, snapshot, cursor, chunk } if *to == own_id => {
+                Some((snapshot.clone(), *cursor, chunk.clone()))
             }
             CheckpointDone::Unavailable { to, .. } if *to == own_id => None,
             _ => return,

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tenure_api::pb::etcdserverpb::{CompactionRequest, DeleteRangeRequest};
-use tenure_archive::{ArchiveError, Catalog, Moment, Settings, Target, Timestamp};
+use tenure_archive::{ArchiveError, Catalog, Moment, Observer, Settings, Target, Timestamp};
 use tenure_kv::Kv;
 use tenure_replica::Restore;
 use tenure_runtime::simulation::MemoryDisk;
@@ -36,6 +36,15 @@ const MAX_SKEW_US: u64 = 1_000_000;
 struct Sample {
     revision: i64,
     pairs: Vec<(Bytes, Bytes, i64)>,
+}
+
+/// The revision at which a replay begins.
+struct BaseRevision(i64);
+
+impl Observer<Kv> for BaseRevision {
+    fn on_loaded(&mut self, machine: &Kv) {
+        self.0 = machine.store().snapshot().revision();
+    }
 }
 
 struct Checker {
@@ -111,6 +120,28 @@ impl Checker {
         self.bucket.frozen().archive().catalog().await.expect("the copy is healthy")
     }
 
+    /// The state at a target, and its term.
+    async fn restore(
+        &self,
+        bucket: &Arc<FaultyBucket>,
+        target: Target,
+    ) -> Result<(Snapshot, u64), ArchiveError> {
+        let (archive, mut loaded) = (bucket.archive(), BaseRevision(0));
+        let mut plan = archive.plan(&archive.catalog().await?, None, target).await?;
+        plan.max_unsaved_bytes = 8000;
+        let (replay, _) =
+            archive.replay(&plan, Restore::begin(MemoryDisk::new(), Kv::default())?, &mut loaded).await?;
+        let listed = revision(plan.first());
+        self.cluster.report.require(loaded.0 == listed, "listing-is-honest", || {
+            format!(
+                "the base snapshot {} has revision {}, and is listed with {listed}",
+                plan.first(),
+                loaded.0
+            )
+        });
+        Ok((replay.state().machine().store().snapshot(), replay.last().term.0))
+    }
+
     /// Writes, deletes and compacts, and records the keys. Each value begins with the time at which it was sent.
     async fn write(self: Rc<Self>) {
         let mut random = self.cluster.split_random();
@@ -173,7 +204,7 @@ impl Checker {
                 Timestamp(random.between(range.first.time.0.min(range.last.time.0), range.last.time.0));
             let target = sample.map_or(Target::Time(time), |sample| revision_target(sample.revision));
             let checker = if is_damaged { "restore-never-guesses" } else { "restore-equals-history" };
-            match restore(&bucket, target).await {
+            match self.restore(&bucket, target).await {
                 Ok((state, _)) => {
                     let restored = sample_of(&state);
                     let known = sample
@@ -222,7 +253,8 @@ impl Checker {
                 let catalog = self.catalog().await;
                 if let Some(range) =
                     catalog.ranges().last().filter(|range| revision(range.last) >= present.revision)
-                    && restore(&self.bucket.frozen(), Target::Point(range.last.point))
+                    && self
+                        .restore(&self.bucket.frozen(), Target::Point(range.last.point))
                         .await
                         .is_ok_and(|(state, _)| state.revision() >= present.revision)
                 {
@@ -245,7 +277,7 @@ impl Checker {
             self.bucket.frozen().names(),
             self.catalog().await.ranges().last().expect("it has caught up").last,
         );
-        let (state, term) = match restore(&self.bucket.frozen(), Target::Point(end.point)).await {
+        let (state, term) = match self.restore(&self.bucket.frozen(), Target::Point(end.point)).await {
             Ok(restored) => restored,
             Err(error) => {
                 return report.require(self.may_be_torn.get(), "restore-equals-history", || {
@@ -304,14 +336,4 @@ fn sample_of(state: &Snapshot) -> Sample {
     let pairs = pairs
         .map(|pair| (pair.key, pair.value.read().expect("a restored value can be read"), pair.mod_revision));
     Sample { revision: state.revision(), pairs: pairs.collect() }
-}
-
-/// The state at a target, and its term.
-async fn restore(bucket: &Arc<FaultyBucket>, target: Target) -> Result<(Snapshot, u64), ArchiveError> {
-    let archive = bucket.archive();
-    let mut plan = archive.plan(&archive.catalog().await?, None, target).await?;
-    plan.max_unsaved_bytes = 8000;
-    let (replay, _) =
-        archive.replay(&plan, Restore::begin(MemoryDisk::new(), Kv::default())?, &mut ()).await?;
-    Ok((replay.state().machine().store().snapshot(), replay.last().term.0))
 }
