@@ -133,7 +133,9 @@ impl Watcher {
                 let what =
                     || format!("a watch at revision {next} is cancelled by a compaction at {compacted}");
                 cluster.report.require(compacted == 0 || compacted > next, "watch-reliable", what);
-                self.next = next.max(compacted);
+                // A forced new cluster jumps to a much higher revision, which changes no key.
+                let has_jumped = compacted - next > i64::from(u32::MAX);
+                self.next = next.max(compacted + i64::from(has_jumped));
                 return None;
             } else if !response.created {
                 self.take(revision, response);
