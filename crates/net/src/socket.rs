@@ -152,6 +152,17 @@ impl SocketListener {
     }
 }
 
+/// The local address or the socket's path, as shown in logs.
+impl fmt::Display for SocketListener {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self, self.address()) {
+            (SocketListener::File(UnixSocket { path, .. }), _) => path.display().fmt(f),
+            (_, Some(address)) => address.fmt(f),
+            (_, None) => f.write_str("none"),
+        }
+    }
+}
+
 /// Listens, with a backlog for waiting connections.
 fn listen(address: SocketAddr, reuses_port: bool) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };

@@ -56,7 +56,7 @@ pub fn serve(
         let (services, http) = (Arc::new(Services::new(&handle, &options).await), http(&options));
         let connections = handle.service.connections();
         let serve = |(scope, listener): (Scope, Listener)| {
-            let address = listener.socket.address().map(tracing::field::display);
+            let address = tracing::field::display(&listener.socket);
             tracing::info!(address, traffic = ?scope, tls = listener.tls.is_some(), "serving client traffic");
             let connections = if scope == Scope::Probes { &connections.for_probes() } else { connections };
             let port = Arc::new(ClientPort { services: services.clone(), http: http.clone(), scope });

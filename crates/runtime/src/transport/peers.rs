@@ -117,7 +117,10 @@ impl Peers {
     /// Updates the members: some may have been added, removed, or moved.
     pub(crate) fn update(&mut self, own_id: NodeId, member_list: &MemberList) {
         let is_other = |id: &NodeId| *id != own_id && !member_list.removed.contains(id);
-        let urls = |urls: &[String]| urls.iter().filter_map(|url| url.parse().ok()).collect();
+        // An older configuration can list a member that this one has replaced at the same address.
+        let is_foreign = |url: &&String| !member_list.own_urls.contains(url);
+        let urls =
+            |urls: &[String]| urls.iter().filter(is_foreign).filter_map(|url| url.parse().ok()).collect();
         let others = member_list.members.iter().filter(|(id, _)| is_other(id));
         self.members = others.map(|(&id, member)| (id, urls(&member.peer_urls))).collect();
         let (members, unknown) = std::mem::take(&mut self.unknown)

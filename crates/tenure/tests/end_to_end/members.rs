@@ -157,6 +157,33 @@ async fn a_wiped_member_is_removed_and_added_again() {
 }
 
 #[tokio::test]
+async fn a_replacement_does_not_dial_its_own_address_for_its_predecessor() {
+    let mut cluster = Cluster::with_flags(3, &["--snapshot-count=50", "--snapshot-catchup-entries=5"]).await;
+    let leader = cluster.leader().await;
+    let (wiped, client) = ((leader + 1) % 3, cluster.members[leader].client());
+    let id = id_of(&cluster, wiped).await;
+    // The leader's snapshot is taken before the removal, so it lists the predecessor.
+    for _ in 0..70 {
+        eventually("a put", async || client.put("k", "v").await.ok()).await;
+    }
+    cluster.members[wiped].kill();
+    fs::remove_dir_all(&cluster.members[wiped].data_dir).expect("its data");
+    let at = endpoint(&cluster, leader);
+    ask(&at, &["member", "remove", &id]).await.expect("it is removed");
+    let (name, url) = (cluster.members[wiped].name.clone(), cluster.members[wiped].peer_url());
+    ask(&at, &["member", "add", &name, "--peer-urls", &url]).await.expect("it is added");
+    cluster.launch_joining(wiped);
+    await_voter(&cluster, wiped).await;
+
+    assert!(cluster.members[wiped].terminate().await.success());
+    cluster.launch_joining(wiped);
+    cluster.healthy().await;
+    assert!(cluster.members[wiped].terminate().await.success());
+    let log = cluster.members[wiped].log();
+    assert!(!log.lines().any(|line| line.contains("cannot connect") && line.contains(&url)), "{log}");
+}
+
+#[tokio::test]
 async fn a_learner_waits_to_be_promoted_and_takes_the_place_of_a_voter() {
     let mut cluster = Cluster::of_three().await;
     let leader = cluster.leader().await;

@@ -95,6 +95,7 @@ async fn a_cluster_runs_on_unix_sockets_only() {
 
     first.signal(Signal::TERM);
     assert!(first.ended().await.success(), "{}", first.log());
+    assert!(first.log().contains("serving client traffic address=n1:1"), "{}", first.log());
     assert!(!members.has("n1:1") && !members.has("n1:2"), "a member that stops removes its sockets");
     drop((second, third));
 }

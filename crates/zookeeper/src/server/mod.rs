@@ -40,7 +40,7 @@ pub fn serve(
         });
     };
     for listener in listeners {
-        let address = listener.socket.address().map(tracing::field::display);
+        let address = tracing::field::display(&listener.socket);
         tracing::info!(address, tls = listener.tls.is_some(), "serving ZooKeeper clients");
         spawn(Box::pin(accept(server.clone(), service.connections().listen(listener))));
     }
