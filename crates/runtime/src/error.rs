@@ -169,10 +169,10 @@ pub enum StartError {
     /// The cluster that is to be joined does not know this member, or cannot be asked.
     #[error("{0}")]
     Join(String),
-    /// A new cluster cannot be forced, because other members are still running.
+    /// A new cluster cannot be forced, because other members may still be running.
     #[error(
-        "Options::forces_new_cluster is for a cluster whose majority is permanently lost, but others still run: {members}. A member that is not \
-         to be part of the new cluster must be stopped first, and its data directory emptied"
+        "Options::forces_new_cluster is for a cluster whose majority is permanently lost, but others may still be running: {members}. \
+         A member that is not to be part of the new cluster must be stopped first, and its data directory emptied"
     )]
     OthersRun {
         /// Their names and addresses.

@@ -81,7 +81,9 @@ pub(crate) enum Command {
 }
 
 const SERVE_ENVIRONMENT: &str = "Every flag has an environment variable: TENURE_DATA_DIR or ETCD_DATA_DIR \
-                                 for --data-dir. If a flag is repeated, the last value wins.";
+                                 for --data-dir. If a flag is repeated, the last value wins. With \
+                                 --config-file FILE, etcd's YAML configuration is read instead of all flags \
+                                 and variables.";
 
 /// Parses the arguments into a command; if they ask for help or the version, or are invalid, prints that and
 /// returns the exit code.

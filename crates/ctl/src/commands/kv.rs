@@ -24,7 +24,7 @@ pub struct CompactArguments {
     /// The oldest revision that can still be read afterwards
     #[arg(value_name = "REVISION")]
     revision: Vec<String>,
-    /// Wait until the endpoint has removed the history from memory and disk
+    /// Make etcd wait until it has removed the history from its database. Tenure always frees disk space in the background
     #[arg(long)]
     physical: bool,
 }

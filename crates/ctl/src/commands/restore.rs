@@ -28,7 +28,7 @@ pub struct RestoreArguments {
 /// The member whose data directory a restore creates.
 #[derive(Clone, Debug, Args)]
 pub struct MemberArguments {
-    /// The directory to create [default: NAME.etcd]
+    /// The directory to create [default for `snapshot restore`: NAME.etcd]
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<OsString>,
     /// The directory for the log, if the member is started with this flag [default: DATA-DIR/member/wal]

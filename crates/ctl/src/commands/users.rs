@@ -30,7 +30,7 @@ pub struct AddArguments {
     /// The user authenticates only with a client certificate
     #[arg(long)]
     no_password: bool,
-    /// Read the password from a line of standard input, without a prompt
+    /// Prompt for the password twice; with `false`, read it from one line of standard input
     #[arg(long, value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
     interactive: bool,
 }
@@ -41,7 +41,7 @@ pub struct PasswordArguments {
     /// The user
     #[arg(value_name = "NAME")]
     name: String,
-    /// Read the password from a line of standard input, without a prompt
+    /// Prompt for the password twice; with `false`, read it from one line of standard input
     #[arg(long, value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
     interactive: bool,
 }

@@ -66,7 +66,7 @@ pub struct ArchiveMetrics {
     pub uploaded_bytes: Counter,
     /// Requests to the bucket that have failed.
     pub failures: Counter,
-    /// The number of gaps in the backup: entries were compacted before their upload, so it restarted from a snapshot.
+    /// The number of gaps in the backup: entries were compacted before their upload, or objects in the bucket are missing or damaged.
     pub gaps: Counter,
 }
 

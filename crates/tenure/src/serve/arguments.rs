@@ -197,7 +197,8 @@ impl Parser<'_> {
     fn file(&mut self, path: &str) -> Result<(), clap::Error> {
         if !self.values.is_empty() {
             let ignored: Vec<String> = std::mem::take(&mut self.values).into_keys().collect();
-            self.warnings.push(format!("ignored, because {path} overrides them: {}", ignored.join(", ")));
+            self.warnings
+                .push(format!("flags and variables are ignored with --config-file: {}", ignored.join(", ")));
         }
         let text = fs::read_to_string(path).map_err(|error| error.to_string());
         let is_flag = |name: &str| !matches!(self.standing(name), Incarnation::Unknown);
@@ -255,8 +256,8 @@ impl Parser<'_> {
             Effect::NoneIf(asks_for_nothing) if asks_for_nothing(value) => Ok(()),
             Effect::NoneIf(_) => {
                 let message = format!(
-                    "--{name} is a setting of etcd that Tenure does not support yet: start without it, if you \
-                     do not need the value {value:?}"
+                    "--{name}={value} asks for a feature of etcd that Tenure does not support: remove the flag \
+                     if you do not need that feature"
                 );
                 Err(self.error(ErrorKind::UnknownArgument, &message))
             }
@@ -441,7 +442,7 @@ mod tests {
     fn unsupported_etcd_flags_are_refused() {
         for words in ["--memory-mlock", "--memory-mlock=false --memory-mlock"] {
             let error = rewritten(words, &[]).expect_err(words);
-            assert!(error.contains("does not support yet"), "{words}: {error}");
+            assert!(error.contains("does not support"), "{words}: {error}");
         }
         assert!(rewritten("", &[("ETCD_MEMORY_MLOCK", "true")]).is_err());
     }

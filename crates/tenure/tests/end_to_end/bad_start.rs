@@ -33,7 +33,7 @@ fn invalid_flags_are_named_in_the_error() {
         (&["--frobnicate"][..], "flag provided but not defined: -frobnicate"),
         (&["positional"], "\"positional\" is not a valid flag"),
         (&["--name"], "flag needs an argument: --name"),
-        (&["--memory-mlock"], "--memory-mlock is a setting of etcd that Tenure does not support yet"),
+        (&["--memory-mlock"], "--memory-mlock=true asks for a feature of etcd that Tenure does not support"),
         (&["--config-file", "/does/not/exist"], "/does/not/exist: No such file"),
         (
             &["--heartbeat-interval", "soon"],

@@ -29,8 +29,8 @@ pub enum KeyCommand {
     Compact {
         /// The oldest revision that stays readable.
         revision: i64,
-        /// Whether the client waits until the space is freed. That always happens when the command is applied, so this
-        /// has no effect here; it exists because etcd's API has it.
+        /// In etcd, whether the client waits until the history is removed from the database. It has no effect here: files are
+        /// always deleted in the background.
         physical: bool,
     },
 }
