@@ -27,11 +27,11 @@ const ELECTION_TTL_S: i64 = 60;
 
 /// Arguments of `lock`.
 #[derive(Clone, Debug, clap::Args)]
-#[command(override_usage = "tenure lock [OPTIONS] <NAME> [COMMAND] [ARGUMENTS]")]
+#[command(override_usage = "tenure lock [OPTIONS] <NAME> [--] [COMMAND] [ARGUMENTS]")]
 pub struct LockArguments {
     /// The lock, and the command to run while it is held; it finds the lock's key in ETCD_LOCK_KEY and its fencing token in
-    /// ETCD_LOCK_REV
-    #[arg(value_name = "NAME COMMAND", trailing_var_arg = true)]
+    /// ETCD_LOCK_REV. Put `--` before a command that has options
+    #[arg(value_name = "NAME COMMAND")]
     name_and_command: Vec<OsString>,
     /// The TTL of the lock's lease in seconds: how long the lock lasts after this process has died
     #[arg(long, value_name = "SECONDS", default_value_t = LOCK_TTL_S)]
@@ -63,12 +63,10 @@ fn bad_arguments(message: &str) -> Failure {
 /// `tenure lock`.
 pub(crate) async fn lock(options: &Options, arguments: LockArguments) -> Result<(), Failure> {
     let printer = KvPrinter::new(options)?;
-    let mut words = arguments.name_and_command.into_iter().peekable();
+    let mut words = arguments.name_and_command.into_iter();
     let name = words.next().ok_or_else(|| {
         bad_arguments("lock takes one lock name argument and an optional command to execute")
     })?;
-    // etcdctl needs it before a command with options.
-    words.next_if(|word| word == "--");
     let (name, command): (_, Vec<OsString>) = (bytes(name), words.collect());
     let session = Session::begin(options, arguments.ttl).await?;
     let lease = session.lease;

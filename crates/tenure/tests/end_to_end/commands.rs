@@ -159,7 +159,7 @@ async fn commands_under_a_lock_run_one_after_the_other() {
             let mut command = tenure();
             command.env("TENURE", env!("CARGO_BIN_EXE_tenure"));
             command.env("TENURE_ENDPOINTS", &endpoints[number % endpoints.len()]);
-            command.args(["lock", "n", "sh", "-c", ADD_ONE]);
+            command.args(["lock", "n", "--", "sh", "-c", ADD_ONE]);
             command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts")
         })
         .collect();
@@ -169,6 +169,8 @@ async fn commands_under_a_lock_run_one_after_the_other() {
         assert_eq!(stdout, b"OK\n");
     }
     assert_eq!(tenure_at(&endpoints[0], &["get", "n", "--print-value-only"], ""), "6\n");
+    // As in etcdctl, options before `--` are those of `lock`, also after the name. `tenure_at` appends one.
+    assert_eq!(tenure_at(&endpoints[0], &["lock", "n", "--ttl", "30", "echo", "held"], ""), "held\n");
     assert_eq!(tenure_at(&endpoints[0], &["lease", "list"], ""), "found 0 leases\n");
 }
 
@@ -186,7 +188,8 @@ async fn a_command_under_a_lock_is_stopped_when_its_lease_may_have_expired() {
         command.args(["lock", "--endpoints", endpoints]).args(arguments);
         Process::start(command, &directory.path().join(arguments[1]))
     };
-    let mut cut_off = lock(&["--ttl=10", "one", "sh", "-c", "echo begun; exec sleep 60"], &endpoints[0]);
+    let mut cut_off =
+        lock(&["--ttl=10", "one", "--", "sh", "-c", "echo begun; exec sleep 60"], &endpoints[0]);
     let other = lock(&["--ttl=6", "other"], &endpoints.join(","));
     eventually("it runs", async || cut_off.log().contains("begun").then_some(())).await;
     eventually("it has the lock", async || other.log().contains("other/").then_some(())).await;
