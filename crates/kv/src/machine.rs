@@ -325,7 +325,7 @@ impl Files for Kv {
         self.storage.save(&mut self.store, files)
     }
 
-    /// A file that cannot be opened does not stop the member: its values are repaired from the others.
+    /// A file that is missing or damaged does not stop the member: its values are repaired from the others.
     fn open_files(&mut self, files: &dyn SnapshotFiles) -> io::Result<()> {
         self.storage.open(&mut self.store, files);
         Ok(())

@@ -41,7 +41,7 @@ pub trait SnapshotFiles {
     fn list(&self) -> Vec<FileInfo>;
 
     /// Opens a file. The handle stays valid after the file is deleted. Reads are not verified: the machine needs checksums of its
-    /// own.
+    /// own. If permission is denied, the member stops, whatever the machine does with the error.
     fn open(&self, id: FileId) -> io::Result<Arc<dyn SharedFile>>;
 
     /// Its path, for libraries that open files themselves. They must not change it.

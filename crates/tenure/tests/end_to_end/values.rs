@@ -1,7 +1,7 @@
 //! Large values in files: every way to read them, reclaimed space, repairs, and the memory budget.
 
 use std::fs;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, PermissionsExt, symlink};
 use std::path::PathBuf;
 
 use tenure_api::pb::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -90,6 +90,24 @@ pub(crate) async fn swap(client: &Client, expected: String) -> bool {
         .expect("a result")
         .get_ref()
         .succeeded
+}
+
+/// Its values are intact. Reporting them as lost would advise the operator to overwrite them.
+#[tokio::test]
+async fn a_value_file_without_read_permission_stops_the_start() {
+    let mut cluster = Cluster::with_flags(1, SMALL_BUDGET).await;
+    fill(&cluster, 0).await;
+    cluster.members[0].kill();
+    let path = files(&cluster.members[0]).remove(0);
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o000)).expect("it is ours");
+    if fs::File::open(&path).is_ok() {
+        // Root is only denied by files like this write-only one of Linux.
+        fs::remove_file(&path).and_then(|()| symlink("/proc/sys/vm/drop_caches", &path)).expect("a link");
+    }
+    cluster.launch(0);
+    assert!(!cluster.members[0].ended().await.success());
+    let log = cluster.members[0].log();
+    assert!(log.contains(&format!("cannot open {}: Permission denied", path.display())), "{log}");
 }
 
 #[tokio::test]

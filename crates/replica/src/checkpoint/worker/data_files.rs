@@ -2,6 +2,7 @@
 //!
 //! A file has its final name from the beginning. Until a manifest lists it, it is removed at the next start.
 
+use std::cell::OnceCell;
 use std::io::{self, BufWriter, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -22,10 +23,10 @@ impl<D: Disk> CheckpointWorker<D> {
         machine: &mut M,
     ) -> Result<Vec<DataFile>, CheckpointFault> {
         let files = self.checkpoints.last().map(|newest| newest.files.clone()).unwrap_or_default();
-        let mut directory = Directory { worker: self, files, fault: None };
+        let mut directory = Directory { worker: self, files, fault: OnceCell::new() };
         let saved = (M::CAPABILITIES.save_files)(machine, &mut directory);
         // The machine may have wrapped or ignored an error of the disk.
-        directory.fault.map_or(Ok(()), Err)?;
+        directory.fault.into_inner().map_or(Ok(()), Err)?;
         saved.map_err(|error| CheckpointFault::Save { why: error.to_string() })?;
         Ok(directory.files)
     }
@@ -35,10 +36,9 @@ impl<D: Disk> CheckpointWorker<D> {
         machine: &mut M,
         files: &[DataFile],
     ) -> Result<(), CheckpointFault> {
-        let opened = (M::CAPABILITIES.open_files)(
-            machine,
-            &Directory { worker: self, files: files.to_vec(), fault: None },
-        );
+        let directory = Directory { worker: self, files: files.to_vec(), fault: OnceCell::new() };
+        let opened = (M::CAPABILITIES.open_files)(machine, &directory);
+        directory.fault.into_inner().map_or(Ok(()), Err)?;
         opened.map_err(|error| CheckpointFault::Load { path: self.disk.path_of(""), why: error.to_string() })
     }
 
@@ -64,12 +64,12 @@ struct Directory<'a, D: Disk> {
     worker: &'a mut CheckpointWorker<D>,
     files: Vec<DataFile>,
     /// The first error of the disk.
-    fault: Option<CheckpointFault>,
+    fault: OnceCell<CheckpointFault>,
 }
 
 impl<D: Disk> Directory<'_, D> {
-    fn fail(&mut self, fault: CheckpointFault) -> io::Error {
-        io::Error::other(self.fault.get_or_insert(fault).to_string())
+    fn fail(&self, fault: CheckpointFault) -> io::Error {
+        io::Error::other(self.fault.get_or_init(|| fault).to_string())
     }
 }
 
@@ -85,7 +85,11 @@ impl<D: Disk> SnapshotFiles for Directory<'_, D> {
     }
 
     fn open(&self, id: FileId) -> io::Result<Arc<dyn SharedFile>> {
-        self.worker.disk.share(&id.to_string())
+        self.worker.disk.share(&id.to_string()).map_err(|error| match error.kind() {
+            // The file is intact, and the operator can grant access. The machine would treat it as lost.
+            io::ErrorKind::PermissionDenied => self.fail(fault("open", self.path(id))(error)),
+            _ => error,
+        })
     }
 
     fn path(&self, id: FileId) -> PathBuf {
