@@ -1,9 +1,12 @@
 //! Authentication: passwords become tokens, and tokens become callers.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use tenure_kv::ReadPoint;
 use tenure_replica::Failure;
 use tenure_store::{Caller, UserCommand, Users};
+use tokio::time::timeout;
 
 use crate::auth::authenticate::{Identified, Presented, authenticate};
 use crate::auth::tokens::{Issued, Token, secret_of};
@@ -12,6 +15,13 @@ use crate::service::{Executed, Service, Shared};
 
 /// The length of the secret that signs tokens.
 const SECRET_BYTES: usize = 32;
+/// How long a login waits for the first leader of a restored cluster to generate that secret.
+const SECRET_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Whether the users were restored from a backup, and the cluster has not generated a secret since.
+pub(crate) fn needs_secret(users: &Users) -> bool {
+    users.is_enabled() && users.secret().is_empty()
+}
 
 impl Service {
     fn random_secret(&self) -> Bytes {
@@ -54,6 +64,10 @@ impl Service {
             Some(predecessor) => predecessor.issue_token(&name).await?,
             None => None,
         };
+        if self.shared.jwt.is_none() && forwarded.is_none() {
+            let mut users = self.users().clone();
+            let _ = timeout(SECRET_TIMEOUT, users.wait_for(|users| !needs_secret(users))).await;
+        }
         let now = self.read().await?;
         let users = now.state.users();
         // The password may have been changed during the check.
@@ -65,7 +79,7 @@ impl Service {
         } else if let Some(token) = forwarded {
             token
         } else if users.secret().is_empty() {
-            // A backup was restored, and the leader will generate one at once.
+            // The wait has timed out. Clients retry this error.
             return Err(Failure::LeaderChanged.into());
         } else {
             let secret = secret_of(users, &name);

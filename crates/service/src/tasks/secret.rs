@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use tenure_store::Users;
 use tokio::time::sleep;
 
+use crate::requests::auth::needs_secret;
 use crate::service::Service;
 
 /// How long to wait after a failed proposal.
@@ -13,11 +13,10 @@ const RETRY: Duration = Duration::from_millis(100);
 
 /// Proposes a secret whenever there is none and this member leads.
 pub(crate) async fn run(service: Service) {
-    let needs_one = |users: &Users| users.is_enabled() && users.secret().is_empty();
     let (mut users, mut leadership) = (service.users().clone(), service.leadership().clone());
-    while users.wait_for(needs_one).await.is_ok() && leadership.wait_for(|it| it.is_leader).await.is_ok() {
+    while users.wait_for(needs_secret).await.is_ok() && leadership.wait_for(|it| it.is_leader).await.is_ok() {
         // Another member may have set one, long before this one came to lead.
-        let is_needed = needs_one(&users.borrow());
+        let is_needed = needs_secret(&users.borrow());
         if is_needed && service.as_member().set_secret().await.is_err() {
             sleep(RETRY).await;
         }

@@ -70,7 +70,13 @@ async fn assert_recorded_state(files: &Path, data_dir: &str) {
     let ctl = async |user: &str, words: &[&str]| {
         run(&[words, &["--endpoints", &endpoints, "--user", &format!("{user}:password")]].concat()).await
     };
-    eventually("it serves", async || ctl("root", &["get", "key"]).await.ok()).await;
+    eventually("it serves", async || {
+        let read = ctl("root", &["get", "key"]).await;
+        // After a restore, a login waits until the first leader has generated the secret that signs tokens.
+        assert!(!read.as_ref().is_err_and(|error| error.contains("leader changed")), "{read:?}");
+        read.ok()
+    })
+    .await;
     for (revision, file) in [("0", "keys"), ("25", "keys-at-25")] {
         let keys = ctl("root", &["get", "", "--prefix", "--rev", revision]).await.expect("a range");
         assert_eq!(keys.trim(), fs::read_to_string(files.join(file)).expect("a file").trim());
