@@ -190,7 +190,7 @@ async fn connect(options: &Options, endpoint: &str) -> Result<Channel, String> {
     let mut sender = Some(sender);
     let dial = move |_: Uri| {
         let (dialer, sender) = (dialer.clone(), sender.take());
-        async move { dialer.dial().await.map(|stream| TokioIo::new(preface::observe(stream, sender))) }
+        async move { dialer.dial().await.map(|stream| TokioIo::new(preface::Observed { stream, sender })) }
     };
     let connect = Box::pin(builder.connect_with_connector(service_fn(dial)));
     let channel = match tokio::time::timeout(options.dial_timeout, connect).await {

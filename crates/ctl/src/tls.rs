@@ -69,6 +69,9 @@ impl TlsOptions {
             Verifier::of_file(Path::new(&self.authorities))?
         };
         let config = config.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+        if self.certificate.is_empty() != self.key.is_empty() {
+            return Err(TlsError::of_setting("TLS", "--cert and --key must be set together"));
+        }
         if self.certificate.is_empty() {
             return Ok(config.with_no_client_auth());
         }

@@ -16,5 +16,5 @@ mod url;
 
 pub use connection_limiter::{ConnectionLimiter, ConnectionSlot};
 pub use listener::Listener;
-pub use log_throttle::LogThrottle;
+pub use log_throttle::{LogThrottle, ReasonThrottle};
 pub use url::{Url, UrlError};

@@ -79,7 +79,11 @@ impl<'a> Search<'a> {
     }
 
     fn search_with_webpki(&self, leaf: &Certificate) -> Result<(), String> {
-        let refused = |error: webpki::Error| about(leaf, &format!("fails strict verification: {error}"));
+        let refused = |error: webpki::Error| {
+            // Only the variant's name: its fields can be a thousand characters of DER.
+            let name: String = error.to_string().chars().take_while(char::is_ascii_alphanumeric).collect();
+            about(leaf, &format!("fails strict verification: {name}"))
+        };
         let trusted: Vec<CertificateDer<'_>> = self.trusted.iter().map(|it| it.der[..].into()).collect();
         let intermediates: Vec<CertificateDer<'_>> =
             self.issuers_of(leaf).iter().map(|it| it.der[..].into()).collect();

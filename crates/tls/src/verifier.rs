@@ -9,7 +9,8 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme,
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, InvalidMessage, OtherError,
+    SignatureScheme,
 };
 
 use crate::chain::{Purpose, Search};
@@ -111,7 +112,7 @@ fn rejected(why: String) -> Error {
     CertificateError::Other(OtherError(Arc::new(Rejected(why)))).into()
 }
 
-/// Gives a handshake error a human-readable reason if a certificate was rejected.
+/// Gives a handshake error a human-readable reason if a certificate was rejected, or the other side does not use TLS.
 pub fn in_words(error: io::Error) -> io::Error {
     match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(Error::InvalidCertificate(CertificateError::Other(why))) => {
@@ -123,6 +124,9 @@ pub fn in_words(error: io::Error) -> io::Error {
                 error.kind(),
                 "remote error: tls: bad certificate (the log of the other side says why)",
             )
+        }
+        Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
+            io::Error::new(error.kind(), "tls: first record does not look like a TLS handshake")
         }
         _ => error,
     }

@@ -7,50 +7,73 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use tokio::io::{AsyncRead, Join, ReadBuf, ReadHalf, WriteHalf};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::oneshot;
+use tokio_util::either::Either;
 
 use crate::dial::Stream;
 
 /// The reason if the connection ends before the preface.
-pub(super) const CLOSED: &str =
-    "the server has closed the connection; if it uses TLS, use https:// or --cacert";
+pub(super) const CLOSED: &str = "the server has closed the connection";
 /// The content type of a TLS record with an alert.
 const TLS_ALERT: u8 = 21;
 
 /// Gets the result of the first read: success, or why the server cannot be used.
 type Sender = oneshot::Sender<Result<(), String>>;
 
-/// The reading half of a connection.
-pub(super) struct Reader {
-    half: ReadHalf<Stream>,
-    sender: Option<Sender>,
+/// A connection whose first read is reported.
+pub(super) struct Observed {
+    pub(super) stream: Stream,
+    pub(super) sender: Option<Sender>,
 }
 
-/// Wraps a connection, so that its first read is reported.
-pub(super) fn observe(stream: Stream, sender: Option<Sender>) -> Join<Reader, WriteHalf<Stream>> {
-    let (half, writer) = tokio::io::split(stream);
-    tokio::io::join(Reader { half, sender }, writer)
-}
-
-impl AsyncRead for Reader {
+impl AsyncRead for Observed {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let start = buffer.filled().len();
-        let read = ready!(Pin::new(&mut self.half).poll_read(context, buffer));
+        let read = ready!(Pin::new(&mut self.stream).poll_read(context, buffer));
         let Some(sender) = self.sender.take() else { return Poll::Ready(read) };
         let read = read.map_err(tenure_tls::in_words);
         let _ = sender.send(match (&read, buffer.filled().get(start)) {
             (Err(error), _) if error.kind() != io::ErrorKind::ConnectionReset => Err(error.to_string()),
-            (_, None) => Err(CLOSED.to_owned()),
+            (_, None) if matches!(self.stream, Either::Right(_)) => Err(CLOSED.to_owned()),
+            (_, None) => Err(format!("{CLOSED}; if it uses TLS, use https:// or --cacert")),
             // The high byte of the length of a SETTINGS frame.
             (_, Some(0)) => Ok(()),
             (_, Some(&TLS_ALERT)) => Err("the server expects TLS: use https:// or --cacert".to_owned()),
             (_, Some(_)) => Err("the server does not speak HTTP/2".to_owned()),
         });
         Poll::Ready(read)
+    }
+}
+
+impl Observed {
+    /// Hides the errors of writes until the first read, which then fails too, but with the reason. In TLS 1.3 a server rejects a
+    /// certificate after the client has finished its handshake and begun to write, and the alert is still there to be read.
+    fn until_read<T>(&self, written: io::Result<T>, success: T) -> Poll<io::Result<T>> {
+        Poll::Ready(if self.sender.is_some() { written.or(Ok(success)) } else { written })
+    }
+}
+
+impl AsyncWrite for Observed {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let written = ready!(Pin::new(&mut self.stream).poll_write(context, bytes));
+        self.until_read(written, bytes.len())
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let flushed = ready!(Pin::new(&mut self.stream).poll_flush(context));
+        self.until_read(flushed, ())
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }

@@ -62,6 +62,10 @@ impl Tls {
         for url in urls.iter().filter(|url| !url.is_encrypted() && !settings.is_empty()) {
             tracing::warn!(%url, "ignoring TLS certificates for a plaintext URL");
         }
+        let suites = protocol.unsupported_suites().join(",");
+        if !suites.is_empty() && !settings.is_empty() {
+            tracing::warn!(suites, "ignoring unknown or unsupported cipher suites");
+        }
         let hosts = urls.iter().map(|url| url.host().to_owned()).collect();
         Ok(Arc::new(Tls::new(settings, protocol, hosts)?))
     }

@@ -19,20 +19,13 @@ impl TlsSettings {
     }
 
     pub(super) fn server_identity(&self) -> Result<Arc<CertifiedKey>, TlsError> {
-        let (Some(certificate), Some(key)) = (&self.cert_file, &self.key_file) else {
-            return Err(TlsError::of_setting("TLS", "both a certificate file and a key file are required"));
-        };
-        identity(certificate, key)
+        load_pair(self.cert_file.as_deref(), self.key_file.as_deref())
     }
 
     pub(super) fn client_identity(&self) -> Result<Arc<CertifiedKey>, TlsError> {
-        match (&self.client_cert_file, &self.client_key_file) {
+        match (self.client_cert_file.as_deref(), self.client_key_file.as_deref()) {
             (None, None) => self.server_identity(),
-            (Some(certificate), Some(key)) => identity(certificate, key),
-            _ => Err(TlsError::of_setting(
-                "TLS",
-                "the client certificate and the client key must be set together",
-            )),
+            (certificate, key) => load_pair(certificate, key),
         }
     }
 
@@ -49,6 +42,17 @@ impl TlsSettings {
         .into_iter()
         .flatten()
         .map(PathBuf::as_path)
+    }
+}
+
+/// If only one of the two is set, the error names it: that tells the operator which port is meant.
+fn load_pair(certificate: Option<&Path>, key: Option<&Path>) -> Result<Arc<CertifiedKey>, TlsError> {
+    match (certificate, key) {
+        (Some(certificate), Some(key)) => identity(certificate, key),
+        (Some(file), None) | (None, Some(file)) => {
+            Err(TlsError::new(file, &"a certificate file and a key file must be set together"))
+        }
+        (None, None) => Err(TlsError::of_setting("TLS", "a certificate file and a key file are required")),
     }
 }
 
@@ -69,6 +73,16 @@ impl TlsProtocol {
             (false, true) => &NEWER,
             (true, true) | (false, false) => ALL_VERSIONS,
         }
+    }
+
+    /// The listed cipher suites that have no effect. Hardening guides list some that rustls lacks, so they are no error.
+    pub(super) fn unsupported_suites(&self) -> Vec<&str> {
+        let is_supported = |name: &&str| {
+            aws_lc_rs::ALL_CIPHER_SUITES
+                .iter()
+                .any(|it| name.trim_end_matches("_SHA256") == name_of(it.suite()))
+        };
+        self.cipher_suites.iter().map(String::as_str).filter(|name| !is_supported(name)).collect()
     }
 
     /// The algorithms. As in Go, a list of cipher suites concerns TLS 1.2 alone.
@@ -96,7 +110,7 @@ impl TlsProtocol {
     }
 }
 
-/// The name without the hash, which Go leaves out of the names of some suites.
+/// Go's name for a suite, without the hash, which Go leaves out of some names.
 fn name_of(suite: CipherSuite) -> String {
-    format!("{suite:?}").trim_end_matches("_SHA256").to_owned()
+    format!("{suite:?}").trim_end_matches("_SHA256").replace("TLS13_", "TLS_")
 }

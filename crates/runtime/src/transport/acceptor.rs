@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tenure_net::socket::{RemoteAddr, Socket};
 use tenure_net::tls::{Stream, Tls};
-use tenure_net::{ConnectionLimiter, ConnectionSlot, Listener, LogThrottle};
+use tenure_net::{ConnectionLimiter, ConnectionSlot, Listener, LogThrottle, ReasonThrottle};
 use tenure_peer::{Frame, FrameDecoder, decode_frame};
 use tokio::io::AsyncReadExt;
 use tokio::runtime::Handle;
@@ -44,7 +44,7 @@ pub(crate) async fn accept(
         std::array::from_fn(|_| Arc::new(ConnectionLimiter::default()));
     let mut members = BTreeMap::<_, VecDeque<AbortHandle>>::new();
     let (mut evictions, mut failed) = (LogThrottle::default(), LogThrottle::default());
-    let mut rejections = BTreeMap::new();
+    let mut rejections = ReasonThrottle::default();
     loop {
         tokio::select! {
             accepted = socket.accept() => match accepted {
@@ -108,13 +108,9 @@ pub(crate) async fn accept(
     }
 }
 
-/// Peers retry several times a second. Each reason has a throttle of its own, so that a frequent one does not hide the others.
-fn log_rejection(throttles: &mut BTreeMap<String, LogThrottle>, remote: RemoteAddr, error: &io::Error) {
-    const MAX_REASONS: usize = 64;
-    if throttles.len() > MAX_REASONS {
-        throttles.clear();
-    }
-    if let Some(times) = throttles.entry(error.to_string()).or_default().again() {
+/// Peers retry several times a second.
+fn log_rejection(throttle: &mut ReasonThrottle, remote: RemoteAddr, error: &io::Error) {
+    if let Some(times) = throttle.again(error.to_string()) {
         tracing::warn!(address = %remote, %error, times, "rejected connection on peer endpoint");
     }
 }

@@ -12,7 +12,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use socket2::{SockRef, TcpKeepalive};
 use tenure_net::socket::{self, RemoteAddr, Socket};
 use tenure_net::tls::{Stream, Tls};
-use tenure_net::{ConnectionLimiter, ConnectionSlot, Listener, LogThrottle};
+use tenure_net::{ConnectionLimiter, ConnectionSlot, Listener, LogThrottle, ReasonThrottle};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 
@@ -50,7 +50,7 @@ pub struct Connections {
     limiter: Arc<ConnectionLimiter>,
     evictions: Arc<Mutex<LogThrottle>>,
     memory: Arc<MemoryBudget>,
-    failed_handshakes: Arc<Mutex<LogThrottle>>,
+    failed_handshakes: Arc<Mutex<ReasonThrottle>>,
 }
 
 /// One listener.
@@ -151,7 +151,8 @@ impl Connections {
             tracing::debug!(address = %remote, "a connection ended before its TLS handshake");
             return None;
         }
-        let times = self.failed_handshakes.lock().unwrap_or_else(PoisonError::into_inner).again();
+        let times =
+            self.failed_handshakes.lock().unwrap_or_else(PoisonError::into_inner).again(error.to_string());
         if let Some(times) = times {
             tracing::warn!(address = %remote, %error, times, "rejected connection on client endpoint");
         }

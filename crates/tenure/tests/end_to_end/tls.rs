@@ -163,10 +163,22 @@ async fn mutual_tls_requires_trusted_certificates_and_maps_common_names_to_users
     // Nothing without a certificate, with one of another CA, or to a server of another CA.
     let trusting = files(directory, &[("cacert", "clients.pem")]);
     let deceived = files(directory, &[("cacert", "others.pem"), ("cert", "ann.pem"), ("key", "ann.key")]);
-    for flags in [trusting, of("untrusted"), deceived] {
-        let error = run(ports[1], &["get", "a"], &flags).await.expect_err("refused");
-        assert!(error.contains("no endpoint answers"), "{error}");
+    // The server's alert races with the client's first write, so each is tried several times.
+    for (flags, reason) in [
+        (trusting, "CertificateRequired"),
+        (of("untrusted"), "tls: bad certificate"),
+        (deceived, "unknown authority"),
+        (files(directory, &[("cert", "ann.pem")]), "--cert and --key must be set together"),
+        (files(directory, &[("key", "ann.key")]), "--cert and --key must be set together"),
+    ] {
+        for _ in 0..10 {
+            let error = run(ports[1], &["get", "a"], &flags).await.expect_err("refused");
+            assert!(error.contains("no endpoint answers") && error.contains(reason), "{error}");
+        }
     }
+    // One reason does not hide the next one from the log.
+    cluster.members[1].await_log("is signed by an unknown authority").await;
+    assert!(cluster.members[1].log().contains("peer sent no certificates"));
     // Without a token, the common name is the user.
     for words in ["user add root --no-password", "role add root", "user grant-role root root", "auth enable"]
     {
@@ -238,11 +250,13 @@ async fn certificates_and_revocations_are_read_again_when_their_files_change() {
 #[tokio::test]
 async fn auto_tls_works_and_plaintext_gets_no_response() {
     let mut cluster = Cluster::of(3, &[]);
-    let flags = ["--auto-tls".to_owned(), "--peer-auto-tls".to_owned()];
+    let suites = "--cipher-suites=TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305,TLS_AES_128_GCM_SHA256,typo";
+    let flags = ["--auto-tls", "--peer-auto-tls", suites].map(str::to_owned);
     for position in 0..3 {
         let command = encrypted(&cluster, position, &flags);
         cluster.members[position].launch(command);
     }
+    cluster.members[2].await_log("ignoring unknown or unsupported cipher suites suites=\"typo\"").await;
     let port = cluster.members[2].client_port;
     let any = ["--insecure-skip-tls-verify".to_owned()];
     eventually("it serves", async || run(port, &["get", "health"], &any).await.ok()).await;
@@ -276,7 +290,7 @@ async fn an_invalid_certificate_is_reported_at_startup() {
     fs::write(directory.join("text.pem"), "hello").expect("a file");
     for (flags, said) in [
         (vec![], "needs a certificate and a key: --cert-file and --key-file, or --auto-tls"),
-        (vec![("cert-file", "one.pem")], "both a certificate file and a key file are required"),
+        (vec![("cert-file", "one.pem")], "one.pem: a certificate file and a key file must be set together"),
         (vec![("cert-file", "none.pem"), ("key-file", "one.key")], "none.pem: No such file"),
         (
             vec![("cert-file", "text.pem"), ("key-file", "one.key")],
