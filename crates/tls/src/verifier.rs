@@ -108,7 +108,15 @@ impl Verifier {
 #[error("{0}")]
 struct Rejected(String);
 
-fn rejected(why: String) -> Error {
+/// The reason is logged, and quotes names that the other side has chosen. So the middle of a long one is left out.
+fn rejected(mut why: String) -> Error {
+    const KEPT_BYTES: usize = 200;
+    if why.len() > 3 * KEPT_BYTES {
+        why.replace_range(
+            why.floor_char_boundary(KEPT_BYTES)..why.floor_char_boundary(why.len() - KEPT_BYTES),
+            "...",
+        );
+    }
     CertificateError::Other(OtherError(Arc::new(Rejected(why)))).into()
 }
 
@@ -223,4 +231,16 @@ impl ClientCertVerifier for Verifier {
     }
 
     signature_methods!();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_name_is_shortened_and_the_reason_is_kept() {
+        let why = format!("the certificate {} has expired", "ü".repeat(10_000));
+        let shown = in_words(io::Error::other(rejected(why))).to_string();
+        assert!(shown.len() < 500 && shown.ends_with("ü has expired"), "{shown}");
+    }
 }
