@@ -46,8 +46,8 @@ pub enum ArchiveError {
     /// The bucket cannot be listed.
     #[error("cannot list the backup: {0}")]
     List(io::Error),
-    /// No range contains the target.
-    #[error("the target is not in a restorable range{}", nearest(.before.as_deref(), .after.as_deref()))]
+    /// No restorable state matches the target.
+    #[error("no restorable state matches the target{}", nearest(.before.as_deref(), .after.as_deref()))]
     NotCovered {
         /// The last state before it.
         before: Option<Box<Moment>>,

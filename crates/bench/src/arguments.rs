@@ -158,8 +158,8 @@ pub(crate) struct CommonArguments {
     /// Number of clients, each with one request in flight
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) clients: u32,
-    /// Number of connections that the clients share, or use in turn if there are fewer clients [default: one for each
-    /// endpoint]
+    /// Number of connections that the clients share. Except in watch, lease and lock, fewer clients use them in turn
+    /// [default: one for each endpoint]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     connections: Option<u32>,
     /// How long to measure

@@ -20,8 +20,8 @@ pub enum ClientError {
     /// have been executed.
     #[error("the session has ended")]
     SessionEnded,
-    /// Another process now holds the lock or the leadership: nothing was written.
-    #[error("fenced: another process has taken over")]
+    /// The lock or the leadership is no longer held, or another process has published settings first: nothing was written.
+    #[error("fenced: the claim was lost, or another process wrote first")]
     Fenced,
     /// The write was executed (for a transaction, one of its branches), but its response was lost in transit, and was
     /// too large for the cluster to cache.

@@ -60,7 +60,7 @@ impl Default for TlsProtocol {
 }
 
 impl TlsSettings {
-    /// Whether no certificate or key is configured and `auto_tls` is off.
+    /// Whether `cert_file` and `key_file` are both unset and `auto_tls` is off.
     pub fn is_empty(&self) -> bool {
         self.cert_file.is_none() && self.key_file.is_none() && !self.auto_tls
     }

@@ -42,7 +42,7 @@ pub enum DecodeError {
     #[error("invalid protobuf message: {0}")]
     Protobuf(prost::DecodeError),
     /// The bytes are not even a list of protobuf fields.
-    #[error("malformed message: unknown wire type")]
+    #[error("malformed message: truncated field or unsupported wire type")]
     Malformed,
     /// A part is missing, or has a kind that this version does not know.
     #[error("{0} is missing or unknown")]

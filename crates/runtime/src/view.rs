@@ -14,7 +14,7 @@ pub struct Leadership {
     pub raft_term: u64,
     /// Whether this member is the leader.
     pub is_leader: bool,
-    /// Whether this member is a learner (non-voting).
+    /// Whether this member has no vote: it is a learner, or is not in the active configuration.
     pub is_learner: bool,
 }
 

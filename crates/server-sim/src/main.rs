@@ -34,7 +34,7 @@ struct Arguments {
     /// Print the plan, and the log of the servers, the faults and the operator
     #[arg(long)]
     log: bool,
-    /// How many seeds to play at a time; by default one for each core
+    /// How many seeds to play at a time; by default one for each core, and always one with --log
     #[arg(long)]
     jobs: Option<usize>,
 }

@@ -11,7 +11,7 @@ pub(crate) enum Distribution {
     Sequential,
     /// Uniformly at random
     Uniform,
-    /// Skewed by Zipf's law: the second most frequent key is chosen half as often as the first
+    /// Skewed by Zipf's law: a key's frequency is about inversely proportional to its rank
     Zipf,
 }
 

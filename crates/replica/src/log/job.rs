@@ -44,7 +44,7 @@ pub enum LogJob {
 pub enum LogDone {
     /// Everything up to this write is durable.
     Written(WriteToken),
-    /// The requested entries; empty if they were compacted.
+    /// The requested entries; empty if they were compacted or truncated.
     Read {
         /// The follower.
         to: NodeId,

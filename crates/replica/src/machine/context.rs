@@ -45,7 +45,7 @@ pub enum ClusterEvent<'a> {
     NoOp,
     /// These members are removed from the cluster.
     Removed(&'a [NodeId]),
-    /// This member's state hash differs from the one that a quorum agrees on. The member stops.
+    /// The state hash of the member with this id differs from the one that a quorum agrees on. That member stops.
     Diverged(NodeId),
     /// The members' hashes differ, and no quorum agrees on one.
     Disagreement,
