@@ -57,7 +57,14 @@ fn walk_to_command<'a>(
             break;
         };
         if is_option(&word) && option(command, &word).is_none() {
-            let awaits_value = option(&known, &word).is_some_and(|known| takes_next_word(known, &word));
+            let is_value = |next: &OsString| !is_option(next) && command.find_subcommand(next).is_none();
+            let awaits_value = match option(&known, &word) {
+                Some(known) => takes_next_word(known, &word),
+                // An option of the command, which is not known yet.
+                None => {
+                    !word.as_encoded_bytes().contains(&b'=') && words.as_slice().first().is_some_and(is_value)
+                }
+            };
             early.push(word);
             early.extend(awaits_value.then(|| words.next()).flatten());
         } else {
@@ -88,7 +95,7 @@ fn option<'a>(command: &'a Command, word: &OsStr) -> Option<&'a Arg> {
 fn takes_next_word(argument: &Arg, word: &OsStr) -> bool {
     let word = word.as_encoded_bytes();
     let attached = if word.starts_with(b"--") { word.contains(&b'=') } else { word.len() > 2 };
-    argument.get_action().takes_values() && !attached
+    argument.get_action().takes_values() && !argument.is_require_equals_set() && !attached
 }
 
 /// The option and its value as one word: pflag uses the next word as the value, whatever it looks like.

@@ -25,6 +25,9 @@ use super::{Failure, exit};
 
 /// How long to wait before all endpoints are tried again.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// grpc-go's minimum, which applies to etcdctl. etcd closes a connection with pings that are less than 5 s apart, and a waiting `lock`
+/// then loses its position in the queue.
+const MIN_PING_INTERVAL: Duration = Duration::from_secs(10);
 
 mod lasting;
 mod preface;
@@ -182,10 +185,12 @@ async fn connect(options: &Options, endpoint: &str) -> Result<Channel, String> {
     let dialer = Dialer::new(options, endpoint, b"h2")?;
     // The connection, including TLS, is established below HTTP, which is unaware of it.
     let builder = Endpoint::from_shared(format!("http://{}", dialer.authority()));
-    let builder = builder
-        .map_err(|error| root_cause(&error))?
-        .http2_keep_alive_interval(options.keepalive_time)
-        .keep_alive_timeout(options.keepalive_timeout);
+    let mut builder = builder.map_err(|error| root_cause(&error))?;
+    if !options.keepalive_time.is_zero() && !options.keepalive_timeout.is_zero() {
+        builder = builder
+            .http2_keep_alive_interval(options.keepalive_time.max(MIN_PING_INTERVAL))
+            .keep_alive_timeout(options.keepalive_timeout);
+    }
     let (sender, preface) = oneshot::channel();
     let mut sender = Some(sender);
     let dial = move |_: Uri| {

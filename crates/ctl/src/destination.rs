@@ -2,6 +2,7 @@
 
 use std::sync::OnceLock;
 
+use super::boolean::GoBool;
 use super::discovery::DiscoveryOptions;
 use super::options::Options;
 use super::tls::TlsOptions;
@@ -25,8 +26,8 @@ pub(crate) struct DestinationOptions {
     /// Key of --dest-cert (PEM)
     #[arg(long, value_name = "FILE", default_value = "", hide_default_value = true)]
     dest_key: String,
-    /// Has no effect: https:// or --dest-cacert enable TLS
-    #[arg(long)]
+    /// Allow plain text for a destination without a scheme, if no certificates are given
+    #[arg(long, go_bool = true)]
     dest_insecure_transport: bool,
 }
 
@@ -39,7 +40,13 @@ impl DestinationOptions {
             user: self.dest_user,
             password: self.dest_password,
             asked_password: OnceLock::new(),
-            tls: TlsOptions::new(self.dest_cacert, self.dest_cert, self.dest_key),
+            tls: TlsOptions {
+                authorities: self.dest_cacert,
+                certificate: self.dest_cert,
+                key: self.dest_key,
+                trusts_anybody: false,
+                allows_plaintext: self.dest_insecure_transport,
+            },
             ..source.clone()
         }
     }

@@ -154,13 +154,16 @@ mod tests {
     }
 
     #[test]
-    fn endpoints_without_a_scheme_use_that_of_the_first() {
-        for (endpoints, is_encrypted) in [("https://a:1,b:1", true), ("http://a:1,b:1", false)] {
+    fn endpoints_without_a_scheme_use_that_of_the_first_unless_tls_is_required() {
+        for (flag, is_encrypted) in [
+            ("--endpoints=https://a:1,b:1", true),
+            ("--endpoints=http://a:1,b:1", false),
+            ("--insecure-transport=false", true),
+        ] {
             let command = Options::augment_args(clap::Command::new("ctl"));
-            let options =
-                Options::from_arg_matches(&command.get_matches_from(["ctl", "--endpoints", endpoints]));
+            let options = Options::from_arg_matches(&command.get_matches_from(["ctl", flag]));
             let dialer = Dialer::new(&options.expect("they are valid"), "b:1", b"h2").expect("an address");
-            assert_eq!(dialer.tls.is_some(), is_encrypted, "{endpoints}");
+            assert_eq!(dialer.tls.is_some(), is_encrypted, "{flag}");
         }
     }
 }

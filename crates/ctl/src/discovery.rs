@@ -2,10 +2,10 @@
 
 use std::sync::OnceLock;
 
-use clap::builder::BoolishValueParser;
-
 use super::{Failure, exit};
 use tenure_discovery::Domain;
+
+use crate::boolean::GoBool;
 
 /// The options of DNS discovery.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -14,6 +14,7 @@ pub(crate) struct DiscoveryOptions {
     #[arg(
         id = "discovery_srv",
         long = "discovery-srv",
+        short = 'd',
         value_name = "DOMAIN",
         default_value = "",
         hide_default_value = true
@@ -29,7 +30,7 @@ pub(crate) struct DiscoveryOptions {
     )]
     service: String,
     /// Also accept plaintext endpoints, and trust certificates for the hosts in the records instead of the domain
-    #[arg(id = "insecure_discovery", long = "insecure-discovery", value_parser = BoolishValueParser::new())]
+    #[arg(id = "insecure_discovery", long = "insecure-discovery", go_bool = false)]
     is_insecure: bool,
     /// The cached result of the lookup.
     #[arg(skip)]

@@ -10,6 +10,7 @@
 #![warn(missing_docs)]
 
 pub mod arguments;
+pub mod boolean;
 mod commands;
 mod connection;
 mod destination;

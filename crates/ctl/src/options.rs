@@ -4,16 +4,16 @@ use std::env;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use clap::builder::BoolishValueParser;
 use clap::{Args, Command, FromArgMatches};
 
+use crate::boolean::GoBool;
 use crate::discovery::DiscoveryOptions;
 use crate::prompt;
 use crate::tls::TlsOptions;
 use crate::{Failure, duration};
 
 /// The environment variables that can replace an option: ours before etcdctl's.
-const ENVIRONMENT: [(&str, [&str; 2]); 18] = [
+const ENVIRONMENT: [(&str, [&str; 2]); 19] = [
     ("endpoints", ["TENURE_ENDPOINTS", "ETCDCTL_ENDPOINTS"]),
     ("discovery_srv", ["TENURE_DISCOVERY_SRV", "ETCDCTL_DISCOVERY_SRV"]),
     ("discovery_srv_name", ["TENURE_DISCOVERY_SRV_NAME", "ETCDCTL_DISCOVERY_SRV_NAME"]),
@@ -23,6 +23,7 @@ const ENVIRONMENT: [(&str, [&str; 2]); 18] = [
     ("tls_cacert", ["TENURE_CACERT", "ETCDCTL_CACERT"]),
     ("tls_cert", ["TENURE_CERT", "ETCDCTL_CERT"]),
     ("tls_key", ["TENURE_KEY", "ETCDCTL_KEY"]),
+    ("tls_insecure_transport", ["TENURE_INSECURE_TRANSPORT", "ETCDCTL_INSECURE_TRANSPORT"]),
     ("tls_insecure_skip_tls_verify", ["TENURE_INSECURE_SKIP_TLS_VERIFY", "ETCDCTL_INSECURE_SKIP_TLS_VERIFY"]),
     ("write_out", ["TENURE_WRITE_OUT", "ETCDCTL_WRITE_OUT"]),
     ("hex", ["TENURE_HEX", "ETCDCTL_HEX"]),
@@ -54,11 +55,11 @@ pub struct Options {
     pub(crate) asked_password: OnceLock<String>,
     #[command(flatten)]
     pub(crate) tls: TlsOptions,
-    /// Format of the output (table: for status, members, hash)
+    /// Format of the output (table: for status, members, hash, endpoint health and snapshot status)
     #[arg(long, short, value_name = "FORMAT", default_value = "simple")]
     pub write_out: Format,
-    /// Print keys and values (and ids, in some formats) in hexadecimal
-    #[arg(long, value_parser = BoolishValueParser::new())]
+    /// Print in hexadecimal: keys and values with -w simple, and ids in some other formats
+    #[arg(long, go_bool = false)]
     pub(crate) hex: bool,
     /// Timeout for connecting to an endpoint
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = duration::parse)]
@@ -66,16 +67,16 @@ pub struct Options {
     /// Timeout for a request, once connected
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = duration::parse)]
     pub command_timeout: Duration,
-    /// Send a ping on an idle connection after this time
-    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = duration::parse)]
+    /// Send a ping on an idle connection after this time, but no earlier than after 10s; 0 for never
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration::parse)]
     pub(crate) keepalive_time: Duration,
     /// Close a connection if a ping is not acknowledged within this time
     #[arg(long, value_name = "DURATION", default_value = "6s", value_parser = duration::parse)]
     pub(crate) keepalive_timeout: Duration,
-    /// Largest request to send, in bytes; 0 for 2 MiB
+    /// Largest put, delete or transaction to send, in bytes; 0 for 2 MiB
     #[arg(long, value_name = "BYTES", default_value_t = 0)]
     pub(crate) max_request_bytes: usize,
-    /// Largest response to accept, in bytes; 0 for 2 GiB
+    /// Largest response with keys, leases, users or roles to accept, in bytes; 0 for 2 GiB
     #[arg(long, value_name = "BYTES", default_value_t = 0)]
     pub(crate) max_recv_bytes: usize,
 }

@@ -112,6 +112,7 @@ impl Service {
                 certificate,
                 key,
                 trusts_anybody: self.skips_verification,
+                allows_plaintext: true,
             },
             dial_timeout: self.dial_timeout,
             command_timeout: self.request_timeout,

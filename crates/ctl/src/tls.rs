@@ -9,6 +9,8 @@ use rustls::sign::SingleCertAndKey;
 use tenure_tls::{TlsError, Verifier};
 use tokio_rustls::TlsConnector;
 
+use crate::boolean::GoBool;
+
 /// The trusted CAs, and the client certificate.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct TlsOptions {
@@ -34,19 +36,21 @@ pub(crate) struct TlsOptions {
     #[arg(id = "tls_key", long = "key", value_name = "FILE", default_value = "", hide_default_value = true)]
     pub(crate) key: String,
     /// Skip server certificate verification: the connection is encrypted, but the server is not authenticated
-    #[arg(id = "tls_insecure_skip_tls_verify", long = "insecure-skip-tls-verify")]
+    #[arg(id = "tls_insecure_skip_tls_verify", long = "insecure-skip-tls-verify", go_bool = false)]
     pub(crate) trusts_anybody: bool,
+    /// Allow plain text for endpoints without a scheme, if no certificates are given
+    #[arg(id = "tls_insecure_transport", long = "insecure-transport", go_bool = true)]
+    pub(crate) allows_plaintext: bool,
 }
 
 impl TlsOptions {
-    /// For another cluster than that of the options.
-    pub(crate) fn new(authorities: String, certificate: String, key: String) -> TlsOptions {
-        TlsOptions { authorities, certificate, key, trusts_anybody: false }
-    }
-
     /// Whether an endpoint without a scheme is connected to with TLS, as in etcdctl.
     pub(crate) fn is_wanted(&self) -> bool {
-        !self.authorities.is_empty() || !self.certificate.is_empty() || self.trusts_anybody
+        !self.authorities.is_empty()
+            || !self.certificate.is_empty()
+            || !self.key.is_empty()
+            || self.trusts_anybody
+            || !self.allows_plaintext
     }
 
     /// A TLS connector for this ALPN protocol, which verifies the servers' certificates.
@@ -70,7 +74,11 @@ impl TlsOptions {
         };
         let config = config.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
         if self.certificate.is_empty() != self.key.is_empty() {
-            return Err(TlsError::of_setting("TLS", "--cert and --key must be set together"));
+            let given = if self.key.is_empty() { &self.certificate } else { &self.key };
+            return Err(TlsError::of_setting(
+                given,
+                "a certificate file and a key file must be set together",
+            ));
         }
         if self.certificate.is_empty() {
             return Ok(config.with_no_client_auth());

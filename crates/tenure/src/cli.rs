@@ -54,7 +54,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         arguments: Box<ConsoleArguments>,
         /// ZooKeeper addresses (HOST:PORT) for browsing znodes without credentials, separated by commas
-        #[arg(long, value_name = "ADDRESSES", value_delimiter = ',')]
+        #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', help_heading = None)]
         zookeeper: Vec<tenure_zookeeper::Address>,
     },
     /// Benchmark servers that implement the etcd v3 API
@@ -260,6 +260,23 @@ mod tests {
                 panic!("{words}: another command");
             };
             assert_eq!(get.arguments.prefix, expected, "{words}");
+        }
+    }
+
+    #[test]
+    fn options_are_parsed_as_in_etcdctl() {
+        for (words, expected) in [
+            ("tenure --rev 2 --prefix get k", "rev: 2"),
+            ("tenure user add --interactive ann", "name: \"ann\""),
+            ("tenure user passwd ann --interactive=0", "interactive: false"),
+            ("tenure get k --insecure-transport=false", "allows_plaintext: false"),
+            ("tenure get k --insecure-skip-tls-verify --insecure-skip-tls-verify=F", "trusts_anybody: false"),
+            ("tenure make-mirror a:1", "dest_insecure_transport: true"),
+            ("tenure get k -d a.org", "domain: \"a.org\""),
+            ("tenure member add n --peer-urls a --peer-urls b,c", "peer_urls: [\"b\", \"c\"]"),
+        ] {
+            let command = format!("{:?}", parse_words(words).expect(words));
+            assert!(command.contains(expected), "{words}: {command}");
         }
     }
 

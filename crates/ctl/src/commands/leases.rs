@@ -97,12 +97,17 @@ pub(crate) async fn revoke(options: &Options, arguments: &LeaseArguments) -> Res
     print(&printer.revoked(id, response.get_ref()))
 }
 
+/// A client for responses that list keys or leases, which can exceed tonic's default limit of 4 MiB.
+fn client(options: &Options, connection: Connection) -> LeaseClient<Connection> {
+    LeaseClient::new(connection).max_decoding_message_size(options.receive_limit_bytes())
+}
+
 /// `tenure lease timetolive`.
 pub(crate) async fn time_to_live(options: &Options, arguments: &TimeToLiveArguments) -> Result<(), Failure> {
     let (id, keys) = (arguments.lease.id("timetolive")?, arguments.keys);
     let printer = LeasePrinter::new(options)?;
     let request = LeaseTimeToLiveRequest { id, keys };
-    let call = async |channel| LeaseClient::new(channel).lease_time_to_live(request).await;
+    let call = async |channel| client(options, channel).lease_time_to_live(request).await;
     let response = connection::request(options, Kind::Read, call).await?;
     print(&printer.time_to_live(response.get_ref(), keys))
 }
@@ -110,7 +115,7 @@ pub(crate) async fn time_to_live(options: &Options, arguments: &TimeToLiveArgume
 /// `tenure lease list`.
 pub(crate) async fn list(options: &Options) -> Result<(), Failure> {
     let printer = LeasePrinter::new(options)?;
-    let call = async |channel| LeaseClient::new(channel).lease_leases(LeaseLeasesRequest {}).await;
+    let call = async |channel| client(options, channel).lease_leases(LeaseLeasesRequest {}).await;
     let response = connection::request(options, Kind::Read, call).await?;
     print(&printer.leases(response.get_ref()))
 }

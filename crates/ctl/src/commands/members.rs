@@ -26,7 +26,7 @@ pub struct AddArguments {
     /// The name that the new member will have
     name: String,
     /// Its peer URLs, separated by commas
-    #[arg(long, value_name = "URLS", value_delimiter = ',', required = true)]
+    #[arg(long, value_name = "URLS", value_delimiter = ',', required = true, action = clap::ArgAction::Set)]
     peer_urls: Vec<String>,
     /// Keep it a learner until `member promote`; otherwise it becomes a voter as soon as it has
     /// caught up
@@ -51,7 +51,7 @@ pub struct RemoveArguments {
 #[derive(Clone, Debug, clap::Args)]
 pub struct RetainArguments {
     /// A peer URL of each member that stays, separated by commas
-    #[arg(value_name = "URLS", value_delimiter = ',', required = true)]
+    #[arg(value_name = "URLS", value_delimiter = ',', required = true, action = clap::ArgAction::Set)]
     peer_urls: Vec<String>,
 }
 
@@ -61,7 +61,7 @@ pub struct UpdateArguments {
     /// The id of the member, as in `member list`
     id: String,
     /// Its new peer URLs, separated by commas
-    #[arg(long, value_name = "URLS", value_delimiter = ',', required = true)]
+    #[arg(long, value_name = "URLS", value_delimiter = ',', required = true, action = clap::ArgAction::Set)]
     peer_urls: Vec<String>,
 }
 

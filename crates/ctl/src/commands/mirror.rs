@@ -37,7 +37,7 @@ pub struct MirrorArguments {
     /// Copy the keys with this prefix
     #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]
     prefix: OsString,
-    /// Copy only the changes from this revision on, instead of all keys first
+    /// Copy only the changes from this revision on; with 0 or 1, copy all keys first
     #[arg(long, value_name = "REVISION", default_value_t = 0)]
     rev: i64,
     /// Maximum number of operations in a transaction at the destination

@@ -7,6 +7,7 @@ use tenure_api::pb::etcdserverpb as pb;
 use tenure_api::pb::etcdserverpb::auth_client::AuthClient;
 use tonic::{Response, Status};
 
+use crate::boolean::GoBool;
 use crate::connection::{self, Connection, Kind};
 use crate::operations::key_range;
 use crate::options::Options;
@@ -31,7 +32,7 @@ pub struct AddArguments {
     #[arg(long)]
     no_password: bool,
     /// Prompt for the password twice; with `false`, read it from one line of standard input
-    #[arg(long, value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
+    #[arg(long, go_bool = true)]
     interactive: bool,
 }
 
@@ -42,7 +43,7 @@ pub struct PasswordArguments {
     #[arg(value_name = "NAME")]
     name: String,
     /// Prompt for the password twice; with `false`, read it from one line of standard input
-    #[arg(long, value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
+    #[arg(long, go_bool = true)]
     interactive: bool,
 }
 
@@ -122,7 +123,9 @@ async fn call<T>(
     kind: Kind,
     request: impl AsyncFn(AuthClient<Connection>) -> Result<Response<T>, Status>,
 ) -> Result<T, Failure> {
-    let call = async |connection| request(AuthClient::new(connection)).await;
+    let call = async |connection| {
+        request(AuthClient::new(connection).max_decoding_message_size(options.receive_limit_bytes())).await
+    };
     Ok(connection::request(options, kind, call).await?.into_inner())
 }
 

@@ -30,8 +30,8 @@ pub struct WatchArguments {
     /// ETCDCTL_WATCH_RANGE_END)
     #[arg(value_name = "KEY RANGE_END")]
     range: Vec<OsString>,
-    /// A command to run for each event; the event is in ETCD_WATCH_REVISION, ETCD_WATCH_EVENT_TYPE, ETCD_WATCH_KEY and
-    /// ETCD_WATCH_VALUE
+    /// A command to run for each event, which is in ETCD_WATCH_EVENT_TYPE, ETCD_WATCH_KEY and ETCD_WATCH_VALUE;
+    /// ETCD_WATCH_REVISION is the revision of the response
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<OsString>,
     /// Watch all keys that begin with the key

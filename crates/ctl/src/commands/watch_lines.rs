@@ -5,10 +5,11 @@ use std::ffi::OsString;
 use std::rc::Rc;
 use std::{io, thread};
 
-use clap::Parser;
+use clap::{CommandFactory, Parser};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{LocalSet, spawn_local};
 
+use crate::arguments::plain_options;
 use crate::commands::txn::split_words;
 use crate::commands::watch::{self as one, WatchArguments};
 use crate::options::Options;
@@ -43,7 +44,7 @@ pub(crate) async fn watch_lines(options: &Options) -> Result<(), Failure> {
 
 /// Starts a watch that prints its events beside the others.
 fn begin(options: &Rc<Options>, words: Vec<OsString>, asked: watch::Receiver<()>) -> Result<(), Failure> {
-    let Line { arguments } = Line::try_parse_from(words.into_iter().skip(1))
+    let Line { arguments } = Line::try_parse_from(plain_options(&Line::command(), words.into_iter().skip(1)))
         .map_err(|error| Failure::new(exit::BAD_ARGUMENTS, error.render().to_string().trim_end()))?;
     if !arguments.names_a_key() {
         eprintln!("Invalid command watch (command type or key is not provided)");

@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use anyhow::Context;
-use clap::{ArgAction, Args};
+use clap::Args;
+use tenure_ctl::boolean::GoBool;
 use tenure_ctl::registry::{Registration, Service};
 use tenure_ctl::rejoin::Applicant;
 use tenure_discovery::{Domain, Resolver, initial_cluster};
@@ -24,8 +25,8 @@ pub(super) struct DiscoveryArguments {
     /// Register at this cluster (the discovery service), and wait there for the other members; separated by commas
     #[arg(long, value_name = "ADDRESSES")]
     discovery_endpoints: Option<String>,
-    /// If the data directory is empty, join the cluster at these endpoints. Removes any member with the same peer URLs. If the cluster
-    /// has no quorum, --initial-cluster-state says whether to bootstrap one or to wait. It connects as to a discovery service
+    /// If the data directory is empty, join the cluster at these endpoints. Removes a member with the same peer URLs that has run before.
+    /// If the cluster has no quorum, --initial-cluster-state says whether to bootstrap one or to wait. It connects as to a discovery service
     #[arg(long, value_name = "ADDRESSES", default_value = "", hide_default_value = true)]
     discovery_join_endpoints: String,
     /// Name of the new cluster at the discovery service, which has its size in /_etcd/registry/TOKEN/_config/size
@@ -44,7 +45,7 @@ pub(super) struct DiscoveryArguments {
     #[arg(long, value_name = "DURATION", default_value = "6s", value_parser = timeout)]
     discovery_keepalive_timeout: Duration,
     /// Allow plain text for endpoints without a scheme, if no certificates are given
-    #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set)]
+    #[arg(long, go_bool = true)]
     discovery_insecure_transport: bool,
     /// Do not verify the certificate of the discovery service
     #[arg(long)]

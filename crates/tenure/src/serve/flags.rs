@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::builder::PossibleValue;
 use clap::{ArgAction, Args, ValueEnum};
+use tenure_ctl::boolean::GoBool;
 use tenure_server::{AutoCompaction, Config, ConfigError, Url};
 
 use super::auth_token::AuthToken;
@@ -91,7 +92,7 @@ pub(crate) struct ServeArguments {
     #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set)]
     suspect_silent_leader: bool,
     /// After a start, wait only one or two heartbeat intervals for a leader
-    #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set)]
+    #[arg(long, go_bool = true)]
     initial_election_tick_advance: bool,
     /// Take a checkpoint after about this many entries
     #[arg(long, value_name = "ENTRIES", default_value_t = DEFAULT_SNAPSHOT_COUNT)]
@@ -138,7 +139,7 @@ pub(crate) struct ServeArguments {
     #[arg(long, value_name = "HOSTS", default_value = "*")]
     host_whitelist: String,
     /// Serve the JSON gateway (grpc-gateway) at etcd's paths
-    #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set)]
+    #[arg(long, go_bool = true)]
     enable_grpc_gateway: bool,
     /// Maximum requests in flight on one client connection
     #[arg(long, value_name = "COUNT", default_value_t = DEFAULT_CONCURRENT_STREAMS)]

@@ -7,6 +7,7 @@ use rustix::process::Signal;
 
 use crate::cluster::Cluster;
 use crate::eventually;
+use crate::leases::{attach, grant};
 use crate::process::{Process, tenure};
 
 fn run(mut command: Command, input: &str) -> String {
@@ -145,6 +146,17 @@ async fn every_member_reports_a_downgrade_until_it_is_cancelled() {
     assert_eq!(tenure_at(&endpoints[0], &["downgrade", "cancel"], ""), done("cancel"));
     said(["3.7.0", ""]).await;
     cluster.assert_equal().await;
+}
+
+#[tokio::test]
+async fn the_keys_of_a_lease_may_exceed_the_default_message_size() {
+    let cluster = Cluster::with_flags(1, &[]).await;
+    let client = cluster.members[0].client();
+    let lease = grant(&client, 1, 600).await.expect("a lease");
+    for letter in ["a", "b", "c", "d", "e"] {
+        attach(&client, &letter.repeat(1 << 20), lease).await;
+    }
+    assert!(tenure_at(&cluster.endpoints(), &["lease", "timetolive", "1", "--keys"], "").len() > 5 << 20);
 }
 
 #[tokio::test]

@@ -26,7 +26,7 @@ pub(crate) async fn grant(client: &Client, id: i64, ttl: i64) -> Result<i64, Sta
 }
 
 /// Puts a key and attaches it to a lease.
-async fn attach(client: &Client, key: &str, lease: i64) {
+pub(crate) async fn attach(client: &Client, key: &str, lease: i64) {
     let request = PutRequest { key: key.to_owned().into(), lease, ..PutRequest::default() };
     retried(|| async { client.kv.clone().put(request.clone()).await }).await.expect("a put");
 }

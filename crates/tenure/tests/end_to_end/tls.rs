@@ -168,8 +168,8 @@ async fn mutual_tls_requires_trusted_certificates_and_maps_common_names_to_users
         (trusting, "CertificateRequired"),
         (of("untrusted"), "tls: bad certificate"),
         (deceived, "unknown authority"),
-        (files(directory, &[("cert", "ann.pem")]), "--cert and --key must be set together"),
-        (files(directory, &[("key", "ann.key")]), "--cert and --key must be set together"),
+        (files(directory, &[("cert", "ann.pem")]), "a key file must be set together"),
+        (files(directory, &[("key", "ann.key")]), "a key file must be set together"),
     ] {
         for _ in 0..10 {
             let error = run(ports[1], &["get", "a"], &flags).await.expect_err("refused");
