@@ -240,7 +240,13 @@ impl Checker {
                     Timestamp(newest)
                 )
             };
-            self.cluster.report.require(claimed_s as u64 * 1_000_000 <= newest, "status-is-honest", what);
+            // The leader after one whose clock was ahead can append an object with an earlier time (ADR 49).
+            let skew_us = if self.cluster.plan.faults.contains(&Fault::JumpClock) { MAX_SKEW_US } else { 0 };
+            self.cluster.report.require(
+                claimed_s as u64 * 1_000_000 <= newest + skew_us,
+                "status-is-honest",
+                what,
+            );
         }
     }
 
