@@ -272,6 +272,7 @@ mod tests {
             ("tenure get k --insecure-transport=false", "allows_plaintext: false"),
             ("tenure get k --insecure-skip-tls-verify --insecure-skip-tls-verify=F", "trusts_anybody: false"),
             ("tenure make-mirror a:1", "dest_insecure_transport: true"),
+            ("tenure member retain a --dial-timeout 1s b", "peer_urls: [\"a\", \"b\"]"),
             ("tenure get k -d a.org", "domain: \"a.org\""),
             ("tenure member add n --peer-urls a --peer-urls b,c", "peer_urls: [\"b\", \"c\"]"),
         ] {

@@ -51,7 +51,7 @@ pub struct RemoveArguments {
 #[derive(Clone, Debug, clap::Args)]
 pub struct RetainArguments {
     /// A peer URL of each member that stays, separated by commas
-    #[arg(value_name = "URLS", value_delimiter = ',', required = true, action = clap::ArgAction::Set)]
+    #[arg(value_name = "URLS", value_delimiter = ',', required = true)]
     peer_urls: Vec<String>,
 }
 
