@@ -10,6 +10,11 @@ use tenure_archive::{Archive, Bucket, Encryption, Pending};
 use tenure_workload::Random;
 use tokio::time::{Instant, sleep};
 
+/// The key of which the operator has a copy.
+pub(crate) const SAVED_KEY: &str = "0123456789abcdef0123456789abcdef";
+/// A key that only one member has.
+pub(crate) const OTHER_KEY: &str = "fedcba9876543210fedcba9876543210";
+
 /// How a bucket behaves for now.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Health {
@@ -18,7 +23,7 @@ pub(crate) enum Health {
     Down,
     /// Requests are slow, fail with or without their effect, take effect long after they have timed out, and are listed late.
     Flaky,
-    /// Like `Flaky`, and a failed upload of the log may leave a part of its object.
+    /// Like `Flaky`, and an upload may leave only a part of its object.
     Tearing,
 }
 
@@ -27,6 +32,8 @@ struct Stored {
     object: Bytes,
     exists_from: Instant,
     listed_from: Instant,
+    uploader: usize,
+    is_torn: bool,
 }
 
 #[derive(Debug)]
@@ -34,18 +41,30 @@ struct State {
     objects: BTreeMap<String, Stored>,
     health: Health,
     seed: u64,
+    /// The time of each server's last upload.
+    uploads: BTreeMap<usize, Instant>,
 }
 
-#[derive(Debug)]
-pub(crate) struct FaultyBucket(Mutex<State>);
+/// A handle of a bucket. Clones share the objects.
+#[derive(Clone, Debug)]
+pub(crate) struct FaultyBucket {
+    state: Arc<Mutex<State>>,
+    /// The index of the server that uses this handle.
+    user: usize,
+}
 
 impl FaultyBucket {
-    pub(crate) fn new(seed: u64) -> Arc<FaultyBucket> {
-        Arc::new(FaultyBucket(Mutex::new(State { objects: BTreeMap::new(), health: Health::Good, seed })))
+    pub(crate) fn new(seed: u64) -> FaultyBucket {
+        let state = State { objects: BTreeMap::new(), health: Health::Good, seed, uploads: BTreeMap::new() };
+        FaultyBucket { state: Arc::new(Mutex::new(state)), user: 0 }
+    }
+
+    pub(crate) fn used_by(self, user: usize) -> FaultyBucket {
+        FaultyBucket { user, ..self }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().expect("a panic ends the run")
+        self.state.lock().expect("a panic ends the run")
     }
 
     fn random(&self) -> Random {
@@ -54,8 +73,9 @@ impl FaultyBucket {
         Random::new(state.seed).split()
     }
 
-    pub(crate) fn archive(self: &Arc<Self>) -> Archive {
-        Archive::new(self.clone(), Encryption::from_key_file(&[b'k'; 32]).expect("it is long enough"))
+    pub(crate) fn archive(&self, keys: &[&str]) -> Archive {
+        let keys = Encryption::from_key_file(keys.join("\n").as_bytes()).expect("valid keys");
+        Archive::new(Arc::new(self.clone()), keys)
     }
 
     pub(crate) fn set_health(&self, health: Health) {
@@ -64,7 +84,7 @@ impl FaultyBucket {
     }
 
     /// A healthy copy of what exists now, for a checker.
-    pub(crate) fn frozen(&self) -> Arc<FaultyBucket> {
+    pub(crate) fn frozen(&self) -> FaultyBucket {
         let (copy, now) = (FaultyBucket::new(self.random().below(u64::MAX)), Instant::now());
         let objects =
             self.state().objects.clone().into_iter().filter(|(_, stored)| stored.exists_from <= now);
@@ -73,8 +93,25 @@ impl FaultyBucket {
         copy
     }
 
-    pub(crate) fn names(&self) -> Vec<String> {
+    fn names(&self) -> Vec<String> {
         self.state().objects.keys().cloned().collect()
+    }
+
+    /// The server that has uploaded the first object whose name has this prefix.
+    pub(crate) fn first_uploader(&self, prefix: &str) -> Option<usize> {
+        self.state().objects.range(prefix.to_owned()..).next().map(|(_, stored)| stored.uploader)
+    }
+
+    /// The time since a server's last upload.
+    pub(crate) fn since_upload_by(&self, server: usize) -> Option<Duration> {
+        self.state().uploads.get(&server).map(Instant::elapsed)
+    }
+
+    /// Deletes each object with this chance.
+    pub(crate) fn delete_some(&self, percent: u64) {
+        tracing::info!("bucket: loses {percent} % of its objects");
+        let mut random = self.random();
+        self.state().objects.retain(|_, _| !random.percent(percent));
     }
 
     /// Deletes an object, cuts it short, changes a bit of it, or replaces it by another one.
@@ -121,10 +158,16 @@ impl Bucket for FaultyBucket {
             let exists_from = Instant::now() + delay(is_lost);
             let listed_from = exists_from + delay(is_flaky) / 4;
             let mut state = self.state();
-            if is_lost && state.health == Health::Tearing && name.contains("/log-") {
+            let is_torn = is_lost && state.health == Health::Tearing && name.contains("/log-");
+            if is_torn {
                 object.truncate(object.len() / 2);
             }
-            state.objects.insert(name.to_owned(), Stored { object, exists_from, listed_from });
+            state.uploads.insert(self.user, Instant::now());
+            // A repeated upload does not harm an object that has arrived.
+            if state.objects.get(name).is_none_or(|old| old.is_torn || old.exists_from > exists_from) {
+                let stored = Stored { object, exists_from, listed_from, uploader: self.user, is_torn };
+                state.objects.insert(name.to_owned(), stored);
+            }
             if is_lost { Err(io::ErrorKind::ConnectionReset.into()) } else { Ok(()) }
         })
     }

@@ -1,6 +1,7 @@
 //! The servers of a run, and how clients and the operator reach them.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -8,6 +9,7 @@ use std::time::Duration;
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb::auth_client::AuthClient;
 use tenure_api::pb::etcdserverpb::{AuthenticateRequest, PutRequest, RangeRequest};
+use tenure_archive::Timestamp;
 use tenure_net::socket::Socket;
 use tenure_runtime::Host;
 use tenure_runtime::simulation::{Machine, Simulation};
@@ -15,7 +17,9 @@ use tenure_workload::{Client, Members, Random};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
-use crate::plan::Plan;
+use crate::bucket::FaultyBucket;
+use crate::coverage::Event;
+use crate::plan::{Feature, Plan};
 use crate::report::Report;
 use crate::server::{CLIENT_PORT, Server, url};
 
@@ -35,11 +39,25 @@ pub(crate) struct Cluster {
     pub(crate) servers: Vec<Rc<Server>>,
     /// A machine that is no member.
     pub(crate) spare: Rc<Server>,
+    /// The only member of an unrelated cluster.
+    pub(crate) neighbour: Rc<Server>,
+    pub(crate) bucket: FaultyBucket,
+    /// Held during a fault of the bucket, and by a check that needs a healthy bucket.
+    pub(crate) bucket_turn: tokio::sync::Mutex<()>,
     /// Where the clients run.
     pub(crate) client_machine: Machine,
     pub(crate) dialer: Dialer,
     pub(crate) report: Report,
-    /// Set when the faults have ended for good. Each client then makes its last checks.
+    /// The number of the current epoch: a time between disasters, in which no write may be lost.
+    pub(crate) epoch: Cell<u32>,
+    /// Set when the faults of an epoch have ended. Its clients then make their last checks.
+    pub(crate) is_epoch_over: Cell<bool>,
+    /// The end of the last disaster, or the start of the run. `None` during a disaster.
+    pub(crate) recovered_at: Cell<Option<Instant>>,
+    /// The number of times that all members were rolled back.
+    pub(crate) rollbacks: Cell<u32>,
+    pub(crate) events: RefCell<BTreeSet<Event>>,
+    /// Set when the last epoch ends.
     pub(crate) is_over: Cell<bool>,
     random: RefCell<Random>,
 }
@@ -55,7 +73,7 @@ pub(crate) struct Dialer {
 
 impl Dialer {
     pub(crate) fn new(machine: &Machine, plan: &Plan) -> Dialer {
-        Dialer { host: Host::simulated(machine), has_auth: plan.has_auth, token: Arc::default() }
+        Dialer { host: Host::simulated(machine), has_auth: plan.has(Feature::Auth), token: Arc::default() }
     }
 
     pub(crate) async fn socket(&self, member: usize, port: u16) -> Option<Socket> {
@@ -114,10 +132,51 @@ impl Cluster {
         let simulation = Simulation::new(random.below(u64::MAX));
         let mut server = |index| Server::new(index, &simulation, &plan, random.split(), &report);
         let (servers, spare) = ((0..plan.members).map(&mut server).collect(), server(plan.members));
+        let neighbour = server(plan.members + 1);
         let client_machine = simulation.machine([10, 0, 1, 1]);
         let dialer = Dialer::new(&client_machine, &plan);
-        let (is_over, random) = (false.into(), random.into());
-        Cluster { plan, simulation, servers, spare, client_machine, dialer, report, is_over, random }
+        Cluster {
+            plan,
+            simulation,
+            servers,
+            spare,
+            neighbour,
+            bucket: FaultyBucket::new(random.below(u64::MAX)),
+            bucket_turn: ().into(),
+            client_machine,
+            dialer,
+            report,
+            epoch: 0.into(),
+            is_epoch_over: false.into(),
+            recovered_at: Some(Instant::now()).into(),
+            rollbacks: 0.into(),
+            events: RefCell::default(),
+            is_over: false.into(),
+            random: random.into(),
+        }
+    }
+
+    /// The true time.
+    pub(crate) fn now(&self) -> Timestamp {
+        Timestamp(self.dialer.host.unix_time().as_micros() as u64)
+    }
+
+    // ---- Coverage -----------------------------------------------------------------------------------
+
+    pub(crate) fn note(&self, event: Event) {
+        self.events.borrow_mut().insert(event);
+    }
+
+    pub(crate) fn has_occurred(&self, event: Event) -> bool {
+        self.events.borrow().contains(&event)
+    }
+
+    /// Whether the plan has a feature, which the caller then puts into effect.
+    pub(crate) fn uses(&self, feature: Feature) -> bool {
+        if self.plan.has(feature) {
+            self.note(Event::Feature(feature));
+        }
+        self.plan.has(feature)
     }
 
     // ---- Random choices -----------------------------------------------------------------------------

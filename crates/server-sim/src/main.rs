@@ -3,11 +3,12 @@
 #![warn(missing_docs)]
 
 use std::process::ExitCode;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
 
 use clap::Parser;
-use tenure_server_sim::{Outcome, Plan, elapsed, play};
+use tenure_server_sim::{Coverage, Outcome, Plan, elapsed, play};
 use tracing_subscriber::fmt::format::Writer;
 
 #[global_allocator]
@@ -15,6 +16,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Runs complete servers and their clients under faults, from seeds. Exits with 1 if a seed fails, or none is played.
 #[derive(Parser)]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 struct Arguments {
     /// The first seed
     #[arg(long, default_value_t = 1)]
@@ -31,6 +33,9 @@ struct Arguments {
     /// Play each seed twice, and fail if the two runs differ
     #[arg(long)]
     twice: bool,
+    /// List the pairs of features and faults that never occurred together; fail if one has no reason
+    #[arg(long)]
+    pairs: bool,
     /// Print the plan, and the log of the servers, the faults and the operator
     #[arg(long)]
     log: bool,
@@ -49,6 +54,7 @@ fn main() -> ExitCode {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let jobs = if arguments.log { 1 } else { arguments.jobs.unwrap_or(cores) };
     let (began, [taken, played, failed, simulated_ms]) = (Instant::now(), [0; 4].map(AtomicU64::new));
+    let coverage = Mutex::new(Coverage::default());
     let work = || {
         while arguments.keep_going || failed.load(Relaxed) == 0 {
             let number = taken.fetch_add(1, Relaxed);
@@ -60,6 +66,7 @@ fn main() -> ExitCode {
                 continue;
             }
             let (outcome, has_passed) = check(&plan, &arguments);
+            coverage.lock().expect("no thread panics").merge(&outcome.coverage);
             played.fetch_add(1, Relaxed);
             failed.fetch_add(u64::from(!has_passed), Relaxed);
             simulated_ms.fetch_add(outcome.duration.as_millis() as u64, Relaxed);
@@ -73,7 +80,14 @@ fn main() -> ExitCode {
         simulated_ms.into_inner() / 1000,
         began.elapsed().as_secs_f64()
     );
-    if failed == 0 && played > 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    let mut is_covered = true;
+    if arguments.pairs {
+        for pair in coverage.into_inner().expect("no thread panics").missing() {
+            println!("never together: {pair}");
+            is_covered &= pair.reason.is_some();
+        }
+    }
+    if failed == 0 && played > 0 && is_covered { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Plays a seed, and prints why it fails. Returns whether it has passed.

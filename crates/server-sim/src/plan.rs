@@ -1,208 +1,293 @@
-//! What a seed chooses before a run begins. Each run has only some kinds of clients and faults, so that those get far (Groce et al.,
-//! "Swarm Testing", ISSTA 2012).
+//! The choices that a seed makes before its run begins.
+//!
+//! Every seed draws its own subset of all features, faults, mistakes and disasters, each
+//! independently of the others (Groce et al., "Swarm Testing", ISSTA 2012). A new kind joins one of
+//! the lists here, and then meets all other kinds.
 
 use std::time::Duration;
 
 use tenure_workload::{Intensity, Random};
 
+/// Declares an enum with the list `ALL` of its variants, so that no variant is left out of the draw.
+macro_rules! kinds {
+    ($(#[$doc:meta])* $name:ident { $($(#[$variant_doc:meta])* $variant:ident,)* }) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+        pub(crate) enum $name { $($(#[$variant_doc])* $variant,)* }
+
+        impl $name {
+            pub(crate) const ALL: &[$name] = &[$($name::$variant),*];
+        }
+    };
+}
+
 /// The plan of one run.
 #[derive(Clone, Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "each is chosen by itself")]
 pub struct Plan {
-    /// All further choices follow from it.
+    /// The seed, from which all further choices follow.
     pub seed: u64,
-    /// How many members there are.
+    /// The number of members.
     pub members: usize,
-    /// What happens.
-    pub scenario: Scenario,
+    pub(crate) bootstrap: Bootstrap,
+    /// The operator's actions, in order. Faults are injected between them.
+    pub(crate) steps: Vec<Step>,
+    pub(crate) features: Vec<Feature>,
     pub(crate) faults: Vec<Fault>,
     pub(crate) intensity: Intensity,
-    pub(crate) has_auth: bool,
-    pub(crate) has_watches: bool,
-    pub(crate) has_leases: bool,
-    pub(crate) has_zookeeper: bool,
-    pub(crate) has_greedy_clients: bool,
-    pub(crate) are_znode_reads_linearizable: bool,
-    pub(crate) has_patient_clients: bool,
-    /// The chance at each step that all faults end.
+    /// The chance after each fault that all faults end.
     pub(crate) heal_percent: u64,
     pub(crate) snapshot_count: u64,
     pub(crate) catch_up_entries: u64,
 }
 
-/// The kinds of run.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Scenario {
-    /// Clients work all the time, and no acknowledged write may be lost.
-    Service {
-        /// How the cluster begins.
-        bootstrap: Bootstrap,
-        /// What the operator does between the faults.
-        mistakes: Vec<Mistake>,
-    },
-    /// The cluster is lost, and the operator recovers it.
-    Recovery(Disaster),
-    /// The cluster has a continuous backup in a faulty bucket, and is restored from it.
-    Backup,
+/// An action of the operator.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Step {
+    Mistake(Mistake),
+    Disaster(Disaster),
+    /// Installs the new release, and restarts some members. The others follow at their next start.
+    Upgrade,
 }
 
-/// How a cluster begins.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Bootstrap {
-    /// All founders start.
-    Together,
-    /// One is wiped, and tries to join a founder that has never run.
-    WithLateFounder,
-    /// One is wiped, and meets a founder that has entries and has never met it.
-    WithUnmetFounder,
+kinds! {
+    /// A kind of client, a setting, or a condition that lasts for the whole run.
+    Feature {
+        Auth,
+        Watches,
+        Leases,
+        ZooKeeper,
+        LinearizableZnodeReads,
+        GreedyClients,
+        PatientClients,
+        /// Clients that keep their leases and sessions through disasters.
+        LockHolders,
+        /// The cluster begins at an older feature level.
+        Upgrade,
+        /// Wall clocks are wrong by up to weeks, in either direction.
+        WrongClocks,
+        /// A value is damaged in the files of some or all members.
+        DamagedValues,
+        /// Members take checkpoints at different intervals, and keep different amounts of log.
+        DifferingSnapshots,
+        Backup,
+        /// Members keep very little log for the backup.
+        ShortLogHold,
+        BucketDown,
+        BucketFlaky,
+        /// Failed uploads leave partial objects.
+        BucketTearing,
+        /// Somebody deletes objects from the bucket.
+        DeletedObjects,
+        /// One member encrypts with a key that the operator has not saved.
+        DifferingKey,
+        /// One member has a shorter retention.
+        DifferingRetention,
+        /// One member has another bucket.
+        DifferingBucket,
+        /// An unrelated cluster has the same bucket and key.
+        SharedBucket,
+    }
 }
 
-/// What an operator does to a cluster that keeps its quorum.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Mistake {
-    /// Replaces a member that runs, as one should.
-    Replace,
-    /// Empties the directories of a minority.
-    Wipe,
-    /// Puts back a copy that was made while the member was stopped.
-    RollBackCold,
-    /// Puts back a copy that was made while it ran.
-    RollBackHot,
-    /// Starts a member on a copy of another member's directory.
-    CopyToMember,
-    /// Starts a copy of a member on a spare machine.
-    CopyToSpare,
-    /// Swaps the directories of two members.
-    Swap,
-    /// Restarts a member with `--force-new-cluster` while the others run.
-    ForceAmongOthers,
+kinds! {
+    /// The way in which a cluster begins.
+    Bootstrap {
+        /// All founders start.
+        Together,
+        /// One founder is wiped, and tries to join a founder that has never run.
+        WithLateFounder,
+        /// One founder is wiped, and meets a founder that has entries and has never met it.
+        WithUnmetFounder,
+        /// A wiped member and a founder that has never run bootstrap a second cluster.
+        WithSecondCluster,
+    }
 }
 
-/// How a cluster is lost.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Disaster {
-    /// All members but one are wiped.
-    MajorityWiped,
-    /// A wiped member and a founder that has never run bootstrap a second cluster.
-    SecondCluster,
-    /// One member is forced to go on alone, and the others return.
-    Forced,
-    /// All members are started with `--force-new-cluster`.
-    AllForced,
-    /// A backup is restored, maybe twice, and a member is forgotten.
-    Restored,
-    /// Some members are restored from another backup, or not at all, or only in part.
-    RestoredDifferently,
-    /// A member that was rolled back forms a quorum with one that has been down since before its copy. Then the third returns.
-    Split,
+kinds! {
+    /// An operator's action that must not lose a write.
+    Mistake {
+        /// Replaces a member that runs, as one should.
+        Replace,
+        /// Empties the directories of a minority.
+        Wipe,
+        /// Puts back a copy that was made while the member was stopped.
+        RollBackCold,
+        /// Puts back a copy that was made while the member ran.
+        RollBackHot,
+        /// Starts a member on a copy of another member's directory.
+        CopyToMember,
+        /// Starts a copy of a member on a spare machine.
+        CopyToSpare,
+        /// Swaps the directories of two members.
+        Swap,
+        /// Restarts a member with `--force-new-cluster` while the others run.
+        ForceAmongOthers,
+    }
 }
 
-/// A kind of fault.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Fault {
-    Crash,
-    CrashAll,
-    Restart,
-    Isolate,
-    CutLink,
-    CutClients,
-    ResetConnections,
-    Delay,
-    StallDisk,
-    FillDisk,
-    FailDisk,
-    JumpClock,
-    MoveLeader,
+kinds! {
+    /// A loss of the cluster, in which acknowledged writes may be lost.
+    Disaster {
+        /// All members but one are wiped.
+        MajorityWiped,
+        /// One member is forced to go on alone, and the others return.
+        Forced,
+        /// All members are started with `--force-new-cluster`.
+        AllForced,
+        /// A snapshot is restored, maybe twice, and a member is forgotten.
+        Restored,
+        /// Some members are restored from another snapshot, or not at all, or only in part.
+        RestoredDifferently,
+        /// All members are restored from the continuous backup.
+        RestoredFromBucket,
+        /// All members get older copies of their directories.
+        AllRolledBack,
+        /// A member that was rolled back forms a quorum with a member that has been down since
+        /// before the copy. Then the third member returns.
+        Split,
+    }
+}
+
+kinds! {
+    /// A fault that lasts for a few seconds.
+    Fault {
+        Crash,
+        CrashAll,
+        Restart,
+        Isolate,
+        CutLink,
+        CutClients,
+        ResetConnections,
+        Delay,
+        StallDisk,
+        FillDisk,
+        FailDisk,
+        JumpClock,
+        MoveLeader,
+    }
+}
+
+impl Feature {
+    /// The chance that a plan has the feature, in percent, if it has the prerequisite.
+    fn percent(self) -> u64 {
+        match self {
+            Self::Backup => 60,
+            Self::Watches | Self::PatientClients | Self::LockHolders | Self::BucketDown => 50,
+            Self::Auth | Self::Leases | Self::ZooKeeper | Self::LinearizableZnodeReads => 35,
+            Self::WrongClocks | Self::BucketFlaky | Self::DifferingSnapshots => 30,
+            Self::Upgrade | Self::DamagedValues | Self::ShortLogHold | Self::DifferingRetention => 20,
+            Self::GreedyClients | Self::BucketTearing | Self::SharedBucket => 15,
+            Self::DeletedObjects | Self::DifferingKey | Self::DifferingBucket => 12,
+        }
+    }
+
+    fn prerequisite(self) -> Option<Feature> {
+        if self == Self::LinearizableZnodeReads {
+            return Some(Self::ZooKeeper);
+        }
+        // The variants after `Backup` all concern the backup.
+        (self > Self::Backup).then_some(Self::Backup)
+    }
+
+    pub(crate) fn fits(self, members: usize) -> bool {
+        let needs_peers =
+            [Self::DifferingSnapshots, Self::DifferingKey, Self::DifferingRetention, Self::DifferingBucket];
+        members > 1 || !needs_peers.contains(&self)
+    }
+}
+
+impl Bootstrap {
+    pub(crate) fn fits(self, members: usize) -> bool {
+        self == Self::Together || members == 3
+    }
+}
+
+impl Mistake {
+    pub(crate) fn fits(self, members: usize) -> bool {
+        self == Self::CopyToSpare || members > 1
+    }
+}
+
+impl Disaster {
+    pub(crate) fn fits(self, members: usize) -> bool {
+        match self {
+            Self::RestoredFromBucket | Self::AllRolledBack | Self::AllForced => true,
+            Self::MajorityWiped | Self::Forced | Self::Restored | Self::RestoredDifferently => members > 1,
+            Self::Split => members == 3,
+        }
+    }
+}
+
+impl Fault {
+    pub(crate) fn fits(self, members: usize) -> bool {
+        members > 1 || ![Self::Isolate, Self::CutLink, Self::MoveLeader].contains(&self)
+    }
 }
 
 impl Plan {
     /// The plan of a seed.
     pub fn of(seed: u64) -> Plan {
-        use {Disaster as D, Fault as F, Mistake as M};
-        const FAULTS: [Fault; 13] = [
-            F::Crash,
-            F::CrashAll,
-            F::Restart,
-            F::Isolate,
-            F::CutLink,
-            F::CutClients,
-            F::ResetConnections,
-            F::Delay,
-            F::StallDisk,
-            F::FillDisk,
-            F::FailDisk,
-            F::JumpClock,
-            F::MoveLeader,
-        ];
-        const MISTAKES: [Mistake; 8] = [
-            M::Replace,
-            M::Wipe,
-            M::RollBackCold,
-            M::RollBackHot,
-            M::CopyToMember,
-            M::CopyToSpare,
-            M::Swap,
-            M::ForceAmongOthers,
-        ];
-        const DISASTERS: [Disaster; 7] = [
-            D::MajorityWiped,
-            D::SecondCluster,
-            D::Forced,
-            D::AllForced,
-            D::Restored,
-            D::RestoredDifferently,
-            D::Split,
-        ];
-
         let mut random = Random::new(seed).split();
-        let scenario = if random.percent(30) {
-            Scenario::Recovery(random.pick(&DISASTERS))
-        } else {
-            let late = random.pick(&[Bootstrap::WithLateFounder, Bootstrap::WithUnmetFounder]);
-            let bootstrap = if random.percent(12) { late } else { Bootstrap::Together };
-            let mistakes = (0..random.pick(&[0, 0, 1, 1, 2])).map(|_| random.pick(&MISTAKES)).collect();
-            Scenario::Service { bootstrap, mistakes }
-        };
-        let needs_three = matches!(
-            scenario,
-            Scenario::Recovery(D::SecondCluster | D::Split)
-                | Scenario::Service {
-                    bootstrap: Bootstrap::WithLateFounder | Bootstrap::WithUnmetFounder,
-                    ..
-                }
-        );
-        let mut faults: Vec<Fault> = FAULTS.into_iter().filter(|_| random.percent(45)).collect();
-        faults.push(random.pick(&[F::Crash, F::Isolate, F::Delay]));
-        let is_long = matches!(&scenario, Scenario::Service { mistakes, .. } if !mistakes.is_empty());
-        let is_served = matches!(scenario, Scenario::Service { .. });
-        let mut plan = Plan {
+        let members = random.pick(&[1, 3, 3, 3, 3, 3, 4, 5]);
+        let features = draw_features(members, &mut random);
+        let steps = draw_steps(members, &features, &mut random);
+        let mut bootstrap = random.pick(Bootstrap::ALL);
+        if !bootstrap.fits(members) || random.percent(70) {
+            bootstrap = Bootstrap::Together;
+        }
+        let mut faults = Fault::ALL.to_vec();
+        faults.retain(|fault| fault.fits(members) && random.percent(45));
+        let certain = random.pick(&[Fault::Crash, Fault::Isolate, Fault::Delay]);
+        faults.push(if certain.fits(members) { certain } else { Fault::Crash });
+
+        let paces_ms = if steps.is_empty() { [50, 150, 300] } else { [200, 400, 800] };
+        // A value gets into a file with a checkpoint.
+        let max_snapshot_count = if features.contains(&Feature::DamagedValues) { 30 } else { 10_000 };
+        Plan {
             seed,
-            members: if needs_three { 3 } else { random.pick(&[3, 3, 3, 4, 5]) },
-            scenario,
+            members,
+            bootstrap,
+            steps,
+            features,
             faults,
             intensity: Intensity {
                 clients: random.between(3, 6),
-                pace: Duration::from_millis(random.pick(if is_long {
-                    &[200, 400, 800]
-                } else {
-                    &[50, 150, 300]
-                })),
+                pace: Duration::from_millis(random.pick(&paces_ms)),
                 kept_revisions: random.pick(&[0, 20, 200]),
             },
-            has_auth: is_served && random.percent(40),
-            has_watches: random.percent(50),
-            has_leases: random.percent(35),
-            has_zookeeper: random.percent(35),
-            has_greedy_clients: random.percent(15),
-            are_znode_reads_linearizable: random.percent(30),
-            has_patient_clients: random.percent(50),
             heal_percent: random.pick(&[8, 30, 30]),
-            snapshot_count: random.pick(&[30, 150, 10_000]),
+            snapshot_count: random.pick(&[30, 150, max_snapshot_count]),
             catch_up_entries: random.pick(&[5, 100]),
-        };
-        if !is_served && random.percent(30) {
-            plan.scenario = Scenario::Backup;
         }
-        plan
     }
+
+    pub(crate) fn has(&self, feature: Feature) -> bool {
+        self.features.contains(&feature)
+    }
+}
+
+fn draw_features(members: usize, random: &mut Random) -> Vec<Feature> {
+    let mut features = Vec::new();
+    for &feature in Feature::ALL {
+        let is_possible = feature.prerequisite().is_none_or(|needed| features.contains(&needed));
+        if is_possible && feature.fits(members) && random.percent(feature.percent()) {
+            features.push(feature);
+        }
+    }
+    features
+}
+
+fn draw_steps(members: usize, features: &[Feature], random: &mut Random) -> Vec<Step> {
+    let mut possible = Vec::new();
+    possible.extend(Mistake::ALL.iter().filter(|it| it.fits(members)).copied().map(Step::Mistake));
+    possible.extend(Disaster::ALL.iter().filter(|it| it.fits(members)).copied().map(Step::Disaster));
+    if !features.contains(&Feature::Backup) {
+        possible.retain(|&step| step != Step::Disaster(Disaster::RestoredFromBucket));
+    }
+    let count = random.pick(&[0, 0, 1, 1, 1, 2, 3]);
+    let mut steps: Vec<Step> = (0..count).map(|_| random.pick(&possible)).collect();
+    if features.contains(&Feature::Upgrade) {
+        steps.insert(random.between(0, count) as usize, Step::Upgrade);
+    }
+    steps
 }

@@ -1,20 +1,21 @@
-//! One run, from the bootstrap to the last checks.
+//! The runtime of one run, which ends at the first violation.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
-use std::sync::{Arc, Once};
+use std::sync::Once;
 use std::time::Duration;
 
-use tenure_workload::{Load, Recorder, Violation, compare, read_everything, verdict_of};
+use tenure_workload::Violation;
 use tokio::runtime::Builder;
 use tokio::sync::mpsc;
 use tokio::task::LocalSet;
 use tokio::time::Instant;
 
-use crate::cluster::{Cluster, LIVENESS_BOUND, TOKEN_REUSE};
-use crate::plan::{Bootstrap, Mistake, Plan, Scenario};
+use crate::cluster::Cluster;
+use crate::coverage::Coverage;
+use crate::plan::Plan;
 use crate::report::Report;
-use crate::{clients, faults, operator};
+use crate::script;
 
 thread_local! {
     /// Where a panic in this thread's run is reported.
@@ -46,6 +47,8 @@ pub struct Outcome {
     pub duration: Duration,
     /// Of all packets.
     pub trace_hash: u64,
+    /// The pairs of features and faults that have occurred.
+    pub coverage: Coverage,
 }
 
 /// The simulated time of this thread's run, for the log.
@@ -70,7 +73,7 @@ pub fn play(plan: &Plan) -> Outcome {
         STARTED.set(Some(Instant::now()));
         let cluster = Rc::new(Cluster::new(plan, Report(sender)));
         let tasks = LocalSet::new();
-        let mut scenario = tasks.spawn_local(scenario(cluster.clone()));
+        let mut scenario = tasks.spawn_local(script::run(cluster.clone()));
         let end = async {
             tokio::select! {
                 biased;
@@ -79,8 +82,10 @@ pub fn play(plan: &Plan) -> Outcome {
             }
         };
         let violation = tasks.run_until(end).await;
+        let coverage = Coverage::from_run(&cluster.events.borrow());
         Outcome {
             violation,
+            coverage,
             duration: cluster.simulation.elapsed(),
             trace_hash: cluster.simulation.trace_hash(),
         }
@@ -101,39 +106,4 @@ fn report_panics() {
             None => others(panic),
         }));
     });
-}
-
-async fn scenario(cluster: Rc<Cluster>) {
-    match &cluster.plan.scenario {
-        Scenario::Service { bootstrap, mistakes } => serve_clients(&cluster, *bootstrap, mistakes).await,
-        Scenario::Recovery(disaster) => Box::pin(operator::recover_from(&cluster, *disaster)).await,
-        Scenario::Backup => Box::pin(operator::back_up_and_restore(&cluster)).await,
-    }
-}
-
-async fn serve_clients(cluster: &Rc<Cluster>, bootstrap: Bootstrap, mistakes: &[Mistake]) {
-    let (recorder, members, report) = (Arc::new(Recorder::start()), cluster.members(), &cluster.report);
-    let load =
-        Load::start(&recorder, &members, cluster.plan.intensity, &mut cluster.split_random(), &report.0);
-    let clients = clients::start(cluster);
-    Box::pin(operator::bootstrap(cluster, bootstrap)).await;
-    for &mistake in mistakes {
-        faults::inject(cluster, cluster.time_up_to(4000)).await;
-        Box::pin(operator::make(cluster, mistake)).await;
-    }
-    faults::inject(cluster, cluster.time_up_to(if mistakes.is_empty() { 25_000 } else { 5000 })).await;
-    cluster.settle().await;
-
-    // A panic was reported where it happened.
-    let _ = report.within(LIVENESS_BOUND, "service-resumes", "the workload ends", load.finish()).await;
-    cluster.is_over.set(true);
-    let events = clients.finish(cluster).await;
-    // The administrator may just have ended all tokens.
-    tokio::time::sleep(TOKEN_REUSE).await;
-    report.verdict(read_everything(&recorder, &members).await);
-    let operations = recorder.operations(|_| true);
-    report.verdict(verdict_of(&operations));
-    events.check(&operations, report);
-    clients::check_released(cluster).await;
-    report.verdict(compare(&members).await);
 }

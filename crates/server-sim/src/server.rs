@@ -18,7 +18,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{sleep, timeout};
 
-use crate::plan::{Disaster, Plan, Scenario};
+use crate::plan::{Disaster, Feature, Plan, Step};
 use crate::report::Report;
 
 pub(crate) const DATA_DIR: &str = "/nonexistent/simulated";
@@ -28,6 +28,8 @@ pub(crate) const CLIENT_PORT: u16 = 2379;
 pub(crate) const PEER_PORT: u16 = 2380;
 pub(crate) const METRICS_PORT: u16 = 2381;
 pub(crate) const ZOOKEEPER_PORT: u16 = 2181;
+/// The feature level of the release before an upgrade. It has no znodes.
+const OLD_FEATURE_LEVEL: u8 = 2;
 /// How long an unused token lasts.
 pub(crate) const TOKEN_TTL: Duration = Duration::from_secs(8);
 
@@ -57,6 +59,8 @@ pub(crate) struct Server {
     pub(crate) joins: Cell<bool>,
     /// `--force-new-cluster`.
     pub(crate) forces: Cell<bool>,
+    /// Whether the next process runs the release from before the upgrade.
+    pub(crate) has_old_release: Cell<bool>,
     /// `--backup-url`.
     pub(crate) backup: RefCell<Option<BackupConfig>>,
     /// Whether it is a member with all of its data and the right flags, so that nothing may reject it.
@@ -88,6 +92,7 @@ impl Server {
             machine: simulation.machine(address(index)),
             joins: false.into(),
             forces: false.into(),
+            has_old_release: plan.has(Feature::Upgrade).into(),
             backup: None.into(),
             is_healthy: true.into(),
             has_disk_fault: false.into(),
@@ -126,9 +131,19 @@ impl Server {
 
     /// Ends the process, in any way, and its supervisor.
     pub(crate) async fn stop(&self) {
-        let Some((task, interrupt)) = self.supervisor.take() else { return };
         let signals = [Signal::Terminate, Signal::Kill(Crash::Process), Signal::Kill(Crash::Power)];
-        let _ = interrupt.send((self.random.borrow_mut().pick(&signals), None));
+        let signal = self.random.borrow_mut().pick(&signals);
+        self.stop_with(signal).await;
+    }
+
+    /// Ends the process with SIGTERM, and its supervisor.
+    pub(crate) async fn terminate(&self) {
+        self.stop_with(Signal::Terminate).await;
+    }
+
+    async fn stop_with(&self, signal: Signal) {
+        let Some((task, interrupt)) = self.supervisor.take() else { return };
+        let _ = interrupt.send((signal, None));
         // A panic is reported where it happens.
         let _ = task.await;
     }
@@ -170,7 +185,9 @@ impl Server {
         let (terminate, terminated) = oneshot::channel::<()>();
         let shutdown = Box::pin(async { _ = terminated.await });
         let mut process = pin!(serve(self.config(), shutdown, Arc::new(|_| ()), Arc::new(|_| ())));
-        let must_fail = self.is_refused_for_good.get() && !self.forces.get();
+        // A member that has all its data can be forced although it was refused.
+        self.is_refused_for_good.update(|is_refused| is_refused && !self.forces.get());
+        let must_fail = self.is_refused_for_good.get();
         let (result, downtime) = tokio::select! {
             biased;
             result = &mut process => {
@@ -204,7 +221,7 @@ impl Server {
         use ServeError::{Start, Stopped};
         let what = || format!("{} exits: {error}", self.name());
         tracing::info!("supervisor: {}", what());
-        let is_split = matches!(self.plan.scenario, Scenario::Recovery(Disaster::Split));
+        let is_split = self.plan.steps.contains(&Step::Disaster(Disaster::Split));
         match error {
             Stopped(StopError::Refused(_) | StopError::Removed { .. })
             | Start(
@@ -235,8 +252,11 @@ impl Server {
     /// The settings of a new process.
     pub(crate) fn config(&self) -> Config {
         let own = |port| vec![url(self.index, port)];
+        let is_neighbour = self.index > self.plan.members;
+        let founders = if is_neighbour { self.index..self.index + 1 } else { 0..self.plan.members };
+        let scale = if self.plan.has(Feature::DifferingSnapshots) { 1 + 2 * self.index as u64 } else { 1 };
         let founders: Vec<String> =
-            (0..self.plan.members).map(|at| format!("n{}={}", at + 1, url(at, PEER_PORT))).collect();
+            founders.map(|at| format!("n{}={}", at + 1, url(at, PEER_PORT))).collect();
         let zookeeper = format!("{}:{ZOOKEEPER_PORT}", address(self.index)).parse().expect("an address");
         Config {
             listen_client_urls: own(CLIENT_PORT),
@@ -251,11 +271,16 @@ impl Server {
             corrupt_check_interval: Duration::from_secs(7),
             auth_token_ttl: TOKEN_TTL,
             watch_progress_notify_interval: Duration::from_secs(1),
-            snapshot_count: self.plan.snapshot_count,
-            snapshot_catchup_entries: self.plan.catch_up_entries,
-            listen_zookeeper_urls: if self.plan.has_zookeeper { vec![zookeeper] } else { Vec::new() },
+            max_feature_level: self.has_old_release.get().then_some(OLD_FEATURE_LEVEL),
+            snapshot_count: self.plan.snapshot_count * scale,
+            snapshot_catchup_entries: self.plan.catch_up_entries / scale,
+            listen_zookeeper_urls: if self.plan.has(Feature::ZooKeeper) {
+                vec![zookeeper]
+            } else {
+                Vec::new()
+            },
             zookeeper: tenure_zookeeper::Options {
-                are_reads_linearizable: self.plan.are_znode_reads_linearizable,
+                are_reads_linearizable: self.plan.has(Feature::LinearizableZnodeReads),
                 ..tenure_zookeeper::Options::default()
             },
             ..base_config(&self.machine, self.name())
@@ -315,5 +340,6 @@ pub fn base_config(machine: &Machine, name: String) -> Config {
         advertise_zookeeper_url: None,
         zookeeper: tenure_zookeeper::Options::default(),
         backup: None,
+        max_feature_level: None,
     }
 }

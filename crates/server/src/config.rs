@@ -120,6 +120,8 @@ pub struct Config {
     pub zookeeper: tenure_zookeeper::Options,
     /// The continuous backup, if there is one.
     pub backup: Option<crate::backup::BackupConfig>,
+    /// The highest feature level that the member admits to, for tests of upgrades; `None` for no limit.
+    pub max_feature_level: Option<u8>,
     /// Where it runs: on the operating system, or in a simulation.
     pub host: Host,
 }
@@ -441,7 +443,7 @@ impl Config {
             .snapshot_entries(self.snapshot_count)
             .catch_up_entries(self.snapshot_catchup_entries)
             .max_unarchived_bytes(self.backup.as_ref().map_or(0, |backup| backup.max_log_bytes))
-            .max_feature_level(pretended_level().unwrap_or(u8::MAX))
+            .max_feature_level(self.max_feature_level.or_else(pretended_level).unwrap_or(u8::MAX))
             .host(self.host.clone())
     }
 }

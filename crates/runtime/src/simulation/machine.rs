@@ -98,8 +98,13 @@ impl Machine {
     }
 
     /// Sets how far its wall clock is ahead of the simulation's.
-    pub fn set_clock_offset(&self, offset: Duration) {
-        self.change(|machine| machine.clock_offset = offset);
+    pub fn set_clock_ahead(&self, offset: Duration) {
+        self.change(|machine| machine.clock_offset_us = offset.as_micros() as i64);
+    }
+
+    /// Sets how far its wall clock is behind the simulation's.
+    pub fn set_clock_behind(&self, offset: Duration) {
+        self.change(|machine| machine.clock_offset_us = -(offset.as_micros() as i64));
     }
 
     /// Its directories, to look at them, to limit their capacity or to make operations fail. A crash replaces them.

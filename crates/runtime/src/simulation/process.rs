@@ -57,7 +57,9 @@ impl Process {
     }
 
     pub(crate) fn unix_time(&self) -> Duration {
-        EPOCH + self.world.started.elapsed() + self.world.lock().machine(self.address).clock_offset
+        let true_us = (EPOCH + self.world.started.elapsed()).as_micros() as u64;
+        let offset_us = self.world.lock().machine(self.address).clock_offset_us;
+        Duration::from_micros(true_us.saturating_add_signed(offset_us))
     }
 
     pub(crate) fn exists(&self, path: &Path) -> bool {

@@ -38,8 +38,8 @@ pub(super) struct MachineState {
     /// What is added to the latency of a packet, at most.
     pub(super) max_delay: Duration,
     pub(super) is_disk_stalled: bool,
-    /// How far its time of day is ahead.
-    pub(super) clock_offset: Duration,
+    /// The error of its wall clock in microseconds; positive if the clock is ahead.
+    pub(super) clock_offset_us: i64,
 }
 
 impl World {

@@ -20,6 +20,7 @@ use tonic::{Code, Request, Status};
 
 use super::watches;
 use crate::cluster::{Cluster, LIVENESS_BOUND, ROOT, TIMEOUT, error_of, get, log_in, put};
+use crate::plan::Feature;
 use crate::server::TOKEN_TTL;
 
 const CHECKER: &str = "permissions";
@@ -71,8 +72,8 @@ pub(super) async fn run(cluster: Rc<Cluster>) {
     cluster.pause(4000).await;
     let mut may_disable = this.make(Change::Enable).await;
     for round in 0.. {
-        let user = format!("user{round}");
-        if cluster.is_over.get() {
+        let user = format!("user{}-{round}", cluster.epoch.get());
+        if cluster.is_epoch_over.get() {
             return this.let_token_expire(&user).await;
         }
         this.grant_and_revoke(&user).await;
@@ -219,7 +220,9 @@ impl Administrator {
             let (client, kind) =
                 (client.with_token(Some(&token)), self.random.pick(&[Probe::Get, Probe::Put]));
             let result = probe(&client, kind, SECRET).await;
-            let holds = issued_at.elapsed() > TOKEN_TTL / 2 || !result.as_ref().is_err_and(is_denial);
+            // After an election, a member with a wrong clock takes a token for an old one.
+            let may_be_old = issued_at.elapsed() > TOKEN_TTL / 2 || cluster.plan.has(Feature::WrongClocks);
+            let holds = may_be_old || !result.as_ref().is_err_and(is_denial);
             report.require(holds, CHECKER, || {
                 format!("{} denies {user} a {kind:?}: {result:?}", server.name())
             });

@@ -54,7 +54,7 @@ pub(super) async fn be_greedy(cluster: Rc<Cluster>) {
             .insist(async |client: Client| client.in_time(client.kv().put(request.clone())).await.ok())
             .await;
     }
-    while !cluster.is_over.get() {
+    while !cluster.is_epoch_over.get() {
         let (member, mut sockets, mut calls) = (cluster.any_member(), Vec::new(), Vec::new());
         if cluster.percent(50) {
             while sockets.len() < IDLE_CONNECTIONS

@@ -22,13 +22,13 @@ const TTL: Duration = Duration::from_secs(3);
 /// If a client believes that it holds the lock, the time until which its lease was promised.
 pub(super) type Holder = Cell<Option<Instant>>;
 
-struct Lease {
-    id: i64,
+pub(super) struct Lease {
+    pub(super) id: i64,
     /// Its TTL after the last grant or keep-alive that was acknowledged had been sent.
     promised_until: Instant,
 }
 
-async fn grant(client: &Client, ttl: Duration) -> Option<Lease> {
+pub(super) async fn grant(client: &Client, ttl: Duration) -> Option<Lease> {
     let (request, promised_until) =
         (LeaseGrantRequest { ttl: ttl.as_secs() as i64, id: 0 }, Instant::now() + ttl);
     let id = client.in_time(LeaseClient::new(client.grpc()).lease_grant(request)).await.ok()?.id;
@@ -37,7 +37,7 @@ async fn grant(client: &Client, ttl: Duration) -> Option<Lease> {
 
 /// Uses one lease after another. At the end none may be left.
 pub(super) async fn run(cluster: Rc<Cluster>, holder: Rc<Holder>) {
-    while !cluster.is_over.get() {
+    while !cluster.is_epoch_over.get() {
         let client = cluster.connect().await;
         if let Some(mut lease) = grant(&client, TTL).await {
             if cluster.percent(50) {
@@ -84,7 +84,7 @@ async fn keep_alive(cluster: &Cluster, mut client: Client, lease: &mut Lease) ->
 }
 
 /// Whether the lease still existed.
-async fn renew(client: &Client, id: i64) -> Option<bool> {
+pub(super) async fn renew(client: &Client, id: i64) -> Option<bool> {
     let requests = tokio_stream::iter([LeaseKeepAliveRequest { id }]);
     let mut responses =
         client.in_time(LeaseClient::new(client.grpc()).lease_keep_alive(requests)).await.ok()?;
@@ -110,9 +110,10 @@ async fn lock(cluster: &Cluster, client: &Client, lease: &Lease, holder: &Holder
 pub(super) async fn write_once(cluster: Rc<Cluster>) {
     let session =
         cluster.insist(async |client: Client| grant(&client, Duration::from_hours(1)).await).await.id;
+    let key = format!("once/{}", cluster.epoch.get());
     let (mut serial, mut client) = (1, cluster.connect().await);
-    while !cluster.is_over.get() {
-        let mut request = Request::new(PutRequest { prev_kv: true, ..put("once", "") });
+    while !cluster.is_epoch_over.get() {
+        let mut request = Request::new(PutRequest { prev_kv: true, ..put(&key, "") });
         for (name, value) in
             [(session::SESSION, format!("{session:x}")), (session::SERIAL, serial.to_string())]
         {

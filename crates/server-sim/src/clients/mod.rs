@@ -3,6 +3,7 @@
 mod auth;
 mod budgets;
 mod leases;
+mod lock_holders;
 mod patient;
 mod revisions;
 mod watches;
@@ -14,48 +15,62 @@ use tokio::task::{JoinHandle, spawn_local};
 
 pub(crate) use self::budgets::{check_released, scrape};
 use crate::cluster::{Cluster, LIVENESS_BOUND};
+use crate::plan::Feature;
 
-/// The clients of a run.
+/// The clients of an epoch.
 pub(crate) struct Clients {
     tasks: Vec<(&'static str, JoinHandle<()>)>,
     events: Rc<watches::Events>,
 }
 
-/// Starts those that the plan has.
-pub(crate) fn start(cluster: &Rc<Cluster>) -> Clients {
-    let (plan, mut tasks, events) = (&cluster.plan, Vec::new(), Rc::<watches::Events>::default());
+/// Runs the clients that hold locks through disasters, until the run is over.
+pub(crate) async fn hold_locks(cluster: Rc<Cluster>) {
+    let by_zookeeper = async {
+        if cluster.plan.has(Feature::ZooKeeper) {
+            lock_holders::run::<zookeeper::lock::ZooKeeperSession>(cluster.clone()).await;
+        }
+    };
+    tokio::join!(lock_holders::run::<lock_holders::EtcdSession>(cluster.clone()), by_zookeeper);
+}
+
+/// Starts the plan's clients for an epoch that begins after `revision`.
+pub(crate) fn start(cluster: &Rc<Cluster>, revision: i64) -> Clients {
+    let mut tasks = Vec::new();
+    let events = Rc::<watches::Events>::default();
     for server in &cluster.servers {
         tasks.push(("a reader ends", spawn_local(revisions::run(cluster.clone(), server.clone()))));
     }
-    let acknowledged = Rc::default();
-    for member in (0..plan.members).filter(|_| plan.has_patient_clients) {
-        tasks.push((
-            "a patient client ends",
-            spawn_local(patient::run(cluster.clone(), member, Rc::clone(&acknowledged))),
-        ));
+    if cluster.uses(Feature::PatientClients) {
+        let acknowledged = Rc::default();
+        for member in 0..cluster.plan.members {
+            let client = patient::run(cluster.clone(), member, Rc::clone(&acknowledged));
+            tasks.push(("a patient client ends", spawn_local(client)));
+        }
     }
-    if plan.has_auth {
+    if cluster.uses(Feature::Auth) {
         tasks.push(("the administrator ends", spawn_local(auth::run(cluster.clone()))));
     }
-    for prefix in ["", "", "0"].into_iter().filter(|_| plan.has_watches) {
-        tasks.push((
-            "a watcher has all events",
-            spawn_local(watches::run(cluster.clone(), events.clone(), prefix)),
-        ));
+    if cluster.uses(Feature::Watches) {
+        for prefix in ["", "", "0"] {
+            let watcher = watches::run(cluster.clone(), events.clone(), prefix, revision + 1);
+            tasks.push(("a watcher has all events", spawn_local(watcher)));
+        }
     }
-    if plan.has_leases {
+    if cluster.uses(Feature::Leases) {
         let holder = Rc::default();
         for _ in 0..3 {
             tasks.push(("all leases expire", spawn_local(leases::run(cluster.clone(), Rc::clone(&holder)))));
         }
         tasks.push(("a repeated write gets its response", spawn_local(leases::write_once(cluster.clone()))));
     }
-    let version = Rc::default();
-    for _ in (0..3).filter(|_| plan.has_zookeeper) {
-        tasks
-            .push(("all sessions expire", spawn_local(zookeeper::run(cluster.clone(), Rc::clone(&version)))));
+    if cluster.uses(Feature::ZooKeeper) {
+        let version = Rc::default();
+        for _ in 0..3 {
+            let client = zookeeper::run(cluster.clone(), Rc::clone(&version));
+            tasks.push(("all sessions expire", spawn_local(client)));
+        }
     }
-    if plan.has_greedy_clients {
+    if cluster.uses(Feature::GreedyClients) {
         tasks.push(("the greedy client ends", spawn_local(budgets::be_greedy(cluster.clone()))));
     }
     Clients { tasks, events }

@@ -12,7 +12,7 @@ use crate::cluster::{Cluster, LIVENESS_BOUND, error_of, get, put};
 pub(super) async fn run(cluster: Rc<Cluster>, member: usize, acknowledged: Rc<RefCell<Option<String>>>) {
     let mut refused = Vec::new();
     for number in 0.. {
-        if cluster.is_over.get() {
+        if cluster.is_epoch_over.get() {
             break;
         }
         cluster.pause(1000).await;
@@ -25,7 +25,7 @@ pub(super) async fn run(cluster: Rc<Cluster>, member: usize, acknowledged: Rc<Re
                 .require(!is_missing, "read-sees-writes", || format!("n{} does not have {key}", member + 1));
             continue;
         }
-        let key = format!("patient/{member}/{number}");
+        let key = format!("patient/{}/{member}/{number}", cluster.epoch.get());
         match client.in_time(client.kv().put(put(&key, ""))).await.map_err(|status| error_of(&status)) {
             Ok(_) => *acknowledged.borrow_mut() = Some(key),
             Err(Some(ApiError::NoLeader | ApiError::LeaderChanged)) => refused.push(key),

@@ -8,13 +8,13 @@ use crate::server::Server;
 /// A member never serves an older revision than it has served before, unless the operator has replaced its data.
 pub(super) async fn run(cluster: Rc<Cluster>, server: Rc<Server>) {
     let mut shown = (0, 0);
-    while !cluster.is_over.get() {
+    while !cluster.is_epoch_over.get() {
         tokio::time::sleep(RETRY).await;
         let directory = server.directory.get();
         let Some(client) = cluster.dialer.root(server.index, TIMEOUT).await else { continue };
         let mut request = get("any");
         request.serializable = true;
-        while !cluster.is_over.get()
+        while !cluster.is_epoch_over.get()
             && let Ok(response) = client.in_time(client.kv().range(request.clone())).await
             && directory == server.directory.get()
         {

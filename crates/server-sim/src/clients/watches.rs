@@ -81,9 +81,9 @@ struct Watcher {
     goal: Option<i64>,
 }
 
-/// Watches the keys with a prefix, which is empty or a digit.
-pub(super) async fn run(cluster: Rc<Cluster>, events: Rc<Events>, prefix: &'static str) {
-    let mut watcher = Watcher { cluster, events, prefix, next: 2, goal: None };
+/// Watches the keys with a prefix, which is empty or a digit, from the revision `next` on.
+pub(super) async fn run(cluster: Rc<Cluster>, events: Rc<Events>, prefix: &'static str, next: i64) {
+    let mut watcher = Watcher { cluster, events, prefix, next, goal: None };
     while !watcher.is_done() {
         let client = watcher.cluster.connect().await;
         watcher.follow(&client).await;
@@ -114,7 +114,7 @@ impl Watcher {
         };
         let (requests, mut responses) = open(client, request).await.ok()?;
         while !self.is_done() {
-            if cluster.is_over.get() {
+            if cluster.is_epoch_over.get() {
                 // From here on it waits for this stream, so that a watch that hangs is noticed.
                 self.goal = if self.goal.is_some() { self.goal } else { Some(write().await?) };
             } else if cluster.percent(1) {

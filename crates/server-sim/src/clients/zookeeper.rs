@@ -2,6 +2,8 @@
 //!
 //! It has its own encoding of the protocol, so that it shares no mistake with the server.
 
+pub(super) mod lock;
+
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -12,6 +14,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{Cluster, RETRY, TIMEOUT};
+use crate::plan::Feature;
 use crate::server::ZOOKEEPER_PORT;
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(4);
@@ -27,6 +30,7 @@ const NO_AUTH: i32 = -102;
 #[derive(Clone, Debug)]
 enum Request {
     CreateOwn,
+    DeleteOwn,
     Create(&'static str),
     SetOwn(u64),
     GetOwn,
@@ -90,6 +94,7 @@ impl Request {
         let (opcode, path) = match self {
             Request::CreateOwn => (1, own),
             Request::Create(path) => (1, *path),
+            Request::DeleteOwn => (2, own),
             Request::Exists(path) => (3, path.as_str()),
             Request::GetOwn => (4, own),
             Request::GetShared(_) => (4, SHARED),
@@ -112,6 +117,7 @@ impl Request {
                 }
                 out.put_i32((path == own).into());
             }
+            2 => out.put_i32(-1),
             3 | 4 => out.put_u8((path == SHARED).into()),
             5 => {
                 put_bytes(&mut out, &data);
@@ -149,12 +155,12 @@ pub(super) async fn run(cluster: Rc<Cluster>, shared_version: Rc<Cell<i32>>) {
         own_nodes: Vec::new(),
         counter: 0,
     };
-    while !cluster.is_over.get() {
+    while !cluster.is_epoch_over.get() {
         client.work().await;
         cluster.pause(if cluster.percent(10) { 7000 } else { 300 }).await;
     }
     client.session = None;
-    while client.await_expiry().await.is_none() {
+    while !client.own_nodes.is_empty() && client.await_expiry().await.is_none() {
         sleep(RETRY).await;
     }
 }
@@ -214,7 +220,7 @@ impl Client {
         )
         .await?;
         let mut random = self.cluster.split_random();
-        while !self.cluster.is_over.get() && !random.percent(4) {
+        while !self.cluster.is_epoch_over.get() && !random.percent(4) {
             let (mut batch, floor) = (Vec::new(), self.shared_version.get());
             for _ in 0..random.between(1, 5) {
                 self.counter += 1;
@@ -224,11 +230,9 @@ impl Client {
                     4..6 => batch.push(Request::SetShared),
                     6..8 => batch.extend([Request::Sync, Request::GetShared(floor)]),
                     8..10 => {
-                        batch.push(Request::GetShared(if self.cluster.plan.are_znode_reads_linearizable {
-                            floor
-                        } else {
-                            0
-                        }));
+                        batch.push(Request::GetShared(
+                            if self.cluster.uses(Feature::LinearizableZnodeReads) { floor } else { 0 },
+                        ));
                     }
                     _ => batch.push(Request::GetProtected),
                 }

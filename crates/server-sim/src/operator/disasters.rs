@@ -1,6 +1,6 @@
 //! The loss of a cluster, and the recovery with `--force-new-cluster` or from a backup.
 //!
-//! Acknowledged writes may be lost here, so there is no workload. Instead the key `history` names each set of data, and a server must
+//! Acknowledged writes may be lost here, so the linearizable workload pauses. The key `history` names each set of data, and a server must
 //! never serve another one than the operator has given it.
 
 use std::cell::{Cell, RefCell};
@@ -14,13 +14,16 @@ use tenure_kv::Kv;
 use tenure_runtime::unstable::inherit::read_stopped;
 use tenure_runtime::{Host, Options};
 use tenure_server::RestoreOptions;
+use tenure_store::Snapshot;
 use tenure_workload::Client;
-use tokio::task::spawn_local;
-use tokio::time::sleep;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
 
 use super::{add_all, announce, await_rejection, force, let_members_meet, replace, start, stop, wipe};
+use crate::backup::Backup;
 use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY, TIMEOUT, get, put};
-use crate::plan::Disaster;
+use crate::coverage::Event;
+use crate::plan::{Disaster, Feature};
 use crate::server::{DATA_DIR, Server};
 
 const KEY: &str = "history";
@@ -28,8 +31,10 @@ const ORIGINAL: &str = "original";
 /// Long enough for empty members to give up waiting for the others, and to elect a leader.
 const BOOTSTRAP_TIME: Duration = Duration::from_secs(9);
 
-struct Recovery {
+/// The operator during disasters, and the checks of what the servers serve meanwhile.
+pub(crate) struct Recovery {
     cluster: Rc<Cluster>,
+    backup: Option<Rc<Backup>>,
     /// For each server, the history that it must have if it serves at all; none for any.
     expected: RefCell<Vec<Option<&'static str>>>,
     /// The highest revision and term that any server has shown.
@@ -38,53 +43,98 @@ struct Recovery {
     floors: RefCell<Vec<(i64, u64)>>,
 }
 
-/// Plays a disaster, and recovers from it.
-pub(crate) async fn recover_from(cluster: &Rc<Cluster>, disaster: Disaster) {
-    let count = cluster.servers.len();
-    let (expected, floors) = (vec![None; count].into(), vec![(0, 0); count].into());
-    let this = Rc::new(Recovery { cluster: cluster.clone(), expected, highest: Cell::default(), floors });
-    for server in &cluster.servers {
-        server.machine.set_max_delay(cluster.time_up_to(20));
-        spawn_local(this.clone().check_history(server.clone()));
+impl Recovery {
+    pub(crate) fn new(cluster: &Rc<Cluster>, backup: Option<Rc<Backup>>) -> Rc<Recovery> {
+        let count = cluster.servers.len();
+        Rc::new(Recovery {
+            cluster: cluster.clone(),
+            backup,
+            expected: vec![None; count].into(),
+            highest: Cell::default(),
+            floors: vec![(0, 0); count].into(),
+        })
     }
-    let servers = cluster.shuffled();
-    start(cluster, &servers[..if disaster == Disaster::SecondCluster { 2 } else { servers.len() }]).await;
-    this.name_history(ORIGINAL).await;
-    if disaster != Disaster::SecondCluster {
+
+    /// Plays a disaster in a healthy cluster, and recovers from it.
+    pub(crate) async fn recover_from(self: &Rc<Self>, disaster: Disaster) {
+        let cluster = &*self.cluster;
+        let servers = cluster.shuffled();
+        tracing::info!("operator: {disaster:?}, first {}", servers[0].name());
+        let checkers = self.begin();
+        self.name_history(ORIGINAL).await;
         // Members that are no founders have other ids than their first flags give them.
-        for server in cluster.shuffled().iter().filter(|_| cluster.percent(25)) {
-            replace(cluster, from_ref(server)).await;
-            cluster.settle().await;
+        for server in cluster.shuffled() {
+            if servers.len() > 1 && cluster.percent(15) {
+                replace(cluster, from_ref(&server)).await;
+                cluster.settle().await;
+            }
             server.joins.set(false);
         }
+        let_members_meet(cluster).await;
+        match disaster {
+            Disaster::MajorityWiped => self.wipe_majority(&servers).await,
+            Disaster::Forced => self.force_one(&servers).await,
+            Disaster::AllForced => self.force_all(&servers).await,
+            Disaster::Restored => self.restore_and_forget_one(&servers).await,
+            Disaster::RestoredDifferently => self.restore_differently(&servers).await,
+            Disaster::RestoredFromBucket => self.restore_from_bucket(&servers).await,
+            Disaster::AllRolledBack => self.roll_back_all(&servers).await,
+            Disaster::Split => self.split(&servers).await,
+        }
+        cluster.note(Event::Disaster(disaster));
+        self.end(checkers).await;
     }
-    // A restored cluster can be lost in the same ways.
-    if matches!(disaster, Disaster::MajorityWiped | Disaster::Forced) && cluster.percent(30) {
-        let backup = this.back_up(&servers[0]).await;
-        wipe(&servers).await;
-        this.restore(&servers, &backup, ORIGINAL).await;
-        start(cluster, &servers).await;
-    }
-    let_members_meet(cluster).await;
-    match disaster {
-        Disaster::MajorityWiped => this.wipe_majority(&servers).await,
-        Disaster::SecondCluster => this.bootstrap_second_cluster(&servers).await,
-        Disaster::Forced => this.force_one(&servers).await,
-        Disaster::AllForced => return this.force_all(&servers).await,
-        Disaster::Restored => this.restore_and_forget_one(&servers).await,
-        Disaster::RestoredDifferently => this.restore_differently(&servers).await,
-        Disaster::Split => this.split(&servers).await,
-    }
-    assert!(
-        servers.iter().all(|server| server.is_healthy.get() && server.is_started()),
-        "the recovery is complete"
-    );
-    cluster.settle().await;
-    sleep(TIMEOUT).await;
-    cluster.report.verdict(tenure_workload::compare(&cluster.members()).await);
-}
 
-impl Recovery {
+    /// Starts two of three founders, lets a second cluster come about, and recovers from that.
+    pub(crate) async fn bootstrap_two_clusters(self: &Rc<Self>) {
+        let servers = self.cluster.shuffled();
+        let checkers = self.begin();
+        start(&self.cluster, &servers[..2]).await;
+        self.name_history(ORIGINAL).await;
+        let_members_meet(&self.cluster).await;
+        self.bootstrap_second_cluster(&servers).await;
+        self.end(checkers).await;
+    }
+
+    /// Returns the tasks that check the servers during the disaster.
+    fn begin(self: &Rc<Self>) -> JoinSet<()> {
+        self.cluster.recovered_at.set(None);
+        self.expect(&self.cluster.servers, None);
+        let mut checkers = JoinSet::new();
+        for server in &self.cluster.servers {
+            server.machine.set_max_delay(self.cluster.time_up_to(20));
+            checkers.spawn_local(self.clone().check_history(server.clone()));
+        }
+        checkers
+    }
+
+    async fn end(&self, checkers: JoinSet<()>) {
+        let cluster = &*self.cluster;
+        assert!(
+            cluster.servers.iter().all(|server| server.is_healthy.get() && server.is_started()),
+            "the recovery is complete"
+        );
+        cluster.recovered_at.set(Some(Instant::now()));
+        cluster.settle().await;
+        sleep(TIMEOUT).await;
+        drop(checkers);
+        // The flag has no effect again until the member has started without it.
+        for server in cluster.servers.iter().filter(|server| server.forces.get()) {
+            server.stop().await;
+            server.forces.set(false);
+            server.start();
+            cluster.settle().await;
+        }
+    }
+
+    /// The revision and the term that a new timeline must exceed. Both are taken from the wall
+    /// clock, so with a wrong clock they need not exceed those of an earlier restore.
+    fn floor(&self) -> (i64, u64) {
+        let (revision, term) = self.highest.get();
+        let is_from_clock = revision > i64::from(u32::MAX);
+        if is_from_clock && self.cluster.plan.has(Feature::WrongClocks) { (0, 0) } else { (revision, term) }
+    }
+
     async fn check_history(self: Rc<Self>, server: Rc<Server>) {
         loop {
             sleep(RETRY).await;
@@ -138,11 +188,8 @@ impl Recovery {
         let spare = &self.cluster.spare;
         spare.replace_data(Some(&server.copy_data()));
         let options = Options::new("backup", DATA_DIR, "").host(Host::simulated(&spare.machine));
-        let state = read_stopped(&options, Kv::default()).expect("a copy is intact").state;
-        let mut file = tempfile::tempfile().expect("a temporary file");
-        tenure_etcd::write_snapshot(&state.machine().store().snapshot(), 1, &mut file)
-            .expect("it can be written");
-        file
+        let state = read_stopped(&options, Kv::default().salvaging()).expect("a copy can be read").state;
+        snapshot_file(&state.machine().salvaged().state, 1)
     }
 
     async fn restore(&self, servers: &[Rc<Server>], backup: &File, history: &'static str) {
@@ -159,14 +206,14 @@ impl Recovery {
             server.is_healthy.set(true);
             // One that is restored late catches up with the others.
             let is_late = self.cluster.servers.iter().any(|other| other.is_started());
-            self.floors.borrow_mut()[server.index] = if is_late { (0, 0) } else { self.highest.get() };
+            self.floors.borrow_mut()[server.index] = if is_late { (0, 0) } else { self.floor() };
         }
         self.expect(servers, Some(history));
     }
 
     async fn force(&self, survivor: &Rc<Server>) {
         stop(&self.cluster.servers).await;
-        self.floors.borrow_mut()[survivor.index] = self.highest.get();
+        self.floors.borrow_mut()[survivor.index] = self.floor();
         force(&self.cluster, survivor).await;
     }
 
@@ -321,6 +368,47 @@ impl Recovery {
             serving.extend(cluster.serves(server).await.then(|| server.name()));
         }
         cluster.report.require(serving.len() <= 1, "one-cluster", || format!("{serving:?} each go on alone"));
+
+        // "Start this member without it, and then with it."
+        stop(servers).await;
+        servers[0].forces.set(false);
+        servers[0].start();
+        sleep(TIMEOUT).await;
+        self.force(&servers[0]).await;
+        self.grow(servers).await;
+    }
+
+    async fn roll_back_all(&self, servers: &[Rc<Server>]) {
+        let cluster = &*self.cluster;
+        if cluster.percent(50) {
+            stop(servers).await;
+        }
+        let copies: Vec<_> = servers.iter().map(|server| server.copy_data()).collect();
+        start(cluster, servers).await;
+        // The backup may be behind the copy, or may have several newer snapshots.
+        cluster.pause(if cluster.percent(50) { 2000 } else { 15_000 }).await;
+        stop(servers).await;
+        for (server, copy) in servers.iter().zip(&copies) {
+            server.replace_data(Some(copy));
+        }
+        cluster.rollbacks.update(|count| count + 1);
+        start(cluster, servers).await;
+    }
+
+    async fn restore_from_bucket(&self, servers: &[Rc<Server>]) {
+        let backup = self.backup.as_ref().expect("the plan has a backup");
+        let restored = if self.cluster.percent(50) {
+            backup.stop_cleanly().await
+        } else {
+            stop(servers).await;
+            backup.any_state().await
+        };
+        // The operator checks the backup before wiping anything.
+        if let Some(restored) = restored {
+            self.restore(servers, &snapshot_file(&restored.state, restored.term), ORIGINAL).await;
+            self.expect(servers, None);
+        }
+        start(&self.cluster, servers).await;
     }
 
     async fn restore_and_forget_one(&self, servers: &[Rc<Server>]) {
@@ -388,4 +476,10 @@ impl Recovery {
         self.restore(wrong, &backup, "later").await;
         start(cluster, wrong).await;
     }
+}
+
+fn snapshot_file(state: &Snapshot, term: u64) -> File {
+    let mut file = tempfile::tempfile().expect("a temporary file");
+    tenure_etcd::write_snapshot(state, term, &mut file).expect("all values can be read");
+    file
 }

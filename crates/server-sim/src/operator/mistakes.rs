@@ -8,6 +8,7 @@ use tokio::time::sleep;
 
 use super::{add_all, await_rejection, force, let_members_meet, replace, start, stop, wipe};
 use crate::cluster::Cluster;
+use crate::coverage::Event;
 use crate::faults;
 use crate::plan::{Bootstrap, Mistake};
 use crate::server::Server;
@@ -17,6 +18,7 @@ pub(crate) async fn bootstrap(cluster: &Cluster, how: Bootstrap) {
     let mut servers = cluster.shuffled();
     match how {
         Bootstrap::Together => return start(cluster, &servers).await,
+        Bootstrap::WithSecondCluster => unreachable!("it is played as a disaster"),
         Bootstrap::WithLateFounder => start(cluster, &servers[..2]).await,
         Bootstrap::WithUnmetFounder => {
             // The leader replicates to one founder, and then only to the other.
@@ -62,7 +64,8 @@ pub(crate) async fn bootstrap(cluster: &Cluster, how: Bootstrap) {
 pub(crate) async fn make(cluster: &Cluster, mistake: Mistake) {
     let_members_meet(cluster).await;
     let servers = cluster.shuffled();
-    let [first, second] = [0, 1].map(|at| &servers[at]);
+    let [first, second] = [0, 1].map(|at| &servers[at % servers.len()]);
+    cluster.note(Event::Mistake(mistake));
     tracing::info!("operator: {mistake:?}, first {}, second {}", first.name(), second.name());
     match mistake {
         Mistake::Replace => replace_during_faults(cluster, from_ref(first)).await,

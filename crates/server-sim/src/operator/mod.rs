@@ -2,9 +2,8 @@
 //!
 //! A server whose directory is not its own, or not all of it, must be rejected. A healthy one must never be (the supervisor checks that).
 //! Where the guarantees say that nobody can detect a mistake, the operator either lets the other members see the server first, or the
-//! run is a recovery, in which acknowledged writes may be lost.
+//! mistake is a disaster, in which acknowledged writes may be lost.
 
-mod continuous_backup;
 mod disasters;
 mod mistakes;
 
@@ -17,11 +16,30 @@ use tenure_api::pb::etcdserverpb::cluster_client::ClusterClient;
 use tenure_workload::Client;
 use tokio::time::sleep;
 
-pub(crate) use self::continuous_backup::back_up_and_restore;
-pub(crate) use self::disasters::recover_from;
+pub(crate) use self::disasters::Recovery;
 pub(crate) use self::mistakes::{bootstrap, make};
 use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY, error_of};
+use crate::coverage::Event;
+use crate::plan::Feature;
 use crate::server::{PEER_PORT, Server, url};
+
+/// Installs the new release on all machines, and restarts some or all members.
+pub(crate) async fn upgrade(cluster: &Cluster) {
+    // The founders of a cluster need one release.
+    cluster.settle().await;
+    tracing::info!("operator: upgrades");
+    cluster.note(Event::Feature(Feature::Upgrade));
+    for server in cluster.servers.iter().chain([&cluster.spare]) {
+        server.has_old_release.set(false);
+    }
+    for server in cluster.shuffled() {
+        if cluster.percent(85) {
+            server.stop().await;
+            server.start();
+            cluster.pause(2000).await;
+        }
+    }
+}
 
 /// Waits until all members that run are connected, and have been told how much of the log each of them has.
 async fn let_members_meet(cluster: &Cluster) {

@@ -1,5 +1,7 @@
 //! Faults of processes, disks and the network. They overlap, and may take the quorum.
 
+pub(crate) mod lasting;
+
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -8,6 +10,7 @@ use tenure_workload::Random;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::{Cluster, RETRY};
+use crate::coverage::Event;
 use crate::plan::Fault;
 use crate::server::{Server, Signal};
 
@@ -54,6 +57,7 @@ async fn inject_one(cluster: &Cluster, fault: Fault, random: &mut Random) {
     let (simulation, machine) = (&cluster.simulation, &server.machine);
     let kill = Signal::Kill(random.pick(&[Crash::Process, Crash::Power]));
     tracing::info!("fault: {fault:?} at {}", server.name());
+    cluster.note(Event::Fault(fault));
     match fault {
         Fault::Crash => server.interrupt(kill, cluster.time_up_to(MAX_DOWNTIME_MS)),
         Fault::CrashAll => {
@@ -82,7 +86,7 @@ async fn inject_one(cluster: &Cluster, fault: Fault, random: &mut Random) {
                 disk.fail_power_after(random.below(12));
             }
         }
-        Fault::JumpClock => machine.set_clock_offset(cluster.time_up_to(1000)),
+        Fault::JumpClock => machine.set_clock_ahead(cluster.time_up_to(1000)),
         Fault::MoveLeader => {
             let (from, to) = (
                 cluster.dialer.root(server.index, RETRY).await,

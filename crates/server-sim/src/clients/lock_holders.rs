@@ -1,0 +1,145 @@
+//! Clients that compete for a lock, and keep their leases and sessions through disasters.
+//!
+//! A disaster may lose the write that acquired the lock. Its holder must find that out within one
+//! TTL or session timeout, although it does nothing but renew.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use tenure_api::pb::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use tenure_api::pb::etcdserverpb::request_op::Request;
+use tenure_api::pb::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
+use tenure_workload::Client;
+use tokio::time::{Instant, sleep};
+
+use super::leases;
+use crate::cluster::{Cluster, RETRY, TIMEOUT, get, put};
+
+/// The TTL of a lease, and the timeout of a session. It outlasts the start of a cluster.
+pub(super) const TTL: Duration = Duration::from_secs(5);
+const KEY: &str = "leader";
+
+/// A lease or a session, with which a lock can be held. `None` is an unknown outcome.
+pub(super) trait Session: Sized {
+    const PROTOCOL: &str;
+
+    async fn open(cluster: &Cluster) -> Option<Self>;
+
+    /// Returns whether the session still exists.
+    async fn renew(&mut self, cluster: &Cluster) -> Option<bool>;
+
+    /// Returns whether the session holds the lock.
+    async fn try_lock(&mut self) -> Option<bool>;
+
+    async fn unlock(&mut self) -> Option<()>;
+}
+
+/// For each client that believes that it holds the lock, the end of its session's promised time.
+type Holders = RefCell<BTreeMap<usize, Instant>>;
+
+/// Runs two competing clients.
+pub(super) async fn run<S: Session>(cluster: Rc<Cluster>) {
+    let holders = Holders::default();
+    let compete = async |client| {
+        while !cluster.is_over.get() {
+            use_session::<S>(&cluster, client, &holders).await;
+            holders.borrow_mut().remove(&client);
+            sleep(5 * RETRY).await;
+        }
+    };
+    tokio::join!(compete(0), compete(1));
+}
+
+async fn use_session<S: Session>(cluster: &Cluster, client: usize, holders: &Holders) -> Option<()> {
+    let rollbacks = cluster.rollbacks.get();
+    let mut session = S::open(cluster).await?;
+    let mut is_holder = false;
+    let mut has_lost_contact = false;
+    loop {
+        cluster.pause(1500).await;
+        // No member can know that all were rolled back, so the operator restarts the clients.
+        if cluster.is_over.get() || cluster.rollbacks.get() != rollbacks {
+            return None;
+        }
+        let sent_at = Instant::now();
+        let Some(exists) = session.renew(cluster).await else {
+            has_lost_contact = true;
+            continue;
+        };
+        if !exists {
+            return None;
+        }
+        if !is_holder {
+            is_holder = session.try_lock().await == Some(true);
+            has_lost_contact = false;
+        }
+        if !is_holder || cluster.rollbacks.get() != rollbacks {
+            continue;
+        }
+        holders.borrow_mut().insert(client, sent_at + TTL);
+        let count = holders.borrow().values().filter(|&&until| until > Instant::now()).count();
+        let since_recovery = cluster.recovered_at.get().map_or(Duration::ZERO, |at| at.elapsed());
+        cluster.report.require(count <= 1 || since_recovery <= TTL, "one-holder-after-recovery", || {
+            format!("two {} clients hold one lock {since_recovery:?} after the recovery", S::PROTOCOL)
+        });
+        // A holder whose lock may have been lost keeps it for long enough to be caught.
+        let may_release = !has_lost_contact || since_recovery > 2 * TTL;
+        if may_release && cluster.percent(40) {
+            is_holder = false;
+            holders.borrow_mut().remove(&client);
+            session.unlock().await?;
+        }
+    }
+}
+
+/// A lock as a key with a lease, which is how Patroni elects its primary.
+pub(super) struct EtcdSession {
+    lease: i64,
+    client: Client,
+}
+
+impl EtcdSession {
+    /// Executes a request if the key has this lease, which is 0 for a key that does not exist.
+    async fn if_lease_is(&self, lease: i64, request: Request) -> Option<bool> {
+        let compare = Compare {
+            key: KEY.into(),
+            result: CompareResult::Equal.into(),
+            target: CompareTarget::Lease.into(),
+            target_union: Some(TargetUnion::Lease(lease)),
+            ..Compare::default()
+        };
+        let success = vec![RequestOp { request: Some(request) }];
+        let txn = TxnRequest { compare: vec![compare], success, failure: Vec::new() };
+        Some(self.client.in_time(self.client.kv().txn(txn)).await.ok()?.succeeded)
+    }
+}
+
+impl Session for EtcdSession {
+    const PROTOCOL: &str = "etcd";
+
+    async fn open(cluster: &Cluster) -> Option<Self> {
+        let client = cluster.dialer.root(cluster.any_member(), TIMEOUT).await?;
+        Some(EtcdSession { lease: leases::grant(&client, TTL).await?.id, client })
+    }
+
+    async fn renew(&mut self, cluster: &Cluster) -> Option<bool> {
+        let exists = leases::renew(&self.client, self.lease).await;
+        if exists.is_none() {
+            self.client = cluster.dialer.root(cluster.any_member(), TIMEOUT).await?;
+        }
+        exists
+    }
+
+    async fn try_lock(&mut self) -> Option<bool> {
+        let create = Request::RequestPut(PutRequest { lease: self.lease, ..put(KEY, "") });
+        let read = Request::RequestRange(get(KEY));
+        Some(self.if_lease_is(0, create).await? || self.if_lease_is(self.lease, read).await?)
+    }
+
+    async fn unlock(&mut self) -> Option<()> {
+        let delete = DeleteRangeRequest { key: KEY.into(), ..DeleteRangeRequest::default() };
+        self.if_lease_is(self.lease, Request::RequestDeleteRange(delete)).await.map(drop)
+    }
+}

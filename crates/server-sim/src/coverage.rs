@@ -1,0 +1,75 @@
+//! The pairs of features and faults that have occurred in one run.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use crate::plan::{Bootstrap, Disaster, Fault, Feature, Mistake};
+
+/// Anything that a seed can draw. A run notes it when it takes effect, not when it is planned.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Event {
+    SingleMember,
+    Bootstrap(Bootstrap),
+    Feature(Feature),
+    Mistake(Mistake),
+    Disaster(Disaster),
+    Fault(Fault),
+}
+
+/// The pairs that have occurred together in at least one of some runs.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Coverage(BTreeSet<(Event, Event)>);
+
+/// A pair that has occurred in no run.
+#[derive(Debug)]
+pub struct MissingPair {
+    pair: (Event, Event),
+    /// The reason why the pair cannot occur, if there is one.
+    pub reason: Option<&'static str>,
+}
+
+impl Coverage {
+    pub(crate) fn from_run(events: &BTreeSet<Event>) -> Coverage {
+        let pairs_from = |&first| events.range(first..).skip(1).map(move |&second| (first, second));
+        Coverage(events.iter().flat_map(pairs_from).collect())
+    }
+
+    /// Adds the pairs of other runs.
+    pub fn merge(&mut self, other: &Coverage) {
+        self.0.extend(&other.0);
+    }
+
+    /// The pairs that have not occurred.
+    pub fn missing(&self) -> Vec<MissingPair> {
+        let mut all = BTreeSet::from([Event::SingleMember]);
+        all.extend(Bootstrap::ALL.iter().copied().map(Event::Bootstrap));
+        all.extend(Feature::ALL.iter().copied().map(Event::Feature));
+        all.extend(Mistake::ALL.iter().copied().map(Event::Mistake));
+        all.extend(Disaster::ALL.iter().copied().map(Event::Disaster));
+        all.extend(Fault::ALL.iter().copied().map(Event::Fault));
+        let Coverage(all) = Coverage::from_run(&all);
+        all.difference(&self.0).map(|&pair| MissingPair { pair, reason: reason(pair) }).collect()
+    }
+}
+
+fn reason(pair: (Event, Event)) -> Option<&'static str> {
+    let fits_single_member = match pair.1 {
+        Event::SingleMember => true,
+        Event::Bootstrap(bootstrap) => bootstrap.fits(1),
+        Event::Feature(feature) => feature.fits(1),
+        Event::Mistake(mistake) => mistake.fits(1),
+        Event::Disaster(disaster) => disaster.fits(1),
+        Event::Fault(fault) => fault.fits(1),
+    };
+    if pair.0 == Event::SingleMember && !fits_single_member {
+        return Some("it needs several members");
+    }
+    matches!(pair, (Event::Bootstrap(_), Event::Bootstrap(_))).then_some("a cluster begins only once")
+}
+
+impl fmt::Display for MissingPair {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (first, second) = self.pair;
+        write!(f, "{first:?} with {second:?}: {}", self.reason.unwrap_or("NO REASON"))
+    }
+}

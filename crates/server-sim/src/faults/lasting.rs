@@ -1,0 +1,134 @@
+//! Faults that come and go during the whole run, also during mistakes and disasters.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tenure_api::ApiError;
+use tenure_api::pb::etcdserverpb::{DeleteRangeRequest, PutRequest};
+use tenure_workload::Client;
+use tokio::time::sleep;
+
+use super::leader;
+use crate::bucket::Health;
+use crate::cluster::{Cluster, RETRY, error_of, put};
+use crate::coverage::Event;
+use crate::plan::Feature;
+use crate::server::Server;
+
+/// The key whose values are damaged. No other client reads it, except for the watchers of all keys.
+const FRAGILE_KEY: &str = "fragile";
+/// Large enough to be stored in a file.
+const FRAGILE_BYTES: usize = 1500;
+/// The size of a value file's footer, which begins with the offset of the end of the values.
+const FOOTER_BYTES: usize = 20;
+
+/// Sets wall clocks wrong by an hour to some weeks, and right again.
+pub(crate) async fn skew_clocks(cluster: Rc<Cluster>) {
+    let mut random = cluster.split_random();
+    while !cluster.is_over.get() {
+        cluster.pause(8000).await;
+        let leader = if random.percent(60) { leader(&cluster).await } else { None };
+        let server = leader.unwrap_or_else(|| cluster.servers[cluster.any_member()].clone());
+        let offset = Duration::from_hours(random.pick(&[1, 48, 8 * 24, 35 * 24]));
+        let is_ahead = random.percent(50);
+        tracing::info!("fault: the clock of {} is off by {offset:?}, ahead: {is_ahead}", server.name());
+        cluster.note(Event::Feature(Feature::WrongClocks));
+        if is_ahead {
+            server.machine.set_clock_ahead(offset);
+        } else {
+            server.machine.set_clock_behind(offset);
+        }
+        cluster.pause(8000).await;
+        if random.percent(80) {
+            tracing::info!("fault: the clock of {} is right", server.name());
+            server.machine.set_clock_ahead(Duration::ZERO);
+        }
+    }
+}
+
+/// Changes the health of the bucket, and deletes objects.
+pub(crate) async fn disturb_bucket(cluster: Rc<Cluster>) {
+    let mut random = cluster.split_random();
+    let mut kinds = vec![
+        (Feature::BucketDown, Health::Down),
+        (Feature::BucketFlaky, Health::Flaky),
+        (Feature::BucketTearing, Health::Tearing),
+        (Feature::DeletedObjects, Health::Good),
+    ];
+    kinds.retain(|&(feature, _)| cluster.plan.has(feature));
+    while !cluster.is_over.get() && !kinds.is_empty() {
+        cluster.pause(6000).await;
+        let _turn = cluster.bucket_turn.lock().await;
+        let (feature, health) = random.pick(&kinds);
+        cluster.note(Event::Feature(feature));
+        if feature == Feature::DeletedObjects {
+            cluster.bucket.delete_some(random.pick(&[2, 10, 100]));
+        }
+        cluster.bucket.set_health(health);
+        cluster.pause(12_000).await;
+        cluster.bucket.set_health(Health::Good);
+    }
+}
+
+/// Damages a value on some or all members. Later it follows the advice for lost values.
+pub(crate) async fn damage_values(cluster: Rc<Cluster>) {
+    let mut random = cluster.split_random();
+    while !cluster.is_over.get() {
+        // Random bytes do not compress, so they can be found in a file.
+        let value = Bytes::from(random.noise(FRAGILE_BYTES));
+        let request = PutRequest { value: value.clone(), ..put(FRAGILE_KEY, "") };
+        cluster
+            .insist(async |client: Client| client.in_time(client.kv().put(request.clone())).await.ok())
+            .await;
+
+        let mut intact = cluster.shuffled();
+        if random.percent(40) {
+            intact.truncate(1);
+        }
+        for _ in 0..random.between(5, 25) {
+            sleep(5 * RETRY).await;
+            intact.retain(|server| !damage(&cluster, server, &value));
+        }
+        discard_damaged_values(&cluster).await;
+    }
+}
+
+/// Changes a byte of a value in a server's files. Returns whether any file had the value.
+fn damage(cluster: &Cluster, server: &Server, value: &[u8]) -> bool {
+    let pattern = &value[FRAGILE_BYTES / 2..][..16];
+    let mut is_damaged = false;
+    for disk in server.machine.directories().values() {
+        for name in disk.names().iter().filter(|name| name.contains(".data")) {
+            let content = disk.content(name).unwrap_or_default();
+            // Damage in the dictionary, which follows the values, would cost the whole file.
+            let footer = content.last_chunk::<FOOTER_BYTES>().and_then(|footer| footer.first_chunk());
+            let values = footer.and_then(|end| content.get(..u32::from_le_bytes(*end) as usize));
+            if let Some(offset) =
+                values.unwrap_or_default().windows(pattern.len()).position(|window| window == pattern)
+            {
+                tracing::info!("fault: a value is damaged in {name} of {}", server.name());
+                cluster.note(Event::Feature(Feature::DamagedValues));
+                disk.flip(name, offset, 1);
+                is_damaged = true;
+            }
+        }
+    }
+    is_damaged
+}
+
+/// "Put or delete their keys, and compact."
+async fn discard_damaged_values(cluster: &Cluster) {
+    let discard = async |client: Client| {
+        let request = DeleteRangeRequest { key: FRAGILE_KEY.into(), ..DeleteRangeRequest::default() };
+        client.in_time(client.kv().delete_range(request)).await.ok()?;
+        // The event at the compact revision stays readable, and a watcher may ask for its old value.
+        let response = client.in_time(client.kv().put(put("compacted", ""))).await.ok()?;
+        match client.compact(response.header?.revision).await {
+            Ok(()) => Some(()),
+            Err(status) => (error_of(&status) == Some(ApiError::Compacted)).then_some(()),
+        }
+    };
+    cluster.insist(discard).await;
+    tracing::info!("operator: has discarded the damaged values");
+}

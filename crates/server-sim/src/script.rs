@@ -1,0 +1,145 @@
+//! The course of a run, from the bootstrap to the last checks.
+//!
+//! Disasters divide a run into epochs. No write may be lost within an epoch, so each has its own
+//! workload, whose history must be linearizable. The backup's writer, the lock holders and the
+//! lasting faults go on through the disasters.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use tenure_api::pb::etcdserverpb::DeleteRangeRequest;
+use tenure_workload::{Client, Load, Recorder, compare, read_everything, verdict_of};
+use tokio::task::{JoinHandle, spawn_local};
+
+use crate::backup::Backup;
+use crate::clients::{self, Clients};
+use crate::cluster::{Cluster, LIVENESS_BOUND, TOKEN_REUSE};
+use crate::coverage::Event;
+use crate::faults::{self, lasting};
+use crate::operator::{self, Recovery};
+use crate::plan::{Bootstrap, Feature, Step};
+
+pub(crate) async fn run(cluster: Rc<Cluster>) {
+    let plan = &cluster.plan;
+    let backup = cluster.uses(Feature::Backup).then(|| Backup::configure(&cluster));
+    let tasks = start_lasting_tasks(&cluster, backup.as_ref());
+    let recovery = Recovery::new(&cluster, backup.clone());
+
+    let mut epoch = Box::pin(bootstrap(&cluster, &recovery)).await;
+    for &step in &plan.steps {
+        faults::inject(&cluster, cluster.time_up_to(4000)).await;
+        match step {
+            Step::Mistake(mistake) => Box::pin(operator::make(&cluster, mistake)).await,
+            Step::Upgrade => operator::upgrade(&cluster).await,
+            Step::Disaster(disaster) => {
+                epoch.finish(&cluster).await;
+                Box::pin(recovery.recover_from(disaster)).await;
+                epoch = Epoch::after_disaster(&cluster).await;
+            }
+        }
+    }
+    faults::inject(&cluster, cluster.time_up_to(if plan.steps.is_empty() { 25_000 } else { 8000 })).await;
+    epoch.finish(&cluster).await;
+
+    cluster.is_over.set(true);
+    for task in tasks {
+        // A panic was reported where it happened.
+        let _ = cluster.report.within(LIVENESS_BOUND, "waiting-ends", "a client ends", task).await;
+    }
+    if let Some(backup) = backup {
+        Box::pin(backup.finish()).await;
+    }
+    clients::check_released(&cluster).await;
+    cluster.report.verdict(compare(&cluster.members()).await);
+}
+
+fn start_lasting_tasks(cluster: &Rc<Cluster>, backup: Option<&Rc<Backup>>) -> Vec<JoinHandle<()>> {
+    let mut tasks = Vec::new();
+    if let Some(backup) = backup {
+        tasks.push(spawn_local(backup.clone().run()));
+        tasks.push(spawn_local(lasting::disturb_bucket(cluster.clone())));
+    }
+    if cluster.uses(Feature::LockHolders) {
+        tasks.push(spawn_local(clients::hold_locks(cluster.clone())));
+    }
+    if cluster.plan.has(Feature::WrongClocks) {
+        tasks.push(spawn_local(lasting::skew_clocks(cluster.clone())));
+    }
+    if cluster.plan.has(Feature::DamagedValues) {
+        tasks.push(spawn_local(lasting::damage_values(cluster.clone())));
+    }
+    tasks
+}
+
+async fn bootstrap(cluster: &Rc<Cluster>, recovery: &Rc<Recovery>) -> Epoch {
+    let plan = &cluster.plan;
+    cluster.note(Event::Bootstrap(plan.bootstrap));
+    if plan.members == 1 {
+        cluster.note(Event::SingleMember);
+    }
+    if plan.has(Feature::DifferingSnapshots) {
+        cluster.note(Event::Feature(Feature::DifferingSnapshots));
+    }
+    if plan.bootstrap == Bootstrap::WithSecondCluster {
+        recovery.bootstrap_two_clusters().await;
+        return Epoch::after_disaster(cluster).await;
+    }
+    let epoch = Epoch::start(cluster, 1);
+    operator::bootstrap(cluster, plan.bootstrap).await;
+    epoch
+}
+
+/// The clients of one epoch.
+struct Epoch {
+    recorder: Arc<Recorder>,
+    load: Load,
+    clients: Clients,
+}
+
+impl Epoch {
+    fn start(cluster: &Rc<Cluster>, revision: i64) -> Epoch {
+        cluster.epoch.update(|epoch| epoch + 1);
+        cluster.is_epoch_over.set(false);
+        let recorder = Arc::new(Recorder::start());
+        let mut random = cluster.split_random();
+        let load = Load::start(
+            &recorder,
+            &cluster.members(),
+            cluster.plan.intensity,
+            &mut random,
+            &cluster.report.0,
+        );
+        Epoch { recorder, load, clients: clients::start(cluster, revision) }
+    }
+
+    /// Deletes the keys of earlier workloads, which begin with a digit.
+    async fn after_disaster(cluster: &Rc<Cluster>) -> Epoch {
+        let delete = async |client: Client| {
+            let request = DeleteRangeRequest { key: "0".into(), range_end: ":".into(), prev_kv: false };
+            client.in_time(client.kv().delete_range(request)).await.ok()?.header
+        };
+        let header = cluster
+            .report
+            .within(LIVENESS_BOUND, "service-resumes", "a delete", cluster.insist(delete))
+            .await;
+        // Serializable reads must not find the keys on any member.
+        cluster.settle().await;
+        Epoch::start(cluster, header.revision)
+    }
+
+    async fn finish(self, cluster: &Cluster) {
+        let report = &cluster.report;
+        cluster.settle().await;
+        // A panic was reported where it happened.
+        let _ =
+            report.within(LIVENESS_BOUND, "service-resumes", "the workload ends", self.load.finish()).await;
+        cluster.is_epoch_over.set(true);
+        let events = self.clients.finish(cluster).await;
+        // The administrator may just have ended all tokens.
+        tokio::time::sleep(TOKEN_REUSE).await;
+        report.verdict(read_everything(&self.recorder, &cluster.members()).await);
+        let operations = self.recorder.operations(|_| true);
+        report.verdict(verdict_of(&operations));
+        events.check(&operations, report);
+    }
+}
