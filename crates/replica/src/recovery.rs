@@ -321,7 +321,11 @@ pub fn recover<M: StateMachine, D: Disk>(
 }
 
 /// Whether a member will be able to execute the entry, as far as its header and the schemas tell.
-fn check_understood(entry: &Entry, release: &Release, level: FeatureLevel) -> Result<(), RecoveryError> {
+pub(crate) fn check_understood(
+    entry: &Entry,
+    release: &Release,
+    level: FeatureLevel,
+) -> Result<(), RecoveryError> {
     let Payload::Command(bytes) = &entry.payload else { return Ok(()) };
     command::decode_header(bytes, level).map_err(|why| NotUnderstood { id: entry.id, why })?;
     if let Some(ClusterCommand::RaiseLevel { level, schema, .. }) = command::of_cluster(bytes) {

@@ -10,7 +10,7 @@ use crate::checkpoint::worker::CheckpointWorker;
 use crate::feature_level::{FeatureLevel, Release};
 use crate::identity::first_after;
 use crate::machine::StateMachine;
-use crate::recovery::{RecoveryError, take_checkpoint};
+use crate::recovery::{RecoveryError, check_understood, take_checkpoint};
 use crate::state::State;
 
 /// A restore in progress, into the checkpoint directory of a member that has never run. Nothing is durable before it is finished.
@@ -44,15 +44,16 @@ impl<M: StateMachine, D: Disk> Restore<M, D> {
     pub fn load(self, snapshot: Snapshot) -> Result<Replay<M, D>, RecoveryError> {
         let Restore { mut checkpoints, mut state, .. } = self;
         let loaded = checkpoints.load_incoming(&mut state);
+        let release = Release::of::<M>(FeatureLevel(M::FEATURE_LEVEL));
         // This explains best why it does not load.
-        Release::of::<M>(FeatureLevel(M::FEATURE_LEVEL)).check(state.cluster.level, &state.cluster.schema)?;
+        release.check(state.cluster.level, &state.cluster.schema)?;
         loaded?;
         if state.applied_index != snapshot.last_included.index {
             return Err(RecoveryError::Mismatch(
                 "the checkpoint's last entry does not match its metadata".to_owned(),
             ));
         }
-        Ok(Replay { checkpoints, state, snapshot })
+        Ok(Replay { checkpoints, state, snapshot, release })
     }
 }
 
@@ -62,6 +63,7 @@ pub struct Replay<M, D: Disk> {
     state: State<M>,
     /// What a checkpoint of the state would stand for.
     snapshot: Snapshot,
+    release: Release,
 }
 
 impl<M: StateMachine, D: Disk> Replay<M, D> {
@@ -87,6 +89,7 @@ impl<M: StateMachine, D: Disk> Replay<M, D> {
 
     /// Applies the next entry.
     pub fn apply(&mut self, entry: Entry) -> Result<(), RecoveryError> {
+        check_understood(&entry, &self.release, FeatureLevel(M::FEATURE_LEVEL))?;
         let (id, time) = (entry.id, entry.time);
         let next =
             if let Payload::Configuration(next) = &entry.payload { Some((**next).clone()) } else { None };
@@ -109,10 +112,13 @@ impl<M: StateMachine, D: Disk> Replay<M, D> {
 
     /// Makes the state the first one of a cluster with these members.
     pub fn finish(self, configuration: Configuration) -> Result<(), RecoveryError> {
-        let Replay { mut checkpoints, mut state, snapshot } = self;
+        let Replay { mut checkpoints, mut state, snapshot, .. } = self;
         let last_included = first_after(snapshot.last_included);
         (state.applied_index, state.cluster) = (last_included.index, state.cluster.for_new_cluster());
         take_checkpoint(&mut checkpoints, Snapshot { last_included, configuration, ..snapshot }, state)
             .map(drop)
     }
 }
+
+#[cfg(test)]
+mod tests;
