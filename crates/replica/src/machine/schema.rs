@@ -10,6 +10,8 @@
 #[cfg(feature = "serde")]
 pub(crate) mod restrict;
 #[cfg(feature = "serde")]
+mod samples;
+#[cfg(feature = "serde")]
 pub(crate) mod trace;
 
 use std::num::NonZeroU32;

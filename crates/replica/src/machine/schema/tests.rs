@@ -122,6 +122,45 @@ fn types_that_hide_their_fields_are_copied_as_they_are() {
     assert_eq!(<(Open, Either)>::restrict(&bytes.clone().into(), &shape), Some(bytes.into()));
 }
 
+/// A string with a check: a date, or else a format for which the tracer has no sample.
+#[derive(Clone, Serialize, Deserialize, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
+#[serde(try_from = "String")]
+struct Checked<const IS_DATE: bool>(String);
+
+impl<const IS_DATE: bool> TryFrom<String> for Checked<IS_DATE> {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        let is_valid = if IS_DATE { text.ends_with('Z') } else { text.starts_with('#') };
+        if is_valid { Ok(Checked(text)) } else { Err("invalid") }
+    }
+}
+
+fn assert_incompatible<Old: Codec, New: Codec>(text: &str) {
+    let error = schema::<New>().check_extends(&schema::<Old>(), true).expect_err(text);
+    assert!(error.contains(text), "{error}");
+}
+
+#[test]
+fn map_values_are_traced_whatever_the_key_accepts() {
+    type Map<V> = BTreeMap<Checked<false>, V>;
+    assert_incompatible::<Map<v2::Job>, Map<v1::Job>>("`Command[].priority` was removed");
+}
+
+#[test]
+fn a_required_field_after_a_date_is_traced() {
+    release!(old { at: Checked<true> } {});
+    release!(new { at: Checked<true>, priority: u8 } {});
+    assert_incompatible::<old::Command, new::Command>("priority` is new: it needs #[serde(default)]");
+}
+
+#[test]
+fn an_alias_is_traced_without_a_sample_of_its_field() {
+    release!(old { color: Checked<false> } {});
+    release!(new { #[serde(default, alias = "color")] tint: Checked<false> } {});
+    assert_incompatible::<old::Command, new::Command>("tint` is new: it must not be another name");
+}
+
 #[test]
 fn schema_decoding_is_all_or_nothing() {
     let (schema, mut bytes) = (schema::<aliased::Command>(), Vec::new());

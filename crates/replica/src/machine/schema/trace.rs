@@ -1,18 +1,21 @@
 //! Finds the [`Shape`] of a type by running its `Deserialize` against a deserializer that asks instead of answering.
 //!
-//! Each run follows one path into the type and stops at its end, so few values have to be made up: the keys of maps and the leading elements
-//! of tuples. (`serde-reflection` needs a valid sample of every type with a check, such as a URL.) What cannot be reached stays unknown, as
-//! do untagged and flattened types.
+//! Each run follows one path into the type and stops at its end, so few values have to be made up:
+//! the leading elements of tuples, and the required fields of structs. (`serde-reflection` needs a
+//! valid sample of every type with a check.) Unreachable types stay unknown, as do untagged and
+//! flattened ones.
 
 use std::any::type_name;
 use std::fmt::Display;
+use std::mem::discriminant;
 
 use serde::de::value::{MapDeserializer, SeqDeserializer};
 use serde::de::{
-    self, DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, IntoDeserializer, VariantAccess,
-    Visitor,
+    self, DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, IntoDeserializer, MapAccess,
+    VariantAccess, Visitor,
 };
 
+use super::samples::Samples;
 use super::{MAX_DEPTH, Shape};
 
 /// Beyond about this many bytes of schema, types stay unknown. It must fit into the header of a checkpoint.
@@ -36,9 +39,19 @@ struct Tracer<'a> {
 }
 
 impl Tracer<'_> {
+    /// Runs the type's `Deserialize` along the path, until it accepts the samples or none is left.
+    fn ask(&self, question: Question<'_>) -> Option<Stop> {
+        let samples = Samples::default();
+        loop {
+            match (self.run)(Probe { goal: Goal::Reach(&self.path, question), samples: &samples }) {
+                Some(Stop::Failed) if samples.replace_last() => {}
+                stop => return stop,
+            }
+        }
+    }
+
     fn shape(&mut self) -> Shape {
-        let Some(Stop::Found { kind, rust_type, children }) = (self.run)(Probe::Reach(&self.path, None))
-        else {
+        let Some(Stop::Found { kind, rust_type, children }) = self.ask(Question::Kind) else {
             return Shape::default();
         };
         if let Some(above) = self.types.iter().rev().position(|other| other.is_some() && *other == rust_type)
@@ -74,17 +87,21 @@ impl Tracer<'_> {
 
     /// Offers a struct some of its fields, and sees what it complains about.
     fn examine(&self, fields: &mut [Shape]) {
-        let offer = |offered: &[usize]| (self.run)(Probe::Reach(&self.path, Some(offered)));
         let mut required = Vec::new();
-        while let Some(Stop::Missing(name)) = offer(&required)
+        while let Some(Stop::Missing(name)) = self.ask(Question::Missing(&required))
             && let Some(at) = fields.iter().position(|field| field.name == name && !field.is_required)
         {
             fields[at].is_required = true;
             required.push(at);
         }
         // Serde lists the names of one field side by side.
+        let identify = |at| match self.ask(Question::Identity(at)) {
+            Some(Stop::Identity(identity)) => Some(identity),
+            _ => None,
+        };
+        let identities: Vec<_> = (0..fields.len()).map(identify).collect();
         for at in 1..fields.len() {
-            if matches!(offer(&[at - 1, at]), Some(Stop::Duplicate)) {
+            if identities[at].is_some() && identities[at] == identities[at - 1] {
                 (fields[at - 1].has_alias, fields[at].has_alias) = (true, true);
             }
         }
@@ -102,7 +119,8 @@ enum Stop {
         children: Vec<String>,
     },
     Missing(&'static str),
-    Duplicate,
+    /// A text that is equal for all names of one field.
+    Identity(String),
     Failed,
 }
 
@@ -114,18 +132,30 @@ impl de::Error for Stop {
     fn missing_field(field: &'static str) -> Stop {
         Stop::Missing(field)
     }
-
-    fn duplicate_field(_: &'static str) -> Stop {
-        Stop::Duplicate
-    }
 }
 
 #[derive(Clone, Copy)]
-enum Probe<'a> {
-    /// Follows a path. At its end it reports the type, or offers a struct samples of these fields.
-    Reach(&'a [usize], Option<&'a [usize]>),
+struct Probe<'a> {
+    goal: Goal<'a>,
+    samples: &'a Samples,
+}
+
+#[derive(Clone, Copy)]
+enum Goal<'a> {
+    /// Follows a path, and asks a question at its end.
+    Reach(&'a [usize], Question<'a>),
     /// Makes up a value, at this depth.
     Sample(usize),
+}
+
+#[derive(Clone, Copy)]
+enum Question<'a> {
+    /// The kind of the type, and its children.
+    Kind,
+    /// The first field that a struct misses if it is offered samples of these fields.
+    Missing(&'a [usize]),
+    /// The field of a struct that the name at this position stands for.
+    Identity(usize),
 }
 
 impl<'a> Probe<'a> {
@@ -136,18 +166,21 @@ impl<'a> Probe<'a> {
         rust_type: Option<&'static str>,
         children: impl IntoIterator<Item = T>,
     ) -> Result<(Option<usize>, impl Fn(usize) -> Probe<'a>), Stop> {
-        let (next, sample) = match self {
-            Probe::Reach([], _) => {
+        let (next, sample) = match self.goal {
+            Goal::Reach([], _) => {
                 let children = children.into_iter().map(|child| child.to_string()).collect();
                 return Err(Stop::Found { kind, rust_type, children });
             }
-            Probe::Reach([next, rest @ ..], offered) => {
-                (Some((*next, Probe::Reach(rest, offered))), Probe::Sample(0))
+            Goal::Reach([next, rest @ ..], question) => {
+                (Some((*next, Goal::Reach(rest, question))), Goal::Sample(0))
             }
-            Probe::Sample(MAX_DEPTH) => return Err(Stop::Failed),
-            Probe::Sample(depth) => (None, Probe::Sample(depth + 1)),
+            Goal::Sample(MAX_DEPTH) => return Err(Stop::Failed),
+            Goal::Sample(depth) => (None, Goal::Sample(depth + 1)),
         };
-        let probe = move |at| next.filter(|&(next, _)| next == at).map_or(sample, |(_, probe)| probe);
+        let probe = move |at| match next {
+            Some((next, goal)) if next == at => Probe { goal, ..self },
+            _ => Probe { goal: sample, ..self },
+        };
         Ok((next.map(|(next, _)| next), probe))
     }
 
@@ -167,11 +200,15 @@ impl<'a> Probe<'a> {
         names: Names,
         visitor: V,
     ) -> Result<V::Value, Stop> {
-        let entries: Vec<_> = if let Probe::Reach([], Some(offered)) = self {
-            offered.iter().map(|&at| (names[at], Probe::Sample(0))).collect()
-        } else {
-            let (next, probe) = self.enter("struct", rust_type, names)?;
-            next.map_or(0..names.len(), |at| at..at + 1).map(|at| (names[at], probe(at))).collect()
+        let entries: Vec<_> = match self.goal {
+            Goal::Reach([], Question::Identity(at)) => return visitor.visit_map(FieldName(names[at])),
+            Goal::Reach([], Question::Missing(offered)) => {
+                offered.iter().map(|&at| (names[at], Probe { goal: Goal::Sample(0), ..self })).collect()
+            }
+            Goal::Reach(..) | Goal::Sample(_) => {
+                let (next, probe) = self.enter("struct", rust_type, names)?;
+                next.map_or(0..names.len(), |at| at..at + 1).map(|at| (names[at], probe(at))).collect()
+            }
         };
         visitor.visit_map(MapDeserializer::new(entries.into_iter()))
     }
@@ -216,11 +253,20 @@ impl<'de> Deserializer<'de> for Probe<'_> {
         deserialize_f32 "f32" visit_f32(1.0);
         deserialize_f64 "f64" visit_f64(1.0);
         deserialize_char "char" visit_char('1');
-        deserialize_str "string" visit_str("1");
-        deserialize_string "string" visit_str("1");
         // As long as a UUID, which is a common key.
         deserialize_bytes "bytes" visit_bytes(&[1; 16]);
         deserialize_byte_buf "bytes" visit_bytes(&[1; 16]);
+    }
+
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Stop> {
+        let value = visitor.visit_str(self.samples.next_text());
+        // An old member with a date or a URL here could not read every string of a new one.
+        let kind = if value.is_ok() { "string" } else { "formatted string" };
+        self.enter(kind, None, 0..0).and(value)
+    }
+
+    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Stop> {
+        self.deserialize_str(visitor)
     }
 
     fn deserialize_unit_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, Stop> {
@@ -250,7 +296,7 @@ impl<'de> Deserializer<'de> for Probe<'_> {
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Stop> {
         // A struct with a flattened field asks for a map too, and then for identifiers, whose kind is unknown.
         let (next, probe) = self.enter("map", Some(type_name::<V::Value>()), ["key", ""])?;
-        visitor.visit_map(MapDeserializer::new(next.into_iter().map(|_| (probe(0), probe(1)))))
+        visitor.visit_map(MapEntry { key: next.map(|_| probe(0)), value: probe(1) })
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value, Stop> {
@@ -288,6 +334,55 @@ impl<'de> Deserializer<'de> for Probe<'_> {
 
     fn is_human_readable(&self) -> bool {
         false
+    }
+}
+
+/// A map with at most one entry.
+struct MapEntry<'a> {
+    key: Option<Probe<'a>>,
+    value: Probe<'a>,
+}
+
+impl<'de> MapAccess<'de> for MapEntry<'_> {
+    type Error = Stop;
+
+    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Stop> {
+        self.key.take().map(|key| seed.deserialize(key)).transpose()
+    }
+
+    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Stop> {
+        seed.deserialize(self.value)
+    }
+
+    /// Maps ask for both halves at once, so the value is reached without a sample of the key.
+    fn next_entry_seed<K: DeserializeSeed<'de>, V: DeserializeSeed<'de>>(
+        &mut self,
+        key: K,
+        value: V,
+    ) -> Result<Option<(K::Value, V::Value)>, Stop> {
+        // The run ends in the half that is on the path.
+        match self.value.goal {
+            Goal::Reach(..) => self.next_value_seed(value).map(|_| None),
+            Goal::Sample(_) => self.next_key_seed(key).map(|_| None),
+        }
+    }
+}
+
+/// A struct that ends after the name of one field.
+struct FieldName(&'static str);
+
+impl<'de> MapAccess<'de> for FieldName {
+    type Error = Stop;
+
+    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Stop> {
+        let field = seed.deserialize(IntoDeserializer::<Stop>::into_deserializer(self.0))?;
+        // Derived code parses a name into a small enum. Handwritten code may keep the string.
+        let is_enum = size_of::<K::Value>() <= 2;
+        Err(Stop::Identity(if is_enum { format!("{:?}", discriminant(&field)) } else { self.0.to_owned() }))
+    }
+
+    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, _: V) -> Result<V::Value, Stop> {
+        Err(Stop::Failed)
     }
 }
 
