@@ -7,6 +7,7 @@ mod faulty_machines;
 mod groups;
 mod membership;
 mod proposals;
+mod serde_types;
 mod storage;
 mod tasks;
 mod upgrades;

@@ -41,7 +41,7 @@ impl StateMachine for Stored {
     }
 
     fn save(&self, out: &mut SnapshotWriter<'_>) -> io::Result<()> {
-        save_with_serde(&*self.0.stored.lock().unwrap(), out)
+        save_with_serde::<(u64, u64)>(&*self.0.stored.lock().unwrap(), out)
     }
 
     fn load(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()> {
@@ -121,7 +121,7 @@ impl StateMachine for Journal {
     }
 
     fn save(&self, out: &mut SnapshotWriter<'_>) -> io::Result<()> {
-        save_with_serde(&self.lines, out)
+        save_with_serde::<Vec<String>>(&self.lines, out)
     }
 
     fn load(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()> {
@@ -140,7 +140,7 @@ impl Incremental for Journal {
 
     fn save_changes(&self, since: u128, out: &mut SnapshotWriter<'_>) -> io::Result<()> {
         self.increments.fetch_add(1, SeqCst);
-        save_with_serde(&(since as u64, &self.lines[since as usize..]), out)
+        save_with_serde::<(u64, Vec<String>)>(&(since as u64, &self.lines[since as usize..]), out)
     }
 
     fn load_changes(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()> {

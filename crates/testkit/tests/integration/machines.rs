@@ -251,7 +251,10 @@ impl<const FORKS: bool> Incremental for Journal<FORKS> {
     }
 
     fn save_changes(&self, since: u128, out: &mut SnapshotWriter<'_>) -> io::Result<()> {
-        save_with_serde(&(self.values.range(since as u64 + 1..).collect::<Vec<_>>(), self.expires_us), out)
+        save_with_serde::<(Vec<(u64, u64)>, Option<u64>)>(
+            &(self.values.range(since as u64 + 1..).collect::<Vec<_>>(), self.expires_us),
+            out,
+        )
     }
 
     fn load_changes(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()> {
@@ -306,7 +309,7 @@ impl StateMachine for Ledger {
     }
 
     fn save(&self, out: &mut SnapshotWriter<'_>) -> io::Result<()> {
-        save_with_serde(&self.len, out)
+        save_with_serde::<u64>(&self.len, out)
     }
 
     fn load(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()> {

@@ -4,10 +4,9 @@ use std::io::{self, Write};
 
 use rmp::decode::{read_array_len, read_map_len, read_str_from_slice};
 use rmp::encode::{write_array_len, write_map_len};
-use serde::Deserialize;
-use serde::de::IgnoredAny;
 
 use super::Shape;
+use crate::machine::msgpack::skip;
 
 /// Copies a value without the fields that `older` lacks, and passes each of those, with its name, to `on_dropped`. It fails at a variant
 /// that `older` lacks.
@@ -104,13 +103,4 @@ impl<'a> Copier<'a, '_> {
         }
         Ok(())
     }
-}
-
-/// Takes one value from the front.
-fn skip<'a>(input: &mut &'a [u8]) -> io::Result<&'a [u8]> {
-    let start = *input;
-    let mut deserializer = rmp_serde::Deserializer::new(&mut *input);
-    deserializer.set_max_depth(u16::MAX.into());
-    IgnoredAny::deserialize(&mut deserializer).map_err(io::Error::other)?;
-    Ok(&start[..start.len() - input.len()])
 }

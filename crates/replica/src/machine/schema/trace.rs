@@ -333,7 +333,7 @@ impl<'de> Deserializer<'de> for Probe<'_> {
     }
 
     fn is_human_readable(&self) -> bool {
-        false
+        true
     }
 }
 

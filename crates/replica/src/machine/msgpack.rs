@@ -1,0 +1,74 @@
+//! The format of serde types: MessagePack with the names of fields and variants.
+//!
+//! Addresses, UUIDs and the like have their human-readable form. Serde reads tagged, untagged and
+//! flattened types through a buffer that always asks for that form, whatever the format says.
+
+mod lost_fields;
+
+use std::fmt::Display;
+use std::io;
+
+use rmp_serde::decode::Error;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::{Deserialize, Serialize};
+
+/// The maximum nesting of a command, which may come from the network.
+pub(super) const COMMAND_DEPTH: usize = 128;
+/// The maximum nesting of a snapshot or an output: as much as the library allows.
+pub(super) const MAX_DEPTH: usize = u16::MAX as usize;
+
+/// Appends a value to `out`.
+pub(super) fn write(value: &impl Serialize, out: &mut Vec<u8>) -> io::Result<()> {
+    let mut serializer = rmp_serde::Serializer::new(out).with_struct_map().with_human_readable();
+    value.serialize(&mut serializer).map_err(io::Error::other)
+}
+
+/// Reads a value that fills all of `bytes`, and ignores unknown fields. An error names the path.
+pub(super) fn read<T: DeserializeOwned>(bytes: &[u8], max_depth: usize) -> io::Result<T> {
+    let deserializer = || {
+        let mut deserializer = rmp_serde::Deserializer::from_read_ref(bytes).with_human_readable();
+        deserializer.set_max_depth(max_depth);
+        deserializer
+    };
+    let mut input = deserializer();
+    let value = T::deserialize(&mut input).map_err(|error| {
+        // Tracking the path allocates for every field, so only a second attempt does that.
+        match serde_path_to_error::deserialize::<_, T>(&mut deserializer()) {
+            Err(tracked) if tracked.path().iter().len() > 0 => {
+                invalid::<T>(&format_args!("at `{}`: {error}", tracked.path()))
+            }
+            _ => invalid::<T>(&error),
+        }
+    })?;
+    match bool::deserialize(&mut input) {
+        Err(Error::InvalidMarkerRead(_)) => Ok(value),
+        _ => Err(invalid::<T>(&"bytes are left over")),
+    }
+}
+
+/// Like [`read`], but fails if `T` ignores a field.
+pub(super) fn read_all_fields<T: Serialize + DeserializeOwned>(
+    bytes: &[u8],
+    max_depth: usize,
+) -> io::Result<T> {
+    let value = read(bytes, max_depth)?;
+    let mut rewritten = Vec::with_capacity(bytes.len());
+    write(&value, &mut rewritten)?;
+    match lost_fields::find(bytes, &rewritten)? {
+        None => Ok(value),
+        Some(path) => Err(invalid::<T>(&format_args!("unknown field `{path}`, whose value would be lost"))),
+    }
+}
+
+/// Takes one value from the front.
+pub(super) fn skip<'a>(input: &mut &'a [u8]) -> io::Result<&'a [u8]> {
+    let start = *input;
+    let mut deserializer = rmp_serde::Deserializer::new(&mut *input);
+    deserializer.set_max_depth(MAX_DEPTH);
+    IgnoredAny::deserialize(&mut deserializer).map_err(io::Error::other)?;
+    Ok(&start[..start.len() - input.len()])
+}
+
+fn invalid<T>(why: &dyn Display) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("not a {}: {why}", std::any::type_name::<T>()))
+}

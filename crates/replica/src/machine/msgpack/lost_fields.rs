@@ -1,0 +1,146 @@
+//! Finds the fields that a type has ignored, by comparing its input with its own encoding.
+//!
+//! A deserializer cannot observe that: serde buffers tagged, untagged and flattened types, and
+//! discards their unknown fields later. Hash tables change their order, so the comparison counts
+//! the occurrences of each path. Values are not compared, since a type may normalize them.
+
+use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::{fmt, io};
+
+use rmp::Marker;
+use rmp::decode::{read_array_len, read_map_len, read_str_from_slice};
+
+use super::skip;
+
+/// The path of the first field of `original` that `rewritten` lacks.
+pub(super) fn find(original: &[u8], rewritten: &[u8]) -> io::Result<Option<String>> {
+    if original == rewritten {
+        return Ok(None);
+    }
+    let mut kept = sorted_hashes(rewritten, |_| true)?.into_iter().peekable();
+    let mut lost = BTreeSet::new();
+    for hash in sorted_hashes(original, has_data)? {
+        while kept.next_if(|&other| other < hash).is_some() {}
+        if kept.next_if_eq(&hash).is_none() {
+            lost.insert(hash);
+        }
+    }
+    let mut first = None;
+    if !lost.is_empty() {
+        walk(&mut &*original, &Path::default(), &mut |path, _| {
+            if first.is_none() && lost.contains(&path.hash) {
+                first = Some(path.to_string());
+            }
+        })?;
+    }
+    Ok(first)
+}
+
+/// A release may begin to skip `None` and empty collections, which loses nothing.
+fn has_data(value: Marker) -> bool {
+    !matches!(value, Marker::Null | Marker::FixArray(0) | Marker::FixMap(0))
+}
+
+fn sorted_hashes(mut bytes: &[u8], is_counted: fn(Marker) -> bool) -> io::Result<Vec<u64>> {
+    let mut hashes = Vec::new();
+    walk(&mut bytes, &Path::default(), &mut |path, value| {
+        if is_counted(value) {
+            hashes.push(path.hash);
+        }
+    })?;
+    hashes.sort_unstable();
+    Ok(hashes)
+}
+
+/// Takes one value from the front, and visits every map entry with a string key in that value.
+fn walk(input: &mut &[u8], path: &Path<'_>, visit: &mut dyn FnMut(&Path<'_>, Marker)) -> io::Result<()> {
+    match peek(input)? {
+        Marker::FixArray(_) | Marker::Array16 | Marker::Array32 => {
+            let element = path.child(None);
+            for _ in 0..read_array_len(input).map_err(io::Error::other)? {
+                walk(input, &element, visit)?;
+            }
+        }
+        Marker::FixMap(_) | Marker::Map16 | Marker::Map32 => {
+            for _ in 0..read_map_len(input).map_err(io::Error::other)? {
+                let entry = path.child(read_str_from_slice(*input).ok().map(|(name, _)| name));
+                // A compound key has fields too.
+                walk(input, &entry, visit)?;
+                if entry.name.is_some() {
+                    visit(&entry, peek(input)?);
+                }
+                walk(input, &entry, visit)?;
+            }
+        }
+        _ => {
+            skip(input)?;
+        }
+    }
+    Ok(())
+}
+
+fn peek(input: &[u8]) -> io::Result<Marker> {
+    Ok(Marker::from_u8(*input.first().ok_or(io::ErrorKind::UnexpectedEof)?))
+}
+
+/// The place of a value. All elements of a collection share one, unless their keys are strings.
+#[derive(Default)]
+struct Path<'a> {
+    parent: Option<&'a Path<'a>>,
+    name: Option<&'a str>,
+    hash: u64,
+}
+
+impl<'a> Path<'a> {
+    fn child(&'a self, name: Option<&'a str>) -> Path<'a> {
+        let mut hasher = DefaultHasher::new();
+        (self.hash, name).hash(&mut hasher);
+        Path { parent: Some(self), name, hash: hasher.finish() }
+    }
+}
+
+impl fmt::Display for Path<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.parent, self.name) {
+            (None, _) => Ok(()),
+            (Some(Path { parent: None, .. }), Some(name)) => f.write_str(name),
+            (Some(parent), Some(name)) => write!(f, "{parent}.{name}"),
+            (Some(parent), None) => write!(f, "{parent}[]"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use serde::Serialize;
+
+    fn lost(original: &impl Serialize, rewritten: &impl Serialize) -> Option<String> {
+        super::find(&rmp_serde::to_vec(original).unwrap(), &rmp_serde::to_vec(rewritten).unwrap()).unwrap()
+    }
+
+    fn field<T>(name: &str, value: T) -> BTreeMap<&str, T> {
+        [(name, value)].into()
+    }
+
+    #[test]
+    fn another_order_new_fields_and_skipped_empty_fields_are_no_loss() {
+        let original = (field("a", 1), field("b", 2), field("c", ()));
+        assert_eq!(lost(&original, &[field("d", 0), field("b", 2), field("a", 1)]), None);
+    }
+
+    #[test]
+    fn a_field_is_missed_though_another_element_still_has_its_name() {
+        let rewritten = [field("a", 1), field("b", 0)];
+        assert_eq!(lost(&[field("a", 1), field("a", 1)], &rewritten).unwrap(), "[].a");
+    }
+
+    #[test]
+    fn fields_are_compared_in_and_behind_compound_keys() {
+        let map = |key, value| BTreeMap::from([(field(key, 1), field(value, 2))]);
+        assert_eq!(lost(&map("a", "b"), &map("c", "b")).unwrap(), "[].a");
+        assert_eq!(lost(&map("a", "b"), &map("a", "c")).unwrap(), "[].b");
+    }
+}
