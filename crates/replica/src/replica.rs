@@ -27,7 +27,7 @@ mod start;
 mod status;
 mod timers;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::marker::PhantomData;
 
 use tenure_raft::{
@@ -95,6 +95,8 @@ pub struct Replica<M: StateMachine> {
     checked_level: u8,
     /// Writes that wait until the cluster's level is known.
     early_writes: VecDeque<RequestId>,
+    /// See [`Replica::take_failure_reason`].
+    failure_reasons: BTreeMap<RequestId, String>,
     /// The last term in which it proposed the state machine's `leader_command`.
     leader_command_in: Term,
     log: LogQueue,
@@ -181,6 +183,7 @@ impl<M: StateMachine> Replica<M> {
             release: Release::of::<M>(options.feature_level),
             checked_level: 0,
             early_writes: VecDeque::new(),
+            failure_reasons: BTreeMap::new(),
             identity,
             options,
             node,
@@ -434,7 +437,7 @@ impl<M: StateMachine> Replica<M> {
         let is_allowed = self.knows_level() && !self.is_settling();
         let command = is_allowed
             .then(|| command::encode::<M>(self.own_proposal(), command, Conditions::default()))??;
-        let command = self.fit_to_level(command)?;
+        let command = self.fit_to_level(command).ok()?;
         self.node.propose(self.now, command).ok()
     }
 

@@ -11,14 +11,32 @@ use tenure_replica::{Failure, IdentityError, RecoveryError};
 use tenure_wal::WalError;
 
 /// Why a proposal failed, or has an unknown outcome.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ProposeError {
     /// The command was not applied, and never will be. It is safe to propose it again.
     #[error("not executed: {0}")]
     NotExecuted(Failure),
+    /// The command was not applied because of its content. A retry fails too, at least until the
+    /// feature level rises.
+    #[error("not executed: {failure}: {reason}")]
+    Rejected {
+        /// [`Failure::Unsupported`] or [`Failure::Undecodable`].
+        failure: Failure,
+        /// The details, with the path of the field or variant.
+        reason: String,
+    },
     /// The command may have been applied, or may be applied later. Proposing it again may apply it twice.
     #[error("outcome unknown: {0}")]
     Unknown(Failure),
+}
+
+impl ProposeError {
+    /// The cause, without its details.
+    pub fn failure(&self) -> Failure {
+        match *self {
+            Self::NotExecuted(failure) | Self::Rejected { failure, .. } | Self::Unknown(failure) => failure,
+        }
+    }
 }
 
 impl From<Failure> for ProposeError {

@@ -69,7 +69,7 @@ impl<M: StateMachine> Leader<M> {
     ///
     /// Those of [`Member::propose`], with [`Failure::LeaderChanged`](crate::Failure::LeaderChanged) once the term is over.
     pub async fn propose(&self, command: M::Command) -> Result<M::Output, ProposeError> {
-        Ok(self.member.propose_if(command, Conditions { term: Some(Term(self.term)), session: None }).await?)
+        self.member.propose_if(command, Conditions { term: Some(Term(self.term)), session: None }).await
     }
 }
 

@@ -71,6 +71,7 @@ impl<M: StateMachine> Member<M> {
     /// match member.propose(5).await {
     ///     Ok(sum) => println!("the sum is {sum}"),
     ///     Err(ProposeError::NotExecuted(why)) => println!("it is safe to try again: {why}"),
+    ///     Err(ProposeError::Rejected { reason, .. }) => println!("a bad command: {reason}"),
     ///     Err(ProposeError::Unknown(why)) => println!("5 may have been added: {why}"),
     /// }
     /// # }
@@ -81,7 +82,7 @@ impl<M: StateMachine> Member<M> {
     /// [`ProposeError`] says whether the command may have been applied. Without a quorum it fails after the
     /// [request timeout](field@crate::Options::request_timeout).
     pub async fn propose(&self, command: M::Command) -> Result<M::Output, ProposeError> {
-        Ok(self.propose_guarded(command, None).await?)
+        self.request(|reply| Request::Propose(command, Proposer { reply, guard: None })).await?
     }
 
     /// Like [`Self::propose`], for admission control: `guard`, such as a semaphore's permit, is dropped when the proposal has ended,
@@ -92,14 +93,15 @@ impl<M: StateMachine> Member<M> {
         command: M::Command,
         guard: Option<Box<dyn Send>>,
     ) -> Result<M::Output, Failure> {
-        self.request(|reply| Request::Propose(command, Proposer { reply, guard })).await?
+        let outcome = self.request(|reply| Request::Propose(command, Proposer { reply, guard })).await?;
+        outcome.map_err(|error| error.failure())
     }
 
     pub(crate) async fn propose_if(
         &self,
         command: M::Command,
         conditions: Conditions,
-    ) -> Result<M::Output, Failure> {
+    ) -> Result<M::Output, ProposeError> {
         self.request(|reply| Request::ProposeIf(command, Box::new(conditions), reply)).await?
     }
 

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use tenure_replica::{Conditions, Failure, SessionId, StateMachine};
 
+use crate::error::ProposeError;
 use crate::member::Member;
 
 /// The pause before a request is repeated.
 const BACKOFF: Duration = Duration::from_millis(20);
 
 /// Why a command in a session failed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SessionError {
     /// The session has expired, or has gone on to a later sequence number. An earlier attempt may have been applied.
@@ -19,6 +20,14 @@ pub enum SessionError {
     /// The command was applied, once, but its output is not available: another release stored it, and this one cannot decode that.
     #[error("the command was applied, but its stored output cannot be decoded")]
     OutputLost,
+    /// This attempt was not applied because of its content: see [`ProposeError::Rejected`].
+    #[error("rejected: {failure}: {reason}")]
+    Rejected {
+        /// [`Failure::Unsupported`] or [`Failure::Undecodable`].
+        failure: Failure,
+        /// The details, with the path of the field or variant.
+        reason: String,
+    },
     /// Retrying on this member would not help now. The command may be retried with the same session and sequence number, on any member.
     #[error(transparent)]
     Failed(Failure),
@@ -65,11 +74,21 @@ impl<M: StateMachine<Command: Clone>> Member<M> {
             assert!(M::CAPABILITIES.has_sessions(), "StateMachine::CAPABILITIES needs `with_sessions()`");
         }
         let conditions = Conditions { session: Some((session, sequence)), term: None };
-        retry(move || self.propose_if(command.clone(), conditions)).await.map_err(|failure| match failure {
-            Failure::SessionExpired => SessionError::Expired,
-            Failure::OutputLost => SessionError::OutputLost,
-            failure => SessionError::Failed(failure),
-        })
+        loop {
+            let failure = match self.propose_if(command.clone(), conditions).await {
+                Ok(output) => return Ok(output),
+                Err(ProposeError::Rejected { failure, reason }) => {
+                    return Err(SessionError::Rejected { failure, reason });
+                }
+                Err(error) => error.failure(),
+            };
+            match failure {
+                Failure::SessionExpired => return Err(SessionError::Expired),
+                Failure::OutputLost => return Err(SessionError::OutputLost),
+                failure if is_transient(failure) => tokio::time::sleep(BACKOFF).await,
+                failure => return Err(SessionError::Failed(failure)),
+            }
+        }
     }
 }
 
@@ -78,14 +97,19 @@ pub(crate) async fn retry<T, F>(mut request: impl FnMut() -> F) -> Result<T, Fai
 where
     F: Future<Output = Result<T, Failure>>,
 {
-    use Failure::{LeaderChanged, NoLeader, NotCaughtUp, TimedOut, TimedOutLeaderFailed, TooManyRequests};
     loop {
         match request().await {
-            Err(
-                NoLeader | LeaderChanged | NotCaughtUp | TooManyRequests | TimedOut | TimedOutLeaderFailed,
-            ) => {}
+            Err(failure) if is_transient(failure) => {}
             outcome => return outcome,
         }
         tokio::time::sleep(BACKOFF).await;
     }
+}
+
+fn is_transient(failure: Failure) -> bool {
+    use Failure::{LeaderChanged, NoLeader, NotCaughtUp, TimedOut, TimedOutLeaderFailed, TooManyRequests};
+    matches!(
+        failure,
+        NoLeader | LeaderChanged | NotCaughtUp | TooManyRequests | TimedOut | TimedOutLeaderFailed
+    )
 }

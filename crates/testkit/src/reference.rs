@@ -171,7 +171,7 @@ impl<'a, M: Testable> Reference<'a, M> {
         let command = machine.on_timer(self.state.machine().next_timer().and(machine.next_timer())?)?;
         let mut bytes = Vec::new();
         command.encode(&mut bytes).ok()?;
-        let fits = N::Command::restrict(&bytes.into(), &M::Command::shape()).is_some();
+        let fits = N::Command::restrict(&bytes.into(), &M::Command::shape()).is_ok();
         (!fits || command.feature_level() > M::FEATURE_LEVEL).then_some(command)
     }
 

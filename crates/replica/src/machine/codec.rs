@@ -36,9 +36,9 @@ pub trait Codec: Sized {
         Shape::default()
     }
 
-    /// The same encoded value for a release with an older shape. None if something would be lost.
+    /// The same encoded value for a release with an older shape. An error names the path.
     #[doc(hidden)]
-    fn restrict(bytes: &Bytes, _older: &Shape) -> Option<Bytes> {
-        Some(bytes.clone())
+    fn restrict(bytes: &Bytes, _older: &Shape) -> io::Result<Bytes> {
+        Ok(bytes.clone())
     }
 }

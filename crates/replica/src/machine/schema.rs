@@ -96,6 +96,16 @@ impl Shape {
         self.children.iter().find(|child| child.name == name)
     }
 
+    /// The path of a child, given the path of this shape.
+    fn child_path(&self, path: &str, name: &str) -> String {
+        match &*self.kind {
+            "option" => path.to_owned(),
+            "sequence" | "map" => format!("{path}[{name}]"),
+            "enum" => format!("{path}::{name}"),
+            _ => format!("{path}.{name}"),
+        }
+    }
+
     fn check_extends(&self, older: &Shape, path: &str, is_higher_level: bool) -> Result<(), String> {
         if !self.is_known() || !older.is_known() {
             return Ok(());
@@ -106,12 +116,7 @@ impl Shape {
                 older.kind, self.kind
             ));
         }
-        let path_of = |child: &Shape| match &*self.kind {
-            "option" => path.to_owned(),
-            "sequence" | "map" => format!("{path}[{}]", child.name),
-            "enum" => format!("{path}::{}", child.name),
-            _ => format!("{path}.{}", child.name),
-        };
+        let path_of = |child: &Shape| self.child_path(path, &child.name);
         for old in &older.children {
             let path = path_of(old);
             let own = self

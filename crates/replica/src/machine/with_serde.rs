@@ -2,6 +2,7 @@
 //!
 //! Serde can write values that it cannot read, so every snapshot is loaded before it is written.
 
+use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 
 use bytes::Bytes;
@@ -11,7 +12,7 @@ use serde::de::DeserializeOwned;
 use super::codec::Codec;
 use super::msgpack::{self, COMMAND_DEPTH, MAX_DEPTH};
 use super::schema::Shape;
-use super::schema::restrict::restrict;
+use super::schema::restrict::{Finding, restrict};
 use super::schema::trace::shape_of;
 use super::snapshot::SnapshotWriter;
 
@@ -32,18 +33,38 @@ impl<T: Serialize + DeserializeOwned> Codec for T {
         shape_of::<T>()
     }
 
-    fn restrict(bytes: &Bytes, older: &Shape) -> Option<Bytes> {
-        fn split<'a>(bytes: &'a [u8], older: &Shape) -> Option<(Bytes, Vec<&'a [u8]>)> {
-            let (mut kept, mut dropped) = (Vec::new(), Vec::new());
-            restrict(bytes, older, &mut kept, &mut |field| dropped.push(field)).ok()?;
-            // A hash map has another order each time.
-            dropped.sort_unstable();
-            Some((kept.into(), dropped))
+    fn restrict(bytes: &Bytes, older: &Shape) -> io::Result<Bytes> {
+        let split = Split::new(bytes, older)?;
+        // Nothing is lost if the dropped fields get the same values back as their defaults.
+        let mut rewritten = Vec::new();
+        msgpack::read::<T>(&split.kept, COMMAND_DEPTH)?.encode(&mut rewritten)?;
+        let defaults = Split::new(&rewritten, older)?.dropped;
+        let mut fields = split.dropped.keys().chain(defaults.keys());
+        if let Some((path, _)) = fields.find(|field| split.dropped.get(field) != defaults.get(field)) {
+            return Err(io::Error::other(format!("`{path}` is new, and differs from its default")));
         }
-        // Nothing is lost if the dropped fields have the values that they get when they are missing.
-        let ((kept, dropped), mut again) = (split(bytes, older)?, Vec::new());
-        T::decode(&kept).and_then(|value| value.encode(&mut again)).ok()?;
-        (split(&again, older)?.1 == dropped).then_some(kept)
+        Ok(split.kept.into())
+    }
+}
+
+/// A command, divided by the shape of an older release.
+#[derive(Default)]
+struct Split<'a> {
+    /// The command without its new fields.
+    kept: Vec<u8>,
+    /// The number of new fields with each path and value. Their order in a hash map varies.
+    dropped: BTreeMap<(String, &'a [u8]), usize>,
+}
+
+impl<'a> Split<'a> {
+    fn new(command: &'a [u8], older: &Shape) -> io::Result<Split<'a>> {
+        let mut split = Split::default();
+        restrict(command, older, "Command", &mut split.kept, &mut |path, finding| match finding {
+            Finding::Dropped { name, value } => {
+                *split.dropped.entry((format!("{path}.{name}"), value)).or_default() += 1;
+            }
+        })?;
+        Ok(split)
     }
 }
 
@@ -57,7 +78,7 @@ pub fn save_state<M: Serialize + DeserializeOwned>(
     msgpack::write(state, &mut bytes)?;
     if let Some(older) = out.older {
         let complete = std::mem::take(&mut bytes);
-        restrict(&complete, older, &mut bytes, &mut |_| ()).map_err(|error| {
+        restrict(&complete, older, "Self", &mut bytes, &mut |_, _| ()).map_err(|error| {
             io::Error::other(format!(
                 "the state does not fit feature level {} ({error}). `apply` must behave as that \
                  release does until `context.feature_level` is higher: roll this member back",

@@ -22,6 +22,8 @@
 //! The fields are the command's [`Conditions`]: kind 1 is a term (8 bytes), kind 2 a session and a sequence number (16 and 8). An unknown
 //! kind is not skipped, because it may be a condition too.
 
+use std::io;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tenure_raft::{Entry, NodeId, Payload, Term};
 
@@ -148,20 +150,31 @@ pub(crate) fn encode<M: StateMachine>(
     command: &M::Command,
     conditions: Conditions,
 ) -> Option<Bytes> {
-    let mut out = header(id, level_of::<M>(command).0);
-    conditions.encode(&mut out);
-    command.encode(&mut out).ok()?;
-    let bytes = Bytes::from(out);
-    decode::<M>(&bytes, FeatureLevel::MAX).is_ok().then_some(bytes)
+    try_encode::<M>(id, command, conditions).ok()
 }
 
-/// The same command for a release with an older shape. None if something would be lost.
-pub(crate) fn restrict<M: StateMachine>(bytes: Bytes, older: &Shape) -> Option<Bytes> {
+/// Like [`encode`], with the reason for a failure.
+pub(crate) fn try_encode<M: StateMachine>(
+    id: ProposalId,
+    command: &M::Command,
+    conditions: Conditions,
+) -> Result<Bytes, String> {
+    let mut out = header(id, level_of::<M>(command).0);
+    conditions.encode(&mut out);
+    command.encode(&mut out).map_err(|error| error.to_string())?;
+    let bytes = Bytes::from(out);
+    decode::<M>(&bytes, FeatureLevel::MAX).map_err(|error| error.to_string())?;
+    Ok(bytes)
+}
+
+/// The same command for a release with an older shape. Fails if something would be lost.
+pub(crate) fn restrict<M: StateMachine>(bytes: Bytes, older: &Shape) -> io::Result<Bytes> {
     if !older.is_known() {
-        return Some(bytes);
+        return Ok(bytes);
     }
     let offset = command_offset(&bytes);
-    Some([&bytes[..offset], &M::Command::restrict(&bytes.slice(offset..), older)?].concat().into())
+    let body = bytes.slice(offset..);
+    Ok([&bytes[..offset], &M::Command::restrict(&body, older)?].concat().into())
 }
 
 /// Writes a command of the cluster with its id.

@@ -9,7 +9,7 @@ use crate::identity::HistoryId;
 use crate::machine::StateMachine;
 use crate::membership::cluster_state::{ClusterCommand, ClusterState};
 use crate::proposal::command;
-use crate::request::{Failure, Reply};
+use crate::request::Failure;
 use crate::{FeatureLevel, MemberInfo};
 
 impl<M: StateMachine> Replica<M> {
@@ -32,15 +32,18 @@ impl<M: StateMachine> Replica<M> {
             || self.is_inheriting()
     }
 
-    /// An encoded command as every member can execute it. None if some cannot.
-    pub(super) fn fit_to_level(&self, command: Bytes) -> Option<Bytes> {
-        let (_, conditions) = command::decode_header(&command, self.allowed_level()).ok()?;
+    /// An encoded command as every member can execute it, or the reason why some cannot.
+    pub(super) fn fit_to_level(&self, command: Bytes) -> Result<Bytes, String> {
+        let (_, conditions) =
+            command::decode_header(&command, self.allowed_level()).map_err(|error| error.to_string())?;
         let ClusterState { level, schema, .. } = self.slot.cluster();
         if *level == 0 || *level >= M::FEATURE_LEVEL {
-            return Some(command);
+            return Ok(command);
         }
-        (schema.has_sessions || conditions.session.is_none())
-            .then(|| command::restrict::<M>(command, &schema.command))?
+        if conditions.session.is_some() && !schema.has_sessions {
+            return Err("sessions are new".to_owned());
+        }
+        command::restrict::<M>(command, &schema.command).map_err(|error| error.to_string())
     }
 
     /// Fits the writes that were taken before the level was known.
@@ -50,11 +53,12 @@ impl<M: StateMachine> Replica<M> {
         }
         for request in std::mem::take(&mut self.early_writes) {
             let Some(command) = self.writes.command(request) else { continue };
-            if let Some(fitted) = self.fit_to_level(command.clone()) {
-                self.writes.replace_parked(request, fitted);
-            } else {
-                self.writes.remove(request);
-                self.reply(request, Reply::Write(Err(Failure::Unsupported)));
+            match self.fit_to_level(command.clone()) {
+                Ok(fitted) => self.writes.replace_parked(request, fitted),
+                Err(reason) => {
+                    let failure = self.explain(request, Failure::Unsupported, reason);
+                    self.fail_write(request, failure);
+                }
             }
         }
     }

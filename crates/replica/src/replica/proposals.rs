@@ -42,13 +42,14 @@ impl<M: StateMachine> Replica<M> {
             return Err(Failure::TooManyRequests);
         }
         let fits_any_level = self.release.schema.is_empty() && command::level_of::<M>(command).0 == 1;
-        let command =
-            command::encode::<M>(self.own_proposal(), command, conditions).ok_or(Failure::Undecodable)?;
+        let command = command::try_encode::<M>(self.own_proposal(), command, conditions)
+            .map_err(|reason| self.explain(request, Failure::Undecodable, reason))?;
         if command.len() > self.options.raft.max_command_bytes {
             return Err(Failure::TooLarge);
         }
         let command = if self.knows_level() || fits_any_level {
-            self.fit_to_level(command).ok_or(Failure::Unsupported)?
+            self.fit_to_level(command)
+                .map_err(|reason| self.explain(request, Failure::Unsupported, reason))?
         } else {
             // The oldest time out first.
             self.early_writes.drain(..self.early_writes.len().saturating_sub(self.writes.len()));
@@ -58,6 +59,22 @@ impl<M: StateMachine> Replica<M> {
         let deadline = self.now.after(self.options.request_timeout_us);
         self.writes.insert(self.now, deadline, request, command);
         Ok(())
+    }
+
+    /// Takes the details of a write that this member has rejected as [`Failure::Unsupported`] or
+    /// [`Failure::Undecodable`], such as the path of a field. Call it when the reply is polled.
+    pub fn take_failure_reason(&mut self, request: RequestId) -> Option<String> {
+        self.failure_reasons.remove(&request)
+    }
+
+    /// Keeps the reason for a failure, and returns the failure.
+    pub(super) fn explain(&mut self, request: RequestId, failure: Failure, reason: String) -> Failure {
+        // The caller does not have to take the reasons.
+        if self.failure_reasons.len() >= self.options.max_requests {
+            self.failure_reasons.pop_first();
+        }
+        self.failure_reasons.insert(request, reason);
+        failure
     }
 
     /// The member that writes are offered to, if they do not have to wait.
@@ -101,7 +118,7 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    fn fail_write(&mut self, request: RequestId, failure: Failure) {
+    pub(super) fn fail_write(&mut self, request: RequestId, failure: Failure) {
         self.writes.remove(request);
         self.reply(request, Reply::Write(Err(failure)));
     }

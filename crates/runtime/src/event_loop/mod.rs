@@ -33,6 +33,7 @@ use self::clock::{Alarm, Clock};
 use self::handshakes::Handshakes;
 use self::requests::{Callers, ChangeRequest, Proposer, Query, Request, Response};
 use self::workers::{RecordJob, Returned, Workers};
+use crate::error::ProposeError;
 use crate::input::{Input, Stop};
 use crate::metrics::{Elections, Metrics};
 use crate::observer::Observer;
@@ -321,7 +322,13 @@ impl<M: StateMachine> EventLoop<M> {
             reads_failed.inc();
         }
         Some(match reply {
-            Reply::Write(outcome) => Response::Proposal(self.proposals.remove(&request)?, outcome),
+            Reply::Write(outcome) => {
+                let outcome = outcome.map_err(|failure| match self.replica.take_failure_reason(request) {
+                    Some(reason) => ProposeError::Rejected { failure, reason },
+                    None => failure.into(),
+                });
+                Response::Proposal(self.proposals.remove(&request)?, outcome)
+            }
             Reply::Read(outcome) => {
                 let mut query = self.reads.remove(&request)?;
                 query.run(outcome.map(|()| &self.replica));

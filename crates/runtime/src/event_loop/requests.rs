@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use super::backups::{ChunkRequest, EntriesRequest};
+use crate::error::ProposeError;
 use crate::input::MAX_WAITING;
 
 /// How many requests one batch has at most.
@@ -23,7 +24,7 @@ const MAX_BATCHES: usize = 8;
 /// A request to the event loop. Inputs from peers and disks are handled first.
 pub(crate) enum Request<M: StateMachine> {
     Propose(M::Command, Proposer<M::Output>),
-    ProposeIf(M::Command, Box<Conditions>, oneshot::Sender<Result<M::Output, Failure>>),
+    ProposeIf(M::Command, Box<Conditions>, oneshot::Sender<Result<M::Output, ProposeError>>),
     /// Runs after a ReadIndex round.
     Read(Box<dyn Query<M>>),
     /// The query runs when the extension is certain.
@@ -46,14 +47,14 @@ pub(crate) struct ChangeRequest {
 
 /// The caller that waits for a proposal.
 pub(crate) struct Proposer<O> {
-    pub(crate) reply: oneshot::Sender<Result<O, Failure>>,
+    pub(crate) reply: oneshot::Sender<Result<O, ProposeError>>,
     pub(crate) guard: Option<Box<dyn Send>>,
 }
 
 /// A response that is ready to be delivered.
 pub(crate) enum Response<O> {
     /// The most frequent one needs no allocation.
-    Proposal(Proposer<O>, Result<O, Failure>),
+    Proposal(Proposer<O>, Result<O, ProposeError>),
     Other(Box<dyn Deliver>),
 }
 

@@ -164,10 +164,7 @@ async fn a_command_that_cannot_be_decoded_never_enters_the_log() {
     let members = cluster.start_all::<Calls>().await;
     eventually(async || members[0].propose(Sparse(Some(1), 2)).await.ok()).await;
     for member in &members {
-        assert_eq!(
-            member.propose(Sparse(None, 2)).await,
-            Err(ProposeError::NotExecuted(Failure::Undecodable))
-        );
+        assert_eq!(member.propose(Sparse(None, 2)).await.unwrap_err().failure(), Failure::Undecodable);
     }
     assert_eq!(members[1].propose(Sparse(Some(1), 2)).await, Ok(2));
 }

@@ -150,3 +150,11 @@ fn a_state_that_is_saved_by_hand_is_checked_too() {
     assert!(error.to_string().contains("`[0].Internal`"), "{error}");
     assert!(bytes.is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_command_that_does_not_decode_is_rejected_with_its_path() {
+    let cluster = Cluster::new(1, 1);
+    let member = start(&cluster).await;
+    let error = member.propose(Command::Add(vec![UNREADABLE])).await.unwrap_err().to_string();
+    assert!(error.contains("`Add[0].Internal`") && error.contains("u128"), "{error}");
+}

@@ -94,7 +94,7 @@ async fn a_proposal_of_a_deposed_leader_is_not_passed_to_its_successor() {
     });
     assert_eq!(
         [fenced, deposed.propose(3).await],
-        [Err(ProposeError::NotExecuted(Failure::LeaderChanged)); 2]
+        [const { Err(ProposeError::NotExecuted(Failure::LeaderChanged)) }; 2]
     );
     assert!(plain.is_ok());
     assert!(

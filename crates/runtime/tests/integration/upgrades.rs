@@ -82,6 +82,11 @@ async fn found(cluster: &Cluster) -> [Member<v1::Account>; 3] {
 
 const ONE: v1::Deposit = v1::Deposit { amount: 1 };
 
+fn note_is_new() -> ProposeError {
+    let reason = "`Command.note` is new, and differs from its default".to_owned();
+    ProposeError::Rejected { failure: Failure::Unsupported, reason }
+}
+
 fn one(note: &str) -> v2::Deposit {
     v2::Deposit { amount: 1, note: note.to_owned() }
 }
@@ -94,7 +99,7 @@ async fn old_members_execute_the_commands_and_load_the_snapshots_of_a_new_leader
     let new = start::<v2::Account>(&cluster, 0).await;
     // At once: the member has yet to replay the entry that set the level.
     let (refused, applied) = tokio::join!(new.propose(one("new")), new.propose(one("")));
-    assert_eq!(refused, Err(ProposeError::NotExecuted(Failure::Unsupported)));
+    assert_eq!(refused, Err(note_is_new()));
     total += 1;
     assert_eq!(applied.map(|it| it.total), Ok(total));
     lagging.shutdown().await.unwrap();
@@ -104,7 +109,7 @@ async fn old_members_execute_the_commands_and_load_the_snapshots_of_a_new_leader
     })
     .await;
     total += propose_until_compacted(&new, one("")).await;
-    assert_eq!(new.propose(one("new")).await, Err(ProposeError::NotExecuted(Failure::Unsupported)));
+    assert_eq!(new.propose(one("new")).await, Err(note_is_new()));
 
     let lagging = start::<v1::Account>(&cluster, 2).await;
     assert_eq!(read(&lagging, |it| it.total).await, total);
@@ -141,10 +146,7 @@ async fn a_restarted_leader_appends_nothing_new_before_it_has_replayed_the_level
     eventually(async || (old.feature_level() == 1).then_some(())).await;
     let new = Member::start(options(&cluster, 0).max_feature_level(1), v2::Account::default()).await.unwrap();
     let (refused, applied) = tokio::join!(new.propose(one("new")), new.propose(one("")));
-    assert_eq!(
-        (refused, applied.map(|it| it.total)),
-        (Err(ProposeError::NotExecuted(Failure::Unsupported)), Ok(1))
-    );
+    assert_eq!((refused, applied.map(|it| it.total)), (Err(note_is_new()), Ok(1)));
     assert_eq!(read(&start::<v1::Account>(&cluster, 0).await, |it| it.total).await, 1);
 }
 

@@ -1,5 +1,6 @@
 //! Rewrites MessagePack of a newer release so that an older one can decode it.
 
+use std::fmt;
 use std::io::{self, Write};
 
 use rmp::decode::{read_array_len, read_map_len, read_str_from_slice};
@@ -8,26 +9,45 @@ use rmp::encode::{write_array_len, write_map_len};
 use super::Shape;
 use crate::machine::msgpack::skip;
 
-/// Copies a value without the fields that `older` lacks, and passes each of those, with its name, to `on_dropped`. It fails at a variant
-/// that `older` lacks.
+/// A part of a value that the older shape does not describe.
+pub(crate) enum Finding<'a> {
+    /// A new field, which is left out.
+    Dropped { name: &'a str, value: &'a [u8] },
+}
+
+type OnFinding<'a, 'b> = &'b mut dyn FnMut(&ShapePath<'_>, Finding<'a>);
+
+/// Copies a value without the fields that `older` lacks. Fails at a variant that `older` lacks.
+/// Paths begin with `root`.
 pub(crate) fn restrict<'a>(
     mut value: &'a [u8],
     older: &Shape,
+    root: &str,
     out: &mut dyn Write,
-    on_dropped: &mut dyn FnMut(&'a [u8]),
+    on_finding: OnFinding<'a, '_>,
 ) -> io::Result<()> {
-    Copier { out, on_dropped }.copy(&mut value, &ShapePath { shape: older, parent: None })
+    Copier { out, on_finding }.copy(&mut value, &ShapePath { shape: older, parent: None, root })
 }
 
 struct Copier<'a, 'b> {
     out: &'b mut dyn Write,
-    on_dropped: &'b mut dyn FnMut(&'a [u8]),
+    on_finding: OnFinding<'a, 'b>,
 }
 
 /// A shape, and those that contain it.
-struct ShapePath<'a> {
+pub(crate) struct ShapePath<'a> {
     shape: &'a Shape,
     parent: Option<&'a ShapePath<'a>>,
+    root: &'a str,
+}
+
+impl fmt::Display for ShapePath<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.parent {
+            Some(parent) => f.write_str(&parent.shape.child_path(&parent.to_string(), &self.shape.name)),
+            None => f.write_str(self.root),
+        }
+    }
 }
 
 impl<'a> Copier<'a, '_> {
@@ -38,7 +58,7 @@ impl<'a> Copier<'a, '_> {
         {
             return self.copy(input, same);
         }
-        let inside = |shape| ShapePath { shape, parent: Some(place) };
+        let inside = |shape| ShapePath { shape, parent: Some(place), root: place.root };
         let (mut after_map, mut after_array) = (*input, *input);
         match (
             &**kind,
@@ -78,7 +98,7 @@ impl<'a> Copier<'a, '_> {
                 let variant = place
                     .shape
                     .child(name)
-                    .ok_or_else(|| io::Error::other(format!("the variant `{name}` is new")))?;
+                    .ok_or_else(|| io::Error::other(format!("`{place}::{name}` is new")))?;
                 self.out.write_all(&input[..input.len() - rest.len()])?;
                 *input = rest;
                 if count.is_some() { self.copy(input, &inside(variant)) } else { Ok(()) }
@@ -90,16 +110,18 @@ impl<'a> Copier<'a, '_> {
     fn copy_fields(&mut self, input: &mut &'a [u8], place: &ShapePath<'_>, count: u32) -> io::Result<()> {
         let mut kept = Vec::new();
         for _ in 0..count {
-            let (start, key, value) = (*input, skip(input)?, skip(input)?);
-            match read_str_from_slice(key).ok().and_then(|(name, _)| place.shape.child(name)) {
+            let key = skip(input)?;
+            let value = skip(input)?;
+            let name = read_str_from_slice(key).map_or("?", |(name, _)| name);
+            match place.shape.child(name) {
                 Some(shape) => kept.push((key, value, shape)),
-                None => (self.on_dropped)(&start[..key.len() + value.len()]),
+                None => (self.on_finding)(place, Finding::Dropped { name, value }),
             }
         }
         write_map_len(&mut self.out, kept.len() as u32)?;
         for (key, mut value, shape) in kept {
             self.out.write_all(key)?;
-            self.copy(&mut value, &ShapePath { shape, parent: Some(place) })?;
+            self.copy(&mut value, &ShapePath { shape, parent: Some(place), root: place.root })?;
         }
         Ok(())
     }

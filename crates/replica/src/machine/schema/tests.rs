@@ -91,7 +91,7 @@ fn a_command_is_written_for_the_older_release_unless_it_uses_something_new() {
     let for_first = |command: &v2::Command| {
         let mut bytes = Vec::new();
         command.encode(&mut bytes).expect("it can be encoded");
-        let restricted = v2::Command::restrict(&bytes.into(), &v1::Command::shape())?;
+        let restricted = v2::Command::restrict(&bytes.into(), &v1::Command::shape()).ok()?;
         Some(v1::Command::decode(&restricted).expect("the first release can decode it"))
     };
     let expected = everywhere!(v1, v1::Job { id: 7 }).map(Some);
@@ -119,7 +119,7 @@ fn types_that_hide_their_fields_are_copied_as_they_are() {
         .encode(&mut bytes)
         .expect("it can be encoded");
     let shape = <(Open, Either)>::shape();
-    assert_eq!(<(Open, Either)>::restrict(&bytes.clone().into(), &shape), Some(bytes.into()));
+    assert_eq!(<(Open, Either)>::restrict(&bytes.clone().into(), &shape).ok(), Some(bytes.into()));
 }
 
 /// A string with a check: a date, or else a format for which the tracer has no sample.
