@@ -30,8 +30,10 @@ impl Codec for Proposal {
     fn decode(bytes: &Bytes) -> io::Result<Proposal> {
         Command::decode(bytes).map(Proposal).map_err(io::Error::other)
     }
+}
 
-    fn feature_level(&self) -> u8 {
+impl Proposal {
+    pub(crate) fn feature_level(&self) -> u8 {
         match self.0 {
             Command::Keys(_) => 1,
             Command::Leases(_)

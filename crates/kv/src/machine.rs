@@ -221,6 +221,10 @@ impl StateMachine for Kv {
 
     const FEATURE_LEVEL: u8 = command::FEATURE_LEVEL;
 
+    fn command_level(proposal: &Proposal) -> Option<u8> {
+        Some(proposal.feature_level())
+    }
+
     fn apply(&mut self, context: &mut Context<'_>, Proposal(command): &Proposal) -> Written {
         let execute =
             |kv: &mut Kv, index, is_awaited| Ok::<_, Infallible>(kv.execute(index, command, is_awaited));

@@ -36,7 +36,7 @@ pub use apply::{ApplyDone, ApplyError, ApplyJob, NotUnderstood};
 pub use checkpoint::fault::CheckpointFault;
 pub use checkpoint::job::{CheckpointDone, CheckpointJob, CheckpointOutcome};
 pub use checkpoint::worker::CheckpointWorker;
-pub use feature_level::{FeatureLevel, Incompatible};
+pub use feature_level::{FeatureLevel, Incompatible, opaque_paths};
 pub use identity::{Identity, IdentityError, MemberRecord};
 pub use job::Job;
 pub use lane::{Lane, LaneBounds};
@@ -48,7 +48,7 @@ pub use machine::{
     SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine, StateReplaced, capability,
 };
 #[cfg(feature = "serde")]
-pub use machine::{load_with_serde, save_state, save_with_serde};
+pub use machine::{load_state, load_with_serde, save_state, save_with_serde};
 pub use membership::changes::{ChangeRefusal, ChangeResponse, MemberChange};
 pub use membership::cluster_state::next_log_hash;
 pub use membership::info::MemberInfo;

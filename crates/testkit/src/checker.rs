@@ -97,7 +97,7 @@ impl<'a, Old: Testable, New: Testable> Checker<'a, Old, New> {
         };
         old.apply(entry, &self.configuration).map_err(|violation| match violation {
             Violation::Stopped(why) => {
-                broken("the old release stops: the command needs a higher `Codec::feature_level`", why)
+                broken("the old release stops: the command needs a higher `StateMachine::command_level`", why)
             }
             violation => violation,
         })?;

@@ -171,8 +171,10 @@ impl<'a, M: Testable> Reference<'a, M> {
         let command = machine.on_timer(self.state.machine().next_timer().and(machine.next_timer())?)?;
         let mut bytes = Vec::new();
         command.encode(&mut bytes).ok()?;
-        let fits = N::Command::restrict(&bytes.into(), &M::Command::shape()).is_ok();
-        (!fits || command.feature_level() > M::FEATURE_LEVEL).then_some(command)
+        let level = N::command_level(&command);
+        let declared_by = level.and(Some(N::FEATURE_LEVEL));
+        let fits = N::Command::restrict(&bytes.into(), &M::Command::shape(), declared_by).is_ok();
+        (!fits || level > Some(M::FEATURE_LEVEL)).then_some(command)
     }
 
     pub(crate) fn into_last_view(mut self) -> Box<dyn View> {

@@ -17,10 +17,10 @@ pub trait Codec: Sized {
     /// Reads a value that fills all of `bytes`. They may come from the network: this must not panic.
     fn decode(bytes: &Bytes) -> io::Result<Self>;
 
-    /// For a command that is encoded by hand, the feature level that introduced it or its encoding. It is refused until the cluster has that
-    /// level. With serde the level follows from the types.
-    fn feature_level(&self) -> u8 {
-        1
+    /// Like [`decode`](Self::decode), in a release of this feature level.
+    #[doc(hidden)]
+    fn decode_in_release(bytes: &Bytes, _release: u8) -> io::Result<Self> {
+        Self::decode(bytes)
     }
 
     /// Reads an output that a session has stored, perhaps in another release. It does not affect the state, so it may ignore what it does
@@ -37,8 +37,11 @@ pub trait Codec: Sized {
     }
 
     /// The same encoded value for a release with an older shape. An error names the path.
+    ///
+    /// Values of opaque types pass only with `declared_by`: the feature level of this release, if
+    /// its state machine has declared the level of the command.
     #[doc(hidden)]
-    fn restrict(bytes: &Bytes, _older: &Shape) -> io::Result<Bytes> {
+    fn restrict(bytes: &Bytes, _older: &Shape, _declared_by: Option<u8>) -> io::Result<Bytes> {
         Ok(bytes.clone())
     }
 }

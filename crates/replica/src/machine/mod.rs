@@ -22,4 +22,4 @@ pub use self::sessions::SessionId;
 pub use self::snapshot::{SnapshotReader, SnapshotWriter};
 pub use self::state_machine::{Capabilities, Digest, StateMachine};
 #[cfg(feature = "serde")]
-pub use self::with_serde::{load_with_serde, save_state, save_with_serde};
+pub use self::with_serde::{load_state, load_with_serde, save_state, save_with_serde};

@@ -22,13 +22,19 @@ use bytes::{Buf, BufMut};
 /// Types are followed only so deep.
 const MAX_DEPTH: usize = 32;
 
+/// The kind of a type that decides by the value what it reads: tagged, untagged or flattened.
+const DYNAMIC: &str = "dynamic";
+/// The kind of a type that the tracer has not reached.
+const UNTRACED: &str = "untraced";
+
 /// A type, or a field or variant with its type.
 #[doc(hidden)]
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Shape {
     /// The name or the position in its parent.
     name: String,
-    /// A word of serde's data model; `^2` for the type two levels up; empty if it is not known, and then anything goes.
+    /// A word of serde's data model; `^2` for the type two levels up; [`DYNAMIC`]; [`UNTRACED`];
+    /// or empty for a type that is encoded by hand.
     kind: String,
     /// A field without a default.
     is_required: bool,
@@ -92,6 +98,20 @@ impl Shape {
         !self.kind.is_empty()
     }
 
+    /// Whether this is a serde type whose fields and variants are unknown.
+    fn is_opaque(&self) -> bool {
+        self.kind == DYNAMIC || self.kind == UNTRACED
+    }
+
+    /// The paths of all opaque types, given the path of this shape.
+    pub(crate) fn opaque_paths(&self, path: &str) -> Vec<String> {
+        if self.is_opaque() {
+            return vec![path.to_owned()];
+        }
+        let below = |child: &Shape| child.opaque_paths(&self.child_path(path, &child.name));
+        self.children.iter().flat_map(below).collect()
+    }
+
     fn child(&self, name: &str) -> Option<&Shape> {
         self.children.iter().find(|child| child.name == name)
     }
@@ -107,7 +127,7 @@ impl Shape {
     }
 
     fn check_extends(&self, older: &Shape, path: &str, is_higher_level: bool) -> Result<(), String> {
-        if !self.is_known() || !older.is_known() {
+        if [self, older].iter().any(|shape| !shape.is_known() || shape.kind == UNTRACED) {
             return Ok(());
         }
         if self.kind != older.kind || self.kind == "tuple" && self.children.len() != older.children.len() {

@@ -37,8 +37,10 @@ pub trait StateMachine: Send + Sized + 'static {
     /// - When it rises, the new fields of the state are set to their defaults on all members, and [`on_upgrade`](Self::on_upgrade) is called.
     /// - A release that removes, renames or retypes something, or adds something without raising this constant, does not start.
     ///
-    /// That needs `serde_snapshots!` for the state, and does not see into untagged, internally tagged or flattened types. What is encoded
-    /// by hand has [`Codec::feature_level`] and [`SnapshotWriter::feature_level`].
+    /// The state needs `serde_snapshots!` for that. In [opaque types](crate::opaque_paths) only the
+    /// values can be checked: a release that would lose a field stops when it reads one, and
+    /// commands need a [`command_level`](Self::command_level). Types that are encoded by hand have
+    /// that method and [`SnapshotWriter::feature_level`].
     const FEATURE_LEVEL: u8 = 1;
 
     /// The optional traits that this type implements, and whether it has sessions. A trait that is not listed here is never called.
@@ -65,6 +67,19 @@ pub trait StateMachine: Send + Sized + 'static {
     ///
     /// An error stops the member, or keeps it from starting. Its files are kept.
     fn load(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()>;
+
+    /// The lowest feature level whose release decodes this command and gives it the same meaning.
+    /// The command is rejected until the cluster has that level.
+    ///
+    /// With `None`, the level follows from the serde types. That is impossible for a value of an
+    /// [opaque type](crate::opaque_paths), so a command with one waits for the level of this
+    /// release. A command that is encoded by hand has level 1.
+    ///
+    /// Older members trust the level, and ignore new fields in opaque types. Match without `_` and
+    /// `..`, so that the compiler points here when a variant or a field is added.
+    fn command_level(command: &Self::Command) -> Option<u8> {
+        None
+    }
 
     /// The cluster's level has risen to [`Context::feature_level`]. It is called once for each level from 2 on, also in a new cluster, at
     /// the same entry on all members. It may migrate the state, and must be deterministic like [`apply`](Self::apply).

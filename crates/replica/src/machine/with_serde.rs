@@ -1,6 +1,17 @@
 //! Commands and snapshots for every type with `Serialize` and `Deserialize`.
 //!
 //! Serde can write values that it cannot read, so every snapshot is loaded before it is written.
+//!
+//! The schema cannot show whether a reader knows the fields of an opaque type, so the reader checks
+//! that it loses none. Only the fields of a newer release may be ignored: they cannot be left out,
+//! and have their defaults until the level rises. A prefix tells the two cases apart:
+//!
+//! ```text
+//! value = [0xc1 release:1] MessagePack      release: the writer's FEATURE_LEVEL
+//! ```
+//!
+//! Snapshots of a state with opaque types have the prefix, and so do commands with opaque values
+//! during an upgrade.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -15,6 +26,10 @@ use super::schema::Shape;
 use super::schema::restrict::{Finding, restrict};
 use super::schema::trace::shape_of;
 use super::snapshot::SnapshotWriter;
+use super::state_machine::StateMachine;
+
+/// The one byte that begins no MessagePack value.
+const RELEASE_PREFIX: u8 = 0xc1;
 
 impl<T: Serialize + DeserializeOwned> Codec for T {
     fn encode(&self, out: &mut Vec<u8>) -> io::Result<()> {
@@ -22,7 +37,11 @@ impl<T: Serialize + DeserializeOwned> Codec for T {
     }
 
     fn decode(bytes: &Bytes) -> io::Result<T> {
-        msgpack::read_all_fields(bytes, COMMAND_DEPTH)
+        T::decode_in_release(bytes, u8::MAX)
+    }
+
+    fn decode_in_release(bytes: &Bytes, release: u8) -> io::Result<T> {
+        read_in_release(bytes, release, COMMAND_DEPTH)
     }
 
     fn decode_output(bytes: &Bytes) -> io::Result<T> {
@@ -33,7 +52,7 @@ impl<T: Serialize + DeserializeOwned> Codec for T {
         shape_of::<T>()
     }
 
-    fn restrict(bytes: &Bytes, older: &Shape) -> io::Result<Bytes> {
+    fn restrict(bytes: &Bytes, older: &Shape, declared_by: Option<u8>) -> io::Result<Bytes> {
         let split = Split::new(bytes, older)?;
         // Nothing is lost if the dropped fields get the same values back as their defaults.
         let mut rewritten = Vec::new();
@@ -43,7 +62,14 @@ impl<T: Serialize + DeserializeOwned> Codec for T {
         if let Some((path, _)) = fields.find(|field| split.dropped.get(field) != defaults.get(field)) {
             return Err(io::Error::other(format!("`{path}` is new, and differs from its default")));
         }
-        Ok(split.kept.into())
+        match (split.opaque, declared_by) {
+            (None, _) => Ok(split.kept.into()),
+            (Some(_), Some(release)) => Ok([&[RELEASE_PREFIX, release], &split.kept[..]].concat().into()),
+            (Some(path), None) => Err(io::Error::other(format!(
+                "`{path}` has an opaque type, which the previous release may read differently: \
+                 return the level of the command from `StateMachine::command_level`"
+            ))),
+        }
     }
 }
 
@@ -54,12 +80,17 @@ struct Split<'a> {
     kept: Vec<u8>,
     /// The number of new fields with each path and value. Their order in a hash map varies.
     dropped: BTreeMap<(String, &'a [u8]), usize>,
+    /// The path of the first value of an opaque type.
+    opaque: Option<String>,
 }
 
 impl<'a> Split<'a> {
     fn new(command: &'a [u8], older: &Shape) -> io::Result<Split<'a>> {
         let mut split = Split::default();
         restrict(command, older, "Command", &mut split.kept, &mut |path, finding| match finding {
+            Finding::Opaque => {
+                split.opaque.get_or_insert_with(|| path.to_string());
+            }
             Finding::Dropped { name, value } => {
                 *split.dropped.entry((format!("{path}.{name}"), value)).or_default() += 1;
             }
@@ -70,7 +101,7 @@ impl<'a> Split<'a> {
 
 /// Writes a whole state, without the fields that the cluster's feature level lacks.
 #[doc(hidden)]
-pub fn save_state<M: Serialize + DeserializeOwned>(
+pub fn save_state<M: StateMachine + Serialize + DeserializeOwned>(
     state: &M,
     out: &mut SnapshotWriter<'_>,
 ) -> io::Result<()> {
@@ -86,8 +117,55 @@ pub fn save_state<M: Serialize + DeserializeOwned>(
             ))
         })?;
     }
-    msgpack::read::<M>(&bytes, MAX_DEPTH).map_err(|error| would_not_load(&error))?;
+    let is_opaque = has_opaque_types::<M>();
+    if is_opaque {
+        bytes.splice(..0, [RELEASE_PREFIX, M::FEATURE_LEVEL]);
+    }
+    read_state::<M>(&bytes, is_opaque).map_err(|error| would_not_load(&error))?;
     out.write_all(&bytes)
+}
+
+/// Reads the snapshot that [`save_state`] wrote.
+#[doc(hidden)]
+pub fn load_state<M: StateMachine + Serialize + DeserializeOwned>(input: &mut dyn Read) -> io::Result<M> {
+    let mut bytes = Vec::new();
+    input.read_to_end(&mut bytes)?;
+    read_state(&bytes, split_prefix(&bytes).0.is_some() || has_opaque_types::<M>())
+}
+
+fn read_state<M: StateMachine + Serialize + DeserializeOwned>(
+    bytes: &[u8],
+    is_opaque: bool,
+) -> io::Result<M> {
+    if is_opaque {
+        read_in_release(bytes, M::FEATURE_LEVEL, MAX_DEPTH)
+    } else {
+        // The comparison of the schemas covers every field.
+        msgpack::read(bytes, MAX_DEPTH)
+    }
+}
+
+fn has_opaque_types<M: StateMachine>() -> bool {
+    !M::state_shape().opaque_paths("").is_empty()
+}
+
+fn read_in_release<T: Serialize + DeserializeOwned>(
+    bytes: &[u8],
+    release: u8,
+    max_depth: usize,
+) -> io::Result<T> {
+    match split_prefix(bytes) {
+        (Some(writer), value) if writer > release => msgpack::read(value, max_depth),
+        (_, value) => msgpack::read_all_fields(value, max_depth),
+    }
+}
+
+/// The writer's release, if the bytes name it, and the value.
+fn split_prefix(bytes: &[u8]) -> (Option<u8>, &[u8]) {
+    match bytes {
+        [RELEASE_PREFIX, release, value @ ..] => (Some(*release), value),
+        value => (None, value),
+    }
 }
 
 /// Writes a value in the format of [`Codec`], after checking that it loads as a `Loaded`.
@@ -108,7 +186,7 @@ pub fn save_with_serde<Loaded: DeserializeOwned>(
     out.write_all(&bytes)
 }
 
-/// Reads what [`save_with_serde`] wrote, up to the end of `input`. Fields that `T` lacks are ignored.
+/// Reads the output of [`save_with_serde`], up to the end of `input`. Unknown fields are ignored.
 ///
 /// # Errors
 ///
@@ -116,21 +194,23 @@ pub fn save_with_serde<Loaded: DeserializeOwned>(
 pub fn load_with_serde<T: DeserializeOwned>(input: &mut dyn Read) -> io::Result<T> {
     let mut bytes = Vec::new();
     input.read_to_end(&mut bytes)?;
-    msgpack::read(&bytes, MAX_DEPTH)
+    // The previous release may have used `serde_snapshots!`.
+    msgpack::read(split_prefix(&bytes).1, MAX_DEPTH)
 }
 
 fn would_not_load(error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("the snapshot would not load: {error}"))
 }
 
-/// Implements [`StateMachine::save`](crate::StateMachine::save) and [`StateMachine::load`](crate::StateMachine::load) for a
-/// machine with `Serialize` and `Deserialize`. Write it inside the `impl` block.
+/// Implements [`StateMachine::save`] and [`StateMachine::load`] for a machine with `Serialize` and
+/// `Deserialize`. Write it inside the `impl` block.
 ///
 /// During an upgrade, snapshots leave out the fields that are new.
 ///
 /// Each snapshot is loaded before it is written. If that fails, the member stops with the path of
 /// the value, and keeps its log. The check needs memory for a second copy of the state and for the
-/// encoded snapshot.
+/// encoded snapshot; with [opaque types](crate::opaque_paths), also for a second encoding and up to
+/// 16 bytes for each field.
 #[macro_export]
 macro_rules! serde_snapshots {
     () => {
@@ -143,7 +223,7 @@ macro_rules! serde_snapshots {
         }
 
         fn load(&mut self, input: &mut $crate::SnapshotReader<'_>) -> ::std::io::Result<()> {
-            *self = $crate::load_with_serde(input)?;
+            *self = $crate::load_state(input)?;
             Ok(())
         }
     };

@@ -141,7 +141,7 @@ impl<C> Body<C> {
 
 /// The feature level of a command of the state machine.
 pub(crate) fn level_of<M: StateMachine>(command: &M::Command) -> FeatureLevel {
-    FeatureLevel(command.feature_level().max(1))
+    FeatureLevel(M::command_level(command).unwrap_or(1).max(1))
 }
 
 /// Writes the command with its id. None if it cannot be decoded again: in the log, it would stop every member.
@@ -174,7 +174,8 @@ pub(crate) fn restrict<M: StateMachine>(bytes: Bytes, older: &Shape) -> io::Resu
     }
     let offset = command_offset(&bytes);
     let body = bytes.slice(offset..);
-    Ok([&bytes[..offset], &M::Command::restrict(&body, older)?].concat().into())
+    let declared_by = M::command_level(&M::Command::decode(&body)?).and(Some(M::FEATURE_LEVEL));
+    Ok([&bytes[..offset], &M::Command::restrict(&body, older, declared_by)?].concat().into())
 }
 
 /// Writes a command of the cluster with its id.
@@ -215,7 +216,8 @@ pub(crate) fn decode<M: StateMachine>(
     }
     let body = match command_bytes(bytes) {
         Some(command) => Body::Machine(
-            M::Command::decode(&command).map_err(|error| CommandError::Undecodable(error.to_string()))?,
+            M::Command::decode_in_release(&command, M::FEATURE_LEVEL)
+                .map_err(|error| CommandError::Undecodable(error.to_string()))?,
         ),
         None => Body::Cluster(of_cluster(bytes).ok_or(CommandError::Malformed)?),
     };

@@ -7,7 +7,7 @@ use tenure_raft::{Configuration, Index, NodeId, Term, Time};
 use tenure_replica::identity::{BootstrapFlags, InitialState, owner_named_by};
 use tenure_replica::{
     CheckpointWorker, IdentityError, MemberInfo, MemberRecord, RecoveryError, Start, Started, State,
-    StateMachine, begin_with, prepare_log, recover,
+    StateMachine, begin_with, opaque_paths, prepare_log, recover,
 };
 
 use crate::bootstrap::directories::Directories;
@@ -187,6 +187,13 @@ pub(crate) async fn open<M: StateMachine>(
     let started = recovery.start(start, state, Time(0));
     if let Some(torn) = &started.torn_tail {
         tracing::warn!(segment = %torn.segment.display(), offset = torn.offset, "truncated a torn write at the end of the WAL");
+    }
+    let opaque = opaque_paths::<M>();
+    if !opaque.is_empty() {
+        tracing::warn!(
+            paths = opaque.join(", "),
+            "changes to these opaque types are not checked at the start: see StateMachine::command_level"
+        );
     }
     Ok(Opened { started, member_disk })
 }

@@ -6,6 +6,7 @@ mod examples;
 mod faulty_machines;
 mod groups;
 mod membership;
+mod opaque_types;
 mod proposals;
 mod serde_types;
 mod storage;

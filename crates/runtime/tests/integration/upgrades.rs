@@ -59,17 +59,17 @@ release!(same_level 1 { #[serde(default)] count: u64 } {} {} {} |_| ());
 release!(no_default 2 {} { note: String } {} {} |_| ());
 
 /// Kills a member, and gives the options for its next start.
-fn options(cluster: &Cluster, number: u8) -> Options {
+pub(crate) fn options(cluster: &Cluster, number: u8) -> Options {
     let mut options = cluster.options(number);
     (options.snapshot_entries, options.catch_up_entries) = (16, 0);
     options
 }
 
-async fn start<M: StateMachine + Default>(cluster: &Cluster, number: u8) -> Member<M> {
+pub(crate) async fn start<M: StateMachine + Default>(cluster: &Cluster, number: u8) -> Member<M> {
     Member::start(options(cluster, number), M::default()).await.unwrap()
 }
 
-async fn start_all<M: StateMachine + Default>(cluster: &Cluster) -> [Member<M>; 3] {
+pub(crate) async fn start_all<M: StateMachine + Default>(cluster: &Cluster) -> [Member<M>; 3] {
     [start(cluster, 0).await, start(cluster, 1).await, start(cluster, 2).await]
 }
 

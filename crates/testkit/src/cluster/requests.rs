@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use tenure_raft::{Index, NodeId, Time};
-use tenure_replica::{Codec, Conditions, Failure, Reply, SessionId};
+use tenure_replica::{Codec, Conditions, Failure, Reply, SessionId, opaque_paths};
 
 use super::{Cluster, Event, FAULTS_US, REQUEST_US, stopped};
 use crate::member::{Either, Pending, Process, either};
@@ -88,7 +88,9 @@ impl<Old: Testable, New: Testable> Cluster<'_, Old, New> {
             ) => {
                 let command = Old::Command::decode(&command).map_err(stopped(id))?;
                 return Err(Violation::Upgrade(format!(
-                    "the new release refuses {command:?}, which the old one accepts. `Codec::feature_level` must stay as it was for it"
+                    "the new release refuses {command:?}, which the old one accepts. \
+                     `StateMachine::command_level` must return the old level for it. Opaque types: {:?}",
+                    opaque_paths::<Old>()
                 )));
             }
             (Reply::Write(Err(failure)), Some(pending)) if failure.is_certainly_not_done() => {

@@ -131,16 +131,16 @@ impl<const LEVEL: u8, const BUG: u8> Codec for Add<LEVEL, BUG> {
             _ => Err(io::ErrorKind::InvalidData.into()),
         }
     }
-
-    fn feature_level(&self) -> u8 {
-        if BUG == ALL_COMMANDS_GATED || self.0 >= 256 && BUG != UNGATED_COMMAND { 2 } else { 1 }
-    }
 }
 
 impl<const LEVEL: u8, const BUG: u8> StateMachine for Sum<LEVEL, BUG> {
     type Command = Add<LEVEL, BUG>;
     type Output = u16;
     const FEATURE_LEVEL: u8 = LEVEL;
+
+    fn command_level(add: &Self::Command) -> Option<u8> {
+        Some(if BUG == ALL_COMMANDS_GATED || add.0 >= 256 && BUG != UNGATED_COMMAND { 2 } else { 1 })
+    }
 
     fn apply(&mut self, context: &mut Context<'_>, command: &Self::Command) -> u16 {
         self.0 = self.0.wrapping_add(command.0) & if context.feature_level == 1 { 0xff } else { 0xffff };
@@ -166,7 +166,11 @@ fn sum<const LEVEL: u8, const BUG: u8>() -> Simulation<Sum<LEVEL, BUG>> {
 #[test]
 fn types_that_are_encoded_by_hand_follow_the_level_themselves() {
     sum::<1, 0>().upgrade_to(sum::<2, 0>()).run(0..10);
-    mistake(sum::<1, 0>(), sum::<2, UNGATED_COMMAND>(), "the command needs a higher `Codec::feature_level`");
+    mistake(
+        sum::<1, 0>(),
+        sum::<2, UNGATED_COMMAND>(),
+        "the command needs a higher `StateMachine::command_level`",
+    );
     mistake(sum::<1, 0>(), sum::<2, ALL_COMMANDS_GATED>(), "which the old one accepts");
     mistake(sum::<1, 0>(), sum::<2, UNGATED_SNAPSHOT>(), "`save` must write the old format");
 }
@@ -211,4 +215,51 @@ fn a_timer_must_not_need_the_new_level() {
     alarm!(hasty 2 Ring Snooze => Snooze);
     first::simulation().upgrade_to(careful::simulation()).run(0..1);
     mistake(first::simulation(), hasty::simulation(), "`on_timer` must return an old command");
+}
+
+/// Defines a release whose command is a tagged enum with these fields, and its level.
+macro_rules! tagged {
+    ($name:ident $level:literal $($field:ident)* => $command_level:expr) => {
+        mod $name {
+            use super::*;
+
+            #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
+            pub(super) struct Total { sum: u64, last: Option<Command> }
+
+            #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
+            #[serde(tag = "kind")]
+            pub(super) enum Command { Add { $(#[serde(default)] $field: u64),* } }
+
+            impl StateMachine for Total {
+                type Command = Command;
+                type Output = ();
+                const FEATURE_LEVEL: u8 = $level;
+
+                fn apply(&mut self, _: &mut Context<'_>, command: &Command) {
+                    let Command::Add { $($field),* } = command;
+                    $(self.sum += $field;)*
+                    self.last = Some(*command);
+                }
+
+                #[allow(unused_variables)]
+                fn command_level(&Command::Add { $($field),* }: &Command) -> Option<u8> { $command_level }
+                serde_snapshots!();
+            }
+
+            pub(super) fn simulation() -> Simulation<Total> {
+                Simulation::new(Total::default, |random, _| Command::Add { $($field: random.below(2)),* })
+            }
+        }
+    };
+}
+
+#[test]
+fn a_tagged_command_needs_the_right_level() {
+    tagged!(first 1 amount => None);
+    tagged!(right 2 amount bonus => Some(if bonus == 0 { 1 } else { 2 }));
+    tagged!(missing 2 amount bonus => None);
+    tagged!(too_low 2 amount bonus => Some(1));
+    first::simulation().upgrade_to(right::simulation()).run(0..10);
+    mistake(first::simulation(), missing::simulation(), r#"Opaque types: ["Command", "Self.last"]"#);
+    mistake(first::simulation(), too_low::simulation(), "bonus: 1");
 }

@@ -13,12 +13,14 @@ use crate::machine::msgpack::skip;
 pub(crate) enum Finding<'a> {
     /// A new field, which is left out.
     Dropped { name: &'a str, value: &'a [u8] },
+    /// A value of an opaque type, which is copied unchecked.
+    Opaque,
 }
 
 type OnFinding<'a, 'b> = &'b mut dyn FnMut(&ShapePath<'_>, Finding<'a>);
 
-/// Copies a value without the fields that `older` lacks. Fails at a variant that `older` lacks.
-/// Paths begin with `root`.
+/// Copies a value without the fields that `older` lacks. Fails at a variant that `older` lacks, and
+/// at a missing field that it requires. Paths begin with `root`.
 pub(crate) fn restrict<'a>(
     mut value: &'a [u8],
     older: &Shape,
@@ -57,6 +59,9 @@ impl<'a> Copier<'a, '_> {
             && let Some(same) = std::iter::successors(Some(place), |place| place.parent).nth(above)
         {
             return self.copy(input, same);
+        }
+        if place.shape.is_opaque() {
+            (self.on_finding)(place, Finding::Opaque);
         }
         let inside = |shape| ShapePath { shape, parent: Some(place), root: place.root };
         let (mut after_map, mut after_array) = (*input, *input);
@@ -116,6 +121,15 @@ impl<'a> Copier<'a, '_> {
             match place.shape.child(name) {
                 Some(shape) => kept.push((key, value, shape)),
                 None => (self.on_finding)(place, Finding::Dropped { name, value }),
+            }
+        }
+        // The content of an adjacently tagged enum is opaque, and only some variants require it.
+        for field in place.shape.children.iter().filter(|field| field.is_required && !field.is_opaque()) {
+            if !kept
+                .iter()
+                .any(|(_, _, shape)| shape.name == field.name || shape.has_alias && field.has_alias)
+            {
+                return Err(io::Error::other(format!("`{place}.{}` is skipped, but required", field.name)));
             }
         }
         write_map_len(&mut self.out, kept.len() as u32)?;

@@ -91,7 +91,7 @@ fn a_command_is_written_for_the_older_release_unless_it_uses_something_new() {
     let for_first = |command: &v2::Command| {
         let mut bytes = Vec::new();
         command.encode(&mut bytes).expect("it can be encoded");
-        let restricted = v2::Command::restrict(&bytes.into(), &v1::Command::shape()).ok()?;
+        let restricted = v2::Command::restrict(&bytes.into(), &v1::Command::shape(), None).ok()?;
         Some(v1::Command::decode(&restricted).expect("the first release can decode it"))
     };
     let expected = everywhere!(v1, v1::Job { id: 7 }).map(Some);
@@ -101,7 +101,7 @@ fn a_command_is_written_for_the_older_release_unless_it_uses_something_new() {
 }
 
 #[test]
-fn types_that_hide_their_fields_are_copied_as_they_are() {
+fn values_of_opaque_types_need_a_declared_level() {
     #[derive(Serialize, Deserialize)]
     struct Open {
         #[serde(flatten)]
@@ -113,13 +113,48 @@ fn types_that_hide_their_fields_are_copied_as_they_are() {
     enum Either {
         Job(v2::Job),
     }
+    #[derive(Serialize, Deserialize)]
+    #[serde(tag = "kind", content = "content")]
+    enum Adjacent {
+        Job(v2::Job),
+        Nothing,
+    }
+    fn assert_opaque<T: Codec>(command: &T, path: &str) {
+        assert_eq!(T::shape().opaque_paths("Command"), [path]);
+        let error = restrict_to::<T, T>(command, None).expect_err(path).to_string();
+        assert!(error.starts_with(&format!("`{path}` has an opaque type")), "{error}");
+        restrict_to::<T, T>(command, Some(2)).expect("its level is declared");
+    }
+    let job = v2::Job::default;
+    assert_opaque(&Open { job: job(), either: Either::Job(job()) }, "Command");
+    assert_opaque(&vec![Either::Job(job())], "Command[]");
+    assert_opaque(&Adjacent::Job(job()), "Command.content");
+    assert_opaque(&(Checked::<false>("#fff".into()), job()), "Command.1");
+    restrict_to::<Adjacent, _>(&Adjacent::Nothing, None).expect("it has no opaque value");
+    assert_incompatible::<v2::Job, Either>("from struct to dynamic");
+}
+
+/// Writes a command for a release of level 1, which must be able to decode the result.
+fn restrict_to<Old: Codec, New: Codec>(command: &New, declared_by: Option<u8>) -> std::io::Result<()> {
     let mut bytes = Vec::new();
-    let job = v2::Job { id: 1, priority: 2 };
-    (Open { job: job.clone(), either: Either::Job(job.clone()) }, Either::Job(job))
-        .encode(&mut bytes)
-        .expect("it can be encoded");
-    let shape = <(Open, Either)>::shape();
-    assert_eq!(<(Open, Either)>::restrict(&bytes.clone().into(), &shape).ok(), Some(bytes.into()));
+    command.encode(&mut bytes)?;
+    let restricted = New::restrict(&bytes.into(), &Old::shape(), declared_by)?;
+    Old::decode_in_release(&restricted, 1).expect("the old release can decode it");
+    Ok(())
+}
+
+#[test]
+fn types_beyond_the_size_limit_are_opaque() {
+    assert!(<[[u8; 32]; 32]>::shape().opaque_paths("").is_empty());
+    assert!(<[[[u8; 32]; 32]; 4]>::shape().opaque_paths("Self").contains(&"Self.3".to_owned()));
+}
+
+#[test]
+fn a_field_that_the_older_release_requires_must_not_be_skipped() {
+    release!(old { tags: Vec<u8> } {});
+    release!(new { #[serde(default, skip_serializing_if = "Vec::is_empty")] tags: Vec<u8> } {});
+    let error = restrict_to::<old::Command, _>(&new::Command::Put(new::Job::default()), None).unwrap_err();
+    assert_eq!(error.to_string(), "`Command::Put.tags` is skipped, but required");
 }
 
 /// A string with a check: a date, or else a format for which the tracer has no sample.
@@ -178,7 +213,7 @@ proptest! {
         v2::Command::Batch(vec![v2::Command::Put(v2::Job::default())]).encode(&mut command).expect("it can be encoded");
         if let Some(damaged) = Schema::decode(&mut &bytes[..]) {
             let _ = schema::<v2::Command>().check_extends(&damaged, true);
-            let _ = v2::Command::restrict(&command.into(), &damaged.command);
+            let _ = v2::Command::restrict(&command.into(), &damaged.command, None);
         }
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! Each run follows one path into the type and stops at its end, so few values have to be made up:
 //! the leading elements of tuples, and the required fields of structs. (`serde-reflection` needs a
-//! valid sample of every type with a check.) Unreachable types stay unknown, as do untagged and
-//! flattened ones.
+//! valid sample of every type with a check.) Unreachable types are marked as opaque, as are tagged,
+//! untagged and flattened ones.
 
 use std::any::type_name;
 use std::fmt::Display;
@@ -16,9 +16,9 @@ use serde::de::{
 };
 
 use super::samples::Samples;
-use super::{MAX_DEPTH, Shape};
+use super::{DYNAMIC, MAX_DEPTH, Shape, UNTRACED};
 
-/// Beyond about this many bytes of schema, types stay unknown. It must fit into the header of a checkpoint.
+/// Beyond about this many bytes of schema, types are opaque. It must fit into the header of a checkpoint.
 const MAX_BYTES: usize = 48 << 10;
 
 type Names = &'static [&'static str];
@@ -52,7 +52,7 @@ impl Tracer<'_> {
 
     fn shape(&mut self) -> Shape {
         let Some(Stop::Found { kind, rust_type, children }) = self.ask(Question::Kind) else {
-            return Shape::default();
+            return leaf(UNTRACED);
         };
         if let Some(above) = self.types.iter().rev().position(|other| other.is_some() && *other == rust_type)
         {
@@ -63,7 +63,7 @@ impl Tracer<'_> {
             || bytes > self.bytes_left
             || children.iter().any(|name| name.len() > 255)
         {
-            return Shape::default();
+            return leaf(UNTRACED);
         }
         self.bytes_left -= bytes;
         self.types.push(rust_type);
@@ -76,6 +76,10 @@ impl Tracer<'_> {
             })
             .collect();
         self.types.pop();
+        // A struct with a flattened field asks for a map, and then for identifiers.
+        if kind == "map" && children[0].kind == "identifier" {
+            return leaf(DYNAMIC);
+        }
         if kind == "struct" {
             self.examine(&mut children);
         }
@@ -106,6 +110,10 @@ impl Tracer<'_> {
             }
         }
     }
+}
+
+fn leaf(kind: &str) -> Shape {
+    Shape { kind: kind.to_owned(), ..Shape::default() }
 }
 
 /// How a run ends.
@@ -224,7 +232,7 @@ impl IntoDeserializer<'_, Stop> for Probe<'_> {
 
 /// The methods for types without parts.
 macro_rules! leaves {
-    ($($method:ident $kind:literal $visit:ident($($sample:expr)?);)*) => {$(
+    ($($method:ident $kind:tt $visit:ident($($sample:expr)?);)*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Stop> {
             self.enter($kind, None, 0..0).and_then(|_| visitor.$visit($($sample)?))
         }
@@ -235,9 +243,9 @@ impl<'de> Deserializer<'de> for Probe<'_> {
     type Error = Stop;
 
     leaves! {
-        deserialize_any "" visit_unit();
-        deserialize_ignored_any "" visit_unit();
-        deserialize_identifier "" visit_u64(0);
+        deserialize_any DYNAMIC visit_unit();
+        deserialize_ignored_any DYNAMIC visit_unit();
+        deserialize_identifier "identifier" visit_u64(0);
         deserialize_unit "unit" visit_unit();
         deserialize_bool "bool" visit_bool(true);
         deserialize_i8 "i8" visit_i8(1);
@@ -294,7 +302,6 @@ impl<'de> Deserializer<'de> for Probe<'_> {
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Stop> {
-        // A struct with a flattened field asks for a map too, and then for identifiers, whose kind is unknown.
         let (next, probe) = self.enter("map", Some(type_name::<V::Value>()), ["key", ""])?;
         visitor.visit_map(MapEntry { key: next.map(|_| probe(0)), value: probe(1) })
     }
