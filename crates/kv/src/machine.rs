@@ -211,13 +211,8 @@ impl Kv {
 impl StateMachine for Kv {
     type Command = Proposal;
     type Output = Written;
-    const CAPABILITIES: Capabilities<Self> = Capabilities::new()
-        .with_slow_commands()
-        .with_incremental()
-        .with_files()
-        .with_repair()
-        .with_space()
-        .with_cluster_hooks();
+    const CAPABILITIES: Capabilities<Self> =
+        tenure_replica::capabilities!(Kv: SlowCommands, Incremental, Files, Repair, Space, ClusterHooks);
 
     const FEATURE_LEVEL: u8 = command::FEATURE_LEVEL;
 

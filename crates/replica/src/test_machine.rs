@@ -31,7 +31,7 @@ impl Codec for Append {
 impl StateMachine for Text {
     type Command = Append;
     type Output = ();
-    const CAPABILITIES: Capabilities<Self> = Capabilities::new().with_incremental().with_space();
+    const CAPABILITIES: Capabilities<Self> = crate::capabilities!(Text: Incremental, Space);
 
     fn apply(&mut self, _: &mut Context<'_>, command: &Append) {
         self.0 += &command.0;

@@ -46,7 +46,7 @@ pub use tenure_replica::identity::IdentityFault;
 pub use tenure_replica::{
     Capabilities, ChangeFailure, ChangeRefusal, Codec, Context, Failure, FeatureLevel, FileId, FileInfo, Lag,
     ReplicaStatus, SessionId, SharedFile, SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine,
-    capability, opaque_paths,
+    capabilities, capability, opaque_paths,
 };
 #[cfg(feature = "serde")]
 pub use tenure_replica::{load_with_serde, save_with_serde, serde_snapshots};

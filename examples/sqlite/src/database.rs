@@ -10,8 +10,8 @@ use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, Error, ErrorCode, MAIN_DB, OpenFlags};
 use tempfile::NamedTempFile;
-use tenure_runtime::{Capabilities, SnapshotReader, SnapshotWriter, Context, Index, StateMachine};
 use tenure_runtime::capability::{OwnStorage, SlowCommands};
+use tenure_runtime::{Capabilities, Context, Index, SnapshotReader, SnapshotWriter, StateMachine};
 
 /// Functions whose results would differ between members, or between a connection and its successor after a restart.
 const NONDETERMINISTIC: &str = "random randomblob date time datetime julianday unixepoch strftime timediff current_date \
@@ -71,7 +71,8 @@ impl Database {
 impl StateMachine for Database {
     type Command = String;
     type Output = Result<(), String>;
-    const CAPABILITIES: Capabilities<Self> = Capabilities::new().with_slow_commands().with_own_storage();
+    const CAPABILITIES: Capabilities<Self> =
+        tenure_runtime::capabilities!(Database: SlowCommands, OwnStorage);
 
     fn apply(&mut self, context: &mut Context, sql: &String) -> Result<(), String> {
         // The other members have applied the command. This one must not go on without it.

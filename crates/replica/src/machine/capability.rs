@@ -1,16 +1,17 @@
 //! The optional traits of a state machine.
 //!
-//! Rust cannot ask whether a type implements a trait, so a machine also lists them in [`StateMachine::CAPABILITIES`]:
+//! Rust cannot ask whether a type implements a trait, so a machine also lists them in
+//! [`StateMachine::CAPABILITIES`], with [`capabilities!`](crate::capabilities):
 //!
 //! ```
-//! # use tenure_replica::{Capabilities, Context, StateMachine, capability::Space, serde_snapshots};
+//! # use tenure_replica::{Capabilities, Context, StateMachine, capabilities, capability::Space, serde_snapshots};
 //! #[derive(serde::Serialize, serde::Deserialize)]
 //! struct Text(String);
 //!
 //! impl StateMachine for Text {
 //!     type Command = String;
 //!     type Output = ();
-//!     const CAPABILITIES: Capabilities<Self> = Capabilities::new().with_space();
+//!     const CAPABILITIES: Capabilities<Self> = capabilities!(Text: Space);
 //!
 //!     fn apply(&mut self, _: &mut Context, line: &String) {
 //!         self.0 += line;
@@ -27,6 +28,9 @@
 //! ```
 #![expect(unused_variables, reason = "the defaults ignore their arguments")]
 
+#[doc(hidden)]
+pub mod listed;
+
 use std::io;
 
 use bytes::Bytes;
@@ -38,7 +42,7 @@ use super::snapshot::{SnapshotReader, SnapshotWriter};
 use super::state_machine::{Capabilities, Digest, StateMachine};
 
 /// For commands that take long, or wait for a disk.
-pub trait SlowCommands: StateMachine {
+pub trait SlowCommands: StateMachine + listed::SlowCommands {
     /// Whether a command may take more than about a millisecond. It is then applied on a background thread, with the commands behind it,
     /// so that heartbeats are not delayed.
     fn is_slow(&self, command: &Self::Command) -> bool;
@@ -58,13 +62,13 @@ pub trait SlowCommands: StateMachine {
 ///
 /// It stores [`Context::index`] atomically with the effects of each command and upgrade. It does not have to sync: what it loses in a crash is applied
 /// again. It should have [`SlowCommands`] too, so that the event loop never waits for its disk.
-pub trait OwnStorage: StateMachine {
+pub trait OwnStorage: StateMachine + listed::OwnStorage {
     /// The index of the last command that it contains, or 0. Snapshots and commands up to this index are skipped.
     fn applied_index(&self) -> Index;
 }
 
 /// For a large state that changes little: snapshots that contain only the changes since an earlier one.
-pub trait Incremental: StateMachine {
+pub trait Incremental: StateMachine + listed::Incremental {
     /// A position in the history of changes, such as a revision or the index of the last command. It never decreases, and is the same on
     /// all members after the same entry. There is room for two counters.
     fn cursor(&self) -> u128;
@@ -91,7 +95,7 @@ pub trait Incremental: StateMachine {
 }
 
 /// For a machine that keeps the bulk of its state in immutable files that are part of its snapshots, as a log-structured store does.
-pub trait Files: StateMachine {
+pub trait Files: StateMachine + listed::Files {
     /// Creates and removes files, on the background thread, before a snapshot is saved. `files` are those of the previous snapshot.
     /// The snapshot may still fail, so the machine must not rely on a new file before [`open_files`](Self::open_files).
     fn save_files(&mut self, files: &mut dyn SnapshotFiles) -> io::Result<()>;
@@ -121,7 +125,7 @@ pub trait Files: StateMachine {
 }
 
 /// For a machine that can repair damaged data from other members. Requests and responses are in its own format.
-pub trait Repair: StateMachine {
+pub trait Repair: StateMachine + listed::Repair {
     /// A request for data that is damaged here. It is repeated until there is none. `attempt` counts the requests, so that data that no
     /// member has need not hold up the rest. Called often.
     fn repair_request(&self, attempt: u64) -> Option<Bytes>;
@@ -136,7 +140,7 @@ pub trait Repair: StateMachine {
 }
 
 /// For a quota, and for disk space that is reserved for the next snapshot.
-pub trait Space: StateMachine {
+pub trait Space: StateMachine + listed::Space {
     /// The approximate size of the state in bytes, which is compared with the option `quota_bytes`. Called often.
     fn size_bytes(&self) -> u64;
 
@@ -159,7 +163,7 @@ pub trait Space: StateMachine {
 
 /// Hooks for Tenure's own server. They may change in any release.
 #[doc(hidden)]
-pub trait ClusterHooks: StateMachine {
+pub trait ClusterHooks: StateMachine + listed::ClusterHooks {
     /// Applies an entry that has no command. It must be deterministic. With these hooks the members do not stop at a
     /// [`ClusterEvent::Disagreement`]: the machine has to act on it.
     fn advance(&mut self, context: &mut Context<'_>, event: ClusterEvent<'_>);
@@ -182,6 +186,7 @@ pub trait ClusterHooks: StateMachine {
 
 impl<M: StateMachine> Capabilities<M> {
     /// Adds [`SlowCommands`].
+    #[doc(hidden)]
     #[must_use]
     pub const fn with_slow_commands(self) -> Self
     where
@@ -191,6 +196,7 @@ impl<M: StateMachine> Capabilities<M> {
     }
 
     /// Adds [`OwnStorage`].
+    #[doc(hidden)]
     #[must_use]
     pub const fn with_own_storage(self) -> Self
     where
@@ -200,6 +206,7 @@ impl<M: StateMachine> Capabilities<M> {
     }
 
     /// Adds [`Incremental`].
+    #[doc(hidden)]
     #[must_use]
     pub const fn with_incremental(self) -> Self
     where
@@ -217,6 +224,7 @@ impl<M: StateMachine> Capabilities<M> {
     }
 
     /// Adds [`Files`].
+    #[doc(hidden)]
     #[must_use]
     pub const fn with_files(self) -> Self
     where
@@ -234,6 +242,7 @@ impl<M: StateMachine> Capabilities<M> {
     }
 
     /// Adds [`Repair`].
+    #[doc(hidden)]
     #[must_use]
     pub const fn with_repair(self) -> Self
     where
@@ -248,6 +257,7 @@ impl<M: StateMachine> Capabilities<M> {
     }
 
     /// Adds [`Space`].
+    #[doc(hidden)]
     #[must_use]
     pub const fn with_space(self) -> Self
     where

@@ -43,7 +43,8 @@ pub trait StateMachine: Send + Sized + 'static {
     /// that method and [`SnapshotWriter::feature_level`].
     const FEATURE_LEVEL: u8 = 1;
 
-    /// The optional traits that this type implements, and whether it has sessions. A trait that is not listed here is never called.
+    /// The optional traits that this type implements, and whether it has sessions.
+    /// List the traits with [`capabilities!`](crate::capabilities).
     const CAPABILITIES: Capabilities<Self> = Capabilities::new();
 
     /// Applies a committed command.

@@ -32,7 +32,7 @@ impl Stored {
 impl StateMachine for Stored {
     type Command = u64;
     type Output = u64;
-    const CAPABILITIES: Capabilities<Self> = Capabilities::new().with_slow_commands().with_own_storage();
+    const CAPABILITIES: Capabilities<Self> = tenure_runtime::capabilities!(Stored: SlowCommands, OwnStorage);
 
     fn apply(&mut self, context: &mut Context, amount: &u64) -> u64 {
         let mut stored = self.0.stored.lock().unwrap();
@@ -114,7 +114,7 @@ struct Journal {
 impl StateMachine for Journal {
     type Command = String;
     type Output = ();
-    const CAPABILITIES: Capabilities<Self> = Capabilities::new().with_incremental();
+    const CAPABILITIES: Capabilities<Self> = tenure_runtime::capabilities!(Journal: Incremental);
 
     fn apply(&mut self, _: &mut Context, line: &String) {
         self.lines.push(line.clone());

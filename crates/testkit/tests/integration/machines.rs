@@ -10,7 +10,7 @@ use tenure_raft::{ClusterTime, Index};
 use tenure_replica::capability::{Files, Incremental, OwnStorage, SlowCommands};
 use tenure_replica::{
     Capabilities, Context, SharedFile, SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine,
-    load_with_serde, save_with_serde, serde_snapshots,
+    capabilities, load_with_serde, save_with_serde, serde_snapshots,
 };
 use tenure_testkit::{Random, Report, Simulation, Violation};
 
@@ -192,9 +192,10 @@ impl<const FORKS: bool> StateMachine for Journal<FORKS> {
     /// None is the timer's.
     type Command = Option<u64>;
     type Output = usize;
-    const CAPABILITIES: Capabilities<Self> = {
-        let both = Capabilities::new().with_slow_commands().with_incremental();
-        if FORKS { both } else { both.with_own_storage() }
+    const CAPABILITIES: Capabilities<Self> = if FORKS {
+        Capabilities::new().with_slow_commands().with_incremental()
+    } else {
+        capabilities!(impl[const FORKS: bool] Journal<FORKS>: SlowCommands, Incremental, OwnStorage)
     };
 
     fn apply(&mut self, context: &mut Context<'_>, command: &Option<u64>) -> usize {
@@ -299,7 +300,7 @@ impl Ledger {
 impl StateMachine for Ledger {
     type Command = u64;
     type Output = u64;
-    const CAPABILITIES: Capabilities<Self> = Capabilities::new().with_files();
+    const CAPABILITIES: Capabilities<Self> = capabilities!(Ledger: Files);
 
     /// Appends a number, and returns an earlier one.
     fn apply(&mut self, _: &mut Context<'_>, &number: &u64) -> u64 {
