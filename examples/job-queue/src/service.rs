@@ -28,7 +28,7 @@ pub async fn main() -> Fallible<()> {
     let member = Member::start(options, Queue::default()).await?;
     let routes = axum::Router::new()
         .route("/", get(async |m: Queues| json(m.read(Queue::clone).await)).post(propose))
-        .route("/sessions", post(async |m: Queues| json(m.open_session().await.map(|id| id.0))))
+        .route("/sessions", post(async |m: Queues| json(m.open_session().await)))
         .route("/sessions/{id}/{sequence}", post(propose_once))
         .route("/claim/{seconds}", post(claim))
         .route("/backup", get(backup))
@@ -61,8 +61,8 @@ async fn propose(member: Queues, body: Bytes) -> Response {
     json(member.propose(parse(&body)?).await)
 }
 
-async fn propose_once(member: Queues, Path((id, sequence)): Path<(u128, u64)>, body: Bytes) -> Response {
-    let proposal = member.propose_once(SessionId(id), sequence, parse(&body)?);
+async fn propose_once(member: Queues, Path((id, sequence)): Path<(SessionId, u64)>, body: Bytes) -> Response {
+    let proposal = member.propose_once(id, sequence, parse(&body)?);
     json(timeout(Duration::from_secs(10), proposal).await.map_err(unavailable)?)
 }
 

@@ -93,7 +93,7 @@ impl Process {
     /// The request that proposes the first command of a new session.
     fn session(&self) -> String {
         let id = self.send("POST /sessions", "").unwrap();
-        format!("POST /sessions/{}/1", String::from_utf8(id).unwrap().trim())
+        format!("POST /sessions/{}/1", serde_json::from_slice::<String>(&id).unwrap())
     }
 
     fn once(&self, command: &Value) -> Value {

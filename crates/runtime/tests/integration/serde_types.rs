@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use chrono::{DateTime, NaiveDate, Utc};
 use serde::{Deserialize, Serialize};
 use tenure_runtime::testing::Cluster;
-use tenure_runtime::{Context, Member, StateMachine};
+use tenure_runtime::{Context, Member, SessionId, StateMachine};
 use url::Url;
 use uuid::Uuid;
 
@@ -157,4 +157,13 @@ async fn a_command_that_does_not_decode_is_rejected_with_its_path() {
     let member = start(&cluster).await;
     let error = member.propose(Command::Add(vec![UNREADABLE])).await.unwrap_err().to_string();
     assert!(error.contains("`Add[0].Internal`") && error.contains("u128"), "{error}");
+}
+
+#[test]
+fn a_session_id_is_a_string_in_json() {
+    let id = SessionId(0xa << 64 | 0xb);
+    let json = serde_json::to_string(&id).unwrap();
+    assert_eq!(json, r#""000000000000000a000000000000000b""#);
+    assert_eq!(serde_json::from_str::<SessionId>(&json).unwrap(), id);
+    assert!("no id".parse::<SessionId>().is_err());
 }
