@@ -5,6 +5,8 @@
 
 use std::fmt;
 use std::num::NonZeroU64;
+use std::ops::Add;
+use std::time::Duration;
 
 /// A point on the caller's clock, in microseconds. Any monotonic scale will do: only differences matter.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
@@ -27,6 +29,13 @@ impl Time {
 }
 
 /// A point on the cluster's clock, in microseconds since the cluster was created.
+///
+/// ```
+/// # use {std::time::Duration, tenure_raft::ClusterTime};
+/// let deadline = ClusterTime(5) + Duration::from_secs(3);
+/// assert_eq!(deadline.duration_since(ClusterTime(5)), Duration::from_secs(3));
+/// assert_eq!(deadline + Duration::MAX, ClusterTime(u64::MAX));
+/// ```
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct ClusterTime(pub u64);
@@ -45,6 +54,20 @@ impl ClusterTime {
     /// Microseconds since `earlier`, zero if that lies in the future.
     pub fn since_us(self, earlier: ClusterTime) -> u64 {
         self.0.saturating_sub(earlier.0)
+    }
+
+    /// The time since `earlier`, zero if that lies in the future.
+    pub fn duration_since(self, earlier: ClusterTime) -> Duration {
+        Duration::from_micros(self.since_us(earlier))
+    }
+}
+
+/// The sum is in whole microseconds. It saturates, since a duration may come from a client.
+impl Add<Duration> for ClusterTime {
+    type Output = ClusterTime;
+
+    fn add(self, duration: Duration) -> ClusterTime {
+        self.after(duration.as_micros().try_into().unwrap_or(u64::MAX))
     }
 }
 
