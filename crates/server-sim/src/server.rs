@@ -188,14 +188,19 @@ impl Server {
         // A member that has all its data can be forced although it was refused.
         self.is_refused_for_good.update(|is_refused| is_refused && !self.forces.get());
         let must_fail = self.is_refused_for_good.get();
+        // A server that joins first asks whether the cluster has a new member at its address.
+        let refusal_delay = if self.joins.get() { Duration::from_secs(30) } else { Duration::ZERO };
+        let starts_again = || format!("{} was refused, and starts again", self.name());
         let (result, downtime) = tokio::select! {
             biased;
             result = &mut process => {
                 self.report.require(result.is_err(), "member-runs", || format!("{} exits without an error", self.name()));
+                let has_started = !matches!(result, Err(ServeError::Start(_)));
+                self.report.require(!(must_fail && has_started), "refusal-persists", starts_again);
                 (result, Some(Duration::from_millis(self.random.borrow_mut().between(100, 1500))))
             }
-            () = sleep(Duration::ZERO), if must_fail => {
-                self.report.fail("refusal-persists", format!("{} was refused, and starts again", self.name()));
+            () = sleep(refusal_delay), if must_fail => {
+                self.report.fail("refusal-persists", starts_again());
                 return None;
             }
             interrupt = interrupts.recv() => {

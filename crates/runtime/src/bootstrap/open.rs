@@ -66,6 +66,39 @@ async fn joiner_record<M: StateMachine>(options: &Options, tls: &Tls) -> Result<
     Ok(record)
 }
 
+/// A new record for a wiped member that was refused when it started under its old identity.
+/// None if the directory has any data, or the cluster has no new member at this address.
+async fn rejoiner_record<M: StateMachine>(
+    options: &Options,
+    tls: &Tls,
+) -> Result<Option<MemberRecord>, StartError> {
+    let directories = Directories::of(options);
+    let Some(refused) = MemberRecord::load(&directories.member_disk()?)?.filter(was_refused) else {
+        return Ok(None);
+    };
+    let has_checkpoint =
+        CheckpointWorker::has_checkpoint(&directories.checkpoint_disk()?).map_err(RecoveryError::from)?;
+    let has_log = tenure_wal::Wal::exists(&directories.log_disk()?)?;
+    // A log with a vote or an entry cannot be prepared for a new record.
+    if has_checkpoint
+        || !has_log
+        || prepare_log(false, directories.log_disk()?, log_options(options)).is_err()
+    {
+        return Ok(None);
+    }
+    match joiner_record::<M>(options, tls).await {
+        Ok(new) => Ok((new.identity.member_id != refused.identity.member_id).then_some(new)),
+        Err(error) => {
+            tracing::warn!(%error, "cannot join as a new member");
+            Ok(None)
+        }
+    }
+}
+
+fn was_refused(record: &MemberRecord) -> bool {
+    record.fault.is_some()
+}
+
 /// Like [`restore`](crate::restore), for a state that was read from another format. It is the result of entry 1, and the members compare its
 /// [hash](StateMachine::state_hash), and the term of the cluster that it comes from.
 pub async fn restore_state<M: StateMachine>(
@@ -129,7 +162,8 @@ pub(crate) async fn open<M: StateMachine>(
     endpoint: &Endpoint,
 ) -> Result<Opened<M>, StartError> {
     let new = match (options.is_bootstrapped(), options.joins_existing) {
-        (true, _) => None,
+        (true, true) => rejoiner_record::<M>(options, &endpoint.tls).await?,
+        (true, false) => None,
         (false, true) => Some(joiner_record::<M>(options, &endpoint.tls).await?),
         (false, false) => Some(founder_record::<M>(options).await?),
     };
@@ -142,8 +176,10 @@ pub(crate) async fn open<M: StateMachine>(
     let has_checkpoint =
         CheckpointWorker::has_checkpoint(&directories.checkpoint_disk()?).map_err(RecoveryError::from)?;
     let missing = || IdentityError::Missing { path: directories.identity_file() };
-    let mut record =
-        MemberRecord::load(&member_disk)?.or(new.filter(|_| !has_checkpoint)).ok_or_else(missing)?;
+    let mut record = match (MemberRecord::load(&member_disk)?, new) {
+        (stored, Some(new)) if !has_checkpoint && stored.as_ref().is_none_or(was_refused) => new,
+        (stored, _) => stored.ok_or_else(missing)?,
+    };
     let is_forcing = options.forces_new_cluster && !record.was_forced && !is_new;
     if options.forces_new_cluster && record.was_forced {
         tracing::warn!(

@@ -74,3 +74,33 @@ async fn a_member_with_an_emptied_directory_stops_and_a_survivor_forces_a_new_cl
     let survivor = Member::start(options, Counter::default()).await.unwrap();
     assert_eq!(propose(&survivor, 1).await, 8);
 }
+
+#[tokio::test]
+async fn a_wiped_member_that_was_started_with_its_old_options_joins_without_another_wipe() {
+    let cluster = Cluster::new(3);
+    let mut members = cluster.start_all::<Counter>().await;
+    for member in &members {
+        propose(member, 1).await;
+    }
+    for (number, is_removed_first) in [(2, false), (1, true)] {
+        let remove = || eventually(async || members[0].remove_member(members[number].id()).await.ok());
+        let join = || Member::start(cluster.options(number).joins_existing(true), Counter::default());
+        members[number].shutdown().await.unwrap();
+        std::fs::remove_dir_all(cluster.options(number).data_dir).unwrap();
+        if is_removed_first {
+            remove().await;
+        }
+        in_time(cluster.start(number, Counter::default()).await.stopped()).await.unwrap_err();
+        if !is_removed_first {
+            let error = join().await.unwrap_err();
+            assert!(error.to_string().contains("already been bootstrapped"), "{error}");
+            remove().await;
+        }
+
+        let id = eventually(async || members[0].add_member(&cluster.url(number)).await.ok()).await;
+        members[number] = join().await.unwrap();
+        assert_eq!(members[number].id(), id);
+        assert_eq!(read(&members[number], |counter| counter.0).await, 3);
+        eventually(async || members.iter().all(|member| voters(member) == 3).then_some(())).await;
+    }
+}
