@@ -1,99 +1,171 @@
-//! The state of the master: which files are counted, which are assigned, and the sum so far.
+//! The replicated state of the master: the jobs, and the progress of their tasks.
+//!
+//! As in the MapReduce paper (Dean and Ghemawat, 2004), the master knows only where the data is.
+//! Each attempt at a task writes files of its own, and the master chooses the attempt that counts.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tenure_runtime::{Context, StateMachine};
+use tenure_runtime::{ClusterTime, Context, StateMachine};
 
-/// A task is assigned again if its worker has not completed it in this time. The worker may only be slow.
-const TASK_TIMEOUT_US: u64 = 2_000_000;
+/// The number of reduce tasks of a job.
+pub(crate) const PARTITIONS: usize = 4;
+/// A job fails when one of its tasks has failed or timed out this often.
+const MAX_ATTEMPTS: u32 = 5;
+/// The time for the first attempt. Each further one gets four times more, for long tasks.
+const FIRST_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(crate) type Counts = BTreeMap<String, u64>;
+/// A job is identified by its directory, which all workers share.
+pub(crate) type JobId = PathBuf;
+/// The log index at which a task was assigned.
+pub(crate) type AttemptId = u64;
 
 /// Every request may be repeated, so a client that gets no response just asks another master.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Request {
-    /// Adds a task for each file that has none.
-    Submit(Vec<String>),
+    /// Adds a job with a map task for each input file.
+    Submit(JobId, Vec<PathBuf>),
     /// Asks for a task.
     Assign,
-    /// Reports the output of a task.
-    Complete(String, Counts),
-    /// Asks for the result.
-    Result,
+    /// Reports the end of an attempt.
+    Report(Attempt, Result<(), String>),
+    /// Asks for the result of a job.
+    Status(JobId),
+    /// Forgets a job.
+    Remove(JobId),
 }
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Response {
     Ok,
-    Task(String),
-    /// No task is free, or the result is not complete.
+    Task(Attempt, Work),
+    /// No task is free, or the job is still running.
     Wait,
-    Counts(Counts),
+    /// The reduce attempt that has the output of each partition, or the reason for the failure.
+    Finished(Result<Vec<AttemptId>, String>),
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Attempt {
+    pub(crate) job: JobId,
+    pub(crate) id: AttemptId,
+    /// The position in [`Job::tasks`].
+    task: usize,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Work {
+    Map { input: PathBuf },
+    Reduce { partition: usize, maps: Vec<AttemptId> },
 }
 
 #[derive(Default, Serialize, Deserialize)]
-pub(crate) struct Job {
-    /// The tasks by their files.
-    tasks: BTreeMap<String, Task>,
-    counts: Counts,
+pub(crate) struct Master {
+    jobs: BTreeMap<JobId, Job>,
 }
 
-#[derive(PartialEq, Serialize, Deserialize)]
-enum Task {
-    /// It may be assigned from this cluster time on.
-    Open {
-        from_us: u64,
-    },
-    Done,
+#[derive(Serialize, Deserialize)]
+struct Job {
+    inputs: Vec<PathBuf>,
+    /// A map task for each input, and then a reduce task for each partition.
+    tasks: Vec<Task>,
+    failure: Option<String>,
 }
 
-impl Job {
-    pub(crate) fn result(&self) -> Response {
-        if self.tasks.values().all(|task| *task == Task::Done) {
-            Response::Counts(self.counts.clone())
-        } else {
-            Response::Wait
-        }
-    }
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Task {
+    attempts: u32,
+    latest: Option<AttemptId>,
+    /// The time from which the task may be assigned again.
+    deadline: ClusterTime,
+    /// The first attempt that has succeeded.
+    output: Option<AttemptId>,
 }
 
-impl StateMachine for Job {
+impl StateMachine for Master {
     type Command = Request;
     type Output = Response;
 
     fn apply(&mut self, context: &mut Context, request: &Request) -> Response {
-        // The time of the log entry is the same on all masters. Their own clocks are not.
-        let now_us = context.time.0;
         match request {
-            Request::Submit(files) => {
-                for file in files {
-                    self.tasks.entry(file.clone()).or_insert(Task::Open { from_us: 0 });
-                }
+            Request::Submit(id, inputs) => {
+                self.jobs.entry(id.clone()).or_insert_with(|| Job::new(inputs.clone()));
                 Response::Ok
             }
             Request::Assign => {
-                let is_free = |task: &Task| matches!(*task, Task::Open { from_us } if from_us <= now_us);
-                let Some((file, task)) = self.tasks.iter_mut().find(|(_, task)| is_free(task)) else {
-                    return Response::Wait;
-                };
-                *task = Task::Open { from_us: now_us + TASK_TIMEOUT_US };
-                Response::Task(file.clone())
+                self.jobs.iter_mut().find_map(|(id, job)| job.assign(id, context)).unwrap_or(Response::Wait)
             }
-            Request::Complete(file, counts) => {
-                // A task may run twice, and a report may arrive twice. Only the first one counts.
-                if let Some(task @ Task::Open { .. }) = self.tasks.get_mut(file) {
-                    *task = Task::Done;
-                    for (word, count) in counts {
-                        let sum = self.counts.entry(word.clone()).or_default();
-                        *sum = sum.saturating_add(*count);
-                    }
+            Request::Report(attempt, result) => {
+                if let Some(job) = self.jobs.get_mut(&attempt.job) {
+                    job.on_report(attempt, result, context.time);
                 }
                 Response::Ok
             }
-            Request::Result => self.result(),
+            Request::Status(id) => self.status(id),
+            Request::Remove(id) => {
+                self.jobs.remove(id);
+                Response::Ok
+            }
         }
     }
 
     tenure_runtime::serde_snapshots!();
+}
+
+impl Master {
+    pub(crate) fn status(&self, id: &JobId) -> Response {
+        let result = match self.jobs.get(id) {
+            None => Some(Err("the job is unknown".to_owned())),
+            Some(Job { failure: Some(reason), .. }) => Some(Err(reason.clone())),
+            Some(job) => outputs(&job.tasks[job.inputs.len()..]).map(Ok),
+        };
+        result.map_or(Response::Wait, Response::Finished)
+    }
+}
+
+impl Job {
+    fn new(inputs: Vec<PathBuf>) -> Job {
+        Job { tasks: vec![Task::default(); inputs.len() + PARTITIONS], inputs, failure: None }
+    }
+
+    fn assign(&mut self, id: &JobId, context: &Context) -> Option<Response> {
+        if self.failure.is_some() {
+            return None;
+        }
+        // The time of the log entry is the same on all masters. Their own clocks are not.
+        let is_free = |task: &Task| task.output.is_none() && task.deadline <= context.time;
+        let position = self.tasks.iter().position(is_free)?;
+        let work = match position.checked_sub(self.inputs.len()) {
+            None => Work::Map { input: self.inputs[position].clone() },
+            Some(partition) => Work::Reduce { partition, maps: outputs(&self.tasks[..self.inputs.len()])? },
+        };
+        let task = &mut self.tasks[position];
+        if task.attempts == MAX_ATTEMPTS {
+            self.failure = Some(format!("{work:?} has timed out"));
+            return None;
+        }
+        let attempt = Attempt { job: id.clone(), id: context.index.0, task: position };
+        task.deadline = context.time + FIRST_TIMEOUT * 4_u32.pow(task.attempts);
+        task.attempts += 1;
+        task.latest = Some(attempt.id);
+        Some(Response::Task(attempt, work))
+    }
+
+    /// A task may run twice, and a report may arrive twice. Only the first success counts.
+    fn on_report(&mut self, attempt: &Attempt, result: &Result<(), String>, now: ClusterTime) {
+        let Some(task @ Task { output: None, .. }) = self.tasks.get_mut(attempt.task) else { return };
+        match result {
+            Ok(()) => task.output = Some(attempt.id),
+            Err(_) if task.latest != Some(attempt.id) => {}
+            Err(reason) if task.attempts == MAX_ATTEMPTS => self.failure = Some(reason.clone()),
+            Err(_) => task.deadline = now,
+        }
+    }
+}
+
+/// The successful attempt of each task, once all have one.
+fn outputs(tasks: &[Task]) -> Option<Vec<AttemptId>> {
+    tasks.iter().map(|task| task.output).collect()
 }

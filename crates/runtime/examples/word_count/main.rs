@@ -1,5 +1,8 @@
-//! A fault-tolerant master for a MapReduce-style job: workers count the words in files, and the master adds their counts up. Any
-//! worker and any minority of the masters may be killed, and every file still counts exactly once.
+//! MapReduce with a fault-tolerant master: map tasks count the words in files, and reduce tasks add
+//! the counts up. Any worker and any minority of the masters may be killed, and every file still
+//! counts exactly once. An input that cannot be read fails its own job only.
+//!
+//! The workers need access to the inputs, and to the directory in which `submit` runs.
 //!
 //! ```sh
 //! cluster=a=http://127.0.0.1:27011,b=http://127.0.0.1:27012,c=http://127.0.0.1:27013
@@ -12,16 +15,18 @@
 //! A request and its response are one line of JSON each.
 
 mod job;
+mod work;
 
 use std::error::Error;
 use std::io::{BufRead, Write};
 use std::time::Duration;
 
-use tenure_runtime::{Change, Member, Options};
+use tenure_runtime::{Change, Failure, Member, Options, ProposeError};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::job::{Counts, Job, Request, Response};
+use crate::job::{Master, Request, Response};
+use crate::work::Counts;
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
@@ -44,7 +49,7 @@ fn main() -> Result<()> {
 #[tokio::main]
 async fn master(name: &str, cluster: &str, address: &str) -> Result<()> {
     let member =
-        Member::start(Options::new(name, format!("{name}.word_count"), cluster), Job::default()).await?;
+        Member::start(Options::new(name, format!("{name}.word_count"), cluster), Master::default()).await?;
     let listener = TcpListener::bind(address).await?;
     println!("listening at {}", listener.local_addr()?);
     let mut changes = member.changes();
@@ -61,42 +66,55 @@ async fn master(name: &str, cluster: &str, address: &str) -> Result<()> {
 }
 
 /// Every master serves every request. After an error it closes the connection, and the client tries another one.
-async fn serve(member: Member<Job>, mut stream: TcpStream) -> Result<()> {
+async fn serve(member: Member<Master>, mut stream: TcpStream) -> Result<()> {
     let mut line = String::new();
     BufReader::new((&mut stream).take(MAX_REQUEST_BYTES)).read_line(&mut line).await?;
     let response = match serde_json::from_str(&line)? {
-        Request::Result => member.read(Job::result).await?,
-        request => member.propose(request).await?,
+        Request::Status(job) => member.read(move |master| master.status(&job)).await?,
+        request => match member.propose(request).await {
+            // No other master would take this job either.
+            Err(ProposeError::NotExecuted(Failure::TooLarge)) => {
+                Response::Finished(Err("too many inputs".to_owned()))
+            }
+            response => response?,
+        },
     };
     Ok(stream.write_all(&serde_json::to_vec(&response)?).await?)
 }
 
-fn worker(masters: &str) -> Result<()> {
+fn worker(masters: &str) -> ! {
     loop {
-        let Response::Task(file) = call(masters, &Request::Assign) else {
+        if let Response::Task(attempt, work) = call(masters, &Request::Assign) {
+            let result = work::run(&attempt, &work);
+            call(masters, &Request::Report(attempt, result));
+        } else {
             std::thread::sleep(POLL_INTERVAL);
-            continue;
-        };
-        println!("counting {file}");
-        let mut counts = Counts::new();
-        let text = String::from_utf8_lossy(&std::fs::read(&file)?).to_lowercase();
-        for word in text.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty()) {
-            *counts.entry(word.to_owned()).or_default() += 1;
         }
-        call(masters, &Request::Complete(file, counts));
     }
 }
 
 fn submit(masters: &str, files: &[String]) -> Result<()> {
-    let files = files.iter().map(|file| Ok(std::fs::canonicalize(file)?.display().to_string()));
-    call(masters, &Request::Submit(files.collect::<Result<_>>()?));
-    loop {
-        if let Response::Counts(counts) = call(masters, &Request::Result) {
-            let mut out = std::io::stdout().lock();
-            return Ok(counts.iter().try_for_each(|(word, count)| writeln!(out, "{count} {word}"))?);
+    let current = std::env::current_dir()?;
+    current.to_str().ok_or("the name of the current directory is not UTF-8")?;
+    let directory = tempfile::TempDir::with_prefix_in("word_count.", &current)?;
+    let job = directory.path();
+    let inputs = files.iter().map(|file| current.join(file)).collect();
+    let mut request = Request::Submit(job.to_owned(), inputs);
+    let result = loop {
+        if let Response::Finished(result) = call(masters, &request) {
+            break result;
         }
+        request = Request::Status(job.to_owned());
         std::thread::sleep(POLL_INTERVAL);
+    };
+    call(masters, &Request::Remove(job.to_owned()));
+
+    let mut counts = Counts::new();
+    for (partition, attempt) in result?.into_iter().enumerate() {
+        counts.extend(work::read(job, attempt, partition)?);
     }
+    let mut out = std::io::stdout().lock();
+    Ok(counts.iter().try_for_each(|(word, count)| writeln!(out, "{count} {word}"))?)
 }
 
 /// Asks the masters in turn until one responds.

@@ -126,9 +126,27 @@ async fn every_file_counts_once_though_the_leader_and_a_worker_are_killed() {
     std::io::Write::write_all(&mut pipe, b"blue fish").unwrap();
     drop(pipe);
     // The slow worker reports before it takes the next task.
-    std::fs::write(path("5"), "").unwrap();
-    let mut client = start(&["submit", &addresses, "5"]);
-    for line in expected {
-        assert_eq!(client.line().await, line);
+    std::fs::write(path("1"), "new fish").unwrap();
+    let mut client = start(&["submit", &addresses, "1", "4"]);
+    for line in ["2 fish", "1 more", "1 new"] {
+        assert_eq!(client.line().await, line, "a second job has its own counts, of the changed file");
     }
+}
+
+#[tokio::test]
+async fn an_unreadable_input_fails_its_job_and_not_the_worker() {
+    let directory = TempDir::new().unwrap();
+    let start = |arguments: &[&str]| Process::start("word_count", directory.path(), arguments);
+    let mut master = start(&["master", "a", "a=unix://a.sock", "127.0.0.1:0"]);
+    let address = master.line().await.replace("listening at ", "");
+    let mut worker = start(&["worker", &address]);
+    std::fs::write(directory.path().join("text"), "fish fish").unwrap();
+
+    let mut failing = start(&["submit", &address, "text", "."]);
+    tokio::select! {
+        status = in_time(failing.child.wait()) => assert!(!status.unwrap().success()),
+        _ = worker.child.wait() => panic!("the worker has ended"),
+    }
+    assert_eq!(start(&["submit", &address, "text"]).line().await, "2 fish");
+    while !worker.line().await.starts_with("reducing") {}
 }
