@@ -1,5 +1,6 @@
 //! Endpoints, and reads that fail over to the next one when a member does not respond.
 
+use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -142,8 +143,8 @@ impl Client {
 
     /// Sets the value of a key, and returns the revision of the write.
     ///
-    /// If a member does not respond, the write is sent to the next one. So it may be executed twice, and the first copy may even come after
-    /// later writes. [`Session::put`](crate::Session::put) is executed exactly once.
+    /// The write is executed at most once: it goes to the next member only if it has certainly had
+    /// no effect. [`Session::put`](crate::Session::put) always retries, and executes exactly once.
     ///
     /// ```no_run
     /// # async fn example(client: tenure_client::Client) -> Result<(), tenure_client::ClientError> {
@@ -155,10 +156,12 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`ClientError::Refused`], or [`ClientError::NoResponse`]: then it may have been executed.
+    /// [`ClientError::Refused`], or [`ClientError::NoResponse`]: then the write may have been
+    /// executed, or may still be. The next call goes to another member.
     pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<i64, ClientError> {
         let request = &PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() };
-        let response = self.call(|channel| async move { kv(channel).put(request.clone()).await }).await?;
+        let put = |channel| async move { kv(channel).put(request.clone()).await };
+        let response = self.call_while(had_no_effect, self.attempt_timeout, put).await?;
         Ok(response.header.map_or(0, |header| header.revision))
     }
 
@@ -216,11 +219,26 @@ impl Client {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
+        self.call_while(|_| true, timeout, call).await
+    }
+
+    /// Like [`Self::call_each`]. Once the call was made, only errors that `may_resend` are retried.
+    async fn call_while<T, F>(
+        &self,
+        may_resend: fn(&Status) -> bool,
+        timeout: Duration,
+        call: impl Fn(Connection) -> F,
+    ) -> Result<T, ClientError>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
         let began = Instant::now();
         loop {
             let (at, connection) = self.connection();
+            let mut is_sent = false;
             let reply = async {
                 self.signed_in.sign_in(&connection).await?;
+                is_sent = true;
                 call(connection).await
             };
             let reply =
@@ -240,6 +258,9 @@ impl Client {
             }
             if !is_signed_out {
                 self.go_on(at);
+                if is_sent && !may_resend(&status) {
+                    return Err(ClientError::NoResponse(status));
+                }
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -266,8 +287,19 @@ pub(crate) fn kv(connection: Connection) -> KvClient<Connection> {
 pub(crate) fn may_pass(status: &Status) -> bool {
     let is_overload = ApiError::from_message(status.message()) == Some(ApiError::TooManyRequests);
     // A status with a source is a connection error.
-    let is_connection = std::error::Error::source(status).is_some();
+    let is_connection = status.source().is_some();
     matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded) || is_connection || is_overload
+}
+
+/// Whether a transient error proves that a write was not executed, and never will be.
+fn had_no_effect(status: &Status) -> bool {
+    use ApiError::{LeaderChanged, NoLeader, NotCaughtUp, TooManyRequests};
+    let mut causes = std::iter::successors(status.source(), |&cause| cause.source());
+    causes.any(<dyn Error>::is::<tonic::ConnectError>)
+        || matches!(
+            ApiError::from_message(status.message()),
+            Some(NoLeader | LeaderChanged | NotCaughtUp | TooManyRequests)
+        )
 }
 
 /// The end of the range of all keys that begin with `prefix`.
@@ -304,6 +336,27 @@ mod tests {
             client.with_attempt_timeout(Duration::from_hours(1)).with_call_timeout(Duration::from_millis(10));
         let result = tokio::time::timeout(Duration::from_secs(30), client.put("key", "value")).await;
         assert!(matches!(result, Ok(Err(ClientError::NoResponse(_)))), "{result:?}");
+    }
+
+    #[tokio::test]
+    async fn a_put_skips_an_unreachable_member_but_is_not_resent_after_a_timeout() {
+        let listen = || std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+        let listeners = [listen(), listen(), listen()];
+        let addresses = listeners.each_ref().map(|it| it.local_addr().expect("an address").to_string());
+        let [closed, silent, next] = listeners;
+        drop(closed);
+        let client = Client::new(addresses)
+            .expect("endpoints")
+            .with_attempt_timeout(Duration::from_secs(1))
+            .with_call_timeout(Duration::from_secs(5));
+        let result = client.put("key", "value").await;
+        assert!(matches!(result, Err(ClientError::NoResponse(_))), "{result:?}");
+        let was_tried = |listener: std::net::TcpListener| {
+            listener.set_nonblocking(true).expect("a socket");
+            listener.accept().is_ok()
+        };
+        assert_eq!([silent, next].map(was_tried), [true, false]);
+        assert_eq!(client.connection().0, 2, "the next call goes to the next member");
     }
 
     #[tokio::test]

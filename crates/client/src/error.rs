@@ -9,8 +9,8 @@ pub enum ClientError {
     /// An endpoint is not a valid address.
     #[error("{0:?} is not an endpoint: expected host:port, http://host:port or unix://path")]
     Endpoint(String),
-    /// No member responded before the timeout. A write in a session may have been executed, or may still be executed;
-    /// the session is over.
+    /// No member responded before the timeout. A write may have been executed, or may still be;
+    /// if it belongs to a session, the session is over.
     #[error("no member responded: {0}")]
     NoResponse(Status),
     /// The cluster rejected the request.
