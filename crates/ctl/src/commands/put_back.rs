@@ -2,6 +2,9 @@
 //!
 //! These are ordinary writes, with new revisions, which watchers see. Each is conditional on the key being as it was when it was compared, so
 //! a concurrent write is never overwritten, and the command can be repeated.
+//!
+//! The exception is a value at the size limit, which leaves no room for a condition. Its key is
+//! compared just before a plain put, and a write between the two is reported afterwards.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -16,9 +19,9 @@ use tenure_api::pb::etcdserverpb::{
     Compare, DeleteRangeRequest, LeaseTimeToLiveRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
 use tenure_api::pb::mvccpb::KeyValue;
-use tonic::Status;
+use tonic::{Code, Status};
 
-use crate::commands::kv::client;
+use crate::commands::kv::{check_size, client};
 use crate::connection::{Lasting, describe};
 use crate::operations::{NO_END, prefix_end};
 use crate::options::Options;
@@ -54,6 +57,7 @@ enum Action {
     KeepNewer,
     SkipExpired,
     SkipChanged,
+    Fail,
 }
 
 impl Action {
@@ -66,6 +70,7 @@ impl Action {
             Action::KeepNewer => "keep, since it is newer",
             Action::SkipExpired => "skip, since its lease has ended",
             Action::SkipChanged => "skip, since it was written meanwhile",
+            Action::Fail => "failed",
         }
     }
 }
@@ -200,10 +205,67 @@ impl Writer<'_> {
                 Err(status) if status.message() == ApiError::TooManyOps.message() && self.max_keys > 1 => {
                     self.max_keys /= 2;
                 }
-                Err(status) => return Err(Failure::new(exit::ERROR, describe(&status))),
+                // One key must not hold up the others.
+                Err(_) => {
+                    for change in some {
+                        self.write_alone(change).await?;
+                    }
+                    rest = later;
+                }
             }
         }
         Ok(())
+    }
+
+    /// Makes one change, or names the key with the server's refusal.
+    async fn write_alone(&mut self, change: &Change) -> Result<(), Failure> {
+        let (action, present, old) = change;
+        let result = match (self.write(std::slice::from_ref(change)).await?, old) {
+            (Err(status), Some(old)) if is_too_large(&status) => {
+                self.put_large(*action, present, old).await?
+            }
+            (result, _) => result,
+        };
+        if let Err(status) = result {
+            self.fail(&present.key, &describe(&status));
+        }
+        Ok(())
+    }
+
+    /// Puts a value that fits into no transaction. The inner error is the server's refusal.
+    async fn put_large(
+        &mut self,
+        action: Action,
+        present: &KeyValue,
+        old: &KeyValue,
+    ) -> Result<Result<(), Status>, Failure> {
+        let options = self.options;
+        let put = put_request(old);
+        if let Err(status) = check_send_limit(options, &put) {
+            return Ok(Err(status));
+        }
+        // A retry compares again, and so finds its own write.
+        let attempt = async |connection| {
+            let mut client = client(options, connection);
+            let get = |revision| RangeRequest { key: old.key.clone(), revision, ..RangeRequest::default() };
+            let found = client.range(get(0)).await?.into_inner().kvs.pop().unwrap_or_default();
+            if found.mod_revision != present.mod_revision {
+                return Ok(if is_same(&found, old) { action } else { Action::SkipChanged });
+            }
+            let header = client.put(put.clone()).await?.into_inner().header.unwrap_or_default();
+            let before = header.revision - 1;
+            let replaced = client.range(get(before)).await?.into_inner().kvs.pop().unwrap_or_default();
+            if replaced.mod_revision != present.mod_revision && !is_same(&replaced, old) {
+                return Err(Status::aborted(format!(
+                    "it was put over a concurrent write, which `get --rev={before}` shows"
+                )));
+            }
+            Ok(action)
+        };
+        match self.connection.respond(attempt).await? {
+            Ok(action) => self.report(action, &old.key).map(Ok),
+            Err(status) => Ok(Err(status)),
+        }
     }
 
     /// Makes changes in one transaction. The inner error is the server's refusal.
@@ -214,12 +276,7 @@ impl Writer<'_> {
             let (target, target_union) =
                 (CompareTarget::Mod.into(), Some(TargetUnion::ModRevision(present.mod_revision)));
             let write = match old {
-                Some(old) => Request::RequestPut(PutRequest {
-                    key: key(),
-                    value: old.value.clone(),
-                    lease: old.lease,
-                    ..PutRequest::default()
-                }),
+                Some(old) => Request::RequestPut(put_request(old)),
                 None => Request::RequestDeleteRange(DeleteRangeRequest {
                     key: key(),
                     ..DeleteRangeRequest::default()
@@ -238,6 +295,9 @@ impl Writer<'_> {
             TxnRequest { success: batch.iter().map(conditional).collect(), ..TxnRequest::default() },
             self.options,
         );
+        if let Err(status) = check_send_limit(options, &txn) {
+            return Ok(Err(status));
+        }
         let responses = match self
             .connection
             .respond(async |connection| client(options, connection).txn(txn.clone()).await)
@@ -262,11 +322,20 @@ impl Writer<'_> {
         print(format!("{}: {}\n", action.text(), key.escape_ascii()).as_bytes())
     }
 
+    fn fail(&mut self, key: &[u8], reason: &str) {
+        *self.counts.entry(Action::Fail).or_default() += 1;
+        eprintln!("{}: {}: {reason}", Action::Fail.text(), key.escape_ascii());
+    }
+
     async fn finish(mut self) -> Result<(), Failure> {
         self.send().await?;
         let mut text = String::new();
         for (action, count) in &self.counts {
             let _ = writeln!(text, "{count} in all: {}", action.text());
+        }
+        if let Some(count) = self.counts.get(&Action::Fail) {
+            print(text.as_bytes())?;
+            return Err(Failure::new(exit::ERROR, format!("the restore failed for {count} of the keys")));
         }
         text += match (self.counts.keys().any(|&action| action <= Action::Delete), self.how.apply) {
             (false, _) => "There is nothing to change.\n",
@@ -274,6 +343,24 @@ impl Writer<'_> {
             (true, true) => "The keys were restored.\n",
         };
         print(text.as_bytes())
+    }
+}
+
+fn put_request(old: &KeyValue) -> PutRequest {
+    PutRequest { key: old.key.clone(), value: old.value.clone(), lease: old.lease, ..PutRequest::default() }
+}
+
+/// A request above the client's own limit would break the connection, and be retried forever.
+fn check_send_limit(options: &Options, request: &impl prost::Message) -> Result<(), Status> {
+    check_size(options, request)
+        .map_err(|failure| Status::resource_exhausted(failure.message.unwrap_or_default()))
+}
+
+/// Whether a request exceeds the limit of the server, or that of gRPC at either end.
+fn is_too_large(status: &Status) -> bool {
+    match ApiError::from_message(status.message()) {
+        Some(error) => error == ApiError::RequestTooLarge,
+        None => status.code() == Code::ResourceExhausted && status.message().contains("larger than max"),
     }
 }
 

@@ -205,6 +205,27 @@ async fn a_bucket_that_was_emptied_is_noticed_and_filled_again() {
 }
 
 #[tokio::test]
+async fn a_value_at_the_size_limit_is_put_back_and_a_refused_key_is_named() {
+    let backup = Backup::new();
+    let flags = [&backup.flags[0], &backup.flags[1], "--backup-interval=100ms"];
+    let source = Cluster::with_flags(1, &flags).await;
+    let target = Cluster::with_flags(1, &["--max-request-bytes=4096"]).await;
+    backup.await_revision(1).await;
+    // The key and the framing of a put take 8 bytes.
+    for (key, length) in [("a/1", 4088), ("a/2", 4089), ("a/3", 1)] {
+        source.members[0].client().put(key, &"x".repeat(length)).await.expect("a put");
+    }
+    backup.await_revision(4).await;
+
+    let endpoints = target.endpoints();
+    let words = ["restore", "--to=4", "--prefix=a/", "--apply", "--endpoints", &endpoints];
+    let error = backup.run(&words).await.expect_err("one value is too large");
+    assert!(error.contains("failed: a/2: ") && error.contains("request is too large"), "{error}");
+    let pairs = target.members[0].client().range("a", "b").await.expect("the keys");
+    assert_eq!(pairs.iter().map(|pair| pair.value.len()).collect::<Vec<_>>(), [4088, 1]);
+}
+
+#[tokio::test]
 async fn keys_are_restored_in_transactions_within_the_clusters_limits() {
     let backup = Backup::new();
     let cluster = Cluster::with_flags(
