@@ -35,6 +35,8 @@ pub struct Kv {
     max_inline_keys: usize,
     /// Set for an offline replay that goes on without lost values.
     salvage: Option<Salvage>,
+    /// Whether leases can still be renewed after this member was forced to begin a new cluster.
+    keep_leases: bool,
 }
 
 /// The result of a command.
@@ -68,7 +70,7 @@ impl Kv {
     /// A state machine with this store.
     pub fn new(store: Store) -> Kv {
         let (storage, operations) = Default::default();
-        Kv { store, storage, operations, max_inline_keys: MAX_INLINE_KEYS, salvage: None }
+        Kv { store, storage, operations, max_inline_keys: MAX_INLINE_KEYS, salvage: None, keep_leases: false }
             .with_values(ValueOptions::default())
     }
 
@@ -91,6 +93,12 @@ impl Kv {
     #[must_use]
     pub fn with_max_inline_keys(self, keys: usize) -> Kv {
         Kv { max_inline_keys: keys, ..self }
+    }
+
+    /// Sets whether leases can still be renewed after a forced new cluster. By default they expire.
+    #[must_use]
+    pub fn with_keep_leases(self, keep_leases: bool) -> Kv {
+        Kv { keep_leases, ..self }
     }
 
     /// Makes the machine apply commands whose values are lost. Its state may then differ from that of other members, so it is only good
@@ -403,6 +411,9 @@ impl ClusterHooks for Kv {
     }
 
     fn on_forced(&mut self, term: Term) {
+        if !self.keep_leases {
+            self.store.fence_leases();
+        }
         // A restored member that is forced at its first start has begun a timeline in this term already.
         if self.store.revision() == term.0 as i64 {
             return;

@@ -59,6 +59,8 @@ pub(crate) struct Server {
     pub(crate) joins: Cell<bool>,
     /// `--force-new-cluster`.
     pub(crate) forces: Cell<bool>,
+    /// `--keep-leases`.
+    pub(crate) keep_leases: Cell<bool>,
     /// Whether the next process runs the release from before the upgrade.
     pub(crate) has_old_release: Cell<bool>,
     /// `--backup-url`.
@@ -92,6 +94,7 @@ impl Server {
             machine: simulation.machine(address(index)),
             joins: false.into(),
             forces: false.into(),
+            keep_leases: false.into(),
             has_old_release: plan.has(Feature::Upgrade).into(),
             backup: None.into(),
             is_healthy: true.into(),
@@ -272,6 +275,7 @@ impl Server {
             initial_cluster: Some(founders.join(",")),
             is_cluster_existing: self.joins.get(),
             forces_new_cluster: self.forces.get(),
+            keep_leases: self.keep_leases.get(),
             backup: self.backup.borrow().clone(),
             corrupt_check_interval: Duration::from_secs(7),
             auth_token_ttl: TOKEN_TTL,
@@ -311,6 +315,7 @@ pub fn base_config(machine: &Machine, name: String) -> Config {
         initial_cluster_token: None,
         is_cluster_existing: false,
         forces_new_cluster: false,
+        keep_leases: false,
         max_learners: 1,
         heartbeat_interval_ms: 100,
         election_timeout_ms: 1000,

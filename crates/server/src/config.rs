@@ -52,6 +52,8 @@ pub struct Config {
     pub is_cluster_existing: bool,
     /// Whether to restart as a one-member cluster after a permanent loss of quorum. Takes effect only once.
     pub forces_new_cluster: bool,
+    /// Whether leases can still be renewed in a cluster that was forced.
+    pub keep_leases: bool,
     /// The maximum number of learners awaiting manual promotion.
     pub max_learners: usize,
     /// How often a leader sends heartbeats, in milliseconds.

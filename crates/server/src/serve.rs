@@ -111,7 +111,8 @@ async fn run_once(
     let mut values = ValueOptions { max_files: descriptors.value_files, ..ValueOptions::default() };
     values.small_state_bytes =
         values.small_state_bytes.min(config.memory_budget_bytes.unwrap_or(u64::MAX) / 16);
-    let mut recovered = Recovered::open(options.clone(), Kv::default().with_values(values)).await?;
+    let machine = Kv::default().with_values(values).with_keep_leases(config.keep_leases);
+    let mut recovered = Recovered::open(options.clone(), machine).await?;
     // Before the member votes or acknowledges anything.
     layout.as_ref().map_or(Ok(()), Layout::keep_etcd_out)?;
     let migration =

@@ -77,7 +77,8 @@ impl Store {
     ///
     /// `term` was taken from the wall clock, and is above every revision that the lost cluster, or an earlier restore, can have reached.
     /// It becomes the revision, and zxids rise in proportion. The history is compacted, so that watches end instead of missing events.
-    /// All leases get their full TTL, since a renewal may be among the lost writes.
+    /// All leases get their full TTL, since a renewal may be among the lost writes. ZooKeeper
+    /// sessions cannot be resumed, and keep their ephemeral znodes for one more timeout.
     pub fn begin_timeline(&mut self, term: u64) {
         /// The least jump, if the clock has not been set. It is the one that etcd's documentation recommends.
         const MIN_JUMP: u64 = 1_000_000_000;
@@ -92,8 +93,13 @@ impl Store {
         tables.cluster.awaits_timeline = false;
         tables.keys.skip_to(jump(tables.keys.revision(), clock));
         tables.tree.skip_to(jump(tables.tree.zxid(), clock * ZXIDS_PER_REVISION));
-        let ids: Vec<_> = tables.leases.by_end().map(|lease| lease.id).collect();
-        tables.leases.renew(&ids, self.time_us);
+        tables.leases.restart(self.time_us);
+        tables.tree.fence_sessions();
+    }
+
+    /// Lets no existing lease be renewed again: see [`Lease::fenced`](crate::Lease::fenced).
+    pub fn fence_leases(&mut self) {
+        self.state.tables.leases.fence();
     }
 
     /// Applies the command of the entry at `index`, which must be the one after the last.

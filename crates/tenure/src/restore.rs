@@ -17,6 +17,7 @@ pub(crate) async fn restore(arguments: RestoreArguments) -> Result<(), String> {
     let options = RestoreOptions {
         skips_hash_check: arguments.skip_hash_check,
         keeps_revisions: arguments.member.keep_revisions,
+        keep_leases: arguments.member.keep_leases,
         bump_revision: arguments.bump_revision,
         marks_compacted: arguments.mark_compacted,
     };

@@ -49,4 +49,7 @@ pub struct MemberArguments {
     /// Continue at the restored revision, with its history, as etcd does. Only safe if no client has seen a later revision
     #[arg(long)]
     pub keep_revisions: bool,
+    /// Let clients renew the restored leases, as etcd does. Only safe if no lock was acquired after the restored state
+    #[arg(long)]
+    pub keep_leases: bool,
 }

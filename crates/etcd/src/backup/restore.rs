@@ -34,12 +34,15 @@ const MAX_TERM: u64 = 1 << 61;
 
 /// How to restore.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub struct RestoreOptions {
     /// Accept a file without a checksum: one that was copied from a data directory.
     pub skips_hash_check: bool,
     /// Whether the cluster continues at the snapshot's revision, with its history, instead of [beginning a
     /// timeline](tenure_store::Store::begin_timeline). Clients may then see a revision twice.
     pub keeps_revisions: bool,
+    /// Whether leases can still be renewed. A client may then hold a lock that the snapshot lacks.
+    pub keep_leases: bool,
     /// By how much the snapshot's revision is raised, before anything else.
     pub bump_revision: u64,
     /// Whether everything up to that revision counts as compacted, although the revisions are kept.
@@ -136,7 +139,9 @@ pub fn read_database(file: File, applied_index: u64) -> Result<Kv, RestoreError>
             member.map_err(|_| RestoreError::Record { bucket: "alarm" })?;
         alarms.extend(alarm_of(member_id, alarm));
     }
-    load(file, RestoreOptions::default(), Imported { alarms, applied_index, ..Imported::default() })
+    // No write is lost in a migration.
+    let options = RestoreOptions { keep_leases: true, ..RestoreOptions::default() };
+    load(file, options, Imported { alarms, applied_index, ..Imported::default() })
 }
 
 /// The alarm that a member's id and an `AlarmType` stand for.
@@ -183,8 +188,11 @@ fn load(file: File, options: RestoreOptions, rest: Imported) -> Result<Kv, Resto
         compact_revision = now;
     }
     let records = compacted(records, compact_revision);
-    let store =
+    let mut store =
         import(now, compact_revision, records, leases_and_users(&file, rest)?).map_err(RestoreError::Keys)?;
+    if !options.keep_leases {
+        store.fence_leases();
+    }
     Ok(Kv::restored(store, Arc::new(LargeValues { file, pairs })))
 }
 

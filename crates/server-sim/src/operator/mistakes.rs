@@ -51,7 +51,9 @@ pub(crate) async fn bootstrap(cluster: &Cluster, how: Bootstrap) {
         return reject_and_replace(cluster, wiped).await;
     }
     // The wiped member was stopped before it met the third, which cannot know then that the holder has all entries.
+    holder[0].keep_leases.set(true);
     force(cluster, &holder[0]).await;
+    holder[0].keep_leases.set(false);
     add_all(cluster, &servers[1..]).await;
     // The flag has no effect again until the member has started without it.
     stop(holder).await;

@@ -39,13 +39,15 @@ pub struct Lease {
     pub ttl_s: i64,
     /// When it expires if it is not renewed, by the cluster's clock, in microseconds.
     pub end_us: u64,
-    /// A hash of the name of the user who has granted it; 0 if it was granted while users were disabled. One value
-    /// marks a lease that [`is_restored`](Self::is_restored).
+    /// A hash of the name of the user who has granted it; 0 if it was granted while users were disabled. Two values
+    /// mark a lease that [`is_restored`](Self::is_restored).
     pub owner: u64,
 }
 
 /// The owner of a lease from a backup, which does not name one.
 const RESTORED: u64 = u64::MAX;
+/// The owner of a lease that can no longer be renewed: see [`Lease::fenced`].
+const FENCED: u64 = u64::MAX - 1;
 
 impl Lease {
     /// A lease from a backup, with its full TTL: it may have been renewed since. The clock of the restored cluster begins at 0.
@@ -53,9 +55,16 @@ impl Lease {
         Lease { id, ttl_s: ttl_s.min(MAX_TTL_S), end_us: end_of(ttl_s, 0), owner: RESTORED }
     }
 
-    /// Whether it comes from a backup. Which writes it has made as a session is not known then, so it can make no more.
+    /// This lease, which then expires whatever its client does. After writes were lost, that is the
+    /// only way to tell the client that a lock which it holds may be among them.
+    #[must_use]
+    pub fn fenced(self) -> Lease {
+        Lease { owner: FENCED, ..self }
+    }
+
+    /// Whether it is older than a restore or a forced new cluster. Which writes it has made as a session is not known then, so it can make no more.
     pub fn is_restored(&self) -> bool {
-        self.owner == RESTORED
+        self.owner == RESTORED || self.owner == FENCED
     }
 }
 
@@ -107,7 +116,7 @@ pub enum LeaseResponse {
     },
     /// To a revocation, and the end of leases: it was done.
     Done,
-    /// To a renewal: how long each of the leases lasts, in seconds; 0 for a lease that does not exist.
+    /// To a renewal: how long each of the leases lasts, in seconds; 0 for one that does not exist or is fenced.
     Renewed(Vec<i64>),
 }
 
@@ -152,7 +161,7 @@ impl Leases {
 
     pub(crate) fn renew(&mut self, ids: &[i64], now_us: u64) -> Vec<i64> {
         let renew = |&id: &i64| {
-            let Some(&lease) = self.by_id.get(&id) else { return 0 };
+            let Some(&lease) = self.by_id.get(&id).filter(|lease| lease.owner != FENCED) else { return 0 };
             // Another entry with the same time has renewed it already.
             let end_us = end_of(lease.ttl_s, now_us);
             if end_us != lease.end_us {
@@ -161,6 +170,19 @@ impl Leases {
             lease.ttl_s
         };
         ids.iter().map(renew).collect()
+    }
+
+    /// Gives all leases their full TTL, also fenced ones.
+    pub(crate) fn restart(&mut self, now_us: u64) {
+        for &lease in self.by_id.clone().values() {
+            self.set(Lease { end_us: end_of(lease.ttl_s, now_us), ..lease });
+        }
+    }
+
+    pub(crate) fn fence(&mut self) {
+        for lease in self.by_id.clone().values() {
+            self.set(lease.fenced());
+        }
     }
 
     /// Whether a lease has expired.

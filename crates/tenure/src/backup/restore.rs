@@ -22,7 +22,7 @@ const PAGE_KEYS: i64 = 256;
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("destination").required(true).args(["data_dir", "output", "prefix"]))]
 #[command(group = ArgGroup::new("of_keys").multiple(true).args(["apply", "only_missing", "prune"]).conflicts_with_all(["data_dir", "output"]))]
-#[command(group = ArgGroup::new("of_member").multiple(true).args(["keep_revisions", "wal_dir", "initial_cluster"]).conflicts_with_all(["prefix", "output"]))]
+#[command(group = ArgGroup::new("of_member").multiple(true).args(["keep_revisions", "keep_leases", "wal_dir", "initial_cluster"]).conflicts_with_all(["prefix", "output"]))]
 pub(crate) struct RestoreArguments {
     /// A time like 2026-12-28T14:05:00Z, a revision, `latest`, or TIMELINE@INDEX as printed by an earlier restore
     #[arg(long, value_name = "TARGET", value_parser = target)]
@@ -82,7 +82,11 @@ pub(super) async fn restore(arguments: RestoreArguments) -> Result<(), String> {
         return print(&format!("saved {}: restore it with `tenure snapshot restore`\n", output.display()));
     }
     let config = config.expect("there is one destination");
-    let options = RestoreOptions { keeps_revisions: member.keep_revisions, ..RestoreOptions::default() };
+    let options = RestoreOptions {
+        keeps_revisions: member.keep_revisions,
+        keep_leases: member.keep_leases,
+        ..RestoreOptions::default()
+    };
     crate::restore::write(&config, file.into_file(), options).await?;
     print(&format!("restore the other members with --to {}\n", moment.point))
 }

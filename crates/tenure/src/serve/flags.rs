@@ -79,6 +79,9 @@ pub(crate) struct ServeArguments {
     /// Disaster recovery after a permanent loss of quorum: start a one-member cluster from this member's data
     #[arg(long)]
     force_new_cluster: bool,
+    /// With --force-new-cluster: let clients renew their leases, as etcd does. Only safe if this member has all writes
+    #[arg(long)]
+    keep_leases: bool,
     /// Maximum number of learners awaiting manual promotion
     #[arg(long, value_name = "COUNT", default_value_t = 1)]
     max_learners: usize,
@@ -296,6 +299,7 @@ impl ServeArguments {
             initial_cluster_token: self.initial_cluster_token.clone(),
             is_cluster_existing: self.initial_cluster_state == ClusterState::Existing,
             forces_new_cluster: self.force_new_cluster,
+            keep_leases: self.keep_leases,
             max_learners: self.max_learners,
             heartbeat_interval_ms: self.heartbeat_interval,
             election_timeout_ms: self.election_timeout,

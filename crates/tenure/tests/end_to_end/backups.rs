@@ -230,3 +230,32 @@ async fn force_new_cluster_after_a_restore_keeps_revisions_below_later_restores(
     }
     assert!(revisions[0] < revisions[1], "{revisions:?}");
 }
+
+#[tokio::test]
+async fn a_lease_from_before_a_recovery_keeps_its_key_and_is_renewed_only_with_the_flag() {
+    let directory = TempDir::new().expect("a directory");
+    let file = directory.path().join("saved.db");
+    let file = file.to_str().expect("text");
+    let ask = async |cluster: &Cluster, words: &[&str]| {
+        run(&[words, &["--endpoints", &cluster.endpoints()]].concat()).await
+    };
+    let lost = Cluster::with_flags(1, &[]).await;
+    let granted = ask(&lost, &["lease", "grant", "600"]).await.expect("a lease");
+    let lease = granted.split(' ').nth(1).expect("its id");
+    ask(&lost, &["put", "lock", "held", "--lease", lease]).await.expect("a put");
+    ask(&lost, &["snapshot", "save", file]).await.expect("a snapshot");
+
+    for (restore_flags, serve_flags, is_renewed) in [
+        (&[][..], &[][..], false),
+        (&["--keep-leases"], &[], true),
+        (&["--keep-leases"], &["--force-new-cluster"], false),
+        (&["--keep-leases"], &["--force-new-cluster", "--keep-leases"], true),
+    ] {
+        let mut cluster = Cluster::of(1, serve_flags);
+        restore_with(&cluster, &[file], restore_flags).await;
+        cluster.start().await;
+        let renewal = ask(&cluster, &["lease", "keep-alive", "--once", lease]).await;
+        assert_eq!(renewal.is_ok(), is_renewed, "{restore_flags:?}, {serve_flags:?}: {renewal:?}");
+        assert_eq!(ask(&cluster, &["get", "lock"]).await.as_deref(), Ok("lock\nheld\n"));
+    }
+}

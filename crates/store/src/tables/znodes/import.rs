@@ -65,6 +65,13 @@ impl Tree {
         self.zxid = zxid;
     }
 
+    /// Lets no client resume its session, whose ephemeral znodes may be among lost writes.
+    pub(crate) fn fence_sessions(&mut self) {
+        for &session in self.sessions.clone().values() {
+            self.put_session(Session { password: None, ..session });
+        }
+    }
+
     /// How many znodes clients have created.
     pub fn own_node_count(&self) -> usize {
         self.node_count().saturating_sub(BUILT_IN.len())

@@ -42,7 +42,7 @@ pub struct Session {
     pub id: i64,
     /// How long it lasts without a request.
     pub timeout_ms: u32,
-    /// None if it was imported or restored: then it can only expire.
+    /// None after an import, a restore or a forced new cluster: then it can only expire.
     pub password: Option<Password>,
     /// The zxid at which its current connection got it.
     pub generation: i64,
