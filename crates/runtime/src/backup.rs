@@ -12,7 +12,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
-use tenure_raft::{ClusterTime, Entry, EntryId, Index, Snapshot, SnapshotChunk, Term};
+use tenure_raft::{ClusterTime, Entry, EntryId, Index, Snapshot, Term};
 use tenure_replica::identity::InitialState;
 use tenure_replica::{Archived, Failure, Restore, StateMachine};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -20,7 +20,7 @@ use tokio::sync::{MutexGuard, mpsc};
 
 use crate::bootstrap::open::prepare_restore;
 use crate::error::StartError;
-use crate::event_loop::backups::{CHUNK_BYTES, ChunkRequest, EntriesRequest};
+use crate::event_loop::backups::{CHUNK_BYTES, CheckpointChunk, ChunkRequest, EntriesRequest};
 use crate::event_loop::requests::Request;
 use crate::member::Member;
 use crate::options::Options;
@@ -50,8 +50,8 @@ pub enum BackupError {
     /// There is no quorum, or the member has stopped.
     #[error(transparent)]
     Failed(#[from] Failure),
-    /// The member's snapshot cannot be read. The member writes a new one, and its log says why.
-    #[error("the member cannot read its snapshot: try again, or on another member")]
+    /// The member's snapshot cannot be read, or lacks damaged data. The member's log says why.
+    #[error("the member's snapshot is damaged or incomplete: try again, or on another member")]
     Unreadable,
     /// The writer has failed.
     #[error(transparent)]
@@ -82,14 +82,14 @@ impl<M: StateMachine> Member<M> {
     pub async fn backup(&self, mut out: impl AsyncWrite + Unpin) -> Result<BackupInfo, BackupError> {
         let (mut checkpoint, id, mut frames) =
             (self.read_checkpoint().await?, self.host().random(), Frames::default());
-        let (snapshot, _, mut chunk) = checkpoint.next().await?;
+        let CheckpointChunk { snapshot, mut chunk, .. } = checkpoint.next().await?;
         let EntryId { index, term } = snapshot.last_included;
         let info = BackupInfo { id, index, term: term.0, time: snapshot.time, state_machine: M::name() };
         out.write_all(PREFIX).await?;
         frames.write(&mut out, &info.encode()).await?;
         frames.write(&mut out, &chunk.data).await?;
         while !chunk.done {
-            (.., chunk) = checkpoint.next().await?;
+            chunk = checkpoint.next().await?.chunk;
             frames.write(&mut out, &chunk.data).await?;
         }
         frames.write(&mut out, &[]).await?;
@@ -130,13 +130,13 @@ pub struct CheckpointReader<'a, M: StateMachine> {
 }
 
 impl<M: StateMachine> CheckpointReader<'_, M> {
-    /// Returns the checkpoint's metadata, the [cursor](crate::capability::Incremental::cursor) of its state, and its next chunk.
-    pub async fn next(&mut self) -> Result<(Snapshot, u128, SnapshotChunk), BackupError> {
+    /// Reads the next chunk.
+    pub async fn next(&mut self) -> Result<CheckpointChunk, BackupError> {
         let (min_index, offset, hold) = (self.min_index, self.offset, Arc::downgrade(&self.hold));
         let request = |reply| Request::Chunk(Box::new(ChunkRequest { min_index, offset, hold, reply }));
-        let (snapshot, cursor, chunk) = self.member.request(request).await?.ok_or(BackupError::Unreadable)?;
-        self.offset += chunk.data.len() as u64;
-        Ok((snapshot, cursor, chunk))
+        let next = self.member.request(request).await?.ok_or(BackupError::Unreadable)?;
+        self.offset += next.chunk.data.len() as u64;
+        Ok(next)
     }
 }
 

@@ -5,6 +5,7 @@ pub use tenure_replica::{ClusterEvent, MemberChange, Notice, Replica};
 pub use crate::backup::CheckpointReader;
 pub use crate::bootstrap::inherit;
 pub use crate::bootstrap::open::{prepare_restore, restore_state};
+pub use crate::event_loop::backups::CheckpointChunk;
 pub use crate::host::ThreadWork;
 pub use crate::observer::{Dropper, Observer};
 pub use crate::predecessor::{HttpHandler, Predecessor, PredecessorError};

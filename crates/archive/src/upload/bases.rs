@@ -161,7 +161,7 @@ impl<M: StateMachine> Uploader<'_, M> {
         checkpoint: &mut CheckpointReader<'_, M>,
     ) -> Option<(Snapshot, u128, SnapshotChunk)> {
         match checkpoint.next().await {
-            Ok(next) => return Some(next),
+            Ok(next) => return Some((next.snapshot, next.position?.cursor, next.chunk)),
             Err(error) => self.failed("read a snapshot", &io::Error::other(error)).await,
         }
         None

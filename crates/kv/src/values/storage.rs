@@ -198,7 +198,9 @@ impl Storage {
     pub(crate) fn needs_snapshot(&self, store: &Store) -> bool {
         let has_files = !self.files.open.is_empty() || !self.files.lost.is_empty();
         let is_repaired = self.repaired > self.saved_repairs && self.damaged.is_empty();
-        self.totals.has_rewrites || is_repaired || has_files && self.needs_scan(store)
+        self.totals.has_rewrites
+            || is_repaired
+            || (has_files || !self.damaged.is_empty()) && self.needs_scan(store)
     }
 
     fn needs_scan(&self, store: &Store) -> bool {
@@ -212,7 +214,13 @@ impl Storage {
         let (listed, has_repairs) = (files.list(), self.repaired > self.saved_repairs);
         // Also if there is nothing to do, or the member would take one checkpoint after another.
         self.saved_repairs = self.repaired;
-        if listed.is_empty() && store.values().unsaved().next().is_none() && self.import.is_none() {
+        // A snapshot may have arrived without its only file, which only a scan reveals.
+        let lacks_nothing = self.scanned_at.is_some() && self.damaged.is_empty();
+        if lacks_nothing
+            && listed.is_empty()
+            && store.values().unsaved().next().is_none()
+            && self.import.is_none()
+        {
             return Ok(());
         }
         let is_scanned = self.needs_scan(store) || has_repairs;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use tenure_raft::{EntryId, Index, NodeId, Snapshot, SnapshotChunk};
 
 use crate::machine::FileId;
-use crate::state::State;
+use crate::state::{Position, State};
 
 /// Work on checkpoints.
 #[derive(Clone, Debug)]
@@ -93,6 +93,10 @@ pub enum CheckpointDone {
         written_bytes: u64,
         /// Older checkpoints hold data files that this one has dropped: the next one frees their space.
         holds_obsolete_files: bool,
+        /// The position of its state.
+        position: Option<Position>,
+        /// Whether it has all data. A follower can repair what is missing, but a backup cannot.
+        is_complete: bool,
     },
     /// There was no space for the checkpoint; none of its files is left.
     NotTaken {
@@ -107,8 +111,6 @@ pub enum CheckpointDone {
         to: NodeId,
         /// The snapshot's description.
         snapshot: Snapshot,
-        /// The [cursor](crate::capability::Incremental::cursor) of the snapshot's state.
-        cursor: u128,
         /// The chunk.
         chunk: SnapshotChunk,
     },

@@ -285,6 +285,9 @@ impl<D: Disk> CheckpointWorker<D> {
             segments: count,
             written_bytes: len_bytes + new_bytes,
             holds_obsolete_files: self.holds_obsolete_files(),
+            position: state.position(),
+            is_complete: !files.iter().any(|file| file.is_withheld)
+                && (M::CAPABILITIES.repair_request)(&state.machine, 0).is_none(),
         })
     }
 

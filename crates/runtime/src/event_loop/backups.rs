@@ -4,14 +4,33 @@ use std::collections::VecDeque;
 use std::sync::Weak;
 
 use tenure_raft::{Entry, EntryId, Index, NodeId, Snapshot, SnapshotChunk};
-use tenure_replica::{CheckpointDone, CheckpointJob, LogJob, Replica, StateMachine};
+use tenure_replica::{CheckpointDone, CheckpointJob, LogJob, Position, Replica, StateMachine};
 use tokio::sync::oneshot;
 
 /// The size of a chunk.
 pub(crate) const CHUNK_BYTES: usize = 1 << 20;
 
-/// The checkpoint's metadata, the cursor of its state, and a chunk; none if the checkpoint cannot be read.
-type ChunkReply = oneshot::Sender<Option<(Snapshot, u128, SnapshotChunk)>>;
+/// A piece of a checkpoint, with the checkpoint's metadata.
+#[doc(hidden)]
+pub struct CheckpointChunk {
+    /// The last entry and the configuration.
+    pub snapshot: Snapshot,
+    /// The position of the state; `None` if the checkpoint was received, or is from an earlier start.
+    pub position: Option<Position>,
+    /// The bytes.
+    pub chunk: SnapshotChunk,
+}
+
+/// The reply is `None` if the checkpoint cannot be read, or lacks damaged data.
+type ChunkReply = oneshot::Sender<Option<CheckpointChunk>>;
+
+/// A checkpoint that this process has taken.
+#[derive(Clone, Copy)]
+struct Taken {
+    last_included: EntryId,
+    position: Option<Position>,
+    is_complete: bool,
+}
 
 /// A request for the next chunk. Offset 0 begins a backup, with a checkpoint that covers `min_index`.
 pub(crate) struct ChunkRequest {
@@ -34,6 +53,8 @@ pub(crate) struct EntriesRequest {
 pub(super) struct Backup {
     pub(super) request: Option<Box<ChunkRequest>>,
     held: Option<(EntryId, Weak<()>)>,
+    held_position: Option<Position>,
+    newest: Option<Taken>,
     /// One for each job of the worker. All but the last are of backups that were cancelled.
     replies: VecDeque<ChunkReply>,
     /// One for each read of the log.
@@ -69,7 +90,14 @@ impl Backup {
         }
         let request = self.request.as_ref().filter(|request| !request.reply.is_closed())?;
         if request.offset == 0 {
-            self.held = Some((replica.hold_checkpoint(request.min_index)?, request.hold.clone()));
+            let held = replica.hold_checkpoint(request.min_index)?;
+            self.held = Some((held, request.hold.clone()));
+            let taken = self.newest.filter(|taken| taken.last_included == held);
+            self.held_position = taken.and_then(|taken| taken.position);
+            if taken.is_some_and(|taken| !taken.is_complete) {
+                let _ = self.request.take()?.reply.send(None);
+                return None;
+            }
         }
         let (&(last_included, _), ChunkRequest { offset, reply, .. }) =
             (self.held.as_ref()?, *self.request.take()?);
@@ -86,9 +114,15 @@ impl Backup {
     /// Takes a chunk that was read for this member itself. The replica ignores it.
     pub(super) fn on_done(&mut self, own_id: NodeId, done: &CheckpointDone) {
         let chunk = match done {
-            CheckpointDone::Loaded { to, snapshot, cursor, chunk } if *to == own_id => {
-                Some((snapshot.clone(), *cursor, chunk.clone()))
+            &CheckpointDone::Taken { ref snapshot, position, is_complete, .. } => {
+                self.newest = Some(Taken { last_included: snapshot.last_included, position, is_complete });
+                return;
             }
+            CheckpointDone::Loaded { to, snapshot, chunk } if *to == own_id => Some(CheckpointChunk {
+                snapshot: snapshot.clone(),
+                position: self.held_position,
+                chunk: chunk.clone(),
+            }),
             CheckpointDone::Unavailable { to, .. } if *to == own_id => None,
             _ => return,
         };

@@ -30,7 +30,6 @@ impl<D: Disk> CheckpointWorker<D> {
         let manifest = self.checkpoints.iter().find(|it| it.snapshot.last_included == last_included);
         let Some(manifest) = manifest else { return unavailable(None) };
         let snapshot = manifest.snapshot.clone();
-        let cursor = manifest.segments.last().expect("a checkpoint has a segment").cursor;
         let (pieces, done) = pieces_at(manifest, above, offset, max_bytes as u64);
         let mut data = Vec::new();
         for Piece { section, within, len } in pieces {
@@ -47,7 +46,6 @@ impl<D: Disk> CheckpointWorker<D> {
         CheckpointDone::Loaded {
             to,
             snapshot,
-            cursor,
             chunk: SnapshotChunk { above, offset, data: data.into(), done },
         }
     }
