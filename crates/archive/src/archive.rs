@@ -8,12 +8,11 @@ use bytes::Bytes;
 use tokio::time::timeout;
 
 use crate::bucket::{self, Bucket, Pending};
-use crate::catalog::Catalog;
 use crate::encryption::Encryption;
-use crate::error::{ArchiveError, ObjectError};
+use crate::error::ObjectError;
 use crate::format::{Log, Manifest};
-use crate::names::{BaseName, LogName, Name, Object};
-use crate::point::{SettingError, Timeline};
+use crate::names::{BaseName, Directory, LogName, Name, Object};
+use crate::point::SettingError;
 
 /// A request may take this long, and a second more for so many bytes.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -47,18 +46,10 @@ impl Archive {
         Archive { bucket, encryption: Arc::new(encryption) }
     }
 
-    /// Lists all timelines. It needs no key.
-    ///
-    /// # Errors
-    ///
-    /// [`ArchiveError::List`].
-    pub async fn catalog(&self) -> Result<Catalog, ArchiveError> {
-        self.list(None).await.map_err(ArchiveError::List)
-    }
-
-    pub(crate) async fn list(&self, timeline: Option<Timeline>) -> io::Result<Catalog> {
-        let directory = timeline.map(|timeline| timeline.to_string());
-        Ok(Catalog::new(within(LIST_TIMEOUT, self.bucket.list(directory.as_deref())).await?))
+    /// The names and sizes of the objects in one directory, or in all.
+    pub(crate) async fn list(&self, directory: Option<Directory>) -> io::Result<Vec<(String, u64)>> {
+        let directory = directory.map(|directory| directory.to_string());
+        within(LIST_TIMEOUT, self.bucket.list(directory.as_deref())).await
     }
 
     pub(crate) async fn put(&self, name: &str, object: Bytes) -> io::Result<()> {
@@ -73,25 +64,28 @@ impl Archive {
     /// The content of an object, and the id of its key.
     pub(crate) async fn get(&self, name: Name) -> Result<(Bytes, u64), ObjectError> {
         let name = name.to_string();
-        let object =
-            within(DOWNLOAD_TIMEOUT, self.bucket.get(&name)).await.map_err(|error| match error.kind() {
-                io::ErrorKind::NotFound => ObjectError::Missing,
-                io::ErrorKind::FileTooLarge => ObjectError::Damaged,
-                _ => error.into(),
-            })?;
-        self.encryption.open(&name, object)
+        self.encryption.open(&name, self.get_sealed(&name).await?)
     }
 
-    pub(crate) async fn get_log(&self, timeline: Timeline, log: LogName) -> Result<Log, ObjectError> {
-        Log::decode(&log, self.get(Name(timeline, Object::Log(log))).await?.0).ok_or(ObjectError::Damaged)
+    /// An object as it is stored.
+    pub(crate) async fn get_sealed(&self, name: &str) -> Result<Bytes, ObjectError> {
+        within(DOWNLOAD_TIMEOUT, self.bucket.get(name)).await.map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound => ObjectError::Missing,
+            io::ErrorKind::FileTooLarge => ObjectError::Damaged,
+            _ => error.into(),
+        })
+    }
+
+    pub(crate) async fn get_log(&self, directory: Directory, log: LogName) -> Result<Log, ObjectError> {
+        Log::decode(&log, self.get(Name(directory, Object::Log(log))).await?.0).ok_or(ObjectError::Damaged)
     }
 
     pub(crate) async fn get_manifest(
         &self,
-        timeline: Timeline,
+        directory: Directory,
         base: BaseName,
     ) -> Result<Manifest, ObjectError> {
-        Manifest::decode(&base, self.get(Name(timeline, Object::Base(base))).await?.0)
+        Manifest::decode(&base, self.get(Name(directory, Object::Base(base))).await?.0)
             .ok_or(ObjectError::Damaged)
     }
 }

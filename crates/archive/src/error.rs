@@ -1,11 +1,11 @@
 //! Why an archive does not have what is asked for.
 
-use std::fmt::Write;
+use std::fmt::{self, Write};
 use std::io;
 
 use tenure_runtime::StartError;
 
-use crate::point::Moment;
+use crate::point::{Moment, Point};
 
 /// Why one object cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -54,9 +54,23 @@ pub enum ArchiveError {
         /// The first state after it.
         after: Option<Box<Moment>>,
     },
-    /// Several timelines contain the target. These are their newest states.
-    #[error("several timelines match, so one must be chosen; they end at {}", list(.0))]
-    Ambiguous(Vec<Moment>),
+    /// The archive has several timelines and none was named, or the named timeline has forked.
+    #[error("the backup has several histories, so one must be chosen: {}", list(.0))]
+    Ambiguous(Vec<Candidate>),
+    /// The leaders' clocks do not determine the state at the target time.
+    #[error(
+        "the time is ambiguous, because a leader's clock was wrong or the cluster was down. By one clock the \
+         state at that time is {earliest}, and by another one it is {latest} or later"
+    )]
+    AmbiguousTime {
+        /// The state before the first entry that may be later than the time.
+        earliest: Point,
+        /// The state after the last entry that may be earlier than the time.
+        latest: Point,
+    },
+    /// The timeline has this point at the target's index, with another hash than the target.
+    #[error("the target is on another branch: the backup has {0} at its index")]
+    OtherBranch(Point),
     /// An object that is needed cannot be used.
     #[error("cannot use the object {name}: {why}{}", nearest(.before.as_deref(), .after.as_deref()))]
     Object {
@@ -72,6 +86,28 @@ pub enum ArchiveError {
     /// The state cannot be loaded, applied or written.
     #[error(transparent)]
     Start(#[from] StartError),
+}
+
+/// One of the histories that a target may mean.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Candidate {
+    /// The id of the cluster that has written the history.
+    pub cluster_id: u64,
+    /// The history's newest state.
+    pub end: Moment,
+    /// The target in this history, if it is known without a replay.
+    pub point: Option<Point>,
+}
+
+impl fmt::Display for Candidate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Candidate { cluster_id, end, point } = self;
+        write!(f, "timeline {} of cluster {cluster_id:x} ends at {end}", end.point.timeline)?;
+        match point {
+            Some(point) if *point != end.point => write!(f, " and has {point} as the target"),
+            _ => Ok(()),
+        }
+    }
 }
 
 impl From<tenure_replica::RecoveryError> for ArchiveError {
@@ -90,6 +126,6 @@ fn nearest(before: Option<&Moment>, after: Option<&Moment>) -> String {
     text
 }
 
-fn list(moments: &[Moment]) -> String {
-    moments.iter().map(Moment::to_string).collect::<Vec<_>>().join(", ")
+fn list(candidates: &[Candidate]) -> String {
+    candidates.iter().map(Candidate::to_string).collect::<Vec<_>>().join("; ")
 }

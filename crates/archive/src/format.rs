@@ -1,9 +1,9 @@
 //! The content of objects. A part of a base has the bytes of a checkpoint, as they are sent to a follower.
 //!
 //! ```text
-//! log      = hash_before:8 has_state_hash:1 state_hash:8 clock entry…        numbers are little endian
+//! log      = has_state_hash:1 state_hash:8 clock entry…        numbers are little endian
 //! clock    = term:8 cluster_time:8 time:8
-//! entry    = term:8 cluster_time:8 time:8 kind:1 length:4 payload
+//! entry    = term:8 cluster_time:8 earliest:8 latest:8 kind:1 length:4 payload
 //! manifest = term:8 cluster_time:8 length:4 state_machine configuration
 //! ```
 
@@ -12,56 +12,44 @@ use tenure_raft::{ClusterTime, Entry, EntryId, Index, Snapshot, Term};
 use tenure_replica::next_log_hash;
 use tenure_replica::record::{decode_configuration, encode_configuration, from_parts, to_parts};
 
+use crate::clock::{ClockSample, Span};
 use crate::names::{BaseName, LogName};
 use crate::point::Timestamp;
-
-/// What the cluster's clock and a leader's wall clock showed at one moment. Their difference holds for that leader's term, but not beyond:
-/// the cluster's clock stands still while there is no leader.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(crate) struct ClockSample {
-    pub(crate) term: Term,
-    pub(crate) cluster_time: ClusterTime,
-    pub(crate) time: Timestamp,
-}
-
-impl ClockSample {
-    pub(crate) fn time_of(&self, cluster_time: ClusterTime) -> Timestamp {
-        Timestamp(self.time.0.saturating_add(cluster_time.0).saturating_sub(self.cluster_time.0))
-    }
-}
 
 /// The content of a log object.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Log {
-    /// The hash of the log before its first entry. It chains the objects, wherever each leader has cut them.
-    pub(crate) hash_before: u64,
-    /// That of the state after its last entry, if the leader has seen it.
+    /// The hash of the state after the last entry, if the uploader has seen that state.
     pub(crate) state_hash: Option<u64>,
-    /// The last sample from a term that has entries in the archive.
+    /// The last sample before the entries of the next object.
     pub(crate) clock: ClockSample,
-    pub(crate) entries: Vec<(Entry, Timestamp)>,
+    pub(crate) entries: Vec<(Entry, Span)>,
 }
 
-/// What an entry takes besides its payload.
-pub(crate) const ENTRY_BYTES: usize = 29;
+/// The size of an entry without its payload.
+pub(crate) const ENTRY_BYTES: usize = 37;
 
 impl Log {
-    /// The hash of the log after so many of the entries.
-    pub(crate) fn hash_after(&self, count: usize) -> u64 {
-        self.entries[..count].iter().fold(self.hash_before, |hash, (entry, _)| next_log_hash(hash, entry))
+    /// The hash of the log up to an index that the object covers.
+    pub(crate) fn hash_at(&self, name: &LogName, index: u64) -> u64 {
+        let entries = &self.entries[..(index - name.after) as usize];
+        entries.iter().fold(name.hash_before, |hash, (entry, _)| next_log_hash(hash, entry))
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
         let entry_bytes =
             self.entries.iter().map(|(entry, _)| ENTRY_BYTES + entry.size_bytes()).sum::<usize>();
         let mut out = Vec::with_capacity(64 + entry_bytes);
-        out.put_u64_le(self.hash_before);
         out.put_u8(self.state_hash.is_some().into());
         out.put_u64_le(self.state_hash.unwrap_or(0));
         put_clock(self.clock, &mut out);
-        for (entry, time) in &self.entries {
+        for (entry, span) in &self.entries {
             let (kind, payload) = to_parts(&entry.payload);
-            put_clock(ClockSample { term: entry.id.term, cluster_time: entry.time, time: *time }, &mut out);
+            put_clock(
+                ClockSample { term: entry.id.term, cluster_time: entry.time, time: span.earliest },
+                &mut out,
+            );
+            out.put_u64_le(span.latest.0);
             out.put_u8(kind);
             out.put_u32_le(payload.len() as u32);
             out.extend_from_slice(&payload);
@@ -71,16 +59,17 @@ impl Log {
 
     /// None unless it has exactly the entries that its name says.
     pub(crate) fn decode(name: &LogName, mut input: Bytes) -> Option<Log> {
-        let (hash_before, has_state_hash) = (input.try_get_u64_le().ok()?, input.try_get_u8().ok()? == 1);
+        let has_state_hash = input.try_get_u8().ok()? == 1;
         let state_hash = has_state_hash.then_some(input.try_get_u64_le().ok()?);
-        let mut log = Log { hash_before, state_hash, clock: take_clock(&mut input)?, entries: Vec::new() };
+        let mut log = Log { state_hash, clock: take_clock(&mut input)?, entries: Vec::new() };
         for index in name.after + 1..=name.last {
-            let (ClockSample { term, cluster_time, time }, kind) =
-                (take_clock(&mut input)?, input.try_get_u8().ok()?);
+            let ClockSample { term, cluster_time, time } = take_clock(&mut input)?;
+            let span = Span { earliest: time, latest: Timestamp(input.try_get_u64_le().ok()?) };
+            let kind = input.try_get_u8().ok()?;
             let payload = take_bytes(&mut input)?;
-            log.entries.push((from_parts(index, term.0, cluster_time.0, kind, payload).ok()?, time));
+            log.entries.push((from_parts(index, term.0, cluster_time.0, kind, payload).ok()?, span));
         }
-        (input.is_empty() && log.hash_after(log.entries.len()) == name.log_hash).then_some(log)
+        (input.is_empty() && log.hash_at(name, name.last) == name.log_hash).then_some(log)
     }
 }
 

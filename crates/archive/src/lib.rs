@@ -7,9 +7,11 @@
 mod archive;
 mod bucket;
 mod catalog;
+mod clock;
 mod encryption;
 mod error;
 mod format;
+mod listing;
 mod names;
 mod point;
 mod restore;
@@ -17,9 +19,10 @@ mod upload;
 
 pub use archive::Archive;
 pub use bucket::{Bucket, Pending};
-pub use catalog::{Catalog, Range};
+pub use catalog::{Branch, Catalog, Gap, Range};
 pub use encryption::Encryption;
-pub use error::{ArchiveError, ObjectError};
+pub use error::{ArchiveError, Candidate, ObjectError};
+pub use names::ReplayRecord;
 pub use point::{Moment, Point, SettingError, Target, Timeline, Timestamp};
 #[doc(hidden)]
 pub use restore::{Observer, Plan};

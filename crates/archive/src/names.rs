@@ -1,66 +1,161 @@
-//! The names of objects. They say what each one covers, so that a listing is enough to plan a restore.
+//! The names of objects. They say what each object covers and which state it continues, so a
+//! listing shows what can be restored.
 //!
 //! ```text
-//! TIMELINE/log-AFTER-LAST-TIME-CURSOR-HASH      the entries in (AFTER, LAST]; none if the cluster was idle
-//! TIMELINE/part-INDEX-TIME-NUMBER               a piece of the snapshot at INDEX
-//! TIMELINE/base-INDEX-TIME-CURSOR-PARTS         its manifest, which is written last
+//! TIMELINE-CLUSTER-HISTORY/
+//!     log-AFTER-LAST-TIME-CURSOR-HASH_BEFORE-HASH-EARLIEST-LATEST-UPTIME-RETENTION-HAS_BASE-NONCE
+//!     part-INDEX-UPTIME-NONCE-NUMBER
+//!     base-INDEX-TIME-CURSOR-HASH-UPTIME-RETENTION-NONCE-PARTS
+//!     replay-INDEX-TIME-IS_OK
 //! ```
 //!
-//! Each name has a time in microseconds, so two leaders never write the same one. None is a prefix of another. A name is authenticated with
-//! its object's content.
+//! The random nonce keeps two members from writing one name. A name is authenticated with its
+//! object's content.
 
 use std::fmt;
+use std::str::Split;
+use std::time::Duration;
 
 use crate::point::{Moment, Point, Timeline, Timestamp};
 
-/// A run of entries.
+/// The largest index or time in a name. Below it, arithmetic does not overflow.
+const MAX_NUMBER: u64 = 1 << 62;
+
+/// The directory of a timeline.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct LogName {
-    pub(crate) last: u64,
-    /// The log has no other entry up to this time.
-    pub(crate) time: Timestamp,
-    pub(crate) after: u64,
-    /// That of the state after `last`, or an earlier one.
-    pub(crate) cursor: u128,
-    /// The hash of the whole log up to `last`.
-    pub(crate) log_hash: u64,
+pub(crate) struct Directory {
+    pub(crate) timeline: Timeline,
+    pub(crate) cluster_id: u64,
+    /// The id by which a cluster finds its own timelines. Unlike the cluster id, it is random.
+    pub(crate) history_id: u64,
 }
 
-/// A snapshot, which is called a base because the log is replayed on top of it.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+/// The data from which an object's expiry follows.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
+pub(crate) struct Lifetime {
+    /// The timeline's uptime at the upload, in milliseconds. Each leader continues the uptime with
+    /// its monotonic clock, so it never advances faster than the true time.
+    pub(crate) uptime_ms: u64,
+    /// The uploader's retention, in seconds. No later leader shortens it.
+    pub(crate) retention_s: u32,
+}
+
+/// The name of an object with the entries in `(after, last]`; none if the cluster was idle.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
+pub(crate) struct LogName {
+    pub(crate) last: u64,
+    pub(crate) lifetime: Lifetime,
+    /// A time at which `last` was the newest entry.
+    pub(crate) time: Timestamp,
+    pub(crate) after: u64,
+    /// The cursor of the state after `last`, or of an earlier state.
+    pub(crate) cursor: u128,
+    /// The hash of the whole log up to `after`, which identifies the object's predecessor.
+    pub(crate) hash_before: u64,
+    /// The hash of the whole log up to `last`.
+    pub(crate) log_hash: u64,
+    /// The lowest time in the object, including `time`.
+    pub(crate) earliest: Timestamp,
+    /// The highest time in the object, including `time`.
+    pub(crate) latest: Timestamp,
+    /// Whether the log led back to a base when the object was uploaded.
+    pub(crate) has_base: bool,
+    pub(crate) nonce: u32,
+}
+
+/// The name of a snapshot's manifest, which is uploaded after its parts. The snapshot is called a
+/// base because the log is replayed on top of it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub(crate) struct BaseName {
     pub(crate) index: u64,
+    pub(crate) lifetime: Lifetime,
     pub(crate) time: Timestamp,
-    /// That of its state.
+    /// The cursor of the snapshot's state.
     pub(crate) cursor: u128,
+    /// The hash of the whole log up to `index`.
+    pub(crate) log_hash: u64,
+    pub(crate) nonce: u32,
     pub(crate) parts: u64,
 }
 
-/// An object of a timeline.
+/// The fields that a base shares with its parts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
+pub(crate) struct BaseId {
+    pub(crate) index: u64,
+    pub(crate) uptime_ms: u64,
+    nonce: u32,
+}
+
+/// The recorded result of a full replay of a timeline.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct ReplayRecord {
+    /// The index of the timeline's last entry at the time.
+    pub index: u64,
+    /// The time of the replay, by the clock of the machine that has run it.
+    pub time: Timestamp,
+    /// Whether all states could be restored.
+    pub is_ok: bool,
+}
+
+/// An object of a timeline. Objects are deleted in this order, so a base goes before its parts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Object {
     Base(BaseName),
-    Part { index: u64, time: Timestamp, number: u64 },
+    Part { base: BaseId, number: u64 },
     Log(LogName),
+    Replay(ReplayRecord),
 }
 
 /// An object of an archive.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct Name(pub(crate) Timeline, pub(crate) Object);
+pub(crate) struct Name(pub(crate) Directory, pub(crate) Object);
+
+impl Lifetime {
+    pub(crate) fn new(uptime_ms: u64, retention: Duration) -> Lifetime {
+        let retention_s = retention.as_millis().div_ceil(1000).try_into().unwrap_or(u32::MAX);
+        Lifetime { uptime_ms, retention_s }
+    }
+
+    /// Whether both the object's own retention and the current one have passed.
+    pub(crate) fn is_over(self, now: Lifetime) -> bool {
+        let retention_s = self.retention_s.max(now.retention_s);
+        self.uptime_ms + 1000 * u64::from(retention_s) <= now.uptime_ms
+    }
+}
 
 impl LogName {
     pub(crate) fn moment(&self, timeline: Timeline) -> Moment {
-        Moment { point: Point { timeline, index: self.last }, time: self.time, cursor: self.cursor }
+        Moment { point: Point::new(timeline, self.last, self.log_hash), time: self.time, cursor: self.cursor }
     }
 }
 
 impl BaseName {
     pub(crate) fn moment(&self, timeline: Timeline) -> Moment {
-        Moment { point: Point { timeline, index: self.index }, time: self.time, cursor: self.cursor }
+        Moment {
+            point: Point::new(timeline, self.index, self.log_hash),
+            time: self.time,
+            cursor: self.cursor,
+        }
+    }
+
+    pub(crate) fn id(&self) -> BaseId {
+        BaseId { index: self.index, uptime_ms: self.lifetime.uptime_ms, nonce: self.nonce }
     }
 
     pub(crate) fn part(&self, number: u64) -> Object {
-        Object::Part { index: self.index, time: self.time, number }
+        Object::Part { base: self.id(), number }
+    }
+}
+
+impl fmt::Display for Directory {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{:x}-{:x}", self.timeline, self.cluster_id, self.history_id)
+    }
+}
+
+impl fmt::Display for Lifetime {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.uptime_ms, self.retention_s)
     }
 }
 
@@ -68,46 +163,96 @@ impl fmt::Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/", self.0)?;
         match self.1 {
-            Object::Log(LogName { after, last, time, cursor, log_hash }) => {
-                write!(f, "log-{after:019}-{last:019}-{:016}-{cursor:032x}-{log_hash:016x}", time.0)
+            Object::Log(log) => {
+                write!(f, "log-{:019}-{:019}-{}-{:032x}-", log.after, log.last, log.time.0, log.cursor)?;
+                write!(f, "{:x}-{:x}-{}-{}-", log.hash_before, log.log_hash, log.earliest.0, log.latest.0)?;
+                write!(f, "{}-{}-{:08x}", log.lifetime, u8::from(log.has_base), log.nonce)
             }
-            Object::Part { index, time, number } => write!(f, "part-{index:019}-{:016}-{number:08}", time.0),
-            Object::Base(BaseName { index, time, cursor, parts }) => {
-                write!(f, "base-{index:019}-{:016}-{cursor:032x}-{parts:08}", time.0)
+            Object::Part { base, number } => {
+                write!(f, "part-{:019}-{}-{:08x}-{number:08}", base.index, base.uptime_ms, base.nonce)
+            }
+            Object::Base(base) => {
+                write!(f, "base-{:019}-{}-{:032x}-", base.index, base.time.0, base.cursor)?;
+                write!(f, "{:x}-{}-{:08x}-{:08}", base.log_hash, base.lifetime, base.nonce, base.parts)
+            }
+            Object::Replay(ReplayRecord { index, time, is_ok }) => {
+                write!(f, "replay-{index:019}-{}-{}", time.0, u8::from(is_ok))
             }
         }
     }
 }
 
 impl Name {
-    /// None for anything else that is in the bucket.
+    /// Returns `None` for anything else that is in the bucket.
     pub(crate) fn parse(text: &str) -> Option<Name> {
-        let (timeline, rest) = text.split_once('/')?;
-        // Below this, arithmetic does not overflow.
-        let number = |text: &str| text.parse().ok().filter(|&number: &u64| number <= 1 << 62);
-        let (time, hex) = (|text| number(text).map(Timestamp), |text| u128::from_str_radix(text, 16).ok());
-        let object = match rest.splitn(7, '-').collect::<Vec<_>>()[..] {
-            ["log", after, last, at, cursor, hash] => {
-                let (after, last) = number(after).zip(number(last)).filter(|(after, last)| after <= last)?;
-                Object::Log(LogName {
-                    after,
-                    last,
-                    time: time(at)?,
-                    cursor: hex(cursor)?,
-                    log_hash: hex(hash)? as u64,
-                })
-            }
-            ["part", index, at, part] => {
-                Object::Part { index: number(index)?, time: time(at)?, number: number(part)? }
-            }
-            ["base", index, at, cursor, parts] => Object::Base(BaseName {
-                index: number(index)?,
-                time: time(at)?,
-                cursor: hex(cursor)?,
-                parts: number(parts)?,
+        let (directory, object) = text.split_once('/')?;
+        let name = Name(Fields(directory.split('-')).directory()?, Fields(object.split('-')).object()?);
+        (name.to_string() == text).then_some(name)
+    }
+}
+
+/// The fields of a name that are not parsed yet.
+struct Fields<'a>(Split<'a, char>);
+
+impl Fields<'_> {
+    fn directory(&mut self) -> Option<Directory> {
+        Some(Directory { timeline: Timeline(self.hex()?), cluster_id: self.hex()?, history_id: self.hex()? })
+    }
+
+    fn object(&mut self) -> Option<Object> {
+        Some(match self.0.next()? {
+            "log" => Object::Log(self.log().filter(|log| log.after <= log.last)?),
+            "part" => Object::Part {
+                base: BaseId { index: self.number()?, uptime_ms: self.number()?, nonce: self.hex()? },
+                number: self.number()?,
+            },
+            "base" => Object::Base(BaseName {
+                index: self.number()?,
+                time: self.time()?,
+                cursor: self.hex()?,
+                log_hash: self.hex()?,
+                lifetime: self.lifetime()?,
+                nonce: self.hex()?,
+                parts: self.number()?,
+            }),
+            "replay" => Object::Replay(ReplayRecord {
+                index: self.number()?,
+                time: self.time()?,
+                is_ok: self.number()? == 1,
             }),
             _ => return None,
-        };
-        Some(Name(timeline.parse().ok()?, object)).filter(|name| name.to_string() == text)
+        })
+    }
+
+    fn log(&mut self) -> Option<LogName> {
+        Some(LogName {
+            after: self.number()?,
+            last: self.number()?,
+            time: self.time()?,
+            cursor: self.hex()?,
+            hash_before: self.hex()?,
+            log_hash: self.hex()?,
+            earliest: self.time()?,
+            latest: self.time()?,
+            lifetime: self.lifetime()?,
+            has_base: self.number()? == 1,
+            nonce: self.hex()?,
+        })
+    }
+
+    fn lifetime(&mut self) -> Option<Lifetime> {
+        Some(Lifetime { uptime_ms: self.number()?, retention_s: self.number()?.try_into().ok()? })
+    }
+
+    fn time(&mut self) -> Option<Timestamp> {
+        self.number().map(Timestamp)
+    }
+
+    fn number(&mut self) -> Option<u64> {
+        self.0.next()?.parse().ok().filter(|&number| number <= MAX_NUMBER)
+    }
+
+    fn hex<T: TryFrom<u128>>(&mut self) -> Option<T> {
+        u128::from_str_radix(self.0.next()?, 16).ok()?.try_into().ok()
     }
 }

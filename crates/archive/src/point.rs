@@ -18,7 +18,8 @@ impl SettingError {
     }
 }
 
-/// One history of a cluster. A restore and a forced new cluster each start a new one. Formatted as 16 hexadecimal digits.
+/// One history of a cluster. A restore, a forced new cluster and a rollback each start a new one.
+/// Formatted as 16 hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Timeline(pub u64);
 
@@ -26,13 +27,16 @@ pub struct Timeline(pub u64);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub struct Timestamp(pub u64);
 
-/// A restore point: the state after a given entry of a timeline. Formatted as `TIMELINE@INDEX`.
+/// A restore point: the state after a given entry of a timeline. Formatted as `TIMELINE@INDEX-HASH`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Point {
     /// The timeline.
     pub timeline: Timeline,
     /// The index of the entry in the Raft log.
     pub index: u64,
+    /// The low bits of the hash of the log up to the entry. With them, the point keeps its meaning
+    /// even if a copy of the cluster writes other entries to the timeline. A target may omit them.
+    pub hash: Option<u32>,
 }
 
 /// A [`Point`] with its time and cursor.
@@ -66,13 +70,21 @@ pub enum Target {
     Point(Point),
 }
 
-impl Timestamp {
-    pub(crate) fn of(unix_time: Duration) -> Timestamp {
-        Timestamp(unix_time.as_micros() as u64)
+impl Point {
+    pub(crate) fn new(timeline: Timeline, index: u64, log_hash: u64) -> Point {
+        Point { timeline, index, hash: Some(log_hash as u32) }
     }
 
-    pub(crate) fn minus(self, duration: Duration) -> Timestamp {
-        Timestamp(self.0.saturating_sub(duration.as_micros().try_into().unwrap_or(u64::MAX)))
+    /// Whether the two points have the same index, and are known to be on different branches.
+    pub(crate) fn contradicts(self, other: Point) -> bool {
+        self.index == other.index && self.hash.zip(other.hash).is_some_and(|(own, other)| own != other)
+    }
+}
+
+impl Timestamp {
+    /// Converts a time since the Unix epoch.
+    pub fn from_unix(unix_time: Duration) -> Timestamp {
+        Timestamp(unix_time.as_micros() as u64)
     }
 }
 
@@ -94,7 +106,8 @@ impl fmt::Display for Timestamp {
 
 impl fmt::Display for Point {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}@{}", self.timeline, self.index)
+        write!(f, "{}@{}", self.timeline, self.index)?;
+        self.hash.map_or(Ok(()), |hash| write!(f, "-{hash:08x}"))
     }
 }
 
@@ -131,9 +144,15 @@ impl FromStr for Target {
 
     fn from_str(text: &str) -> Result<Target, SettingError> {
         match text.split_once('@') {
-            Some((timeline, index)) => {
-                let index = index.parse().map_err(|_| SettingError::new("expected TIMELINE@INDEX"))?;
-                Ok(Target::Point(Point { timeline: timeline.parse()?, index }))
+            Some((timeline, rest)) => {
+                let invalid = |_| SettingError::new("expected TIMELINE@INDEX or TIMELINE@INDEX-HASH");
+                let (index, hash) =
+                    rest.split_once('-').map_or((rest, None), |(index, hash)| (index, Some(hash)));
+                Ok(Target::Point(Point {
+                    timeline: timeline.parse()?,
+                    index: index.parse().map_err(invalid)?,
+                    hash: hash.map(|hash| u32::from_str_radix(hash, 16)).transpose().map_err(invalid)?,
+                }))
             }
             None if text == "latest" => Ok(Target::Latest),
             None => text.parse().map(Target::Time),
@@ -147,11 +166,12 @@ mod tests {
 
     #[test]
     fn printed_points_parse_as_targets() {
-        let (time, point) = (Timestamp(1_798_466_700_000_120), Point { timeline: Timeline(0xab), index: 7 });
+        let (time, point) = (Timestamp(1_798_466_700_000_120), Point::new(Timeline(0xab), 7, 9));
         assert_eq!(time.to_string(), "2026-12-28T14:05:00.000120Z");
         assert_eq!("2026-12-28T15:05:00.00012+01:00".parse(), Ok(time));
         assert_eq!(time.to_string().parse(), Ok(Target::Time(time)));
         assert_eq!(point.to_string().parse(), Ok(Target::Point(point)));
+        assert_eq!("ab@7".parse(), Ok(Target::Point(Point { hash: None, ..point })));
         assert!("2026-12-28T14:05:00".parse::<Target>().is_err(), "a time without a zone could be hours off");
     }
 }

@@ -252,8 +252,22 @@ fn parse_install_snapshot_reply(message: pb::InstallSnapshotReply) -> Result<Mes
 }
 
 fn parse_acknowledged(acknowledged: pb::Acknowledged) -> Result<Acknowledged, DecodeError> {
-    let pb::Acknowledged { term: number, members, archived_index, restorable_us } = acknowledged;
-    let archived = Archived { index: index(archived_index)?, restorable_us };
+    let pb::Acknowledged {
+        term: number,
+        members,
+        archived_index,
+        archived_object,
+        uploaded_us,
+        verified_us,
+        replayed_us,
+    } = acknowledged;
+    let archived = Box::new(Archived {
+        index: index(archived_index)?,
+        object: archived_object,
+        uploaded_us,
+        verified_us,
+        replayed_us,
+    });
     let members = members.into_iter().map(|member| Ok((node_id(member.id)?, index(member.index)?)));
     Ok(Acknowledged { term: term(number)?, members: members.collect::<Result<_, DecodeError>>()?, archived })
 }

@@ -226,7 +226,10 @@ fn acknowledged(message: &Acknowledged) -> pb::Acknowledged {
         term: message.term.0,
         members: message.members.iter().map(member).collect(),
         archived_index: message.archived.index.0,
-        restorable_us: message.archived.restorable_us,
+        archived_object: message.archived.object.clone(),
+        uploaded_us: message.archived.uploaded_us,
+        verified_us: message.archived.verified_us,
+        replayed_us: message.archived.replayed_us,
     }
 }
 

@@ -178,12 +178,18 @@ fn any_message() -> impl Strategy<Value = PeerMessage> {
             PeerMessage::ForwardRefused(ForwardRefused { term, boot, attempts, why })
         });
     let space = any::<bool>().prop_map(|is_short| PeerMessage::DiskSpace { is_short });
-    let acknowledged = (any_term(), vec((any_node(), any_index()), 0..5), any_index(), any::<u64>())
-        .prop_map(|(term, members, index, restorable_us)| {
+    let acknowledged = (any_term(), vec((any_node(), any_index()), 0..5), any_index(), any::<[u64; 3]>())
+        .prop_map(|(term, members, index, [uploaded_us, verified_us, replayed_us])| {
             PeerMessage::Acknowledged(Acknowledged {
                 term,
                 members,
-                archived: tenure_replica::Archived { index, restorable_us },
+                archived: Box::new(tenure_replica::Archived {
+                    index,
+                    object: index.to_string(),
+                    uploaded_us,
+                    verified_us,
+                    replayed_us,
+                }),
             })
         });
     let state_hash =

@@ -124,16 +124,22 @@ pub struct Acknowledged {
     /// The last durable log index of each member, as far as the leader knows.
     pub members: Vec<(NodeId, Index)>,
     /// The progress of the continuous backup.
-    pub archived: Archived,
+    pub archived: Box<Archived>,
 }
 
-/// The progress of a continuous backup. Both fields are 0 while it is unknown.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+/// The progress of a continuous backup. Times are in microseconds since 1970, and 0 if unknown.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Archived {
     /// The backup no longer needs the entries up to this index.
     pub index: Index,
-    /// The newest moment that can be restored, in microseconds since 1970.
-    pub restorable_us: u64,
+    /// The name of the object that ends at that index.
+    pub object: String,
+    /// The time of the newest state that was uploaded.
+    pub uploaded_us: u64,
+    /// The time of the newest state whose objects were all read back, beginning with a snapshot.
+    pub verified_us: u64,
+    /// The time of the last successful replay of the whole backup.
+    pub replayed_us: u64,
 }
 
 /// Writes that a follower received from clients, on their way to the leader.

@@ -40,6 +40,11 @@ impl<M: StateMachine, D: Disk> Restore<M, D> {
         Ok(())
     }
 
+    /// Lets the next bytes begin another checkpoint, which replaces those pushed so far.
+    pub fn rewind(&mut self) {
+        self.offset = 0;
+    }
+
     /// Loads the checkpoint, which has arrived completely.
     pub fn load(self, snapshot: Snapshot) -> Result<Replay<M, D>, RecoveryError> {
         let Restore { mut checkpoints, mut state, .. } = self;

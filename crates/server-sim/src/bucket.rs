@@ -158,7 +158,8 @@ impl Bucket for FaultyBucket {
             let exists_from = Instant::now() + delay(is_lost);
             let listed_from = exists_from + delay(is_flaky) / 4;
             let mut state = self.state();
-            let is_torn = is_lost && state.health == Health::Tearing && name.contains("/log-");
+            // An upload may also be acknowledged although only a part of it was stored.
+            let is_torn = state.health == Health::Tearing && (is_lost || random.percent(10));
             if is_torn {
                 object.truncate(object.len() / 2);
             }

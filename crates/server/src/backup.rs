@@ -5,7 +5,7 @@ use std::io::{self, BufWriter, Seek, Write};
 use std::path::Path;
 
 use tempfile::TempDir;
-use tenure_archive::{Archive, ArchiveError, Moment, ObjectError, Observer, Plan, Settings, Target};
+use tenure_archive::{Archive, ArchiveError, Moment, Observer, Plan, Settings, Target};
 use tenure_disk::RealDisk;
 use tenure_kv::Kv;
 use tenure_replica::{Replay, Restore};
@@ -59,30 +59,6 @@ impl Recovered {
         plan.max_unsaved_bytes = MAX_UNSAVED_BYTES;
         let (replay, moment) = archive.replay(&plan, restore, observer).await?;
         Ok(Recovered { replay, moment, _directory: directory })
-    }
-
-    /// Like [`Self::replay`], but starts from an earlier base if the plan's own is damaged.
-    pub async fn replay_from_any_base(
-        archive: &Archive,
-        mut plan: Plan,
-        work_dir: &Path,
-        observer: &mut (impl Observer<Kv> + Send),
-    ) -> Result<Recovered, ArchiveError> {
-        loop {
-            let result = Recovered::replay(archive, plan.clone(), work_dir, observer).await;
-            let is_base_damaged = matches!(
-                result,
-                Err(ArchiveError::Object {
-                    why: ObjectError::Damaged | ObjectError::Missing,
-                    before: None,
-                    ..
-                })
-            );
-            match plan.earlier().filter(|_| is_base_damaged) {
-                Some(earlier) => plan = earlier,
-                None => return result,
-            }
-        }
     }
 
     /// The keys, leases, users and znodes.

@@ -232,6 +232,9 @@ const PEER_REQUIREMENTS: [&str; 4] =
 impl Config {
     /// Checks that the settings are consistent.
     pub fn check(&self) -> Result<(), ConfigError> {
+        if let Some(backup) = &self.backup {
+            backup.settings.check().map_err(|error| ConfigError::Backup(error.to_string()))?;
+        }
         let Config { heartbeat_interval_ms, election_timeout_ms, .. } = *self;
         for (flag, value) in [
             ("heartbeat-interval", heartbeat_interval_ms),

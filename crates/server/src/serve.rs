@@ -27,6 +27,8 @@ use crate::listeners;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the remaining ones may take to be told that the member has stopped.
 const CLIENTS_GRACE_PERIOD: Duration = Duration::from_millis(500);
+/// The maximum delay of a clean stop by the last upload to the continuous backup.
+const LAST_UPLOAD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The limit of a simulated process: low enough for a few clients to reach it.
 const SIMULATED_DESCRIPTORS: u64 = 192;
@@ -130,7 +132,7 @@ async fn run_once(
     running.spawn(migration.verifier(&service));
     // Until then, connections wait in the listeners' backlog.
     if let Err(cause) = supervise(&mut running, &migration, &mut shutdown, migration.verified()).await {
-        return stop(running, cause, JoinSet::new(), on_phase).await;
+        return stop(running, cause, JoinSet::new(), None, on_phase).await;
     }
     let front_end = config.front_end_options(on_log_level.clone());
     let mut clients = tenure_etcd::serve(service.clone(), front_end, client_listeners).await;
@@ -149,7 +151,9 @@ async fn run_once(
     ));
     if let Some(BackupConfig { archive, settings, .. }) = config.backup.clone() {
         let member = service.member().clone();
-        running.spawn(Box::pin(async move { archive.upload(member, settings).await }));
+        running.spawn(Box::pin(async move {
+            archive.upload(member, settings).await.expect("the configuration was checked");
+        }));
     }
     let identity = running.service().identity();
     tracing::info!(
@@ -164,7 +168,7 @@ async fn run_once(
     );
     running.announce(texts(&config.advertise_client_urls), on_phase.clone());
     let Err(cause) = supervise(&mut running, &migration, shutdown, pending::<Infallible>()).await;
-    stop(running, cause, clients, on_phase).await
+    stop(running, cause, clients, config.backup.as_ref(), on_phase).await
 }
 
 /// Why a member stops.
@@ -199,6 +203,7 @@ async fn stop(
     running: Running,
     cause: Cause,
     mut clients: JoinSet<()>,
+    backup: Option<&BackupConfig>,
     on_phase: &OnPhase,
 ) -> Result<Then, ServeError> {
     let (member, is_graceful) = (running.service().member(), matches!(cause, Cause::Shutdown));
@@ -213,6 +218,13 @@ async fn stop(
     running.stop_clients();
     if is_graceful {
         let _ = tokio::time::timeout(DRAIN_TIMEOUT, all(&mut clients)).await;
+        if let Some(BackupConfig { archive, settings, .. }) = backup
+            && !archive.flush(member, *settings, LAST_UPLOAD_TIMEOUT).await
+        {
+            tracing::warn!(
+                "stopping without a last upload: the continuous backup may lack the newest writes"
+            );
+        }
     }
     // When the event loop has stopped, all waiting requests get an error; sending the responses takes a moment.
     let (end, _) =

@@ -76,13 +76,13 @@ impl Bucket for Directory {
         self.run("", move |root| {
             let (mut directories, mut objects) = (Vec::from_iter(only), Vec::new());
             if directories.is_empty() {
-                for entry in fs::read_dir(root)? {
+                for entry in unless_missing(fs::read_dir(root))?.into_iter().flatten() {
                     directories.extend(
                         entry?
                             .file_name()
                             .into_string()
                             .ok()
-                            .filter(|name| name.bytes().all(|it| it.is_ascii_hexdigit())),
+                            .filter(|name| name.bytes().all(|it| it.is_ascii_hexdigit() || it == b'-')),
                     );
                 }
             }
@@ -104,7 +104,9 @@ impl Bucket for Directory {
 
 fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+            Ok(None)
+        }
         result => result.map(Some),
     }
 }

@@ -1,178 +1,258 @@
-//! The leader's second task: it uploads a base when one is due, deletes what has expired, and notices what is missing.
+//! The leader's second task. It checks that the log leads back to a complete base, uploads a base
+//! when one is due, and deletes what has expired.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
-use tenure_raft::{Snapshot, SnapshotChunk};
-use tenure_runtime::StateMachine;
-use tenure_runtime::unstable::CheckpointReader;
+use tenure_runtime::unstable::CheckpointChunk;
+use tenure_runtime::{BackupError, StateMachine};
 use tokio::time::{sleep, timeout};
 
-use super::{Settings, Uploader};
-use crate::catalog::Catalog;
+use super::context::RETRY;
+use super::writer::Writer;
+use crate::catalog::{Branch, HashCache};
 use crate::error::ObjectError;
 use crate::format::Manifest;
-use crate::names::{BaseName, Name, Object};
-use crate::point::Timeline;
+use crate::listing::Listing;
+use crate::names::{BaseId, BaseName, LogName, Name, Object};
 
-/// A base holds a checkpoint on the disk, so it does not wait for a bucket for long.
+/// The maximum attempts for each object of a base. The upload holds a checkpoint on the disk, so it
+/// must not wait for the bucket for long.
 const BASE_ATTEMPTS: u32 = 3;
 
-impl<M: StateMachine> Uploader<'_, M> {
-    pub(super) async fn maintain_bases(&self, timeline: Timeline, mut catalog: Catalog) {
+/// The task's knowledge of its timeline.
+struct Survey {
+    /// The last listing, without the objects that have expired.
+    listing: Listing,
+    hashes: HashCache,
+    has_forked: bool,
+    /// Whether the newest base has an old key, or is older than a replay that has failed.
+    is_base_obsolete: bool,
+    /// The last base whose upload has failed before its manifest.
+    abandoned: Option<BaseId>,
+}
+
+impl<M: StateMachine> Writer<'_, M> {
+    /// Returns only if the timeline has forked.
+    pub(super) async fn maintain_bases(&self) {
+        let settings = &self.context.settings;
+        let mut survey = Survey {
+            listing: Listing { directory: self.directory, objects: BTreeMap::new() },
+            hashes: HashCache::new(),
+            has_forked: false,
+            is_base_obsolete: false,
+            abandoned: None,
+        };
         loop {
-            let mut has_failed = false;
-            if let Err(error) = self.find_base(timeline, &catalog).await {
-                self.failed("read the backup", &error).await;
-                has_failed = true;
-            } else if self.is_base_due() {
-                has_failed = self.upload_base(timeline).await.is_none();
-                self.list(timeline, &mut catalog).await;
+            if let Err(error) = self.survey(&mut survey).await {
+                self.context.failed("check the backup", &error).await;
+                continue;
             }
-            // Also after a failure: the bucket may be full.
-            self.delete_expired(timeline, &catalog).await;
+            if survey.has_forked {
+                return;
+            }
+            // Before the upload, since the bucket may be full.
+            self.delete_expired(&mut survey).await;
+            let has_failed = self.is_base_due(&survey) && !self.replace_base(&mut survey).await;
+            self.context.metrics().has_snapshot_failed.set(has_failed.into());
             if has_failed {
-                sleep(self.settings.idle_interval()).await;
-            } else {
-                tokio::select! {
-                    biased;
-                    () = self.base_due.notified() => {}
-                    _ = timeout(self.settings.list_interval(), self.await_lost_base(timeline)) => {}
-                }
+                sleep(settings.idle_interval()).await;
+                continue;
             }
-            self.list(timeline, &mut catalog).await;
+            tokio::select! {
+                biased;
+                () = self.base_due.notified() => {}
+                _ = timeout(settings.list_interval(), self.await_lost_base()) => {}
+            }
         }
     }
 
-    /// Resolves when the newest base is gone, as after a bucket was emptied. That is cheaper to ask than a listing.
-    async fn await_lost_base(&self, timeline: Timeline) {
+    /// Resolves when the newest base is gone, as after a bucket was emptied. That is cheaper to ask
+    /// than a listing.
+    async fn await_lost_base(&self) {
         loop {
-            sleep(self.settings.idle_interval()).await;
+            sleep(self.context.settings.idle_interval()).await;
             let Some((base, _)) = self.progress().base else { return };
-            if let Err(ObjectError::Missing | ObjectError::Damaged) =
-                self.read(self.archive.get_manifest(timeline, base)).await
-            {
-                self.progress().base = None;
-                return self.on_gap(0, base.index, "its newest snapshot is missing or damaged");
+            if matches!(self.key_of(Object::Base(base)).await, Ok(None)) {
+                return;
             }
         }
     }
 
-    /// Lists the timeline again, and notices if somebody has deleted objects.
-    async fn list(&self, timeline: Timeline, catalog: &mut Catalog) {
-        let (archived, known) = {
-            let progress = self.progress();
-            (progress.archived.index.0, progress.connected_base())
-        };
-        match self.read(self.archive.list(Some(timeline))).await {
-            Ok(listed) => *catalog = listed,
-            Err(error) => return self.failed("list the backup", &error).await,
-        }
-        // A listing may lack the newest objects, which is no hole.
-        let is_late = catalog.log(timeline).next_back().is_some_and(|(log, _)| log.last < archived);
-        let reached = catalog.ranges().last().map_or(0, |range| range.last.point.index);
-        if known.is_some_and(|(base, _)| base.index < archived) && reached < archived && !is_late {
-            self.on_gap(reached, archived, "objects are missing from the bucket");
-        }
-    }
-
-    /// Takes note of the newest base in a listing, if it can be read with the key that encrypts now.
-    async fn find_base(&self, timeline: Timeline, catalog: &Catalog) -> io::Result<()> {
-        let Some(&base) = catalog.ranges().last().and_then(|range| range.bases.last()) else {
-            self.progress().base = None;
-            return Ok(());
-        };
-        if self.progress().base.is_some_and(|(known, _)| known >= base) {
-            return Ok(());
-        }
-        match self.read(self.archive.get(Name(timeline, Object::Base(base)))).await {
-            Ok((_, key_id)) if key_id == self.archive.encryption.key_id() => {
-                let mut progress = self.progress();
-                progress.base = catalog.base_bytes(timeline, &base).map(|bytes| (base, bytes));
-                progress.log_bytes = catalog
-                    .log(timeline)
-                    .filter(|(log, _)| log.after > base.index)
-                    .map(|(_, bytes)| bytes)
-                    .sum();
-                Ok(())
-            }
+    /// Reads an object, and returns the id of its key; `None` if it is missing or unusable.
+    async fn key_of(&self, object: Object) -> io::Result<Option<u64>> {
+        match self.context.read(self.context.archive.get(Name(self.directory, object))).await {
             Err(ObjectError::Bucket(error)) => Err(error),
-            Ok(_) | Err(_) => Ok(()),
+            result => Ok(result.ok().map(|(_, key_id)| key_id)),
         }
     }
 
-    fn is_base_due(&self) -> bool {
-        let (progress, Settings { base_interval, retention, min_log_bytes, .. }) =
-            (self.progress(), self.settings);
-        progress.connected_base().is_none_or(|(base, bytes)| {
-            // A base from the future has the time of a clock that was wrong.
-            let age = Duration::from_micros(self.now().0.abs_diff(base.time.0));
-            age >= base_interval.min(retention) || progress.log_bytes >= bytes.max(min_log_bytes)
-        })
+    /// Waits until the log has a tail with some property.
+    async fn await_tail(&self, is_wanted: impl Fn(&LogName) -> bool) -> LogName {
+        loop {
+            if let Some(tail) = self.progress().tail.filter(&is_wanted) {
+                return tail;
+            }
+            sleep(RETRY / 20).await;
+        }
     }
 
-    async fn upload_base(&self, timeline: Timeline) -> Option<()> {
-        let before = self.mark().await;
+    // ---- Checks -------------------------------------------------------------------------------
+
+    /// Lists the timeline, and follows the log from its tail back to a base.
+    async fn survey(&self, survey: &mut Survey) -> io::Result<()> {
+        let context = self.context;
+        let tail = self.await_tail(|_| true).await;
+        let listed = context.read(context.archive.list(Some(self.directory))).await?;
+        let own = Listing::group(listed).into_iter().find(|listing| listing.directory == self.directory);
+        let listing = own.unwrap_or(Listing { directory: self.directory, objects: BTreeMap::new() });
+        let branches = context.read(context.archive.branches(&listing, &mut survey.hashes)).await?;
+        survey.hashes.retain(|&(log, _), _| listing.objects.contains_key(&Object::Log(log)));
+        survey.has_forked = branches.len() > 1;
+
+        let earlier = std::mem::replace(&mut survey.listing, listing);
+        let listing = &survey.listing;
+        let had_base = self.progress().connected_base().is_some();
+        let is_listed = |object| listing.objects.contains_key(&object);
+        let has_lost_objects = earlier.log().any(|&log| !is_listed(Object::Log(log)))
+            || earlier
+                .bases()
+                .any(|&base| !is_listed(Object::Base(base)) || listing.base_bytes(&base).is_none());
+        if has_lost_objects {
+            context.on_gap("objects were deleted from the bucket before their retention had ended");
+        } else if !is_listed(Object::Log(tail)) && self.key_of(Object::Log(tail)).await?.is_some() {
+            // The listing lags behind, and says nothing about the newest objects.
+            return Ok(());
+        }
+        self.find_base(survey, branches.first(), &tail).await?;
+        if had_base && !has_lost_objects && self.progress().base.is_none() {
+            context.on_gap("its newest snapshot or the log after it is missing or damaged");
+        }
+        self.report().await;
+        Ok(())
+    }
+
+    /// Notes the newest base from which the log leads to `tail`.
+    async fn find_base(
+        &self,
+        survey: &mut Survey,
+        branch: Option<&Branch>,
+        tail: &LogName,
+    ) -> io::Result<()> {
+        let listing = &survey.listing;
+        let newest = branch.and_then(|branch| branch.range_with(tail.last)?.bases.last().copied());
+        let key_id = match newest {
+            Some(base) => self.key_of(Object::Base(base)).await?,
+            None => None,
+        };
+        let replay = listing.last_replay();
+        let failed_replay = replay.filter(|replay| !replay.is_ok);
+        self.context.metrics().has_replay_failed.set(failed_replay.is_some().into());
+
+        let mut progress = self.progress();
+        if let Some(replay) = replay.filter(|replay| replay.is_ok) {
+            progress.archived.replayed_us = replay.time.0;
+        }
+        let Some((base, key_id)) = newest.zip(key_id) else {
+            progress.base = None;
+            let earlier =
+                branch.and_then(|it| it.ranges.iter().rfind(|range| range.last.point.index < tail.last));
+            progress.archived.verified_us = earlier.map_or(0, |range| range.last.time.0);
+            return Ok(());
+        };
+        progress.base = listing.base_bytes(&base).map(|bytes| (base, bytes));
+        progress.log_bytes =
+            listing.log_bytes(listing.log().filter(|log| log.after >= base.index && log.last > base.index));
+        survey.is_base_obsolete = key_id != self.context.archive.encryption.key_id()
+            || failed_replay.is_some_and(|replay| base.index <= replay.index && base.time <= replay.time);
+        Ok(())
+    }
+
+    // ---- Uploads ------------------------------------------------------------------------------
+
+    fn is_base_due(&self, survey: &Survey) -> bool {
+        let settings = &self.context.settings;
+        let progress = self.progress();
+        let Some((base, base_bytes)) = progress.connected_base() else { return true };
+        let age = Duration::from_millis(self.lifetime().uptime_ms.saturating_sub(base.lifetime.uptime_ms));
+        survey.is_base_obsolete
+            || age >= settings.base_interval.min(settings.retention)
+            || progress.log_bytes >= base_bytes.max(settings.min_log_bytes)
+    }
+
+    /// Returns whether a new base was uploaded.
+    async fn replace_base(&self, survey: &mut Survey) -> bool {
         let log_bytes = self.progress().log_bytes;
-        let mut checkpoint = self.member.read_checkpoint().await.ok()?;
-        let (snapshot, cursor, mut chunk) = self.next_chunk(&mut checkpoint).await?;
-        let after = self.mark().await;
-        let time = before.clock.time.max(after.clock.time_of(snapshot.time));
-        let mut base = BaseName { index: snapshot.last_included.index.0, time, cursor, parts: 0 };
-        let (mut part, mut bytes) = (Vec::new(), 0);
-        let abandoned = std::mem::replace(&mut self.progress().abandoned, (base.index, time));
+        let (base, bytes) = match self.upload_base(&mut survey.abandoned).await {
+            Ok(uploaded) => uploaded,
+            Err(error) => {
+                self.context.failed("upload a snapshot", &error).await;
+                return false;
+            }
+        };
+        tracing::info!(index = base.index, bytes, "continuous backup has uploaded a snapshot");
+        survey.is_base_obsolete = false;
+        self.progress().base = Some((base, bytes));
+        self.progress().log_bytes -= log_bytes;
+        self.report().await;
+        true
+    }
+
+    /// Returns the base and its size. A checkpoint that lacks damaged data is an error.
+    async fn upload_base(&self, abandoned: &mut Option<BaseId>) -> Result<(BaseName, u64), BackupError> {
+        let refused = || io::Error::other("the bucket has not stored an object");
+        let mut checkpoint = self.context.member.read_checkpoint().await?;
+        let CheckpointChunk { snapshot, position, mut chunk } = checkpoint.next().await?;
+        let position = position.ok_or(BackupError::Unreadable)?;
+        let time = self.context.mark().await.clock.time;
+        let mut base = BaseName {
+            index: position.index.0,
+            lifetime: self.lifetime(),
+            time,
+            cursor: position.cursor,
+            log_hash: position.log_hash,
+            nonce: self.nonce(),
+            parts: 0,
+        };
+        self.log_due.notify_one();
+
+        *abandoned = Some(base.id());
+        let mut part = Vec::new();
+        let mut bytes = 0;
         loop {
             part.extend_from_slice(&chunk.data);
-            if chunk.done || part.len() >= self.settings.object_bytes {
-                bytes += self.put(Name(timeline, base.part(base.parts)), &part, BASE_ATTEMPTS).await?;
+            if chunk.done || part.len() >= self.context.settings.object_bytes {
+                bytes += self.store(base.part(base.parts), &part, BASE_ATTEMPTS).await.ok_or_else(refused)?;
                 base.parts += 1;
                 part.clear();
             }
             if chunk.done {
                 break;
             }
-            (.., chunk) = self.next_chunk(&mut checkpoint).await?;
+            chunk = checkpoint.next().await?.chunk;
         }
         drop(checkpoint);
+
         // A base that is ahead of the log would look as if there were a gap before it.
-        while self.progress().archived.index.0 < base.index {
-            sleep(self.settings.interval / 10).await;
-        }
+        self.await_tail(|tail| tail.last >= base.index && tail.lifetime >= base.lifetime).await;
         // A manifest may take effect although its upload fails.
-        self.progress().abandoned = abandoned;
-        self.put(
-            Name(timeline, Object::Base(base)),
-            &Manifest { snapshot, state_machine: M::name() }.encode(),
-            BASE_ATTEMPTS,
-        )
-        .await?;
-        tracing::info!(index = base.index, bytes, "continuous backup has uploaded a snapshot");
-        {
-            let mut progress = self.progress();
-            (progress.base, progress.log_bytes) = (Some((base, bytes)), progress.log_bytes - log_bytes);
-            progress.archived.restorable_us = progress.archived.restorable_us.max(time.0);
-        }
-        self.report().await;
-        Some(())
+        *abandoned = None;
+        let manifest = Manifest { snapshot, state_machine: M::name() }.encode();
+        self.store(Object::Base(base), &manifest, BASE_ATTEMPTS).await.ok_or_else(refused)?;
+        Ok((base, bytes))
     }
 
-    async fn next_chunk(
-        &self,
-        checkpoint: &mut CheckpointReader<'_, M>,
-    ) -> Option<(Snapshot, u128, SnapshotChunk)> {
-        match checkpoint.next().await {
-            Ok(next) => return Some((next.snapshot, next.position?.cursor, next.chunk)),
-            Err(error) => self.failed("read a snapshot", &io::Error::other(error)).await,
+    async fn delete_expired(&self, survey: &mut Survey) {
+        let now = self.await_tail(|_| true).await.lifetime;
+        let expired = survey.listing.expired(now, survey.abandoned);
+        for object in &expired {
+            survey.listing.objects.remove(object);
         }
-        None
-    }
-
-    async fn delete_expired(&self, timeline: Timeline, catalog: &Catalog) {
-        let (abandoned, now) = (self.progress().abandoned, self.now());
-        for name in catalog.expired(timeline, (now.minus(self.settings.retention), now), abandoned) {
+        for object in expired {
             // A bucket may refuse deletes, to protect the backup.
-            if let Err(error) = self.archive.delete(name).await {
-                return self.failed("delete expired objects", &error).await;
+            if let Err(error) = self.context.archive.delete(Name(self.directory, object)).await {
+                return self.context.failed("delete expired objects", &error).await;
             }
         }
     }

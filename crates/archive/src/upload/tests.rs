@@ -115,7 +115,7 @@ async fn a_leader_that_has_installed_a_snapshot_leaves_no_gap() {
     assert!(late.leadership().borrow().is_leader);
     bucket.is_down.store(false, Ordering::Relaxed);
     sleep(SETTLED).await;
-    assert_eq!(archive.catalog().await.unwrap().ranges().len(), 1);
+    assert_eq!(archive.catalog().await.unwrap().ranges().count(), 1);
 
     let (restored, mut target) = (Cluster::new(2, 3), Target::Latest);
     for number in 0..3 {

@@ -1,10 +1,13 @@
 //! What a member is at the moment when a scraper asks.
 
+use std::time::Duration;
+
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
 use tenure_raft::NodeId;
+use tenure_runtime::metrics::ArchiveMetrics;
 use tenure_service::admission::memory_budget::Usage;
 use tenure_service::{Limit, WatchGauges};
 use tenure_store::OperationCounts;
@@ -17,10 +20,8 @@ pub(crate) struct Moment {
     pub(crate) cached_bytes: usize,
     pub(crate) status: tenure_kv::Status,
     pub(crate) auth_revision: u64,
-    /// None without a continuous backup.
-    pub(crate) backup_age: Option<std::time::Duration>,
-    /// The newest moment that it can restore, in seconds since 1970; 0 while none is known.
-    pub(crate) restorable_s: i64,
+    pub(crate) backup: ArchiveMetrics,
+    pub(crate) unix_time: Duration,
     /// The writes that are in flight.
     pub(crate) writes: Usage,
     /// What is kept for clients.
@@ -41,20 +42,7 @@ pub(super) fn of(moment: &Moment, watches: &WatchGauges, local_ranges: u64) -> R
     gauges.operations(moment.status.operations, local_ranges);
     gauges.load(moment, watches);
     gauges.refusals(&moment.refusals);
-    if moment.restorable_s > 0 {
-        gauges.one(
-            "tenure_backup_restorable_timestamp_seconds",
-            moment.restorable_s,
-            "The newest moment that the continuous backup can restore",
-        );
-    }
-    if let Some(age) = moment.backup_age {
-        gauges.one(
-            "tenure_backup_age_seconds",
-            age.as_secs(),
-            "The age of the newest moment that the continuous backup can restore",
-        );
-    }
+    gauges.backup(moment);
     gauges.0
 }
 
@@ -76,6 +64,38 @@ impl Gauges {
             family.get_or_create(&[(label, text.to_string())]).set(value as i64);
         }
         self.0.register(name, help, family);
+    }
+
+    /// A member without a continuous backup has none of these.
+    fn backup(&mut self, Moment { backup, unix_time, .. }: &Moment) {
+        let Some(ages) = backup.ages(*unix_time) else { return };
+        if let verified_s @ 1.. = backup.verified_us.get() / 1_000_000 {
+            self.one(
+                "tenure_backup_restorable_timestamp_seconds",
+                verified_s,
+                "The time of the newest state that is verified to be restorable",
+            );
+        }
+        self.one(
+            "tenure_backup_age_seconds",
+            ages.verified.as_secs(),
+            "The age of the newest state that is verified to be restorable",
+        );
+        self.one(
+            "tenure_backup_uploaded_age_seconds",
+            ages.uploaded.as_secs(),
+            "The age of the newest state that was uploaded",
+        );
+        self.one(
+            "tenure_backup_replayed_age_seconds",
+            ages.replayed.as_secs(),
+            "The time since the last successful replay of the whole backup",
+        );
+        let problems = Family::<[(&str, &str); 1], Gauge>::default();
+        for (kind, gauge) in backup.problems() {
+            problems.get_or_create(&[("kind", kind)]).set(gauge.get());
+        }
+        self.0.register("tenure_backup_problem", "Whether the continuous backup needs an operator", problems);
     }
 
     fn identity(&mut self, status: &tenure_kv::Status) {

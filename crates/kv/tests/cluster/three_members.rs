@@ -172,11 +172,7 @@ fn a_member_detects_that_it_has_lost_acknowledged_entries() {
     let EntryId { term, index } = cluster.members[&leader].replica.durable();
     let said = |term: Term, more: u64| {
         let members = vec![(id(follower), Index(index.0 + more))];
-        PeerMessage::Acknowledged(Acknowledged {
-            term,
-            members,
-            archived: tenure_replica::Archived::default(),
-        })
+        PeerMessage::Acknowledged(Acknowledged { term, members, archived: Box::default() })
     };
     // Only the current leader is believed; and a correct message does no harm.
     cluster.deliver(other, follower, said(term, 1));

@@ -611,9 +611,18 @@ pub struct Acknowledged {
     /// The continuous backup needs no entry up to this one.
     #[prost(uint64, tag = "3")]
     pub archived_index: u64,
-    /// The newest moment that it can restore, in microseconds since 1970.
+    /// The time of the newest state that was read back, in microseconds since 1970.
     #[prost(uint64, tag = "4")]
-    pub restorable_us: u64,
+    pub verified_us: u64,
+    /// The time of the newest state that was uploaded.
+    #[prost(uint64, tag = "5")]
+    pub uploaded_us: u64,
+    /// The time of the last successful replay of the backup.
+    #[prost(uint64, tag = "6")]
+    pub replayed_us: u64,
+    /// The name of the object that ends at archived_index.
+    #[prost(string, tag = "7")]
+    pub archived_object: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `Acknowledged`.
 pub mod acknowledged {

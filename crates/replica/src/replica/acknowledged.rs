@@ -45,7 +45,8 @@ impl<M: StateMachine> Replica<M> {
         let own_id = self.node.id();
         let own = (own_id, self.durable().index);
         let members = self.followers_indexes().chain([own]).collect();
-        let message = Acknowledged { term: self.node.current_term(), members, archived: self.archived };
+        let message =
+            Acknowledged { term: self.node.current_term(), members, archived: self.archived.clone().into() };
         if self.acknowledgements.said.as_ref() == Some(&message) {
             return;
         }
@@ -75,7 +76,7 @@ impl<M: StateMachine> Replica<M> {
         }
         // A leader that has just started knows less than its followers.
         if archived.index.0 > 0 {
-            self.on_archived(archived);
+            self.on_archived(*archived);
         }
         let own_id = self.node.id();
         for (id, index) in members {

@@ -186,14 +186,15 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// The progress of the continuous backup, as far as this member knows.
-    pub fn archived(&self) -> Archived {
-        self.archived
+    pub fn archived(&self) -> &Archived {
+        &self.archived
     }
 
     /// The archive has advanced. Any member may be the next leader, so a leader passes it on. That is not done with an entry, which would have
     /// to be archived in turn.
     pub fn on_archived(&mut self, archived: Archived) {
-        let has_advanced = std::mem::replace(&mut self.archived, archived).index < archived.index;
+        let has_advanced = self.archived.index < archived.index;
+        self.archived = archived;
         if has_advanced && self.install.is_none() {
             self.compact_log(self.node.log().snapshot().last_included.index.0);
         }

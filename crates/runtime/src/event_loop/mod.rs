@@ -346,7 +346,7 @@ impl<M: StateMachine> EventLoop<M> {
         metrics.is_leader.set(is_leader.into());
         metrics.commit_index.set(node.log().commit_index().0 as i64);
         metrics.applied_index.set(node.log().last_applied().0 as i64);
-        metrics.archive.restorable_us.set(self.replica.archived().restorable_us as i64);
+        metrics.archive.update(self.replica.archived());
         let is_learner = !node.configuration().is_voter(node.id());
         publish(
             &self.context.leadership,

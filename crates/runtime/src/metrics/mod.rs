@@ -1,5 +1,6 @@
 //! What a member counts, as handles of the `prometheus-client` crate.
 
+mod archive;
 mod elections;
 mod peers;
 
@@ -13,6 +14,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 use tenure_raft::NodeId;
 
+pub use self::archive::{ArchiveAges, ArchiveMetrics};
 pub use self::elections::Elections;
 pub use self::peers::PeerMetrics;
 pub(crate) use self::peers::{Link, RoundTrips};
@@ -54,32 +56,6 @@ pub struct Metrics {
     pub archive: ArchiveMetrics,
 }
 
-/// The metrics of a continuous backup. Only a leader uploads.
-#[derive(Clone, Default)]
-#[non_exhaustive]
-pub struct ArchiveMetrics {
-    /// When the uploader was started on this member, in microseconds since 1970; 0 if it was not.
-    pub started_us: Gauge,
-    /// The latest restorable time, in the same unit; 0 while none is known.
-    pub restorable_us: Gauge,
-    /// The size of the objects that were uploaded.
-    pub uploaded_bytes: Counter,
-    /// Requests to the bucket that have failed.
-    pub failures: Counter,
-    /// The number of gaps in the backup: entries were compacted before their upload, or objects in the bucket are missing or damaged.
-    pub gaps: Counter,
-}
-
-impl ArchiveMetrics {
-    /// The age of the newest moment that can be restored, at this time since 1970; until one is known, the time since the start. A moment
-    /// in the future counts as old too, since a clock is wrong then. None without a continuous backup.
-    pub fn age(&self, unix_time: Duration) -> Option<Duration> {
-        let since_us =
-            [self.restorable_us.get(), self.started_us.get()].into_iter().find(|&time| time != 0)?;
-        Some(unix_time.abs_diff(Duration::from_micros(since_us as u64)))
-    }
-}
-
 impl Metrics {
     pub(crate) fn new(member: NodeId) -> Metrics {
         let seconds = || Histogram::new(exponential_buckets(0.001, 2.0, 14));
@@ -118,18 +94,7 @@ impl Metrics {
         raft.register("disk_stalls", "Writes of the log that took a second or more", all.disk_stalls);
         raft.register("fsync_duration_seconds", "Writes of the log, with their sync", all.fsync_seconds);
         raft.register("snapshot_duration_seconds", "Saving a snapshot", all.snapshot_seconds);
-        raft.register(
-            "archive_restorable_microseconds",
-            "The newest moment that can be restored, since 1970",
-            all.archive.restorable_us,
-        );
-        raft.register(
-            "archive_uploaded_bytes",
-            "Bytes uploaded to the continuous backup",
-            all.archive.uploaded_bytes,
-        );
-        raft.register("archive_failures", "Failed requests to the backup bucket", all.archive.failures);
-        raft.register("archive_gaps", "Gaps in the continuous backup", all.archive.gaps);
+        all.archive.register(raft.sub_registry_with_prefix("archive"));
         raft.register("peer_sent_bytes", "Bytes sent to a peer", all.peers.sent_bytes);
         raft.register("peer_received_bytes", "Bytes received from a peer", all.peers.received_bytes);
         raft.register("peer_sent_failures", "Messages that could not be sent to a peer", all.peers.not_sent);

@@ -161,6 +161,7 @@ impl Backup {
                 return self.check_pairs(&restored);
             }
             Ok(restored) => format!("restores to write {:?}, not {number}", restored.head),
+            Err(ArchiveError::Ambiguous(_)) if view.has_forked(range.last.point.timeline) => return,
             Err(error) if self.is_excused(&error) => return,
             Err(error) => format!("does not restore: {error}"),
         };
@@ -178,10 +179,14 @@ impl Backup {
         let is_explicit = random.percent(70);
         let restored = match view.restore(is_explicit.then_some(timeline), Target::Time(time)).await {
             Ok(restored) => restored,
+            Err(ArchiveError::AmbiguousTime { earliest, .. }) => {
+                return self.check_ambiguity(view, time, earliest).await;
+            }
             Err(error) => {
                 let is_listed = is_explicit && (range.first.time..=range.last.time).contains(&time);
                 let may_fail = !is_listed
                     || self.is_excused(&error)
+                    || view.has_forked(timeline)
                     || self.skew_us() > 0
                     || self.has_any(&[Feature::WrongClocks]);
                 return report.require(may_fail, "listing-is-honest", || format!("{time}: {error}"));
@@ -190,10 +195,7 @@ impl Backup {
         self.check_cluster(view, &restored);
         self.check_pairs(&restored);
         let margin_us = self.skew_us() + ROUNDING_US;
-        let is_late = restored.head.is_some_and(|head| self.history.get(head).sent_at.0 > time.0 + margin_us);
-        report.require(!is_late, "restore-not-after-target", || {
-            format!("{time} restores to {}, with the later write {:?}", restored.moment, restored.head)
-        });
+        self.check_not_after(&restored, time);
         let is_earlier =
             |&number: &usize| self.history.get(number).result.is_some_and(|it| it.at.0 + margin_us < time.0);
         let needed = self.history.ancestors(end.head).find(is_earlier);
@@ -201,6 +203,23 @@ impl Backup {
             restored.moment.point.timeline != timeline || self.history.contains(restored.head, needed);
         report.require(is_complete, "restore-not-before-target", || {
             format!("{time} restores to {}, without the earlier write {needed:?}", restored.moment)
+        });
+    }
+
+    /// With right clocks, the earliest candidate for an ambiguous time has no later write.
+    async fn check_ambiguity(&self, view: &View<'_>, time: Timestamp, earliest: Point) {
+        if self.has_any(&[Feature::WrongClocks]) {
+            return;
+        }
+        let Ok(restored) = view.restore(None, Target::Point(earliest)).await else { return };
+        self.check_not_after(&restored, time);
+    }
+
+    fn check_not_after(&self, restored: &Restored, time: Timestamp) {
+        let limit_us = time.0 + self.skew_us() + ROUNDING_US;
+        let is_late = restored.head.is_some_and(|head| self.history.get(head).sent_at.0 > limit_us);
+        self.cluster.report.require(!is_late, "restore-not-after-target", || {
+            format!("{time} restores to {}, with the later write {:?}", restored.moment, restored.head)
         });
     }
 }

@@ -37,7 +37,11 @@ impl View<'_> {
 
     /// The ranges of the cluster under test.
     pub(super) fn ranges(&self) -> impl DoubleEndedIterator<Item = &Range> {
-        self.catalog.ranges().iter().filter(|range| !self.is_foreign(range.first.point.timeline))
+        self.catalog.ranges().filter(|range| !self.is_foreign(range.first.point.timeline))
+    }
+
+    pub(super) fn has_forked(&self, timeline: Timeline) -> bool {
+        self.catalog.branches().iter().filter(|branch| branch.timeline() == timeline).count() > 1
     }
 
     /// Whether a timeline belongs to the unrelated cluster.

@@ -1,24 +1,24 @@
 //! `tenure backup`: what the continuous backup has, and restores from it. Only `restore --prefix` needs a cluster.
 
 mod changes;
+mod list;
 mod progress;
 mod restore;
+mod verify;
 
 use std::ffi::OsString;
-use std::fmt::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::SystemTime;
 
 use clap::{Args, Subcommand};
 use tenure_archive::{
-    Archive, ArchiveError, Catalog, Moment, ObjectError, Plan, Range, Target, Timeline, Timestamp,
+    Archive, ArchiveError, Branch, Catalog, ObjectError, Plan, Target, Timeline, Timestamp,
 };
 use tenure_server::{Recovered, revision_target};
-use tenure_store::Cursor;
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::changes::ChangeLog;
-use self::progress::Progress;
 use self::restore::RestoreArguments;
 use crate::serve::open_archive;
 use crate::stdout;
@@ -28,8 +28,14 @@ use crate::stdout;
 pub(crate) enum BackupCommand {
     /// List the time ranges that can be restored
     List(Source),
-    /// Replay the whole backup, and verify its state hashes
-    Verify(Source),
+    /// Replay the whole backup, and fail if a state hash differs or a state cannot be restored
+    Verify {
+        #[command(flatten)]
+        source: Source,
+        /// Store the result in the bucket, for the cluster's metrics and alerts
+        #[arg(long)]
+        record: bool,
+    },
     /// Show who changed which keys and when, to find a restore point
     Log {
         #[command(flatten)]
@@ -54,7 +60,7 @@ pub(crate) struct Source {
     /// File with the encryption keys, if the backup is encrypted
     #[arg(long, value_name = "FILE", env = "TENURE_BACKUP_KEY_FILE")]
     backup_key_file: Option<PathBuf>,
-    /// Use only this timeline. Each restore and each --force-new-cluster starts a new one
+    /// Use only this timeline. Each restore, --force-new-cluster and rollback starts a new one
     #[arg(long, value_name = "ID")]
     timeline: Option<Timeline>,
     /// Where a replay keeps its temporary files, which are up to twice as large as the state [default: beside the output, or else $TMPDIR]
@@ -66,18 +72,15 @@ impl Source {
     async fn open(&self) -> Result<(Archive, Catalog), String> {
         let archive = open_archive(&self.backup_url, self.backup_key_file.as_deref())?;
         let catalog = archive.catalog().await.map_err(explain)?;
-        if self.ranges(&catalog).next().is_none() {
+        if self.branches(&catalog).all(|branch| branch.ranges.is_empty()) {
             let of = self.timeline.map(|timeline| format!(" of the timeline {timeline}")).unwrap_or_default();
             return Err(format!("{} has no complete backup{of}", self.backup_url));
         }
         Ok((archive, catalog))
     }
 
-    fn ranges<'a>(&self, catalog: &'a Catalog) -> impl Iterator<Item = &'a Range> {
-        catalog
-            .ranges()
-            .iter()
-            .filter(|range| self.timeline.is_none_or(|it| it == range.first.point.timeline))
+    fn branches<'a>(&self, catalog: &'a Catalog) -> impl Iterator<Item = &'a Branch> {
+        catalog.branches().iter().filter(|branch| self.timeline.is_none_or(|it| it == branch.timeline()))
     }
 
     fn work_dir(&self) -> PathBuf {
@@ -112,81 +115,33 @@ pub(crate) fn main(command: BackupCommand) -> ExitCode {
 
 async fn run(command: BackupCommand) -> Result<(), String> {
     match command {
-        BackupCommand::List(source) => list(&source).await,
-        BackupCommand::Verify(source) => verify(&source).await,
+        BackupCommand::List(source) => list::list(&source).await,
+        BackupCommand::Verify { source, record } => verify::verify(&source, record).await,
         BackupCommand::Log { source, prefix, from } => {
-            let ((archive, catalog), from) = (source.open().await?, from.unwrap_or_default());
-            for range in source.ranges(&catalog).filter(|range| range.last.time >= from) {
-                let plan = Plan::to_end(range).since(from);
-                print(&format!(
-                    "# timeline {}, from {}\n",
-                    range.first.point.timeline,
-                    plan.first().time.max(from)
-                ))?;
-                let mut log = ChangeLog::new(prefix.as_encoded_bytes(), from);
-                Recovered::replay(&archive, plan, &source.work_dir(), &mut log).await.map_err(explain)?;
-                drop(log);
-                if let Some(until) = range.cut_off {
-                    print(&format!("# a gap: the writes from {} to {until} are missing\n", range.last.time))?;
-                }
-            }
-            Ok(())
+            log(&source, prefix.as_encoded_bytes(), from.unwrap_or_default()).await
         }
         BackupCommand::Restore(arguments) => restore::restore(*arguments).await,
     }
 }
 
-async fn list(source: &Source) -> Result<(), String> {
-    let (_, catalog) = source.open().await?;
-    let mut text = format!(
-        "{:16}  {:27}  {:27}  {:>9}  {:>9}  REVISIONS\n",
-        "TIMELINE", "FROM", "TO", "SNAPSHOTS", "MiB"
-    );
-    let mut before: Option<Moment> = None;
-    for range @ &Range { first, last, size_bytes, .. } in source.ranges(&catalog) {
-        let (timeline, mib) = (first.point.timeline, size_bytes as f64 / f64::from(1 << 20));
-        if let Some(before) = before.replace(last).filter(|before| before.point.timeline == timeline) {
-            let _ = writeln!(text, "{timeline}  {}  {}  gap", before.time, first.time);
+async fn log(source: &Source, prefix: &[u8], from: Timestamp) -> Result<(), String> {
+    let (archive, catalog) = source.open().await?;
+    for branch in source.branches(&catalog) {
+        for range in branch.ranges.iter().filter(|range| range.last.time >= from) {
+            let plan = Plan::to_end(range).since(from);
+            print(&format!("# timeline {}, from {}\n", branch.timeline(), plan.first().time.max(from)))?;
+            let mut log = ChangeLog::new(prefix, from);
+            Recovered::replay(&archive, plan, &source.work_dir(), &mut log).await.map_err(explain)?;
         }
-        let (bases, from, to) = (range.bases().count(), revision(&first), revision(&last));
-        let _ =
-            writeln!(text, "{timeline}  {}  {}  {bases:9}  {mib:9.1}  {from} to {to}", first.time, last.time);
-        if let Some(until) = range.cut_off {
-            let _ = writeln!(text, "{timeline}  {}  {until}  gap", last.time);
+        for gap in branch.gaps().iter().filter(|gap| gap.to >= from) {
+            print(&format!("# a gap: the writes from {} to {} are missing\n", gap.from, gap.to))?;
         }
     }
-    print(&text)
+    Ok(())
 }
 
-async fn verify(source: &Source) -> Result<(), String> {
-    let ((archive, catalog), mut failures) = (source.open().await?, 0);
-    for plan in source.ranges(&catalog).flat_map(Plan::stages) {
-        let first = plan.first();
-        let replayed = Recovered::replay(&archive, plan, &source.work_dir(), &mut Progress::new()).await;
-        // The hashes cover the checksums of the values, which are compared with them only when they are read.
-        let read = |recovered: Recovered| {
-            let unreadable = recovered.state().records().find_map(|(_, event)| event.kv.value.read().err());
-            unreadable.map_or(Ok(recovered.moment), |error| Err(format!("a value cannot be read: {error}")))
-        };
-        match replayed.map_err(explain).and_then(read) {
-            Ok(last) => print(&format!("ok      {first} to {last}\n"))?,
-            Err(why) => {
-                failures += 1;
-                print(&format!("FAILED  {first}: {why}\n"))?;
-            }
-        }
-    }
-    for (last, until) in source.ranges(&catalog).filter_map(|range| Some((range.last, range.cut_off?))) {
-        failures += 1;
-        print(&format!(
-            "FAILED  {last}: objects are missing after it, and the writes up to {until} cannot be restored\n"
-        ))?;
-    }
-    if failures == 0 { Ok(()) } else { Err(format!("{failures} parts of the backup cannot be restored")) }
-}
-
-fn revision(moment: &Moment) -> i64 {
-    Cursor::from_bits(moment.cursor).revision
+fn now() -> Timestamp {
+    Timestamp::from_unix(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default())
 }
 
 /// A time, a revision, a point, or `latest`.
@@ -209,6 +164,9 @@ fn explain(error: ArchiveError) -> String {
         }
         ArchiveError::Object { why: ObjectError::NotEncrypted, .. } => {
             ". If it was written with --backup-unencrypted, leave out --backup-key-file"
+        }
+        ArchiveError::AmbiguousTime { .. } => {
+            ". Give one of these points to --to, or a revision that `tenure backup log` shows"
         }
         ArchiveError::NotCovered { .. } => ". `tenure backup list` shows what it has",
         _ => "",

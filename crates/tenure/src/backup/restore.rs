@@ -59,9 +59,8 @@ pub(super) async fn restore(arguments: RestoreArguments) -> Result<(), String> {
 
     let (archive, catalog) = source.open().await?;
     let plan = archive.plan(&catalog, source.timeline, to).await.map_err(explain)?;
-    let recovered = Recovered::replay_from_any_base(&archive, plan, &work_dir, &mut Progress::new())
-        .await
-        .map_err(explain)?;
+    let recovered =
+        Recovered::replay(&archive, plan, &work_dir, &mut Progress::new()).await.map_err(explain)?;
     let (moment, state) = (recovered.moment, recovered.state());
     print(&format!("replayed to {moment}: revision {}, {} keys\n", state.revision(), state.key_count()))?;
 

@@ -7,6 +7,9 @@ use clap::Args;
 use tenure_archive::{Archive, Encryption, Settings};
 use tenure_server::BackupConfig;
 
+/// The longest retention or interval.
+const MAX_DAYS: u64 = 36_500;
+
 /// Flags of `serve`.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Continuous backup")]
@@ -75,6 +78,6 @@ fn duration(text: &str, min: Duration) -> Result<Duration, String> {
     };
     let duration = days.map(|days| Duration::from_hours(24 * u64::from(days))).or_else(other);
     duration
-        .filter(|&duration| duration >= min)
-        .ok_or_else(|| format!("it must be a duration like 5s, 36h or 30d, of at least {min:?}"))
+        .filter(|&duration| (min..=Duration::from_hours(24 * MAX_DAYS)).contains(&duration))
+        .ok_or_else(|| format!("it must be a duration like 5s, 36h or 30d, from {min:?} to {MAX_DAYS}d"))
 }

@@ -2,9 +2,11 @@
 //!
 //! The result is exactly the state that was asked for, or an error. A restore never stops early at what it cannot read.
 
+mod locate;
+
 use futures_util::stream::{self, Stream, StreamExt};
 use tenure_disk::Disk;
-use tenure_raft::Entry;
+use tenure_raft::{Entry, Snapshot};
 use tenure_replica::identity::InitialState;
 use tenure_replica::{Position, Replay, Restore};
 use tenure_runtime::unstable::prepare_restore;
@@ -17,7 +19,7 @@ use crate::format::Log;
 use crate::names::{BaseName, LogName, Name, Object};
 use crate::point::{Moment, Point, Target, Timeline, Timestamp};
 
-/// So many objects are downloaded at once.
+/// Maximum concurrent downloads.
 const DOWNLOADS: usize = 8;
 
 /// The base snapshot and the log entries to replay in order to restore a target.
@@ -26,8 +28,10 @@ pub struct Plan {
     range: Range,
     /// The position of the base in the range.
     base: usize,
-    /// The last entry that is applied, at most.
-    last: u64,
+    /// Whether an earlier base is used if that one cannot be read.
+    may_fall_back: bool,
+    /// The last point that is replayed, at most.
+    last: Point,
     target: Target,
     /// See [`Replay::limit_memory`].
     pub max_unsaved_bytes: u64,
@@ -53,15 +57,11 @@ impl Plan {
         Plan {
             range: range.clone(),
             base: range.bases.len() - 1,
-            last: range.last.point.index,
+            may_fall_back: true,
+            last: range.last.point,
             target: Target::Latest,
             max_unsaved_bytes: u64::MAX,
         }
-    }
-
-    /// A plan with the same end that starts from the previous base, if there is one.
-    pub fn earlier(&self) -> Option<Plan> {
-        Some(Plan { base: self.base.checked_sub(1)?, ..self.clone() })
     }
 
     /// A plan with the same end that starts from the last base that is not after `time`, or else from the first.
@@ -74,10 +74,15 @@ impl Plan {
     }
 
     /// One plan for each base snapshot, ending at the next one or at the end of the range.
+    /// These plans never fall back to an earlier base.
     pub fn stages(range: &Range) -> impl Iterator<Item = Plan> {
         (0..range.bases.len()).map(|base| {
-            let last = range.bases.get(base + 1).map_or(range.last.point.index, |next| next.index);
-            Plan { base, last, ..Plan::to_end(range) }
+            let last = range
+                .bases
+                .get(base + 1)
+                .map_or(range.last, |next| next.moment(range.directory.timeline))
+                .point;
+            Plan { base, last, may_fall_back: false, ..Plan::to_end(range) }
         })
     }
 
@@ -94,6 +99,12 @@ impl Plan {
         self.range.bases[self.base]
     }
 
+    /// The log objects with entries between the base and the last point.
+    fn log(&self) -> Vec<LogName> {
+        let is_needed = |log: &&LogName| log.after.max(self.base().index) < log.last.min(self.last.index);
+        self.range.log.iter().filter(is_needed).copied().collect()
+    }
+
     /// `reached` is the last state that is known to be good.
     fn failure(&self, object: Object, why: ObjectError, reached: Option<Moment>) -> ArchiveError {
         let index = if let Object::Log(log) = object { log.last } else { self.base().index + 1 };
@@ -101,14 +112,15 @@ impl Plan {
         let is_local =
             !matches!(why, ObjectError::Bucket(_) | ObjectError::WrongKey(_) | ObjectError::NotEncrypted);
         let after = self.range.bases().find(|base| is_local && base.point.index >= index);
-        let name = Name(self.timeline(), object).to_string();
+        let name = Name(self.range.directory, object).to_string();
         ArchiveError::Object { name, why, before: reached.map(Box::new), after: after.map(Box::new) }
     }
 }
 
 impl Archive {
     /// Creates the data directory of a member of a new cluster, as [`tenure_runtime::restore`] does, with the state at `target`. `timeline`
-    /// is required if several timelines contain the target. `machine` must be in its initial state. Returns the restored point.
+    /// is required if the archive has several, unless the target is a point.
+    /// `machine` must be in its initial state. Returns the restored point.
     ///
     /// All members need the same state, and refuse each other otherwise. So restore the others to the point that is returned for the first.
     ///
@@ -129,10 +141,13 @@ impl Archive {
             );
         }
         let plan = self.plan(&self.catalog().await?, timeline, target).await?;
-        let (archive, point, own) =
-            (self.clone(), Point { timeline: plan.timeline(), index: plan.last }, options.clone());
+        let archive = self.clone();
+        let point = plan.last;
+        let own = options.clone();
         let restore = async move {
-            let id = point.timeline.0 ^ point.index.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+            let id = point.timeline.0
+                ^ u64::from(point.hash.unwrap_or(0))
+                ^ point.index.wrapping_mul(0x9e37_79b9_7f4a_7c15);
             let (disk, founders) = prepare_restore::<M>(&own, InitialState::Restored(id)).await?;
             archive.replay(&plan, Restore::begin(disk, machine)?, &mut ()).await?.0.finish(founders)?;
             Ok(point)
@@ -148,61 +163,14 @@ impl Archive {
         timeline: Option<Timeline>,
         target: Target,
     ) -> Result<Plan, ArchiveError> {
-        let range = catalog.find(timeline, target)?;
-        let bases: Vec<Moment> = range.bases().collect();
-        let is_before = |base: &Moment| match target {
+        let (range, last) = self.locate(catalog, timeline, target).await?;
+        let is_before = |base: &BaseName| match target {
             // A base with that very cursor may have later entries, which have not moved it.
             Target::Cursor { first, .. } => base.cursor < first,
-            target => !target.precedes(base),
+            Target::Latest | Target::Time(_) | Target::Point(_) => base.index <= last.index,
         };
-        let base = bases.iter().rposition(is_before).unwrap_or(0);
-        let mut plan = Plan { base, target, ..Plan::to_end(range) };
-        match target {
-            Target::Latest | Target::Cursor { .. } => {}
-            Target::Point(point) => plan.last = point.index,
-            Target::Time(time) => plan.last = self.last_entry_at(&plan, time).await?,
-        }
-        Ok(plan)
-    }
-
-    /// The entry before the first one that is later than a time.
-    async fn last_entry_at(&self, plan: &Plan, time: Timestamp) -> Result<u64, ArchiveError> {
-        let (base, mut failure) = (plan.base(), None);
-        let mut known = base.moment(plan.timeline());
-        for &name in plan.range.log.iter().filter(|log| log.last > base.index) {
-            if name.after > known.point.index {
-                continue;
-            }
-            let later = if name.time <= time || name.after == name.last {
-                None
-            } else {
-                match self.get_log(plan.timeline(), name).await {
-                    Ok(log) => log
-                        .entries
-                        .iter()
-                        .find(|(entry, at)| *at > time && entry.id.index.0 > known.point.index)
-                        .map(|it| it.0.id.index.0),
-                    Err(why) => {
-                        // Another leader may have uploaded the same entries.
-                        failure = failure
-                            .filter(|(first, _): &(LogName, _)| first.last > known.point.index)
-                            .or(Some((name, why)));
-                        continue;
-                    }
-                }
-            };
-            if let Some(later) = later {
-                return Ok(later - 1);
-            }
-            known = name.moment(plan.timeline());
-            if name.time > time {
-                return Ok(name.last);
-            }
-        }
-        match failure.filter(|(name, _)| name.last > known.point.index) {
-            Some((name, why)) => Err(plan.failure(Object::Log(name), why, Some(known))),
-            None => Ok(known.point.index),
-        }
+        let base = range.bases.iter().rposition(is_before).unwrap_or(0);
+        Ok(Plan { base, last, target, ..Plan::to_end(range) })
     }
 
     /// Executes a plan. It blocks while it applies entries.
@@ -213,36 +181,16 @@ impl Archive {
         mut restore: Restore<M, D>,
         observer: &mut (impl Observer<M> + Send),
     ) -> Result<(Replay<M, D>, Moment), ArchiveError> {
-        let (timeline, base) = (plan.timeline(), plan.base());
-        let is_needed = |log: &&LogName| {
-            log.after < log.last && log.last > base.index && log.after < plan.last && base.index < plan.last
-        };
-        let log: Vec<LogName> = plan.range.log.iter().filter(is_needed).copied().collect();
+        let plan = &mut plan.clone();
+        let snapshot = self.fetch_any_base(plan, &mut restore, observer).await?;
+        let base = plan.base();
+        let log = plan.log();
         let total = base.parts as usize + log.len();
-
-        let manifest = self
-            .get_manifest(timeline, base)
-            .await
-            .map_err(|why| plan.failure(Object::Base(base), why, None))?;
-        if manifest.state_machine != M::name() {
-            let why = format!(
-                "it is a backup of the state machine {:?}, not of {:?}",
-                manifest.state_machine,
-                M::name()
-            );
-            return Err(StartError::Backup(std::io::Error::other(why)).into());
-        }
-        let mut parts =
-            self.download((0..base.parts).map(|number| Name(timeline, base.part(number))).collect());
-        for number in 0..base.parts {
-            let part = parts.next().await.expect("each part has a result");
-            restore.push(&part.map_err(|why| plan.failure(base.part(number), why, None))?)?;
-            observer.on_progress(number as usize + 1, total);
-        }
-        let mut replayer = Replayer { replay: restore.load(manifest.snapshot)?, time: base.time, plan };
+        let mut replayer = Replayer { replay: restore.load(snapshot)?, time: base.time, plan };
         observer.on_loaded(replayer.replay.state().machine());
 
-        let mut objects = self.download(log.iter().map(|&log| Name(timeline, Object::Log(log))).collect());
+        let mut objects =
+            self.download(log.iter().map(|&log| Name(plan.range.directory, Object::Log(log))).collect());
         let mut failure = None;
         for (at, name) in log.iter().enumerate() {
             if replayer.is_done() || log[at..].iter().all(|log| log.after > replayer.index()) {
@@ -268,6 +216,7 @@ impl Archive {
         }
         let reached = replayer.moment();
         match failure {
+            _ if reached.point.contradicts(plan.last) => Err(ArchiveError::OtherBranch(reached.point)),
             _ if replayer.is_done() && !plan.target.precedes_cursor(reached.cursor) => {
                 Ok((replayer.replay, reached))
             }
@@ -279,6 +228,55 @@ impl Archive {
             }
             _ => Err(ArchiveError::NotCovered { before: Some(reached.into()), after: None }),
         }
+    }
+
+    /// Downloads the plan's base, or else the last earlier one that is intact.
+    async fn fetch_any_base<M: StateMachine, D: Disk>(
+        &self,
+        plan: &mut Plan,
+        restore: &mut Restore<M, D>,
+        observer: &mut (impl Observer<M> + Send),
+    ) -> Result<Snapshot, ArchiveError> {
+        loop {
+            let result = self.fetch_base(plan, restore, observer).await;
+            let is_unusable = matches!(&result, Err(ArchiveError::Object { why, .. }) if !matches!(why, ObjectError::Bucket(_)));
+            if !is_unusable || !plan.may_fall_back || plan.base == 0 {
+                return result;
+            }
+            plan.base -= 1;
+            restore.rewind();
+        }
+    }
+
+    async fn fetch_base<M: StateMachine, D: Disk>(
+        &self,
+        plan: &Plan,
+        restore: &mut Restore<M, D>,
+        observer: &mut (impl Observer<M> + Send),
+    ) -> Result<Snapshot, ArchiveError> {
+        let directory = plan.range.directory;
+        let base = plan.base();
+        let total = base.parts as usize + plan.log().len();
+        let manifest = self
+            .get_manifest(directory, base)
+            .await
+            .map_err(|why| plan.failure(Object::Base(base), why, None))?;
+        if manifest.state_machine != M::name() {
+            let why = format!(
+                "it is a backup of the state machine {:?}, not of {:?}",
+                manifest.state_machine,
+                M::name()
+            );
+            return Err(StartError::Backup(std::io::Error::other(why)).into());
+        }
+        let mut parts =
+            self.download((0..base.parts).map(|number| Name(directory, base.part(number))).collect());
+        for number in 0..base.parts {
+            let part = parts.next().await.expect("each part has a result");
+            restore.push(&part.map_err(|why| plan.failure(base.part(number), why, None))?)?;
+            observer.on_progress(number as usize + 1, total);
+        }
+        Ok(manifest.snapshot)
     }
 
     /// The contents of objects, in order. The next few are read and decrypted meanwhile.
@@ -308,7 +306,7 @@ impl Target {
 /// A replay on its way.
 struct Replayer<'a, M, D: Disk> {
     replay: Replay<M, D>,
-    /// That of the last entry.
+    /// The time of the last entry.
     time: Timestamp,
     plan: &'a Plan,
 }
@@ -320,7 +318,7 @@ impl<M: StateMachine, D: Disk> Replayer<'_, M, D> {
 
     fn moment(&self) -> Moment {
         Moment {
-            point: Point { timeline: self.plan.timeline(), index: self.index() },
+            point: Point::new(self.plan.timeline(), self.index(), self.replay.log_hash().unwrap_or(0)),
             time: self.time,
             cursor: self.replay.cursor(),
         }
@@ -329,7 +327,7 @@ impl<M: StateMachine, D: Disk> Replayer<'_, M, D> {
     fn is_done(&self) -> bool {
         match self.plan.target {
             Target::Cursor { first, .. } => self.replay.cursor() >= first,
-            _ => self.index() >= self.plan.last,
+            _ => self.index() >= self.plan.last.index,
         }
     }
 
@@ -343,16 +341,16 @@ impl<M: StateMachine, D: Disk> Replayer<'_, M, D> {
         let (plan, before) = (self.plan, self.moment());
         let failure = |why| plan.failure(Object::Log(*name), why, Some(before));
         let known = (self.index() - name.after) as usize;
-        if self.replay.log_hash() != Some(log.hash_after(known)) {
+        if self.replay.log_hash() != Some(log.hash_at(name, self.index())) {
             return Err(failure(ObjectError::Forked));
         }
-        for (entry, time) in log.entries.into_iter().skip(known) {
+        for (entry, span) in log.entries.into_iter().skip(known) {
             if self.is_done() {
                 return Ok(());
             }
             self.replay.apply(entry.clone())?;
-            self.time = time;
-            observer.on_applied(&entry, time, self.replay.state().machine());
+            self.time = span.latest;
+            observer.on_applied(&entry, self.time, self.replay.state().machine());
         }
         let own_hash = self.replay.state().position().and_then(|Position { state_hash, .. }| state_hash);
         if log.state_hash.zip(own_hash).is_some_and(|(theirs, own)| theirs != own) {

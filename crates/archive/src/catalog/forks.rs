@@ -1,0 +1,136 @@
+//! Sorts the objects of a timeline into branches.
+//!
+//! Each log object names the hash of the log before it and after it, so the objects form chains. A
+//! chain ends where a leader was deposed, a member has stopped, or a gap begins. If another chain
+//! has the same hash at that index, the two are duplicates. If the hash differs, two copies of the
+//! cluster have written to the timeline. Buckets cannot prevent that: they have no reliable
+//! conditional writes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+use super::{Branch, Range};
+use crate::archive::Archive;
+use crate::error::ObjectError;
+use crate::listing::Listing;
+use crate::names::{BaseName, Directory, LogName};
+
+/// The log hashes at indexes inside objects, each of which has cost a download.
+pub(crate) type HashCache = BTreeMap<(LogName, u64), u64>;
+
+/// An index, and the hash of the log up to it.
+type State = (u64, u64);
+
+/// The objects of a branch so far.
+#[derive(Default)]
+struct Draft {
+    states: BTreeSet<State>,
+    log: Vec<LogName>,
+    duplicates: Vec<LogName>,
+    bases: Vec<BaseName>,
+}
+
+impl Archive {
+    /// The branches of a timeline. Fails only if a request to the bucket does.
+    pub(crate) async fn branches(&self, listing: &Listing, cache: &mut HashCache) -> io::Result<Vec<Branch>> {
+        let log: Vec<LogName> = listing.log().copied().collect();
+        let mut ends: BTreeSet<State> = log.iter().map(|log| (log.last, log.log_hash)).collect();
+        for log in log.iter().filter(|log| log.after < log.last) {
+            ends.remove(&(log.after, log.hash_before));
+        }
+        let mut items: Vec<_> =
+            listing.bases().map(|base| ((base.index, base.log_hash), Some(*base))).collect();
+        items.extend(ends.into_iter().map(|end| (end, None)));
+        items.sort_by_key(|&((index, _), _)| index);
+
+        // Newest first, so that each item can be compared with the chains that reach beyond it.
+        let mut drafts: Vec<Draft> = Vec::new();
+        for (state, base) in items.into_iter().rev() {
+            if let (Some(base), [only]) = (base, &mut drafts[..]) {
+                // This saves a download for each base. A replay checks the hash in any case.
+                only.bases.push(base);
+                continue;
+            }
+            let mut hashes = Vec::new();
+            for draft in &drafts {
+                hashes.push(self.hash_at(listing.directory, &draft.log, state.0, cache).await?);
+            }
+            // The item joins the branches that have its state, or else those with a gap there.
+            let wanted = hashes.contains(&Some(state.1)).then_some(state.1);
+            if !hashes.contains(&wanted) {
+                drafts.push(Draft::default());
+                hashes.push(wanted);
+            }
+            for (draft, _) in drafts.iter_mut().zip(hashes).filter(|(_, hash)| *hash == wanted) {
+                match base {
+                    Some(base) => draft.bases.push(base),
+                    None => draft.add_chain(&log, state, wanted.is_some()),
+                }
+            }
+        }
+        Ok(drafts.into_iter().map(|draft| draft.finish(listing)).collect())
+    }
+
+    /// The hash of the log up to an index; `None` if no readable object of `log` covers the index.
+    pub(crate) async fn hash_at(
+        &self,
+        directory: Directory,
+        log: &[LogName],
+        index: u64,
+        cache: &mut HashCache,
+    ) -> io::Result<Option<u64>> {
+        for &name in log {
+            if index == name.last {
+                return Ok(Some(name.log_hash));
+            } else if index == name.after {
+                return Ok(Some(name.hash_before));
+            } else if !(name.after..name.last).contains(&index) {
+                continue;
+            } else if let Some(&hash) = cache.get(&(name, index)) {
+                return Ok(Some(hash));
+            }
+            match self.get_log(directory, name).await {
+                Ok(content) => {
+                    let hash = content.hash_at(&name, index);
+                    cache.insert((name, index), hash);
+                    return Ok(Some(hash));
+                }
+                Err(ObjectError::Bucket(error)) => return Err(error),
+                Err(_) => {}
+            }
+        }
+        Ok(None)
+    }
+}
+
+impl Draft {
+    /// Adds the objects that lead to a state. `all` is ordered by the objects' last entries.
+    fn add_chain(&mut self, all: &[LogName], end: State, is_duplicate: bool) {
+        let added = if is_duplicate { &mut self.duplicates } else { &mut self.log };
+        let mut pending = vec![end];
+        while let Some((index, hash)) = pending.pop() {
+            if !self.states.insert((index, hash)) {
+                continue;
+            }
+            let ending =
+                all[all.partition_point(|log| log.last < index)..].iter().take_while(|log| log.last == index);
+            for log in ending.filter(|log| log.log_hash == hash) {
+                added.push(*log);
+                pending.push((log.after, log.hash_before));
+            }
+        }
+    }
+
+    fn finish(mut self, listing: &Listing) -> Branch {
+        self.bases.sort_unstable();
+        self.log.sort_unstable();
+        let mut all = [&self.log[..], &self.duplicates].concat();
+        all.sort_unstable();
+        Branch {
+            ranges: Range::from_objects(listing, &self.bases, &all),
+            last_replay: listing.last_replay(),
+            directory: listing.directory,
+            log: self.log,
+        }
+    }
+}

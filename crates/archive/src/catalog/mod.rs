@@ -1,0 +1,204 @@
+//! The states that an archive can restore.
+//!
+//! An archive has timelines. A timeline has one [`Branch`], unless two copies of a cluster have
+//! written to it. A branch has one [`Range`], unless it has gaps.
+
+mod forks;
+
+use std::io;
+
+pub(crate) use self::forks::HashCache;
+use crate::archive::Archive;
+use crate::error::ArchiveError;
+use crate::listing::Listing;
+use crate::names::{BaseName, Directory, Lifetime, LogName, Name, Object, ReplayRecord};
+use crate::point::{Moment, Timeline, Timestamp};
+
+/// The contents of an archive.
+#[derive(Clone, Default, Debug)]
+pub struct Catalog {
+    branches: Vec<Branch>,
+}
+
+/// One linear history in a timeline.
+#[derive(Clone, Debug)]
+pub struct Branch {
+    /// The restorable states, oldest first.
+    pub ranges: Vec<Range>,
+    /// The result of the timeline's last full replay, if one was recorded.
+    pub last_replay: Option<ReplayRecord>,
+    pub(crate) directory: Directory,
+    /// The log objects without duplicates, ordered by their last entries.
+    pub(crate) log: Vec<LogName>,
+}
+
+/// A contiguous range of restorable states.
+#[derive(Clone, Debug)]
+pub struct Range {
+    /// The oldest state.
+    pub first: Moment,
+    /// The newest state.
+    pub last: Moment,
+    /// The size of the range's objects.
+    pub size_bytes: u64,
+    pub(crate) directory: Directory,
+    /// At least one base, oldest first.
+    pub(crate) bases: Vec<BaseName>,
+    /// The log objects, ordered by their last entries. Those of different members may overlap.
+    pub(crate) log: Vec<LogName>,
+}
+
+/// A period whose states cannot be restored, because objects were deleted or never uploaded.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Gap {
+    /// The start of the period.
+    pub from: Timestamp,
+    /// The end of the period.
+    pub to: Timestamp,
+}
+
+impl Archive {
+    /// Lists all timelines. Without the key, a timeline that has forked may show as one branch.
+    ///
+    /// # Errors
+    ///
+    /// [`ArchiveError::List`].
+    pub async fn catalog(&self) -> Result<Catalog, ArchiveError> {
+        let mut branches = Vec::new();
+        for listing in Listing::group(self.list(None).await.map_err(ArchiveError::List)?) {
+            branches
+                .extend(self.branches(&listing, &mut HashCache::new()).await.map_err(ArchiveError::List)?);
+        }
+        branches.sort_by_key(|branch| branch.uploaded().time);
+        Ok(Catalog { branches })
+    }
+
+    /// Stores the result of a full replay of a branch, which the cluster then reports in its
+    /// metrics. After a failure its leader takes a new base snapshot.
+    ///
+    /// # Errors
+    ///
+    /// If the bucket refuses the upload.
+    pub async fn record_replay(&self, branch: &Branch, time: Timestamp, is_ok: bool) -> io::Result<()> {
+        let record = ReplayRecord { index: branch.uploaded().point.index, time, is_ok };
+        // The name is all there is to it. Some stores do not list empty objects.
+        self.put(&Name(branch.directory, Object::Replay(record)).to_string(), "\n".into()).await
+    }
+}
+
+impl Catalog {
+    /// The branches of all timelines, ordered by the time of their last uploads.
+    pub fn branches(&self) -> &[Branch] {
+        &self.branches
+    }
+
+    /// The ranges of all branches.
+    pub fn ranges(&self) -> impl DoubleEndedIterator<Item = &Range> {
+        self.branches.iter().flat_map(|branch| &branch.ranges)
+    }
+}
+
+impl Branch {
+    /// The timeline.
+    pub fn timeline(&self) -> Timeline {
+        self.directory.timeline
+    }
+
+    /// The id of the cluster. Clusters that were started with the same options have the same id.
+    pub fn cluster_id(&self) -> u64 {
+        self.directory.cluster_id
+    }
+
+    /// The newest state that was uploaded, even if a gap makes it unrestorable.
+    pub fn uploaded(&self) -> Moment {
+        let in_log = self.log.last().map(|log| log.moment(self.timeline()));
+        let ends = in_log.into_iter().chain(self.ranges.last().map(|range| range.last));
+        ends.max_by_key(|end| end.point.index).expect("a branch has an object")
+    }
+
+    /// The newest restorable state whose objects a member is known to have read back. A member does
+    /// that before its next upload, so this lags one object behind.
+    pub fn verified(&self) -> Option<Moment> {
+        let range = self.ranges.last()?;
+        let predecessor = range
+            .log
+            .split_last()
+            .and_then(|(newest, earlier)| earlier.iter().rfind(|log| log.log_hash == newest.hash_before));
+        let moments = range.bases().chain(predecessor.map(|log| log.moment(self.timeline())));
+        moments.max_by_key(|moment| (moment.point.index, moment.time))
+    }
+
+    /// The gaps before, between and after the ranges.
+    pub fn gaps(&self) -> Vec<Gap> {
+        let end = self.uploaded();
+        let Some((first, last)) = self.ranges.first().zip(self.ranges.last()) else {
+            return vec![Gap { from: self.log[0].earliest, to: end.time }];
+        };
+        let mut gaps = Vec::new();
+        let now = Lifetime { retention_s: 0, ..self.log.last().map(|log| log.lifetime).unwrap_or_default() };
+        let has_lost_base =
+            |log: &&LogName| log.has_base && log.last < first.first.point.index && !log.lifetime.is_over(now);
+        if let Some(log) = self.log.iter().find(has_lost_base) {
+            gaps.push(Gap { from: log.earliest, to: first.first.time });
+        }
+        gaps.extend(
+            self.ranges.windows(2).map(|pair| Gap { from: pair[0].last.time, to: pair[1].first.time }),
+        );
+        if last.last.point.index < end.point.index {
+            gaps.push(Gap { from: last.last.time, to: end.time });
+        }
+        gaps
+    }
+
+    pub(crate) fn range_with(&self, index: u64) -> Option<&Range> {
+        self.ranges.iter().find(|range| (range.first.point.index..=range.last.point.index).contains(&index))
+    }
+}
+
+impl Range {
+    /// The states from which a replay can begin, oldest first.
+    pub fn bases(&self) -> impl Iterator<Item = Moment> {
+        self.bases.iter().map(|base| base.moment(self.directory.timeline))
+    }
+
+    /// The ranges of one branch, whose objects are given in ascending order.
+    fn from_objects(listing: &Listing, bases: &[BaseName], log: &[LogName]) -> Vec<Range> {
+        let directory = listing.directory;
+        let runs = contiguous_runs(log);
+        let mut ranges: Vec<Range> = Vec::new();
+        for base in bases {
+            if ranges.last().is_none_or(|range| range.last.point.index < base.index) {
+                let run =
+                    runs.iter().rfind(|(after, _)| *after <= base.index).map_or(&[][..], |(_, log)| log);
+                let log = run[run.partition_point(|log| log.last < base.index)..].to_vec();
+                let first = base.moment(directory.timeline);
+                let last = log.last().map_or(first, |log| log.moment(directory.timeline));
+                let size_bytes = listing.log_bytes(log.iter());
+                ranges.push(Range { first, last, size_bytes, directory, bases: Vec::new(), log });
+            }
+            let range = ranges.last_mut().expect("there is one now");
+            range.bases.push(*base);
+            range.size_bytes += listing.base_bytes(base).expect("a branch has only complete bases");
+            // A log object that was closed at its size limit has the cursor of its predecessor.
+            range.last.cursor = range.last.cursor.max(base.cursor);
+        }
+        ranges
+    }
+}
+
+/// Splits log objects at their gaps. Each run comes with the index after which it begins.
+fn contiguous_runs(mut log: &[LogName]) -> Vec<(u64, &[LogName])> {
+    let mut runs = Vec::new();
+    while let Some(newest) = log.last() {
+        let mut after = newest.after;
+        let mut start = log.len();
+        while start > 0 && log[start - 1].last >= after {
+            start -= 1;
+            after = after.min(log[start].after);
+        }
+        runs.push((after, &log[start..]));
+        log = &log[..start];
+    }
+    runs.reverse();
+    runs
+}

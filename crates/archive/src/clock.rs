@@ -1,0 +1,95 @@
+//! The wall-clock time of an entry.
+//!
+//! An entry has only the cluster's time, which stands still while there is no leader. Leaders
+//! sample both clocks at each upload, so an entry lies between two samples, and each of them gives
+//! it a time. Where neither is certain to apply, the entry gets the span between the two.
+
+use tenure_raft::{ClusterTime, Term};
+
+use crate::point::Timestamp;
+
+/// The largest difference between two samples of one leader that is taken for scheduling delay.
+const MAX_JITTER_US: u64 = 100_000;
+/// The longest pause of the cluster's clock that is taken for an election. A longer outage cannot
+/// be told from a new leader whose wall clock is ahead.
+const MAX_ELECTION_US: u64 = 10_000_000;
+
+/// The cluster's clock and a leader's wall clock at one moment. Their difference holds for that
+/// leader's term, unless the wall clock is set.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) struct ClockSample {
+    pub(crate) term: Term,
+    pub(crate) cluster_time: ClusterTime,
+    pub(crate) time: Timestamp,
+}
+
+/// The bounds of the time at which an entry was written. They are usually equal.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Span {
+    pub(crate) earliest: Timestamp,
+    pub(crate) latest: Timestamp,
+}
+
+impl ClockSample {
+    pub(crate) fn time_of(&self, cluster_time: ClusterTime) -> Timestamp {
+        Timestamp(self.time.0.saturating_add(cluster_time.0).saturating_sub(self.cluster_time.0))
+    }
+
+    /// Whether both samples come from one leader, whose wall clock was not set between them.
+    pub(crate) fn agrees_with(&self, later: &ClockSample) -> bool {
+        self.term == later.term && self.time_of(later.cluster_time).0.abs_diff(later.time.0) <= MAX_JITTER_US
+    }
+
+    /// The sample that the same clocks would give at `time`, if that is later.
+    pub(crate) fn advanced_to(self, time: Timestamp) -> ClockSample {
+        let step_us = time.0.saturating_sub(self.time.0);
+        let cluster_time = ClusterTime(self.cluster_time.0.saturating_add(step_us));
+        ClockSample { cluster_time, time: self.time.max(time), ..self }
+    }
+}
+
+impl Span {
+    pub(crate) fn exact(time: Timestamp) -> Span {
+        Span { earliest: time, latest: time }
+    }
+
+    /// The time of an entry that was committed between two samples.
+    pub(crate) fn between(before: &ClockSample, after: &ClockSample, term: Term, time: ClusterTime) -> Span {
+        let by_before = before.time_of(time).max(before.time);
+        let by_after = after.time_of(time);
+        if term == before.term && (term != after.term || before.agrees_with(after)) {
+            return Span::exact(by_before);
+        }
+        let pause_us = by_after.0.saturating_sub(by_before.0);
+        if term != before.term && term == after.term && pause_us <= MAX_ELECTION_US {
+            return Span::exact(by_after);
+        }
+        Span { earliest: by_before.min(by_after), latest: by_before.max(by_after) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: u64 = 1_000_000;
+
+    #[test]
+    fn an_entry_has_one_time_unless_the_clocks_around_it_disagree() {
+        let sample = |term, cluster_s, wall_s| ClockSample {
+            term: Term(term),
+            cluster_time: ClusterTime(cluster_s * SECOND),
+            time: Timestamp(wall_s * SECOND),
+        };
+        let span_s = |term, after| {
+            let span = Span::between(&sample(1, 10, 110), &after, Term(term), ClusterTime(12 * SECOND));
+            [span.earliest.0 / SECOND, span.latest.0 / SECOND]
+        };
+        assert_eq!(span_s(1, sample(1, 15, 115)), [112, 112]);
+        assert_eq!(span_s(1, sample(1, 15, 15)), [12, 112], "the clock was set back");
+        assert_eq!(span_s(1, sample(2, 15, 117)), [112, 112], "the entry precedes the election");
+        assert_eq!(span_s(2, sample(2, 15, 117)), [114, 114], "the entry follows the election");
+        assert_eq!(span_s(2, sample(3, 15, 117)), [112, 114], "its leader has left no sample");
+        assert_eq!(span_s(2, sample(2, 15, 3715)), [112, 3712], "an outage, or a clock that is ahead");
+    }
+}

@@ -1,0 +1,93 @@
+//! The objects of one timeline, and which of them have expired. There is no I/O here.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::names::{BaseId, BaseName, Directory, Lifetime, LogName, Name, Object, ReplayRecord};
+
+/// The time for which another leader's parts are kept although their manifest is not listed. The
+/// manifest's upload may still take effect.
+const ORPHAN_GRACE_MS: u64 = 600_000;
+
+/// The listed objects of one timeline.
+#[derive(Clone, Debug)]
+pub(crate) struct Listing {
+    pub(crate) directory: Directory,
+    /// The size of each object, in bytes.
+    pub(crate) objects: BTreeMap<Object, u64>,
+}
+
+impl Listing {
+    /// Groups names and sizes by timeline. Unrecognized names are ignored.
+    pub(crate) fn group(listed: impl IntoIterator<Item = (String, u64)>) -> Vec<Listing> {
+        let mut directories = BTreeMap::<Directory, BTreeMap<Object, u64>>::new();
+        for (name, bytes) in listed {
+            if let Some(Name(directory, object)) = Name::parse(&name) {
+                directories.entry(directory).or_default().entry(object).or_insert(bytes);
+            }
+        }
+        directories.into_iter().map(|(directory, objects)| Listing { directory, objects }).collect()
+    }
+
+    /// The log objects, ordered by their last entries.
+    pub(crate) fn log(&self) -> impl DoubleEndedIterator<Item = &LogName> {
+        self.objects.keys().filter_map(|object| if let Object::Log(log) = object { Some(log) } else { None })
+    }
+
+    /// The bases that have all their parts, oldest first.
+    pub(crate) fn bases(&self) -> impl Iterator<Item = &BaseName> {
+        let all =
+            self.objects.keys().filter_map(|it| if let Object::Base(base) = it { Some(base) } else { None });
+        all.filter(|base| self.base_bytes(base).is_some())
+    }
+
+    /// The size of a base; `None` if a part is missing.
+    pub(crate) fn base_bytes(&self, base: &BaseName) -> Option<u64> {
+        (0..base.parts).map(|number| self.objects.get(&base.part(number))).sum()
+    }
+
+    pub(crate) fn log_bytes<'a>(&self, log: impl Iterator<Item = &'a LogName>) -> u64 {
+        log.map(|&log| self.objects[&Object::Log(log)]).sum()
+    }
+
+    /// The index and the log hash of the newest state.
+    pub(crate) fn end(&self) -> Option<(u64, u64)> {
+        let log = self.log().next_back().map(|log| (log.last, log.log_hash));
+        self.bases().map(|base| (base.index, base.log_hash)).chain(log).max()
+    }
+
+    /// The timeline's uptime at its last upload.
+    pub(crate) fn uptime_ms(&self) -> u64 {
+        self.log().next_back().map_or(0, |log| log.lifetime.uptime_ms)
+    }
+
+    pub(crate) fn last_replay(&self) -> Option<ReplayRecord> {
+        if let Object::Replay(record) = self.objects.keys().next_back()? { Some(*record) } else { None }
+    }
+
+    /// The objects that no state in the window of retention needs, in the order in which they can
+    /// be deleted. `abandoned` is a base that will never get a manifest.
+    ///
+    /// The last base before the window stays, and one more for a restore that is reading it.
+    pub(crate) fn expired(&self, now: Lifetime, abandoned: Option<BaseId>) -> Vec<Object> {
+        let needed = self.log().filter(|log| !log.lifetime.is_over(now)).map(|log| log.after).min();
+        let is_old =
+            |base: &&BaseName| base.lifetime.is_over(now) && needed.is_none_or(|it| base.index <= it);
+        let old_count = self.bases().take_while(is_old).count();
+        let kept: BTreeSet<BaseId> =
+            self.bases().skip(old_count.saturating_sub(2)).map(BaseName::id).collect();
+        // Until a base is old, an earlier one may merely be missing from the listing.
+        let oldest = if old_count > 0 { kept.first().copied() } else { None }.unwrap_or_default();
+
+        let is_unused = |base: BaseId| {
+            let is_orphan = !kept.contains(&base) && base.uptime_ms + ORPHAN_GRACE_MS <= now.uptime_ms;
+            base < oldest || is_orphan || Some(base) == abandoned
+        };
+        let is_expired = |object: &Object| match *object {
+            Object::Base(base) => is_unused(base.id()),
+            Object::Part { base, .. } => is_unused(base),
+            Object::Log(log) => (log.last, log.lifetime.uptime_ms) < (oldest.index, oldest.uptime_ms),
+            Object::Replay(record) => Some(record) != self.last_replay(),
+        };
+        self.objects.keys().copied().filter(is_expired).collect()
+    }
+}

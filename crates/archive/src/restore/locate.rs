@@ -1,0 +1,183 @@
+//! Finds the one state that a target means. A target that could mean several is an error.
+
+use crate::archive::Archive;
+use crate::catalog::{Branch, Catalog, HashCache, Range};
+use crate::clock::Span;
+use crate::error::{ArchiveError, Candidate};
+use crate::names::{LogName, Name, Object};
+use crate::point::{Moment, Point, Target, Timeline, Timestamp};
+
+/// A point, with the range that restores it.
+type Located<'a> = (&'a Range, Point);
+
+impl Archive {
+    /// Returns the target's point; for a cursor, a point that is not before the target.
+    pub(super) async fn locate<'a>(
+        &self,
+        catalog: &'a Catalog,
+        timeline: Option<Timeline>,
+        target: Target,
+    ) -> Result<Located<'a>, ArchiveError> {
+        let named = if let Target::Point(point) = target { Some(point.timeline) } else { timeline };
+        let mut branches: Vec<&Branch> = catalog.branches().iter().collect();
+        branches.retain(|branch| [named, timeline].iter().flatten().all(|&it| it == branch.timeline()));
+        if let [only] = branches[..] {
+            return self.locate_in(only, target).await;
+        }
+
+        let mut candidates = Vec::new();
+        let mut located = Vec::new();
+        for branch in branches {
+            let found = match self.locate_in(branch, target).await {
+                Err(error @ ArchiveError::List(_)) => return Err(error),
+                // A point is known not to be on this branch. Any other target may be meant for the
+                // branch although its backup does not reach it.
+                Err(_) if matches!(target, Target::Point(_)) => continue,
+                result => result.ok(),
+            };
+            let point =
+                if matches!(target, Target::Cursor { .. }) { None } else { found.map(|(_, point)| point) };
+            candidates.push(Candidate { cluster_id: branch.cluster_id(), end: branch.uploaded(), point });
+            located.push(found);
+        }
+        match located[..] {
+            [] => Err(ArchiveError::NotCovered { before: None, after: None }),
+            // The branches of a timeline share the states before their fork.
+            [Some(first), ..] if located.iter().all(|it| it.is_some_and(|(_, point)| point == first.1)) => {
+                Ok(first)
+            }
+            _ => Err(ArchiveError::Ambiguous(candidates)),
+        }
+    }
+
+    async fn locate_in<'a>(&self, branch: &'a Branch, target: Target) -> Result<Located<'a>, ArchiveError> {
+        let index = match target {
+            Target::Latest => Some(branch.uploaded().point.index),
+            Target::Point(point) => Some(point.index),
+            Target::Time(time) => self.index_at(branch, time).await?,
+            Target::Cursor { first, .. } => {
+                let has_target =
+                    |range: &&Range| !precedes(target, &range.first) && !follows(target, &range.last);
+                branch.ranges.iter().find(has_target).map(|range| {
+                    range
+                        .log
+                        .iter()
+                        .find(|log| log.cursor >= first)
+                        .map_or(range.last.point.index, |log| log.last)
+                })
+            }
+        };
+        let Some((index, range)) = index.and_then(|index| Some((index, branch.range_with(index)?))) else {
+            return Err(not_covered(branch, target));
+        };
+        let point = self.point_at(branch, index).await?;
+        match target {
+            Target::Point(wanted) if wanted.contradicts(point) => Err(ArchiveError::OtherBranch(point)),
+            Target::Point(wanted) if point.hash.is_none() => Ok((range, wanted)),
+            _ => Ok((range, point)),
+        }
+    }
+
+    /// The point at an index. It has no hash if the object with that entry cannot be read.
+    async fn point_at(&self, branch: &Branch, index: u64) -> Result<Point, ArchiveError> {
+        let timeline = branch.timeline();
+        if let Some(base) = branch.ranges.iter().flat_map(Range::bases).find(|base| base.point.index == index)
+        {
+            return Ok(base.point);
+        }
+        let log = branch.range_with(index).map_or(&branch.log, |range| &range.log);
+        let hash = self.hash_at(branch.directory, log, index, &mut HashCache::new()).await;
+        let unknown = Point { timeline, index, hash: None };
+        Ok(hash.map_err(ArchiveError::List)?.map_or(unknown, |hash| Point::new(timeline, index, hash)))
+    }
+
+    /// The last entry at a time; `None` if the time is outside the log or in a gap.
+    ///
+    /// Times need not ascend, since each leader has its own clock. So every object is considered.
+    async fn index_at(&self, branch: &Branch, time: Timestamp) -> Result<Option<u64>, ArchiveError> {
+        let mut cut = Cut { time, certain: None, possible: None };
+        let mut unreadable = Vec::new();
+        for &name in &branch.log {
+            if time < name.earliest || name.latest <= time {
+                cut.add(name.after, name.last, Span { earliest: name.earliest, latest: name.latest });
+                continue;
+            }
+            match self.get_log(branch.directory, name).await {
+                Ok(log) => {
+                    for (index, (_, span)) in (name.after..).zip(&log.entries) {
+                        cut.add(index, index + 1, *span);
+                    }
+                    cut.add(name.last, name.last, Span::exact(name.time));
+                }
+                Err(why) => unreadable.push((name, why)),
+            }
+        }
+        // The time at which a range ends is a part of it.
+        let ending = branch.ranges.iter().filter(|range| range.last.time == time);
+        let certain = ending.map(|range| range.last.point.index).chain(cut.certain).min();
+        let index = certain.filter(|&index| Some(index) == cut.possible);
+
+        // Another member may have uploaded the same entries.
+        let is_replaced =
+            |name: &LogName| index.is_some_and(|index| (name.after..=name.last).contains(&index));
+        if let Some((name, why)) = unreadable.into_iter().find(|(name, _)| !is_replaced(name)) {
+            let predecessor = branch.log.iter().rfind(|log| log.last == name.after);
+            let before = predecessor.map(|log| log.moment(branch.timeline()).into());
+            let name = Name(branch.directory, Object::Log(name)).to_string();
+            return Err(ArchiveError::Object { name, why, before, after: None });
+        }
+        if let Some((certain, possible)) = certain.zip(cut.possible)
+            && certain < possible
+        {
+            let earliest = self.point_at(branch, certain).await?;
+            let latest = self.point_at(branch, possible).await?;
+            return Err(ArchiveError::AmbiguousTime { earliest, latest });
+        }
+        Ok(index)
+    }
+}
+
+/// The bounds of the place at which a time cuts the log.
+struct Cut {
+    time: Timestamp,
+    /// The index before the first entry that may be later than the time.
+    certain: Option<u64>,
+    /// The index of the last entry that may be no later than the time.
+    possible: Option<u64>,
+}
+
+impl Cut {
+    /// Notes that the log has grown from `after` to `last` within a span of time.
+    fn add(&mut self, after: u64, last: u64, span: Span) {
+        if span.latest > self.time {
+            self.certain = Some(self.certain.map_or(after, |certain| certain.min(after)));
+        }
+        if span.earliest <= self.time {
+            self.possible = self.possible.max(Some(last));
+        }
+    }
+}
+
+fn not_covered(branch: &Branch, target: Target) -> ArchiveError {
+    let before = branch.ranges.iter().map(|range| range.last).rfind(|last| follows(target, last));
+    let after = branch.ranges.iter().map(|range| range.first).find(|first| precedes(target, first));
+    ArchiveError::NotCovered { before: before.map(Box::new), after: after.map(Box::new) }
+}
+
+fn precedes(target: Target, moment: &Moment) -> bool {
+    match target {
+        Target::Latest => false,
+        Target::Time(time) => time < moment.time,
+        Target::Cursor { last, .. } => last < moment.cursor,
+        Target::Point(point) => point.index < moment.point.index,
+    }
+}
+
+fn follows(target: Target, moment: &Moment) -> bool {
+    match target {
+        Target::Latest => true,
+        Target::Time(time) => time > moment.time,
+        Target::Cursor { first, .. } => first > moment.cursor,
+        Target::Point(point) => point.index > moment.point.index,
+    }
+}

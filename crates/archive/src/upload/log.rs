@@ -1,0 +1,152 @@
+//! The uploads of the log.
+
+use tenure_runtime::StateMachine;
+use tokio::time::{Instant, MissedTickBehavior, interval};
+
+use super::context::Mark;
+use super::writer::{Tail, Writer};
+use crate::clock::{ClockSample, Span};
+use crate::format::{ENTRY_BYTES, Log};
+use crate::names::{LogName, Object};
+use crate::point::Timestamp;
+
+impl<M: StateMachine> Writer<'_, M> {
+    /// Uploads new entries at each interval, until the future is dropped.
+    pub(super) async fn upload_log(&self, tail: Option<Tail>, first_mark: Mark) {
+        let settings = &self.context.settings;
+        let is_usable = tail.is_some_and(|tail| tail.name.last <= first_mark.index());
+        let mut mark = if is_usable { first_mark } else { self.context.mark().await };
+        let mut tail = tail.unwrap_or_else(|| self.begin_at(&mark));
+        let mut ticks = interval(settings.interval);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tail = self.upload_through(tail, mark).await;
+            let uploaded_at = Instant::now();
+            loop {
+                let is_requested = tokio::select! {
+                    biased;
+                    () = self.log_due.notified() => true,
+                    _ = ticks.tick() => false,
+                };
+                mark = self.context.mark().await;
+                if is_requested
+                    || mark.index() > tail.name.last
+                    || uploaded_at.elapsed() >= settings.idle_interval()
+                {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Uploads at least one object, and all entries up to a mark.
+    async fn upload_through(&self, mut tail: Tail, mut mark: Mark) -> Tail {
+        loop {
+            let Some(next) = self.upload_next(&tail, &mark).await else {
+                self.context.on_gap("this member's log no longer has the entries after the last upload");
+                mark = self.context.mark().await;
+                tail = self.begin_at(&mark);
+                continue;
+            };
+            tail = next;
+            self.progress().tail = Some(tail.name);
+            self.report().await;
+            if tail.name.last == mark.index() {
+                return tail;
+            }
+        }
+    }
+
+    /// A tail from which the log continues at a mark. The log needs a new base then.
+    fn begin_at(&self, mark: &Mark) -> Tail {
+        self.progress().gap_end = mark.index();
+        self.base_due.notify_one();
+        let position = mark.position;
+        let name = LogName {
+            last: mark.index(),
+            log_hash: position.log_hash,
+            cursor: position.cursor,
+            ..LogName::default()
+        };
+        Tail { name, clock: mark.clock }
+    }
+
+    /// Uploads the entries after `tail`, up to the mark or the size of an object. Returns `None` if
+    /// the entries were compacted.
+    pub(super) async fn upload_next(&self, tail: &Tail, mark: &Mark) -> Option<Tail> {
+        let mut log = self.read_entries(tail, mark).await?;
+        let mut name = LogName {
+            after: tail.name.last,
+            last: tail.name.last + log.entries.len() as u64,
+            time: log.entries.last().map_or(tail.name.time, |(_, span)| span.latest),
+            hash_before: tail.name.log_hash,
+            lifetime: self.lifetime(),
+            has_base: self.progress().connected_base().is_some(),
+            nonce: self.nonce(),
+            ..tail.name
+        };
+        name.log_hash = log.hash_at(&name, name.last);
+        if name.last == mark.index() {
+            assert_eq!(name.log_hash, mark.position.log_hash, "the tail is an ancestor of the applied state");
+            name.cursor = mark.position.cursor;
+            log.state_hash = mark.position.state_hash;
+            if mark.is_confirmed() {
+                name.time = close(&mut log, mark.clock);
+            }
+        }
+        name.earliest = log.entries.iter().map(|(_, span)| span.earliest).fold(name.time, Timestamp::min);
+        name.latest = log.entries.iter().map(|(_, span)| span.latest).fold(name.time, Timestamp::max);
+
+        let next = Tail { name, clock: log.clock };
+        let content = log.encode();
+        drop(log);
+        let bytes = self.store(Object::Log(name), &content, u32::MAX).await.unwrap_or(0);
+        self.count_log_bytes(bytes);
+        Some(next)
+    }
+
+    async fn read_entries(&self, tail: &Tail, mark: &Mark) -> Option<Log> {
+        let mut log = Log { clock: tail.clock, ..Log::default() };
+        let mut last = tail.name.last;
+        let mut bytes = 0;
+        while last < mark.index() {
+            for entry in self.context.entries(last, mark).await? {
+                let span = Span::between(&tail.clock, &mark.clock, entry.id.term, entry.time);
+                last = entry.id.index.0;
+                bytes += ENTRY_BYTES + entry.size_bytes();
+                log.entries.push((entry, span));
+                if bytes >= self.context.settings.object_bytes {
+                    return Some(log);
+                }
+            }
+        }
+        Some(log)
+    }
+
+    fn count_log_bytes(&self, bytes: u64) {
+        let mut progress = self.progress();
+        let before = progress.log_bytes;
+        progress.log_bytes += bytes;
+        if let Some((_, base_bytes)) = progress.base
+            && (before + 1..=progress.log_bytes)
+                .contains(&base_bytes.max(self.context.settings.min_log_bytes))
+        {
+            self.base_due.notify_one();
+        }
+    }
+}
+
+/// Ends an object at a mark. Returns the time up to which the object is complete.
+fn close(log: &mut Log, mut mark: ClockSample) -> Timestamp {
+    if let Some((entry, span)) = log.entries.last() {
+        // The mark's read may include entries that were written after it was asked for.
+        mark = mark.advanced_to(mark.time_of(entry.time).max(span.earliest));
+        log.clock = mark;
+    } else if log.clock.agrees_with(&mark) {
+        mark = mark.advanced_to(log.clock.time);
+        log.clock = mark;
+    }
+    // Otherwise the wall clock was set while the cluster was idle. The old sample stays, so that the
+    // next entries show the jump.
+    mark.time
+}

@@ -1,0 +1,154 @@
+//! A member's part in the backup.
+//!
+//! The leader uploads the log every few seconds and a base from time to time, reads each object
+//! back, and deletes what has expired. The other members check that they can read the uploads.
+//!
+//! Nothing is fenced. Any member may upload committed entries, under names of its own, and a
+//! deposed leader only deletes what no state in the window of retention needs.
+
+mod bases;
+mod context;
+mod log;
+mod resume;
+mod settings;
+mod writer;
+
+use std::panic::AssertUnwindSafe;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use tenure_runtime::{Member, StateMachine};
+use tokio::time::{sleep, timeout};
+
+use self::context::{Context, RETRY};
+pub use self::settings::Settings;
+use self::writer::Writer;
+use crate::archive::Archive;
+use crate::names::{Name, Object};
+use crate::point::{SettingError, Timestamp};
+
+impl Archive {
+    /// Takes part in the backup until `member` stops. Call it on every member, each with
+    /// [`max_unarchived_bytes`](field@tenure_runtime::Options::max_unarchived_bytes).
+    ///
+    /// Failures, and even panics of the bucket, never stop the member. They are logged, shown in its
+    /// [metrics](tenure_runtime::metrics::ArchiveMetrics), and retried.
+    ///
+    /// # Errors
+    ///
+    /// At once, if the settings are [not valid](Settings::check).
+    pub async fn upload<M: StateMachine>(
+        &self,
+        member: Member<M>,
+        settings: Settings,
+    ) -> Result<(), SettingError> {
+        let host = member.host().clone();
+        member.metrics().archive.started_us.set(Timestamp::from_unix(host.unix_time()).0 as i64);
+        settings.check()?;
+        let context = Context::new(self.clone(), member, settings);
+        // Encrypting and signing megabytes would hold up the caller's other tasks.
+        host.off_thread(async move {
+            while AssertUnwindSafe(take_part(&context)).catch_unwind().await.is_err() {
+                context.metrics().has_task_failed.set(1);
+                tracing::error!("the task of the continuous backup has panicked; restarting it");
+                sleep(settings.idle_interval()).await;
+            }
+        })
+        .await;
+        Ok(())
+    }
+
+    /// Uploads the entries that `member` has applied and the archive lacks. Call it before a clean
+    /// stop, when the member takes no more proposals and [`upload`](Self::upload) still runs. The
+    /// member need not lead, and needs no quorum.
+    ///
+    /// Returns whether the entries were uploaded within `limit`.
+    pub async fn flush<M: StateMachine>(
+        &self,
+        member: &Member<M>,
+        settings: Settings,
+        limit: Duration,
+    ) -> bool {
+        let context = Context::new(self.clone(), member.clone(), settings);
+        let flush = member
+            .host()
+            .off_thread(async move { AssertUnwindSafe(upload_rest(&context)).catch_unwind().await });
+        settings.check().is_ok() && matches!(timeout(limit, flush).await, Ok(Ok(Some(()))))
+    }
+}
+
+async fn take_part<M: StateMachine>(context: &Context<M>) {
+    tokio::select! {
+        biased;
+        () = context.member.while_leader(|_| lead(context)) => {}
+        () = check_leader(context) => {}
+    }
+}
+
+async fn lead<M: StateMachine>(context: &Context<M>) {
+    // Taken before any request to the bucket, this dates the election even if the bucket is down.
+    let mut first_mark = context.mark().await;
+    let mut start = resume::find_start(context).await;
+    loop {
+        tracing::info!(timeline = %start.directory.timeline, "continuous backup is running");
+        let writer = Writer::new(context, start.directory, start.uptime_ms).await;
+        tokio::select! {
+            biased;
+            () = writer.upload_log(start.tail, first_mark) => {}
+            () = writer.maintain_bases() => {}
+        }
+        first_mark = context.mark().await;
+        start = resume::new_timeline(context, &first_mark, "a copy of this cluster writes to its timeline");
+    }
+}
+
+/// While another member leads, reads its newest object from time to time. That reveals members with
+/// different keys, buckets or permissions, before an election or a restore would.
+async fn check_leader<M: StateMachine>(context: &Context<M>) {
+    loop {
+        sleep(context.settings.idle_interval()).await;
+        if context.is_leader() {
+            continue;
+        }
+        // Only the leader knows these.
+        context.metrics().has_snapshot_failed.set(0);
+        context.metrics().has_replay_failed.set(0);
+        let Some(name) = Name::parse(&context.archived().await.object) else { continue };
+        match context.read(context.archive.get(name)).await {
+            Ok(_) => context.on_readable(),
+            Err(why) => context.on_unreadable(name, &why),
+        }
+    }
+}
+
+async fn upload_rest<M: StateMachine>(context: &Context<M>) -> Option<()> {
+    // The first base of a cluster may still be on its way.
+    while context.is_leader() && context.archived().await.verified_us == 0 {
+        sleep(RETRY / 50).await;
+    }
+    let known = Name::parse(&context.archived().await.object);
+    let confirmed = if context.is_leader() { timeout(RETRY / 2, context.mark()).await.ok() } else { None };
+    let start = match known {
+        Some(Name(_, Object::Log(log)))
+            if confirmed.is_none() && log.last >= context.local_mark().await?.index() =>
+        {
+            return Some(());
+        }
+        _ => resume::find_tail(context, known).await?,
+    };
+    let mut tail = start.tail?;
+    let mark = confirmed.or(context.local_mark().await)?;
+    if mark.index() < tail.name.last || mark.index() == tail.name.last && !mark.is_confirmed() {
+        return Some(());
+    }
+    let writer = Writer::new(context, start.directory, start.uptime_ms).await;
+    loop {
+        tail = writer.upload_next(&tail, &mark).await?;
+        if tail.name.last == mark.index() {
+            return Some(());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,192 @@
+//! Decides where a member continues the backup.
+//!
+//! A timeline is continued only if its newest state is an ancestor of the member's own. After a
+//! rollback it is not, and the member begins a new timeline, which leaves the old one as it is.
+
+use std::cmp::Reverse;
+
+use tenure_replica::next_log_hash;
+use tenure_runtime::StateMachine;
+use tokio::time::sleep;
+
+use super::context::{Context, Mark};
+use super::writer::Tail;
+use crate::error::ObjectError;
+use crate::listing::Listing;
+use crate::names::{Directory, Name, Object};
+use crate::point::Timeline;
+
+/// The maximum number of objects that are tried as the tail. An upload that was cut off may be
+/// listed, but each member has only one in flight.
+const MAX_UNREADABLE: usize = 8;
+
+/// The place at which uploads continue.
+pub(super) struct Start {
+    pub(super) directory: Directory,
+    /// `None` if the log begins at the present.
+    pub(super) tail: Option<Tail>,
+    pub(super) uptime_ms: u64,
+}
+
+/// The relation of an archived state to this member's state.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ancestry {
+    Ancestor,
+    Unrelated,
+    /// The entries between the two were compacted.
+    Unknown,
+}
+
+/// An object that keeps this member from continuing its timeline.
+type Unreadable = (Name, ObjectError);
+
+/// The start of a new leader. Waits while the bucket or the timeline cannot be read.
+pub(super) async fn find_start<M: StateMachine>(context: &Context<M>) -> Start {
+    loop {
+        let known = Name::parse(&context.archived().await.object);
+        let mut listings = list(context, known).await;
+        // Taken after the listing, the mark is not behind anything that this cluster has uploaded.
+        let mark = context.mark().await;
+        let own = first_directory(context, &mark);
+        if let Some(other) = listings.iter().find(|it| it.directory.cluster_id != own.cluster_id) {
+            tracing::warn!(
+                cluster = format!("{:x}", other.directory.cluster_id),
+                "the backup's URL also has the backup of another cluster; a restore must name its timeline"
+            );
+        }
+        listings.retain(|listing| listing.directory.history_id == own.history_id && listing.end().is_some());
+        if listings.is_empty() {
+            return Start { directory: own, tail: None, uptime_ms: 0 };
+        }
+        let Some(listing) = own_timeline(context, &listings, known, &mark).await else {
+            let why = "the cluster was rolled back, or no longer has the entries after its last upload";
+            return new_timeline(context, &mark, why);
+        };
+        match continue_timeline(context, listing, &mark).await {
+            Ok(start) => return start,
+            Err((_, ObjectError::Bucket(error))) => context.failed("read the backup", &error).await,
+            Err((name, why)) => {
+                context.on_unreadable(name, &why);
+                let index = listing.end().map_or(0, |(index, _)| index);
+                context.decline(index, "this member cannot read the backup").await;
+                sleep(context.settings.idle_interval()).await;
+            }
+        }
+    }
+}
+
+/// The start of a member that stops. Unlike a leader, it never begins a timeline.
+pub(super) async fn find_tail<M: StateMachine>(context: &Context<M>, known: Option<Name>) -> Option<Start> {
+    // There may be no time for a listing.
+    let listings = match known {
+        Some(known) => Listing::group([(known.to_string(), 0)]),
+        None => list(context, None).await,
+    };
+    let mark = context.local_mark().await?;
+    for listing in &listings {
+        if listing.directory.history_id == mark.position.history_id.0.get()
+            && ancestry(context, listing.end()?, &mark).await == Ancestry::Ancestor
+        {
+            return continue_timeline(context, listing, &mark).await.ok();
+        }
+    }
+    None
+}
+
+pub(super) fn new_timeline<M: StateMachine>(context: &Context<M>, mark: &Mark, why: &str) -> Start {
+    let timeline = Timeline(context.member.host().random());
+    context.on_gap(&format!("{why}. It continues in the new timeline {timeline}"));
+    Start { directory: Directory { timeline, ..first_directory(context, mark) }, tail: None, uptime_ms: 0 }
+}
+
+/// The first timeline of a history has the history's id, so that successive leaders agree on it
+/// before any object is listed.
+fn first_directory<M: StateMachine>(context: &Context<M>, mark: &Mark) -> Directory {
+    let history_id = mark.position.history_id.0.get();
+    Directory { timeline: Timeline(history_id), cluster_id: context.member.identity().cluster_id, history_id }
+}
+
+/// All timelines, longest first. `known` is included, since a listing may lack the newest objects.
+async fn list<M: StateMachine>(context: &Context<M>, known: Option<Name>) -> Vec<Listing> {
+    loop {
+        match context.read(context.archive.list(None)).await {
+            Ok(mut listed) => {
+                listed.extend(known.map(|name| (name.to_string(), 0)));
+                let mut listings = Listing::group(listed);
+                listings.sort_by_cached_key(|listing| Reverse(listing.end()));
+                return listings;
+            }
+            Err(error) => {
+                context.metrics().is_unreadable.set(1);
+                context.failed("list the backup", &error).await;
+            }
+        }
+    }
+}
+
+async fn own_timeline<'a, M: StateMachine>(
+    context: &Context<M>,
+    listings: &'a [Listing],
+    known: Option<Name>,
+    mark: &Mark,
+) -> Option<&'a Listing> {
+    for listing in listings {
+        let end = listing.end()?;
+        match ancestry(context, end, mark).await {
+            Ancestry::Ancestor => return Some(listing),
+            Ancestry::Unrelated => {}
+            Ancestry::Unknown => {
+                // This member may have installed a snapshot, while the others have kept the log.
+                context.decline(end.0, "this member lacks entries that the backup needs").await;
+                // A process that has heard of uploads to the timeline was not rolled back since.
+                return listings
+                    .iter()
+                    .find(|it| it.end() <= Some(end) && known.is_some_and(|name| name.0 == it.directory));
+            }
+        }
+    }
+    None
+}
+
+/// Hashes this member's log from an archived state up to the mark.
+async fn ancestry<M: StateMachine>(
+    context: &Context<M>,
+    (mut index, mut hash): (u64, u64),
+    mark: &Mark,
+) -> Ancestry {
+    while index < mark.index() {
+        let Some(entries) = context.entries(index, mark).await else { return Ancestry::Unknown };
+        hash = entries.iter().fold(hash, next_log_hash);
+        index += entries.len() as u64;
+    }
+    if index == mark.index() && hash == mark.position.log_hash {
+        Ancestry::Ancestor
+    } else {
+        Ancestry::Unrelated
+    }
+}
+
+/// Continues after the newest object that is intact.
+async fn continue_timeline<M: StateMachine>(
+    context: &Context<M>,
+    listing: &Listing,
+    mark: &Mark,
+) -> Result<Start, Unreadable> {
+    let directory = listing.directory;
+    let mut start = Start { directory, tail: None, uptime_ms: listing.uptime_ms() };
+    let end = listing.end();
+    for &name in listing.log().rev().take(MAX_UNREADABLE) {
+        let clock = match context.read(context.archive.get_log(directory, name)).await {
+            Ok(log) => log.clock,
+            Err(ObjectError::Missing | ObjectError::Damaged) => continue,
+            Err(why) => return Err((Name(directory, Object::Log(name)), why)),
+        };
+        let state = (name.last, name.log_hash);
+        if Some(state) == end || ancestry(context, state, mark).await == Ancestry::Ancestor {
+            start.tail = Some(Tail { name, clock });
+            return Ok(start);
+        }
+    }
+    context.on_gap("its newest objects are missing or damaged");
+    Ok(start)
+}

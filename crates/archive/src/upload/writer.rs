@@ -1,0 +1,138 @@
+//! The state that a member's two upload tasks share: one for the log, and one for the bases.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use tenure_raft::Index;
+use tenure_replica::Archived;
+use tenure_runtime::StateMachine;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::context::Context;
+use crate::clock::ClockSample;
+use crate::error::ObjectError;
+use crate::names::{BaseName, Directory, Lifetime, LogName, Name, Object};
+
+/// The log object after which the next one continues.
+#[derive(Clone, Copy)]
+pub(super) struct Tail {
+    pub(super) name: LogName,
+    /// See [`Log::clock`](crate::format::Log::clock).
+    pub(super) clock: ClockSample,
+}
+
+/// The writer of one timeline.
+pub(super) struct Writer<'a, M: StateMachine> {
+    pub(super) context: &'a Context<M>,
+    pub(super) directory: Directory,
+    /// Wakes the task that uploads bases.
+    pub(super) base_due: Notify,
+    /// Wakes the task that uploads the log.
+    pub(super) log_due: Notify,
+    started_at: Instant,
+    uptime_at_start_ms: u64,
+    progress: Mutex<Progress>,
+}
+
+/// The objects that were uploaded and read back.
+#[derive(Default)]
+pub(super) struct Progress {
+    /// The next report to the members.
+    pub(super) archived: Archived,
+    /// The newest log object.
+    pub(super) tail: Option<LogName>,
+    /// The index at which this writer's last gap ends.
+    pub(super) gap_end: u64,
+    /// The newest base, and its size.
+    pub(super) base: Option<(BaseName, u64)>,
+    /// The size of the log since that base.
+    pub(super) log_bytes: u64,
+}
+
+impl Progress {
+    /// The base, if the log continues from it.
+    pub(super) fn connected_base(&self) -> Option<(BaseName, u64)> {
+        self.base.filter(|(base, _)| base.index >= self.gap_end)
+    }
+}
+
+impl<'a, M: StateMachine> Writer<'a, M> {
+    pub(super) async fn new(context: &'a Context<M>, directory: Directory, uptime_ms: u64) -> Self {
+        let progress = Progress { archived: context.archived().await, ..Progress::default() };
+        Writer {
+            context,
+            directory,
+            base_due: Notify::new(),
+            log_due: Notify::new(),
+            started_at: Instant::now(),
+            uptime_at_start_ms: uptime_ms,
+            progress: Mutex::new(progress),
+        }
+    }
+
+    pub(super) fn progress(&self) -> MutexGuard<'_, Progress> {
+        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The lifetime of an object that is made now.
+    pub(super) fn lifetime(&self) -> Lifetime {
+        let uptime_ms = self.uptime_at_start_ms + self.started_at.elapsed().as_millis() as u64;
+        Lifetime::new(uptime_ms, self.context.settings.retention)
+    }
+
+    pub(super) fn nonce(&self) -> u32 {
+        self.context.member.host().random() as u32
+    }
+
+    /// Tells the members how far the backup has come. They keep the log after the tail.
+    pub(super) async fn report(&self) {
+        let archived = {
+            let mut progress = self.progress();
+            if let Some(tail) = progress.tail {
+                progress.archived.index = Index(tail.last);
+                progress.archived.object = Name(self.directory, Object::Log(tail)).to_string();
+                if progress.connected_base().is_some() {
+                    progress.archived.verified_us = tail.time.0;
+                }
+            }
+            progress.archived.clone()
+        };
+        self.context.member.report_archived(archived).await;
+    }
+
+    /// Uploads an object until it reads back unchanged. Returns its size; `None` if all attempts
+    /// have failed.
+    pub(super) async fn store(&self, object: Object, content: &[u8], attempts: u32) -> Option<u64> {
+        let context = self.context;
+        let name = Name(self.directory, object).to_string();
+        let sealed = context.archive.encryption.seal(&name, context.member.host().random_bytes(), content);
+        for _ in 0..attempts {
+            if let Err(error) = context.archive.put(&name, sealed.clone()).await {
+                context.failed("upload", &error).await;
+                continue;
+            }
+            context.metrics().uploaded_bytes.inc_by(sealed.len() as u64);
+            if let Object::Log(log) = object {
+                self.progress().archived.uploaded_us = log.time.0;
+            }
+            match self.read_back(&name, &sealed).await {
+                Ok(()) => {
+                    context.on_readable();
+                    return Some(sealed.len() as u64);
+                }
+                Err(why) => {
+                    context.metrics().is_unreadable.set(1);
+                    self.report().await;
+                    context.failed("read an uploaded object back", &why).await;
+                }
+            }
+        }
+        None
+    }
+
+    async fn read_back(&self, name: &str, sealed: &Bytes) -> Result<(), ObjectError> {
+        let stored = self.context.read(self.context.archive.get_sealed(name)).await?;
+        if stored == *sealed { Ok(()) } else { Err(ObjectError::Damaged) }
+    }
+}
