@@ -30,6 +30,8 @@ pub(crate) struct DiskSpace {
     /// Before this time no checkpoint is taken only to free space in the log.
     urgent_from: Time,
     is_short: bool,
+    /// Until this time a short disk refuses no puts, because space is being freed.
+    tolerated_until: Option<Time>,
     /// The state is larger than the operator allows.
     is_over_quota: bool,
     in_flight: InFlight,
@@ -56,7 +58,17 @@ impl DiskSpace {
 
     /// Whether this member has space for clients' puts.
     pub(crate) fn has_space(&self) -> bool {
-        !self.is_short && !self.is_over_quota
+        (!self.is_short || self.tolerated_until.is_some()) && !self.is_over_quota
+    }
+
+    /// Lets puts go on until the workers have tried again to reserve their space.
+    pub(crate) fn tolerate(&mut self, now: Time, options: &Options) {
+        self.tolerated_until = Some(now.after(2 * options.space_retry_us));
+    }
+
+    /// Returns whether that time has just ended.
+    pub(crate) fn end_tolerance(&mut self, now: Time) -> bool {
+        self.tolerated_until.take_if(|until| *until <= now).is_some()
     }
 
     /// Whether a checkpoint should be taken so that the log can free a segment. If that does not help, it is repeated
@@ -188,7 +200,13 @@ impl DiskSpace {
     pub(crate) fn next_deadline(&self, options: &Options) -> Time {
         let tell = self.told_at.map_or(Time::NEVER, |at| at.after(options.space_retry_us));
         let ask = self.retry_at.unwrap_or(Time::NEVER);
-        self.others.values().copied().chain([tell, ask]).min().unwrap_or(Time::NEVER)
+        self.others
+            .values()
+            .copied()
+            .chain([tell, ask])
+            .chain(self.tolerated_until)
+            .min()
+            .unwrap_or(Time::NEVER)
     }
 }
 

@@ -106,6 +106,17 @@ fn members_on_full_disks_read_delete_compact_restart_and_continue() {
 }
 
 #[test]
+fn log_that_is_held_for_a_dead_bucket_is_released_without_refusing_a_put() {
+    let options = Options { max_unarchived_bytes: 1 << 30, catch_up_bytes: RESERVE_BYTES, ..options() };
+    let mut cluster = Cluster::of(1, options);
+    cluster.members[&1].disks.log.set_capacity_bytes(Some(10 * (16 << 10)));
+    cluster.await_leader();
+    for key in 0..400 {
+        assert_eq!(put(&mut cluster, 1, key), Ok(()), "put {key}");
+    }
+}
+
+#[test]
 fn a_checkpoint_that_runs_out_of_space_is_removed_and_retried() {
     let mut cluster = Cluster::of(1, options());
     cluster.await_leader();

@@ -19,9 +19,13 @@ impl<M: StateMachine> Replica<M> {
         }
         let is_news = self.space.reassess(needed_bytes);
         if is_news && self.space.is_short() {
+            if self.holds_log_for_archive() {
+                self.space.tolerate(self.now, &self.options);
+            }
             // There is no space now for the entries that are usually kept for followers.
             self.compact_log(self.node.log().snapshot().last_included.index.0);
         }
+        let is_news = self.space.end_tolerance(self.now) || is_news;
         let is_news = self.space.assess_quota(self.slot.size_bytes(), &self.options) || is_news;
         if let Some(is_short) = self.space.tell(self.now, is_news, &self.options) {
             let own_id = self.node.id();
@@ -29,6 +33,14 @@ impl<M: StateMachine> Replica<M> {
                 self.jobs.push_back(Job::Send { to, message: PeerMessage::DiskSpace { is_short } });
             }
         }
+    }
+
+    /// Whether the log that a checkpoint covers and the backup still lacks is larger than the reserve.
+    /// Giving it up then ends a shortage, which clients need not notice.
+    fn holds_log_for_archive(&self) -> bool {
+        let log = self.node.log();
+        let start = self.log_size.start_of(log.snapshot().last_included.index.0, self.options.reserve_bytes);
+        self.options.max_unarchived_bytes > 0 && log.start().index.max(self.archived.index).0 < start
     }
 
     /// How much space the next checkpoint needs at most, including writes before it other than clients' puts.
