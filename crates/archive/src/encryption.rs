@@ -5,15 +5,16 @@
 //! ```
 //!
 //! Each object has its own AES-256-GCM key, which HKDF-SHA256 derives from the operator's key and the random salt, so the nonce can be
-//! constant. The associated data are the header and the object's name. Without encryption, the tag is a SHA-256 of these and the content.
+//! constant. The associated data are the header and the object's name. Without encryption, the tag is a CRC-32C of these and the content.
+
+#[cfg_attr(not(feature = "encryption"), path = "encryption/no_key.rs")]
+mod key;
 
 use std::fmt;
 
-use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
-use aws_lc_rs::digest::{Context, Digest, SHA256, SHA256_OUTPUT_LEN, digest};
-use aws_lc_rs::hkdf::{HKDF_SHA256, Salt};
 use bytes::Bytes;
 
+use self::key::Key;
 use crate::error::ObjectError;
 use crate::point::SettingError;
 
@@ -21,6 +22,7 @@ const MAGIC: &[u8; 8] = b"TENUREAR";
 const VERSION: u8 = 1;
 pub(crate) const SALT_BYTES: usize = 32;
 const HEADER_BYTES: usize = MAGIC.len() + 1 + 8 + SALT_BYTES;
+const MAX_TAG_BYTES: usize = 16;
 /// 128 bits, in hexadecimal digits.
 const MIN_KEY_BYTES: usize = 32;
 
@@ -28,27 +30,31 @@ const MIN_KEY_BYTES: usize = 32;
 #[derive(Clone)]
 pub struct Encryption(Vec<Key>);
 
-#[derive(Clone)]
-struct Key {
-    id: u64,
-    secret: Vec<u8>,
-}
-
 impl Encryption {
-    /// Parses a key file with one key per line, as `openssl rand -hex 32` prints them. The first one encrypts, and all of them
-    /// decrypt. So to rotate, put a new key at the top, and keep the old one for as long as objects are retained.
+    /// Parses a key file with one key per line, as `openssl rand -hex 32` or `-base64 32` prints
+    /// them. Lines that begin with `#` are comments. The first key encrypts, and all decrypt. So to
+    /// rotate, put a new key at the top, and keep the old one for as long as objects are retained.
     ///
     /// # Errors
     ///
-    /// If there is no key, or one has fewer than 32 characters.
+    /// If there is no key, or another line is not at least 32 hexadecimal or base64 digits; or if
+    /// the crate was built without its feature `encryption`.
     pub fn from_key_file(content: &[u8]) -> Result<Encryption, SettingError> {
-        let lines =
-            content.split(|&byte| byte == b'\n').map(<[u8]>::trim_ascii).filter(|line| !line.is_empty());
-        let keys: Vec<Key> = lines.map(Key::new).collect();
-        if keys.is_empty() || keys.iter().any(|key| key.secret.len() < MIN_KEY_BYTES) {
-            return Err(SettingError::new(
-                "each line must be a random key of at least 32 characters, as `openssl rand -hex 32` prints one",
-            ));
+        let mut keys = Vec::new();
+        for (number, line) in (1..).zip(content.split(|&byte| byte == b'\n').map(<[u8]>::trim_ascii)) {
+            if line.is_empty() || line.starts_with(b"#") {
+                continue;
+            }
+            if !is_key(line) {
+                return Err(SettingError::new(format!(
+                    "line {number} is not a key of at least 32 hexadecimal or base64 digits, as \
+                     `openssl rand -hex 32` prints one. A comment must begin with #"
+                )));
+            }
+            keys.push(Key::new(line)?);
+        }
+        if keys.is_empty() {
+            return Err(SettingError::new("it has no key; `openssl rand -hex 32` prints one"));
         }
         Ok(Encryption(keys))
     }
@@ -60,21 +66,16 @@ impl Encryption {
 
     /// The id of the key that encrypts, which is in each object; 0 without one.
     pub(crate) fn key_id(&self) -> u64 {
-        self.0.first().map_or(0, |key| key.id)
+        self.0.first().map_or(0, Key::id)
     }
 
     pub(crate) fn seal(&self, name: &str, salt: [u8; SALT_BYTES], content: &[u8]) -> Bytes {
-        let mut object = Vec::with_capacity(HEADER_BYTES + content.len() + SHA256_OUTPUT_LEN);
+        let mut object = Vec::with_capacity(HEADER_BYTES + content.len() + MAX_TAG_BYTES);
         object.extend([&MAGIC[..], &[VERSION], &self.key_id().to_le_bytes(), &salt].concat());
         let associated = [&object, name.as_bytes()].concat();
         object.extend_from_slice(content);
         if let Some(key) = self.0.first() {
-            let tag = key.derive(&salt).seal_in_place_separate_tag(
-                nonce(),
-                Aad::from(associated),
-                &mut object[HEADER_BYTES..],
-            );
-            object.extend_from_slice(tag.expect("an object is far below the limit of AES-GCM").as_ref());
+            key.seal(&salt, &associated, &mut object, HEADER_BYTES);
         } else {
             object.extend_from_slice(checksum(&associated, content).as_ref());
         }
@@ -92,46 +93,30 @@ impl Encryption {
             return Err(if version > VERSION { ObjectError::NewerFormat } else { ObjectError::Damaged });
         }
         if id == 0 {
-            let (content, tag) =
-                object[HEADER_BYTES..].split_last_chunk::<SHA256_OUTPUT_LEN>().ok_or(ObjectError::Damaged)?;
-            return match checksum(&associated, content).as_ref() == tag {
+            let (content, tag) = object[HEADER_BYTES..].split_last_chunk().ok_or(ObjectError::Damaged)?;
+            return match checksum(&associated, content) == *tag {
                 false => Err(ObjectError::Damaged),
                 true if self.0.is_empty() => Ok((object.slice_ref(content), id)),
                 true => Err(ObjectError::NotEncrypted),
             };
         }
-        let key = self.0.iter().find(|key| key.id == id).ok_or(ObjectError::WrongKey(id))?;
+        let key = self.0.iter().find(|key| key.id() == id).ok_or(ObjectError::WrongKey(id))?;
         let mut object = Vec::from(object);
-        let content =
-            key.derive(salt).open_in_place(nonce(), Aad::from(associated), &mut object[HEADER_BYTES..]);
-        let len = content.map_err(|_| ObjectError::Damaged)?.len();
+        let len = key.open(salt, &associated, &mut object[HEADER_BYTES..]).ok_or(ObjectError::Damaged)?;
         Ok((Bytes::from(object).slice(HEADER_BYTES..HEADER_BYTES + len), id))
     }
 }
 
-impl Key {
-    fn new(secret: &[u8]) -> Key {
-        let hash = digest(&SHA256, &[b"tenure archive key id", secret].concat());
-        let id = u64::from_le_bytes(*hash.as_ref().first_chunk().expect("a hash is longer"));
-        Key { id: id.max(1), secret: secret.to_vec() }
-    }
-
-    fn derive(&self, salt: &[u8]) -> LessSafeKey {
-        let extracted = Salt::new(HKDF_SHA256, salt).extract(&self.secret);
-        let key = extracted.expand(&[b"tenure archive object"], &AES_256_GCM).expect("a key is short");
-        LessSafeKey::new(UnboundKey::from(key))
-    }
+fn is_key(line: &[u8]) -> bool {
+    let digits = line.strip_suffix(b"==").or(line.strip_suffix(b"=")).unwrap_or(line);
+    let is_hex = line.iter().all(u8::is_ascii_hexdigit);
+    let is_base64 = line.len().is_multiple_of(4)
+        && digits.iter().all(|it| it.is_ascii_alphanumeric() || b"+/".contains(it));
+    line.len() >= MIN_KEY_BYTES && (is_hex || is_base64)
 }
 
-fn nonce() -> Nonce {
-    Nonce::assume_unique_for_key([0; _])
-}
-
-fn checksum(associated: &[u8], content: &[u8]) -> Digest {
-    let mut hash = Context::new(&SHA256);
-    hash.update(associated);
-    hash.update(content);
-    hash.finish()
+fn checksum(associated: &[u8], content: &[u8]) -> [u8; 4] {
+    crc32c::crc32c_append(crc32c::crc32c(associated), content).to_le_bytes()
 }
 
 impl fmt::Debug for Encryption {
@@ -141,6 +126,7 @@ impl fmt::Debug for Encryption {
 }
 
 #[cfg(test)]
+#[cfg(feature = "encryption")]
 mod tests {
     use super::*;
 
@@ -165,6 +151,19 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn a_comment_is_never_a_key() {
+        let parse = |first_line: &str| {
+            Encryption::from_key_file(format!("{first_line}\n{}", "a".repeat(32)).as_bytes())
+        };
+        let commented = parse("# rotated in December by the platform team").expect("a comment and a key");
+        assert_eq!(commented.key_id(), keys("a").key_id());
+        for text in ["rotated in December by the platform team", &"-".repeat(40), &"=".repeat(40)] {
+            assert!(parse(text).expect_err(text).to_string().starts_with("line 1 "));
+        }
+        assert!(parse(&format!("{}/w==", "Qk+9".repeat(10))).is_ok());
     }
 
     #[test]
