@@ -12,7 +12,7 @@ use futures_util::TryStreamExt;
 use http::header::{HOST, HeaderValue};
 use http_body_util::{BodyExt, Limited};
 use hyper_util::rt::TokioIo;
-use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody,
     HttpService,
@@ -46,10 +46,14 @@ impl S3 {
                 "the URL must be s3://BUCKET/PREFIX. The endpoint and the credentials are in the variables AWS_…",
             ));
         }
+        for (name, value) in std::env::vars_os() {
+            check_variable(&name.to_string_lossy(), &value.to_string_lossy())?;
+        }
         let mut settings = TlsSettings::default();
         settings.trusted_ca_file =
             std::env::var_os("AWS_CA_BUNDLE").filter(|it| !it.is_empty()).map(Into::into);
-        let tls = Tls::for_urls(&settings, &TlsProtocol::default(), &[]).map_err(|error| invalid(&error))?;
+        let tls = Tls::for_urls(&settings, &TlsProtocol::default(), &[])
+            .map_err(|error| SettingError::new(format!("AWS_CA_BUNDLE: {error}")))?;
         let store = AmazonS3Builder::from_env()
             .with_bucket_name(bucket)
             .with_http_connector(Http(tls))
@@ -66,6 +70,39 @@ impl S3 {
     fn path(&self, name: &str) -> Path {
         self.prefix.parts().chain(Path::from(name).parts()).collect()
     }
+}
+
+/// Refuses a malformed variable by its name. The error omits the value, which may be a secret.
+fn check_variable(name: &str, value: &str) -> Result<(), SettingError> {
+    use AmazonS3ConfigKey as Key;
+    if !name.starts_with("AWS_") {
+        return Ok(());
+    }
+    let is_name_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    let (is_valid, expected) = match name.to_ascii_lowercase().parse() {
+        Ok(
+            Key::Endpoint
+            | Key::S3Endpoint
+            | Key::StsEndpoint
+            | Key::MetadataEndpoint
+            | Key::ContainerCredentialsFullUri,
+        ) => (is_http_url(value), "a URL such as https://HOST or http://HOST:PORT"),
+        Ok(Key::Region | Key::DefaultRegion) => {
+            (value.bytes().all(is_name_byte), "a name such as eu-central-1")
+        }
+        Ok(Key::AccessKeyId | Key::Token | Key::ContainerCredentialsRelativeUri) => {
+            (value.bytes().all(|byte| byte.is_ascii_graphic()), "one word of printable ASCII")
+        }
+        Ok(Key::SecretAccessKey) => (!value.contains(char::is_control), "one line of printable text"),
+        _ => return Ok(()),
+    };
+    if is_valid { Ok(()) } else { Err(SettingError::new(format!("{name} must be {expected}"))) }
+}
+
+/// Whether both URL parsers of the S3 client accept the text.
+fn is_http_url(text: &str) -> bool {
+    let is_http = |uri: http::Uri| matches!(uri.scheme_str(), Some("http" | "https"));
+    text.parse().is_ok_and(is_http) && url::Url::parse(text).is_ok()
 }
 
 impl Bucket for S3 {
@@ -154,5 +191,24 @@ impl HttpService for Http {
             response = exchange => response,
             Err(error) = connection => Err(interrupted(error)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_malformed_variable_is_refused_by_its_name() {
+        for (name, valid, malformed) in [
+            ("AWS_ENDPOINT_URL", "http://[::1]:9000/store", "ftp://store.example"),
+            ("AWS_REGION", "eu-central-1", "eu+central"),
+            ("AWS_ACCESS_KEY_ID", "tenant:backup", "two words"),
+        ] {
+            assert_eq!(check_variable(name, valid), Ok(()));
+            let error = check_variable(name, malformed).expect_err(malformed).to_string();
+            assert!(error.starts_with(name) && !error.contains(malformed), "{error}");
+        }
+        assert_eq!(check_variable("REGION", "not ours"), Ok(()));
     }
 }
