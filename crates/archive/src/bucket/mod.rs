@@ -1,6 +1,8 @@
 //! Where objects are stored.
 
 mod directory;
+#[cfg(test)]
+pub(crate) mod memory;
 #[cfg(feature = "s3")]
 mod s3;
 

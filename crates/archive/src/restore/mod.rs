@@ -359,3 +359,6 @@ impl<M: StateMachine, D: Disk> Replayer<'_, M, D> {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests;

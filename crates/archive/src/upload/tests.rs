@@ -1,17 +1,16 @@
 //! An embedded state machine in a simulated cluster. The faults of buckets are the subject of `tenure-server-sim`.
 
-use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tenure_runtime::testing::Cluster;
 use tenure_runtime::{Context, Member, StateMachine};
 use tokio::time::sleep;
 
-use crate::{Archive, Bucket, Encryption, Pending, Settings, Target};
+use crate::bucket::memory::Memory;
+use crate::{Archive, Encryption, Settings, Target, Timestamp};
 
 /// Enough for an election, and for several uploads.
 const SETTLED: Duration = Duration::from_secs(30);
@@ -28,50 +27,6 @@ impl StateMachine for Counter {
     }
 
     tenure_runtime::serde_snapshots!();
-}
-
-#[derive(Default, Debug)]
-struct Memory {
-    objects: Mutex<BTreeMap<String, Bytes>>,
-    is_down: AtomicBool,
-}
-
-impl Memory {
-    fn respond<T: Send + 'static>(
-        &self,
-        request: impl FnOnce(&mut BTreeMap<String, Bytes>) -> Option<T>,
-    ) -> Pending<'static, T> {
-        let result = if self.is_down.load(Ordering::Relaxed) {
-            Err(std::io::ErrorKind::ConnectionRefused)
-        } else {
-            request(&mut self.objects.lock().unwrap()).ok_or(std::io::ErrorKind::NotFound)
-        };
-        Box::pin(std::future::ready(result.map_err(Into::into)))
-    }
-}
-
-impl Bucket for Memory {
-    fn put<'a>(&'a self, name: &'a str, object: Bytes) -> Pending<'a, ()> {
-        self.respond(|all| {
-            all.insert(name.to_owned(), object);
-            Some(())
-        })
-    }
-
-    fn get<'a>(&'a self, name: &'a str) -> Pending<'a, Bytes> {
-        self.respond(|all| all.get(name).cloned())
-    }
-
-    fn list<'a>(&'a self, directory: Option<&'a str>) -> Pending<'a, Vec<(String, u64)>> {
-        self.respond(|all| {
-            let listed = all.iter().filter(|(name, _)| name.starts_with(directory.unwrap_or_default()));
-            Some(listed.map(|(name, object)| (name.clone(), object.len() as u64)).collect())
-        })
-    }
-
-    fn delete<'a>(&'a self, name: &'a str) -> Pending<'a, ()> {
-        self.respond(|all| all.remove(name).map(drop))
-    }
 }
 
 async fn start(cluster: &Cluster, number: u8, archive: &Archive) -> Member<Counter> {
@@ -126,4 +81,65 @@ async fn a_leader_that_has_installed_a_snapshot_leaves_no_gap() {
     let members = restored.start_all(Counter::default).await.unwrap();
     sleep(SETTLED).await;
     assert_eq!(members[1].read(|counter| counter.0).await.unwrap(), 100);
+}
+
+/// One member that has counted to fifty, with its backup.
+async fn single_member() -> (Member<Counter>, Arc<Memory>, Archive) {
+    let bucket = Arc::new(Memory::default());
+    let archive = Archive::new(bucket.clone(), Encryption::none());
+    let member = start(&Cluster::new(1, 1), 0, &archive).await;
+    sleep(SETTLED).await;
+    count_to_fifty(&member).await;
+    (member, bucket, archive)
+}
+
+async fn restored_count(archive: &Archive) -> u64 {
+    let cluster = Cluster::new(2, 1);
+    archive.restore(&cluster.options(0), Counter::default(), None, Target::Latest).await.unwrap();
+    let members = cluster.start_all(Counter::default).await.unwrap();
+    members[0].read(|counter| counter.0).await.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_panic_of_the_bucket_raises_an_alert_and_stops_neither_member_nor_backup() {
+    let (member, bucket, archive) = single_member().await;
+    bucket.panics.store(true, Ordering::Relaxed);
+    count_to_fifty(&member).await;
+    assert_eq!(member.metrics().archive.has_task_failed.get(), 1);
+    assert!(!archive.flush(&member, Settings::default(), SETTLED).await);
+    bucket.panics.store(false, Ordering::Relaxed);
+    sleep(4 * SETTLED).await;
+    assert_eq!(member.metrics().archive.has_task_failed.get(), 0);
+    assert_eq!(restored_count(&archive).await, 100);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_replay_brings_a_new_base_and_a_restore_falls_back_from_a_damaged_one() {
+    let (member, bucket, archive) = single_member().await;
+    let now = Timestamp::from_unix(member.host().unix_time());
+    archive.record_replay(&archive.catalog().await.unwrap().branches()[0], now, false).await.unwrap();
+    sleep(Duration::from_mins(30)).await;
+    assert_eq!(member.metrics().archive.has_replay_failed.get(), 1);
+    assert_eq!(archive.catalog().await.unwrap().branches()[0].ranges[0].bases().count(), 2);
+
+    bucket.objects().iter_mut().rfind(|(name, _)| name.contains("/part-")).unwrap().1.truncate(60);
+    assert_eq!(restored_count(&archive).await, 50);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_object_that_is_deleted_before_the_newest_base_counts_as_a_gap() {
+    let (member, bucket, _) = single_member().await;
+    sleep(Duration::from_mins(11)).await;
+    assert_eq!(member.metrics().archive.gaps.get(), 0);
+    let oldest = bucket.objects().keys().find(|name| name.contains("/log-")).unwrap().clone();
+    bucket.objects().remove(&oldest);
+    sleep(Duration::from_mins(11)).await;
+    assert_eq!(member.metrics().archive.gaps.get(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn objects_that_a_restore_would_not_read_are_refused_by_the_settings_name() {
+    let (member, _, archive) = single_member().await;
+    let settings = Settings { object_bytes: 200 << 20, ..Settings::default() };
+    assert!(archive.upload(member, settings).await.unwrap_err().to_string().contains("object_bytes"));
 }

@@ -1,0 +1,167 @@
+//! Ranges, targets and retention, as far as they follow from the names of objects.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::bucket::memory::Memory;
+use crate::listing::Listing;
+use crate::names::{BaseName, Directory, Lifetime, LogName, Name, Object};
+use crate::{Archive, ArchiveError, Encryption, Point, Target, Timeline, Timestamp};
+
+fn lifetime(uptime_s: u64, retention_s: u32) -> Lifetime {
+    Lifetime { uptime_ms: 1000 * uptime_s, retention_s }
+}
+
+/// The time, the uptime and the log hash of each state are its index.
+fn base(index: u64) -> BaseName {
+    let time = Timestamp(index);
+    BaseName { index, time, log_hash: index, lifetime: lifetime(index, 0), parts: 1, ..BaseName::default() }
+}
+
+fn log(after: u64, last: u64) -> LogName {
+    let lifetime = lifetime(last, 0);
+    at(last, LogName { after, last, hash_before: after, log_hash: last, lifetime, ..LogName::default() })
+}
+
+fn at(time: u64, log: LogName) -> LogName {
+    LogName { time: Timestamp(time), earliest: Timestamp(time), latest: Timestamp(time), ..log }
+}
+
+fn timeline(id: u64, bases: &[BaseName], log: &[LogName]) -> Listing {
+    let bases = bases.iter().flat_map(|base| [Object::Base(*base), base.part(0)]);
+    let objects: BTreeMap<_, _> =
+        bases.chain(log.iter().copied().map(Object::Log)).map(|it| (it, 1)).collect();
+    Listing { directory: Directory { timeline: Timeline(id), cluster_id: 1, history_id: id }, objects }
+}
+
+fn archive(timelines: &[&Listing]) -> Archive {
+    let bucket = Memory::default();
+    for Listing { directory, objects } in timelines {
+        bucket
+            .objects()
+            .extend(objects.keys().map(|&object| (Name(*directory, object).to_string(), Bytes::new())));
+    }
+    bucket.objects().insert("0/README".to_owned(), Bytes::new());
+    Archive::new(Arc::new(bucket), Encryption::none())
+}
+
+async fn spans(listing: &Listing) -> Vec<(u64, u64)> {
+    let catalog = archive(&[listing]).catalog().await.unwrap();
+    catalog.ranges().map(|range| (range.first.point.index, range.last.point.index)).collect()
+}
+
+async fn find(archive: &Archive, timeline: Option<u64>, target: Target) -> Result<u64, ArchiveError> {
+    Ok(archive.plan(&archive.catalog().await?, timeline.map(Timeline), target).await?.last.index)
+}
+
+fn time(time: u64) -> Target {
+    Target::Time(Timestamp(time))
+}
+
+#[tokio::test]
+async fn range_is_a_base_snapshot_and_the_contiguous_log_after_it() {
+    let log = [log(5, 20), log(22, 25), log(20, 30), log(30, 30), log(40, 50), log(60, 70)];
+    let mut listing = timeline(0, &[10, 30, 35, 60, 80].map(base), &log);
+    assert_eq!(spans(&listing).await, [(10, 30), (35, 35), (60, 70), (80, 80)]);
+    listing.objects.remove(&base(10).part(0));
+    assert_eq!(spans(&listing).await[0], (30, 30), "a base needs its parts");
+}
+
+#[tokio::test]
+async fn gaps_before_between_and_after_the_ranges_are_reported() {
+    let orphan = LogName { has_base: true, lifetime: lifetime(5, 1000), ..log(0, 5) };
+    let log = [orphan, log(5, 20), log(40, 50), log(60, 70)];
+    let archive = archive(&[&timeline(0, &[10, 40].map(base), &log)]);
+    let gaps = archive.catalog().await.unwrap().branches()[0].gaps();
+    assert_eq!(
+        gaps.iter().map(|gap| (gap.from.0, gap.to.0)).collect::<Vec<_>>(),
+        [(5, 10), (20, 40), (50, 70)]
+    );
+    for (target, nearest) in [(time(30), [Some(20), Some(40)]), (Target::Latest, [Some(50), None])] {
+        let Err(ArchiveError::NotCovered { before, after }) = find(&archive, None, target).await else {
+            panic!("{target:?} is in a gap")
+        };
+        assert_eq!([before, after].map(|it| it.map(|it| it.point.index)), nearest);
+    }
+}
+
+#[tokio::test]
+async fn a_timeline_must_be_named_even_if_only_one_has_the_target() {
+    let lost = timeline(0, &[base(10)], &[log(10, 20)]);
+    let archive = archive(&[&lost, &timeline(1, &[base(5)], &[log(5, 15), log(15, 90)])]);
+    for target in [Target::Latest, time(21)] {
+        assert!(
+            matches!(find(&archive, None, target).await, Err(ArchiveError::Ambiguous(all)) if all.len() == 2)
+        );
+    }
+    assert_eq!(find(&archive, Some(0), Target::Latest).await.unwrap(), 20);
+    assert_eq!(find(&archive, Some(1), time(21)).await.unwrap(), 15);
+}
+
+#[tokio::test]
+async fn a_point_names_one_branch_of_a_timeline_that_has_forked() {
+    let copy = LogName { log_hash: 99, ..log(20, 30) };
+    let archive = archive(&[&timeline(0, &[base(10)], &[log(10, 20), log(20, 30), copy, log(30, 40)])]);
+    let point = |index, hash| Target::Point(Point { timeline: Timeline(0), index, hash });
+    for target in [point(20, None), point(30, Some(30)), point(30, Some(99)), time(25)] {
+        assert!(find(&archive, None, target).await.is_ok(), "{target:?}");
+    }
+    for target in [point(30, None), Target::Latest, time(35)] {
+        assert!(
+            matches!(find(&archive, Some(0), target).await, Err(ArchiveError::Ambiguous(_))),
+            "{target:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_time_that_two_clocks_have_shown_names_both_candidates() {
+    let log = [log(10, 20), log(20, 30), at(1, log(30, 40)), log(40, 50), log(50, 60)];
+    let archive = archive(&[&timeline(0, &[base(10)], &log)]);
+    let Err(ArchiveError::AmbiguousTime { earliest, latest }) = find(&archive, None, time(25)).await else {
+        panic!("the third leader's clock was behind")
+    };
+    assert_eq!([earliest.index, latest.index], [20, 40]);
+    assert_eq!(find(&archive, None, time(55)).await.unwrap(), 50);
+    assert_eq!(find(&archive, None, time(60)).await.unwrap(), 60);
+}
+
+#[tokio::test]
+async fn a_range_does_not_end_before_the_cursor_of_its_base() {
+    let listing = timeline(0, &[BaseName { cursor: 7, ..base(10) }], &[LogName { cursor: 3, ..log(5, 12) }]);
+    assert!(find(&archive(&[&listing]), None, Target::Cursor { first: 7, last: 7 }).await.is_ok());
+}
+
+#[tokio::test]
+async fn retention_keeps_every_state_in_the_window_even_if_it_is_interrupted() {
+    let log: Vec<_> = (1..10).map(|at| log(10 * at, 10 * at + 10)).collect();
+    let all = timeline(0, &[10, 30, 50, 70].map(base), &log);
+    for (retention_s, first) in [(100, 10), (51, 10), (50, 30), (25, 50), (0, 50)] {
+        let mut left = all.clone();
+        for object in all.expired(lifetime(100, retention_s), None) {
+            left.objects.remove(&object);
+            assert!(matches!(spans(&left).await[..], [(from, 100)] if from <= first));
+        }
+        assert_eq!(spans(&left).await, [(first, 100)]);
+    }
+}
+
+#[test]
+fn no_leader_shortens_the_retention_of_earlier_uploads() {
+    let promised = LogName { lifetime: lifetime(20, 1000), ..log(10, 20) };
+    let listing = timeline(0, &[10, 30, 50, 70].map(base), &[promised, log(20, 100)]);
+    assert_eq!(listing.expired(lifetime(1019, 1), None), []);
+    assert_ne!(listing.expired(lifetime(1020, 1), None), []);
+}
+
+#[test]
+fn parts_of_failed_uploads_expire_even_without_a_complete_base() {
+    let mut listing = timeline(0, &[], &[]);
+    listing.objects.extend([5, 990, 995].map(|index| (base(index).part(0), 1)));
+    assert_eq!(
+        listing.expired(lifetime(1000, 9999), Some(base(995).id())),
+        [base(5).part(0), base(995).part(0)]
+    );
+}
