@@ -45,13 +45,34 @@ groups:
         annotations:
           summary: "the state of {{ $labels.instance }} takes more than 80 % of the quota"
           description: Compact the history (--auto-compaction-retention), delete keys, or raise --quota-backend-bytes.
+      - alert: TenureBackupNotUploaded
+        expr: tenure_backup_uploaded_age_seconds{job="tenure"} > 300
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "the last upload to the continuous backup is {{ $value | humanizeDuration }} old"
+          description: The leader cannot upload, has no --backup-url, or a clock is wrong. Its log says why.
       - alert: TenureBackupStale
         expr: tenure_backup_age_seconds{job="tenure"} > 300
         for: 5m
         labels: { severity: critical }
         annotations:
           summary: "the newest moment that the continuous backup can restore is {{ $value | humanizeDuration }} old"
-          description: The leader cannot upload, or has no --backup-url. Its log says why. Writes are not affected.
+          description: Later writes were not uploaded, cannot be read back, or lack a snapshot. The leader's log says why.
+      - alert: TenureBackupProblem
+        expr: tenure_backup_problem{job="tenure"} > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "the continuous backup has the problem '{{ $labels.kind }}' on {{ $labels.instance }}"
+          description: The log of that member says why; for 'replay', the output of `tenure backup verify` does.
+      - alert: TenureBackupNotReplayed
+        expr: tenure_backup_replayed_age_seconds{job="tenure"} > 259200
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "the continuous backup has not been replayed for {{ $value | humanizeDuration }}"
+          description: Check tenure-backup-verify.timer or the chart's CronJob, which run `tenure backup verify --record`.
       - alert: TenureBackupGap
         expr: increase(tenure_backup_gaps_total{job="tenure"}[1h]) > 0
         labels: { severity: warning }

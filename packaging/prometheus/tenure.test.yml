@@ -27,6 +27,9 @@ tests:
       - { series: 'etcd_server_leader_changes_seen_total{job="tenure", instance="n1"}', values: "0+1x30" }
       - { series: 'tenure_refuses_puts{job="tenure", instance="n1"}', values: "1x30" }
       - { series: 'tenure_backup_age_seconds{job="tenure", instance="n1"}', values: "0+60x30" }
+      - { series: 'tenure_backup_uploaded_age_seconds{job="tenure", instance="n1"}', values: "0+60x30" }
+      - { series: 'tenure_backup_replayed_age_seconds{job="tenure", instance="n1"}', values: "259200+60x30" }
+      - { series: 'tenure_backup_problem{job="tenure", instance="n1", kind="unreadable"}', values: "1x30" }
       - { series: 'tenure_backup_gaps_total{job="tenure", instance="n1"}', values: "0x10 1x20" }
       - { series: 'tenure_members_low_on_space{job="tenure", instance="n1"}', values: "2x30" }
       - { series: 'etcd_mvcc_db_total_size_in_bytes{job="tenure", instance="n1"}', values: "90x30" }
@@ -49,6 +52,9 @@ tests:
           - { labels: '{alertname="TenureMemberLowOnSpace"}', value: 1 }
           - { labels: '{alertname="TenureQuotaNearlyUsed"}', value: 1 }
           - { labels: '{alertname="TenureBackupStale"}', value: 1 }
+          - { labels: '{alertname="TenureBackupNotUploaded"}', value: 1 }
+          - { labels: '{alertname="TenureBackupNotReplayed"}', value: 1 }
+          - { labels: '{alertname="TenureBackupProblem"}', value: 1 }
           - { labels: '{alertname="TenureBackupGap"}', value: 1 }
           - { labels: '{alertname="TenureSlowDisk"}', value: 1 }
           - { labels: '{alertname="TenureCallsFail"}', value: 1 }

@@ -66,6 +66,11 @@ backup:
   envSecret: ""
   # An existing service account for the members, if the bucket's credentials come from its role.
   serviceAccount: ""
+  # A job that replays the whole backup, and reports to the members' metrics. An empty schedule disables it.
+  verify:
+    schedule: "43 2 * * *"
+    # By default those of a member.
+    resources: {}
 
 snapshots:
   enabled: false

@@ -8,6 +8,8 @@
  * @property {number} processor Seconds.
  * @property {number} memory Bytes.
  * @property {number | null} backupAge Of the newest moment that the continuous backup can restore, in seconds. None without one.
+ * @property {number | null} uploadAge The age of the newest moment that was uploaded, in seconds.
+ * @property {string[]} backupProblems The kinds of problem that the member has with the backup.
  * @property {Record<string, number>} tree The gauges of the znodes, without their prefix.
  *
  * @typedef {object} Load What was seen between two samples.
@@ -17,12 +19,12 @@
  * @property {number} memory
  */
 
-const LINE = /^(etcd_disk_wal_fsync_duration_seconds_bucket|grpc_server_started_total|grpc_server_handled_total|etcd_debugging_mvcc_watcher_total|process_cpu_seconds_total|process_resident_memory_bytes|tenure_backup_age_seconds)(?:\{(.*)\})? (\S+)$/;
+const LINE = /^(etcd_disk_wal_fsync_duration_seconds_bucket|grpc_server_started_total|grpc_server_handled_total|etcd_debugging_mvcc_watcher_total|process_cpu_seconds_total|process_resident_memory_bytes|tenure_backup_(?:age_seconds|uploaded_age_seconds|problem))(?:\{(.*)\})? (\S+)$/;
 
 /** @param {string} text @param {number} at @returns {Sample} */
 export function parse(text, at) {
   /** @type {Sample} */
-  const sample = { at, fsyncs: new Map(), watches: 0, processor: 0, memory: 0, backupAge: null, tree: {} };
+  const sample = { at, fsyncs: new Map(), watches: 0, processor: 0, memory: 0, backupAge: null, uploadAge: null, backupProblems: [], tree: {} };
   /** @type {number | null} */
   let watchers = null;
   for (const line of text.split('\n')) {
@@ -35,6 +37,8 @@ export function parse(text, at) {
     if (name === 'process_cpu_seconds_total') sample.processor = value;
     else if (name === 'process_resident_memory_bytes') sample.memory = value;
     else if (name === 'tenure_backup_age_seconds') sample.backupAge = value;
+    else if (name === 'tenure_backup_uploaded_age_seconds') sample.uploadAge = value;
+    else if (name === 'tenure_backup_problem') sample.backupProblems.push(...(value ? [labels.split('"')[1]] : []));
     else if (name === 'etcd_debugging_mvcc_watcher_total') watchers = value;
     else if (name.startsWith('etcd_disk')) sample.fsyncs.set(Number(/le="([^"]+)"/.exec(labels)?.[1].replace('+Inf', 'Infinity')), value);
     // Streams that have begun and not ended.

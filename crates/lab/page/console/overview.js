@@ -74,9 +74,17 @@ export function sentence(cluster) {
 /** An idle cluster uploads once a minute. */
 const STALE_BACKUP_SECONDS = 300;
 
-/** The age of the continuous backup in seconds; none without one. @param {Cluster} cluster */
-function backupAge(cluster) {
-  const ages = cluster.members.flatMap((member) => (member.isUp ? (cluster.samples.get(member.places[0])?.backupAge ?? []) : []));
+/** The warning for each kind of `tenure_backup_problem`. @type {Record<string, string>} */
+const BACKUP_PROBLEMS = {
+  unreadable: 'cannot read the continuous backup. All members need the same URL and keys.',
+  task: 'has had a failure of its backup task. Its log says why.',
+  snapshot: 'cannot upload a snapshot to the continuous backup. Its log says why.',
+  replay: 'reports that the last “tenure backup verify” has failed.',
+};
+
+/** An age of the continuous backup in seconds; none without one. @param {Cluster} cluster @param {'backupAge' | 'uploadAge'} kind */
+function backupAge(cluster, kind = 'backupAge') {
+  const ages = cluster.members.flatMap((member) => (member.isUp ? (cluster.samples.get(member.places[0])?.[kind] ?? []) : []));
   return ages.length ? Math.min(...ages) : null;
 }
 
@@ -88,6 +96,11 @@ function warnings(cluster) {
   const errors = new Set(cluster.members.filter((member) => member.isUp).flatMap((member) => member.errors).filter((error) => !/no leader/.test(error)));
   const age = backupAge(cluster) ?? 0;
   if (age > STALE_BACKUP_SECONDS) errors.add(`The continuous backup ended ${ago(age)}: later writes cannot be restored. The leader's log says why.`);
+  for (const member of cluster.members.filter((member) => member.isUp)) {
+    for (const kind of cluster.samples.get(member.places[0])?.backupProblems ?? []) {
+      errors.add(`${member.name} ${BACKUP_PROBLEMS[kind] ?? `has the backup problem “${kind}”.`}`);
+    }
+  }
   return [...errors].map((error) => {
     if (/NOSPACE/.test(error)) {
       const fullest = [...cluster.members].sort((a, b) => b.bytes - a.bytes)[0];
@@ -127,7 +140,7 @@ export class Overview {
     const up = cluster.members.filter((member) => member.isUp).length;
     set(this.title, { text: sentence(cluster) });
     const age = backupAge(cluster);
-    const backup = age === null ? '' : `backed up ${ago(age)}`;
+    const backup = age === null ? '' : `backup uploaded ${ago(backupAge(cluster, 'uploadAge') ?? age)}, verified ${ago(age)}`;
     set(this.about, { text: [answering(up, cluster.members.length), `revision ${count(cluster.revision)}`, backup, cluster.version].filter(Boolean).join(' · ') });
     set(this.warning, { text: warnings(cluster).join(' ') });
     set(this.pace, { text: `${count(cluster.rate)} writes a second` });
