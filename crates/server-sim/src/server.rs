@@ -22,8 +22,7 @@ use crate::plan::{Disaster, Feature, Plan, Step};
 use crate::report::Report;
 
 pub(crate) const DATA_DIR: &str = "/nonexistent/simulated";
-const SPLIT_SYMPTOMS: [&str; 2] =
-    ["differs from the one that a quorum agrees on", "state hash does not match the footer"];
+const SPLIT_SYMPTOM: &str = "differs from the one that a quorum agrees on";
 pub(crate) const CLIENT_PORT: u16 = 2379;
 pub(crate) const PEER_PORT: u16 = 2380;
 pub(crate) const METRICS_PORT: u16 = 2381;
@@ -244,10 +243,8 @@ impl Server {
                     self.is_refused_for_good.set(true);
                 }
             }
-            // After a split, the states may be compared before the logs are, or the leader's incremental snapshot may not fit.
-            _ if is_split
-                && !self.is_healthy.get()
-                && SPLIT_SYMPTOMS.iter().any(|text| what().contains(text)) => {}
+            // After a split, the states may be compared before the logs are.
+            _ if is_split && !self.is_healthy.get() && what().contains(SPLIT_SYMPTOM) => {}
             // It could not reach the cluster, or only members that have another one at its address. They may be behind.
             Start(StartError::Join(why)) => {
                 self.was_rejected

@@ -123,6 +123,11 @@ pub enum CheckpointDone {
         /// Why it can no longer be read, if that is so: the next checkpoint will be written completely.
         unreadable: Option<String>,
     },
+    /// The checkpoint was not installed, because its log lacks entries that this member has applied.
+    OtherLog {
+        /// The checkpoint.
+        last_included: EntryId,
+    },
     /// A chunk is stored.
     Stored {
         /// The checkpoint.

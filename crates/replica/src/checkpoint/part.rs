@@ -32,7 +32,7 @@ pub(crate) struct Header {
     pub(crate) since: Option<u128>,
     /// [`OwnStorage::applied_index`](crate::capability::OwnStorage::applied_index) when it was saved.
     stored_index: Index,
-    cluster: ClusterState,
+    pub(crate) cluster: ClusterState,
     has_sessions: bool,
 }
 

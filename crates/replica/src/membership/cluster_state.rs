@@ -1,8 +1,9 @@
 //! The replicated state that belongs to the cluster, whatever its state machine, and the commands that change it.
 //!
 //! ```text
-//! state    = level:1 flags:1 [number:8 term:8 index:8] history:8 [log:8] removed diverged [schema]     ids = count:2 id:8…     little endian
-//! flags    = 1 no quorum agrees; 2 unsettled, with the origin as the number; 4 unconfirmed, with the hash of the data; 8 schema; 16 log
+//! state    = level:1 flags:1 [number:8 term:8 index:8] history:8 [log:8] [lineage] removed diverged [schema]     ids = count:2 id:8…     little endian
+//! flags    = 1 no quorum agrees; 2 unsettled, with the origin as the number; 4 unconfirmed, with the hash of the data; 8 schema; 16 log;
+//!            32 lineage
 //! command  = 1 level:1 history:8 [schema] | 2 id:8 | 3       raise the level; a member has diverged; no quorum agrees
 //!          | 4 confirmed:1 hash:8 data:8 | 5 | 6    settle; confirm; an unknown entry of the predecessor
 //! ```
@@ -12,6 +13,7 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut};
 use tenure_raft::{Entry, EntryId, Index, NodeId, Term};
 
+use super::lineage::Lineage;
 use crate::identity::HistoryId;
 use crate::machine::StateMachine;
 use crate::machine::schema::{Schema, Shape};
@@ -31,6 +33,7 @@ pub(crate) struct ClusterState {
     pub(crate) history_id: Option<HistoryId>,
     /// A hash of the entries that were applied since the history got its id.
     pub(crate) log_hash: Option<u64>,
+    lineage: Lineage,
     /// The members' states differ, and none is known to be right.
     pub(crate) disagrees: bool,
     pub(crate) inheritance: Inheritance,
@@ -58,6 +61,7 @@ const UNSETTLED: u8 = 2;
 const UNCONFIRMED: u8 = 4;
 const HAS_SCHEMA: u8 = 8;
 const HAS_LOG_HASH: u8 = 16;
+const HAS_LINEAGE: u8 = 32;
 
 /// A command that a leader proposes by itself.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -95,10 +99,19 @@ impl ClusterState {
 
     pub(crate) fn begin_history(&mut self, id: HistoryId) {
         (self.history_id, self.log_hash) = (Some(id), Some(id.0.get()));
+        self.lineage = Lineage::default();
     }
 
     pub(crate) fn hash_entry(&mut self, entry: &Entry) {
-        self.log_hash = self.log_hash.map(|hash| next_log_hash(hash, entry));
+        let Some(before) = self.log_hash else { return };
+        let hash = next_log_hash(before, entry);
+        self.log_hash = Some(hash);
+        self.lineage.on_applied(entry.id, before, hash);
+    }
+
+    /// Whether this state, at the index `applied`, has entries that the log of `other` has not.
+    pub(crate) fn has_forked_from(&self, applied: Index, other: &ClusterState) -> bool {
+        self.history_id == other.history_id && self.lineage.contradicts(applied, &other.lineage)
     }
 
     pub(crate) fn removed(&self) -> &[NodeId] {
@@ -140,10 +153,14 @@ impl ClusterState {
         };
         let flags = if self.schema.is_empty() { flags } else { flags | HAS_SCHEMA };
         let flags = if self.log_hash.is_none() { flags } else { flags | HAS_LOG_HASH };
+        let flags = if self.lineage.is_empty() { flags } else { flags | HAS_LINEAGE };
         out.extend([self.level, flags | u8::from(self.disagrees)]);
         out.extend(numbers.into_iter().flatten().flat_map(u64::to_le_bytes));
         out.put_u64_le(HistoryId::bits(self.history_id));
         out.extend(self.log_hash.into_iter().flat_map(u64::to_le_bytes));
+        if !self.lineage.is_empty() {
+            self.lineage.encode(out);
+        }
         for ids in [&self.removed[..], &self.diverged] {
             out.put_u16_le(ids.len() as u16);
             for id in ids {
@@ -161,7 +178,7 @@ impl ClusterState {
             let (number, term) = (input.try_get_u64_le().ok()?, Term(input.try_get_u64_le().ok()?));
             Some((number, EntryId::new(Index(input.try_get_u64_le().ok()?), term)))
         };
-        let inheritance = match flags & !(DISAGREES | HAS_SCHEMA | HAS_LOG_HASH) {
+        let inheritance = match flags & !(DISAGREES | HAS_SCHEMA | HAS_LOG_HASH | HAS_LINEAGE) {
             0 => Inheritance::Settled,
             UNSETTLED => numbers()
                 .and_then(|(id, last)| Some(Inheritance::Unsettled { origin: NodeId::new(id)?, last }))?,
@@ -171,6 +188,7 @@ impl ClusterState {
         let disagrees = flags & DISAGREES != 0;
         let history_id = HistoryId::new(input.try_get_u64_le().ok()?);
         let log_hash = if flags & HAS_LOG_HASH == 0 { None } else { Some(input.try_get_u64_le().ok()?) };
+        let lineage = if flags & HAS_LINEAGE == 0 { Lineage::default() } else { Lineage::decode(input)? };
         let mut ids = || -> Option<Vec<NodeId>> {
             let count = input.try_get_u16_le().ok().filter(|&count| usize::from(count) <= MAX_IDS)?;
             (0..count).map(|_| NodeId::new(input.try_get_u64_le().ok()?)).collect()
@@ -179,6 +197,7 @@ impl ClusterState {
             level,
             history_id,
             log_hash,
+            lineage,
             disagrees,
             inheritance,
             removed: Arc::new(ids()?),

@@ -10,6 +10,7 @@ use super::{Install, Replica};
 use crate::Options;
 use crate::checkpoint::job::{CheckpointDone, CheckpointJob, CheckpointOutcome};
 use crate::checkpoint::schedule::Due;
+use crate::identity::IdentityFault;
 use crate::job::Job;
 use crate::log::job::LogJob;
 use crate::log::size::LogSize;
@@ -103,6 +104,14 @@ impl<M: StateMachine> Replica<M> {
             CheckpointDone::Damaged { last_included } | CheckpointDone::CannotFollow { last_included } => {
                 self.install = None;
                 self.node.on_snapshot_damaged(self.now, last_included);
+            }
+            CheckpointDone::OtherLog { last_included } => {
+                self.install = None;
+                self.node.on_snapshot_damaged(self.now, last_included);
+                // Without a leader, the next one will send a snapshot again.
+                if let Some(leader) = self.node.leader_id() {
+                    self.stop_for_good(IdentityFault::OtherLog(leader));
+                }
             }
             CheckpointDone::NotKept { last_included, .. } => {
                 self.install = None;

@@ -258,6 +258,7 @@ fn handled_bytes(done: &CheckpointDone, installed: Option<&Kv>) -> u64 {
         | CheckpointDone::Damaged { .. }
         | CheckpointDone::Unavailable { .. }
         | CheckpointDone::CannotFollow { .. }
+        | CheckpointDone::OtherLog { .. }
         | CheckpointDone::Scrubbed { .. }
         | CheckpointDone::RepairServed { .. }
         | CheckpointDone::Reserved { .. } => 0,
