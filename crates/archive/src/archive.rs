@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::timeout;
 
-use crate::bucket::{self, Bucket, Pending};
+use crate::bucket::{self, Bucket};
 use crate::encryption::Encryption;
 use crate::error::ObjectError;
 use crate::format::{Log, Manifest};
@@ -18,8 +18,8 @@ use crate::point::SettingError;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const MIN_BYTES_PER_SECOND: u64 = 128 << 10;
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_mins(5);
-/// A week of a busy cluster is 120 pages.
-const LIST_TIMEOUT: Duration = Duration::from_mins(5);
+/// A week of a busy cluster is 120 pages, but a bucket that refuses deletes keeps growing.
+const LIST_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// The continuous backup of one cluster. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -90,7 +90,10 @@ impl Archive {
     }
 }
 
-async fn within<T>(limit: Duration, request: Pending<'_, T>) -> io::Result<T> {
-    let late = || io::Error::new(io::ErrorKind::TimedOut, format!("no response within {limit:?}"));
-    timeout(limit, request).await.unwrap_or_else(|_| Err(late()))
+pub(crate) async fn within<T, E: From<io::Error>>(
+    limit: Duration,
+    request: impl Future<Output = Result<T, E>>,
+) -> Result<T, E> {
+    let late = || io::Error::new(io::ErrorKind::TimedOut, format!("no response within {limit:.0?}"));
+    timeout(limit, request).await.unwrap_or_else(|_| Err(late().into()))
 }

@@ -35,9 +35,12 @@ impl ClockSample {
         Timestamp(self.time.0.saturating_add(cluster_time.0).saturating_sub(self.cluster_time.0))
     }
 
-    /// Whether both samples come from one leader, whose wall clock was not set between them.
+    /// Whether the wall clock has kept pace with the cluster's, apart from the pause of an election.
     pub(crate) fn agrees_with(&self, later: &ClockSample) -> bool {
-        self.term == later.term && self.time_of(later.cluster_time).0.abs_diff(later.time.0) <= MAX_JITTER_US
+        let expected_us = self.time_of(later.cluster_time).0;
+        let max_pause_us = if self.term == later.term { MAX_JITTER_US } else { MAX_ELECTION_US };
+        (expected_us.saturating_sub(MAX_JITTER_US)..=expected_us.saturating_add(max_pause_us))
+            .contains(&later.time.0)
     }
 
     /// The sample that the same clocks would give at `time`, if that is later.

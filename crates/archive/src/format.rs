@@ -4,7 +4,7 @@
 //! log      = has_state_hash:1 state_hash:8 clock entry…        numbers are little endian
 //! clock    = term:8 cluster_time:8 time:8
 //! entry    = term:8 cluster_time:8 earliest:8 latest:8 kind:1 length:4 payload
-//! manifest = term:8 cluster_time:8 length:4 state_machine configuration
+//! manifest = has_state_hash:1 state_hash:8 term:8 cluster_time:8 length:4 state_machine configuration
 //! ```
 
 use bytes::{Buf, BufMut, Bytes};
@@ -40,8 +40,7 @@ impl Log {
         let entry_bytes =
             self.entries.iter().map(|(entry, _)| ENTRY_BYTES + entry.size_bytes()).sum::<usize>();
         let mut out = Vec::with_capacity(64 + entry_bytes);
-        out.put_u8(self.state_hash.is_some().into());
-        out.put_u64_le(self.state_hash.unwrap_or(0));
+        put_state_hash(self.state_hash, &mut out);
         put_clock(self.clock, &mut out);
         for (entry, span) in &self.entries {
             let (kind, payload) = to_parts(&entry.payload);
@@ -77,6 +76,8 @@ impl Log {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Manifest {
     pub(crate) snapshot: Snapshot,
+    /// The hash of the state, if the state machine has one.
+    pub(crate) state_hash: Option<u64>,
     /// Its [name](tenure_runtime::StateMachine::name).
     pub(crate) state_machine: String,
 }
@@ -84,6 +85,7 @@ pub(crate) struct Manifest {
 impl Manifest {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
+        put_state_hash(self.state_hash, &mut out);
         out.put_u64_le(self.snapshot.last_included.term.0);
         out.put_u64_le(self.snapshot.time.0);
         out.put_u32_le(self.state_machine.len() as u32);
@@ -93,14 +95,25 @@ impl Manifest {
     }
 
     pub(crate) fn decode(name: &BaseName, mut input: Bytes) -> Option<Manifest> {
+        let has_state_hash = input.try_get_u8().ok()? == 1;
+        let state_hash = has_state_hash.then_some(input.try_get_u64_le().ok()?);
         let term = Some(Term(input.try_get_u64_le().ok()?)).filter(|&term| term <= Term::LIMIT)?;
         let time =
             Some(ClusterTime(input.try_get_u64_le().ok()?)).filter(|&time| time <= ClusterTime::LIMIT)?;
         let state_machine = String::from_utf8(take_bytes(&mut input)?.into()).ok()?;
         let (last_included, configuration) =
             (EntryId::new(Index(name.index), term), decode_configuration(&input).ok()?);
-        Some(Manifest { snapshot: Snapshot { last_included, time, configuration }, state_machine })
+        Some(Manifest {
+            snapshot: Snapshot { last_included, time, configuration },
+            state_hash,
+            state_machine,
+        })
     }
+}
+
+fn put_state_hash(hash: Option<u64>, out: &mut Vec<u8>) {
+    out.put_u8(hash.is_some().into());
+    out.put_u64_le(hash.unwrap_or(0));
 }
 
 fn put_clock(clock: ClockSample, out: &mut Vec<u8>) {

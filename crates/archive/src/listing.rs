@@ -6,7 +6,7 @@ use crate::names::{BaseId, BaseName, Directory, Lifetime, LogName, Name, Object,
 
 /// The time for which another leader's parts are kept although their manifest is not listed. The
 /// manifest's upload may still take effect.
-const ORPHAN_GRACE_MS: u64 = 600_000;
+const ORPHAN_GRACE_MS: u64 = 24 * 3_600_000;
 
 /// The listed objects of one timeline.
 #[derive(Clone, Debug)]
@@ -88,6 +88,15 @@ impl Listing {
             Object::Log(log) => (log.last, log.lifetime.uptime_ms) < (oldest.index, oldest.uptime_ms),
             Object::Replay(record) => Some(record) != self.last_replay(),
         };
-        self.objects.keys().copied().filter(is_expired).collect()
+        let mut expired: Vec<Object> = self.objects.keys().copied().filter(is_expired).collect();
+        // Oldest first, for a bucket that locks each object for some time. The sort is stable, so a
+        // manifest stays before its parts.
+        expired.sort_by_key(|object| match object {
+            Object::Base(base) => (base.index, base.lifetime.uptime_ms),
+            Object::Part { base, .. } => (base.index, base.uptime_ms),
+            Object::Log(log) => (log.last, log.lifetime.uptime_ms),
+            Object::Replay(_) => (u64::MAX, 0),
+        });
+        expired
     }
 }

@@ -97,7 +97,7 @@ pub struct ReplayRecord {
     pub is_ok: bool,
 }
 
-/// An object of a timeline. Objects are deleted in this order, so a base goes before its parts.
+/// An object of a timeline. A base sorts before its parts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Object {
     Base(BaseName),

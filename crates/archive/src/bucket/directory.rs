@@ -1,5 +1,7 @@
 //! A bucket that is a directory, as on a network file system.
 
+use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -87,11 +89,8 @@ impl Bucket for Directory {
                 }
             }
             for directory in directories {
-                for entry in unless_missing(fs::read_dir(root.join(&directory)))?.into_iter().flatten() {
-                    let entry = entry?;
-                    let name = format!("{directory}/{}", entry.file_name().display());
-                    objects.extend(unless_missing(entry.metadata())?.map(|metadata| (name, metadata.len())));
-                }
+                let files = list_files(&root.join(&directory))?.into_iter();
+                objects.extend(files.map(|(name, bytes)| (format!("{directory}/{}", name.display()), bytes)));
             }
             Ok(objects)
         })
@@ -100,6 +99,30 @@ impl Bucket for Directory {
     fn delete<'a>(&'a self, name: &'a str) -> Pending<'a, ()> {
         self.run(name, |path| unless_missing(fs::remove_file(path)).map(drop))
     }
+}
+
+/// The names and sizes of the files in a directory.
+///
+/// A scan may miss a file that is created meanwhile and still see a later one, which would look like
+/// a gap. So a second scan adds the files that are no newer than those of the first.
+fn list_files(directory: &Path) -> io::Result<BTreeMap<OsString, u64>> {
+    let mut files = BTreeMap::new();
+    let mut newest = None;
+    for is_first_scan in [true, false] {
+        for entry in unless_missing(fs::read_dir(directory))?.into_iter().flatten() {
+            let entry = entry?;
+            if files.contains_key(&entry.file_name()) {
+                continue;
+            }
+            let Some(metadata) = unless_missing(entry.metadata())? else { continue };
+            let modified = metadata.modified().ok();
+            if is_first_scan || modified <= newest {
+                newest = newest.max(modified);
+                files.insert(entry.file_name(), metadata.len());
+            }
+        }
+    }
+    Ok(files)
 }
 
 fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {

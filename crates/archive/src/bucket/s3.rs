@@ -27,6 +27,8 @@ use super::{Bucket, MAX_OBJECT_BYTES, Pending};
 use crate::point::SettingError;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The maximum wait for the next page of a listing.
+const PAGE_TIMEOUT: Duration = Duration::from_mins(1);
 
 #[derive(Debug)]
 pub(super) struct S3 {
@@ -122,7 +124,7 @@ impl Bucket for S3 {
         Box::pin(async move {
             let (mut listing, mut objects) =
                 (self.store.list(Some(&self.path(directory.unwrap_or("")))), Vec::new());
-            while let Some(object) = listing.try_next().await? {
+            while let Some(object) = timeout(PAGE_TIMEOUT, listing.try_next()).await?? {
                 let name = object.location.prefix_match(&self.prefix).map(Path::from_iter);
                 objects.extend(name.map(|name| (name.to_string(), object.size)));
             }

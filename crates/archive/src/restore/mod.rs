@@ -6,7 +6,7 @@ mod locate;
 
 use futures_util::stream::{self, Stream, StreamExt};
 use tenure_disk::Disk;
-use tenure_raft::{Entry, Snapshot};
+use tenure_raft::Entry;
 use tenure_replica::identity::InitialState;
 use tenure_replica::{Position, Replay, Restore};
 use tenure_runtime::unstable::prepare_restore;
@@ -15,7 +15,7 @@ use tenure_runtime::{Options, StartError, StateMachine};
 use crate::archive::Archive;
 use crate::catalog::{Catalog, Range};
 use crate::error::{ArchiveError, ObjectError};
-use crate::format::Log;
+use crate::format::{Log, Manifest};
 use crate::names::{BaseName, LogName, Name, Object};
 use crate::point::{Moment, Point, Target, Timeline, Timestamp};
 
@@ -182,11 +182,14 @@ impl Archive {
         observer: &mut (impl Observer<M> + Send),
     ) -> Result<(Replay<M, D>, Moment), ArchiveError> {
         let plan = &mut plan.clone();
-        let snapshot = self.fetch_any_base(plan, &mut restore, observer).await?;
+        let manifest = self.fetch_any_base(plan, &mut restore, observer).await?;
         let base = plan.base();
         let log = plan.log();
         let total = base.parts as usize + log.len();
-        let mut replayer = Replayer { replay: restore.load(snapshot)?, time: base.time, plan };
+        let mut replayer = Replayer { replay: restore.load(manifest.snapshot)?, time: base.time, plan };
+        if replayer.differs_from(manifest.state_hash) {
+            return Err(plan.failure(Object::Base(base), ObjectError::Diverged, None));
+        }
         observer.on_loaded(replayer.replay.state().machine());
 
         let mut objects =
@@ -236,7 +239,7 @@ impl Archive {
         plan: &mut Plan,
         restore: &mut Restore<M, D>,
         observer: &mut (impl Observer<M> + Send),
-    ) -> Result<Snapshot, ArchiveError> {
+    ) -> Result<Manifest, ArchiveError> {
         loop {
             let result = self.fetch_base(plan, restore, observer).await;
             let is_unusable = matches!(&result, Err(ArchiveError::Object { why, .. }) if !matches!(why, ObjectError::Bucket(_)));
@@ -253,7 +256,7 @@ impl Archive {
         plan: &Plan,
         restore: &mut Restore<M, D>,
         observer: &mut (impl Observer<M> + Send),
-    ) -> Result<Snapshot, ArchiveError> {
+    ) -> Result<Manifest, ArchiveError> {
         let directory = plan.range.directory;
         let base = plan.base();
         let total = base.parts as usize + plan.log().len();
@@ -276,7 +279,7 @@ impl Archive {
             restore.push(&part.map_err(|why| plan.failure(base.part(number), why, None))?)?;
             observer.on_progress(number as usize + 1, total);
         }
-        Ok(manifest.snapshot)
+        Ok(manifest)
     }
 
     /// The contents of objects, in order. The next few are read and decrypted meanwhile.
@@ -324,6 +327,11 @@ impl<M: StateMachine, D: Disk> Replayer<'_, M, D> {
         }
     }
 
+    fn differs_from(&self, state_hash: Option<u64>) -> bool {
+        let own_hash = self.replay.state().position().and_then(|Position { state_hash, .. }| state_hash);
+        state_hash.zip(own_hash).is_some_and(|(theirs, own)| theirs != own)
+    }
+
     fn is_done(&self) -> bool {
         match self.plan.target {
             Target::Cursor { first, .. } => self.replay.cursor() >= first,
@@ -352,8 +360,7 @@ impl<M: StateMachine, D: Disk> Replayer<'_, M, D> {
             self.time = span.latest;
             observer.on_applied(&entry, self.time, self.replay.state().machine());
         }
-        let own_hash = self.replay.state().position().and_then(|Position { state_hash, .. }| state_hash);
-        if log.state_hash.zip(own_hash).is_some_and(|(theirs, own)| theirs != own) {
+        if self.differs_from(log.state_hash) {
             return Err(failure(ObjectError::Diverged));
         }
         Ok(())

@@ -149,6 +149,13 @@ async fn retention_keeps_every_state_in_the_window_even_if_it_is_interrupted() {
 }
 
 #[test]
+fn the_oldest_log_is_deleted_before_a_later_base_that_may_still_be_locked() {
+    let listing = timeline(0, &[10, 30, 50, 70].map(base), &[log(10, 20), log(20, 100)]);
+    let order = [Object::Base(base(10)), base(10).part(0), Object::Log(log(10, 20)), Object::Base(base(30))];
+    assert_eq!(listing.expired(lifetime(100, 0), None)[..4], order);
+}
+
+#[test]
 fn no_leader_shortens_the_retention_of_earlier_uploads() {
     let promised = LogName { lifetime: lifetime(20, 1000), ..log(10, 20) };
     let listing = timeline(0, &[10, 30, 50, 70].map(base), &[promised, log(20, 100)]);
@@ -161,7 +168,7 @@ fn parts_of_failed_uploads_expire_even_without_a_complete_base() {
     let mut listing = timeline(0, &[], &[]);
     listing.objects.extend([5, 990, 995].map(|index| (base(index).part(0), 1)));
     assert_eq!(
-        listing.expired(lifetime(1000, 9999), Some(base(995).id())),
+        listing.expired(lifetime(87_000, 999_999), Some(base(995).id())),
         [base(5).part(0), base(995).part(0)]
     );
 }

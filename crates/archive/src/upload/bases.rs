@@ -3,14 +3,17 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::mem::discriminant;
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use tenure_runtime::unstable::CheckpointChunk;
 use tenure_runtime::{BackupError, StateMachine};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::context::RETRY;
 use super::writer::Writer;
+use crate::archive::within;
 use crate::catalog::{Branch, HashCache};
 use crate::error::ObjectError;
 use crate::format::Manifest;
@@ -20,6 +23,10 @@ use crate::names::{BaseId, BaseName, LogName, Name, Object};
 /// The maximum attempts for each object of a base. The upload holds a checkpoint on the disk, so it
 /// must not wait for the bucket for long.
 const BASE_ATTEMPTS: u32 = 3;
+/// The maximum wait for a checkpoint, which a full disk may prevent.
+const CHECKPOINT_TIMEOUT: Duration = Duration::from_mins(10);
+/// Maximum concurrent deletes.
+const DELETES: usize = 4;
 
 /// The task's knowledge of its timeline.
 struct Survey {
@@ -46,6 +53,7 @@ impl<M: StateMachine> Writer<'_, M> {
         };
         loop {
             if let Err(error) = self.survey(&mut survey).await {
+                self.context.metrics().has_snapshot_failed.set(1);
                 self.context.failed("check the backup", &error).await;
                 continue;
             }
@@ -56,6 +64,7 @@ impl<M: StateMachine> Writer<'_, M> {
             self.delete_expired(&mut survey).await;
             let has_failed = self.is_base_due(&survey) && !self.replace_base(&mut survey).await;
             self.context.metrics().has_snapshot_failed.set(has_failed.into());
+            self.context.metrics().has_task_failed.set(0);
             if has_failed {
                 sleep(settings.idle_interval()).await;
                 continue;
@@ -104,7 +113,7 @@ impl<M: StateMachine> Writer<'_, M> {
     async fn survey(&self, survey: &mut Survey) -> io::Result<()> {
         let context = self.context;
         let tail = self.await_tail(|_| true).await;
-        let listed = context.read(context.archive.list(Some(self.directory))).await?;
+        let listed = context.list(Some(self.directory)).await?;
         let own = Listing::group(listed).into_iter().find(|listing| listing.directory == self.directory);
         let listing = own.unwrap_or(Listing { directory: self.directory, objects: BTreeMap::new() });
         let branches = context.read(context.archive.branches(&listing, &mut survey.hashes)).await?;
@@ -203,7 +212,8 @@ impl<M: StateMachine> Writer<'_, M> {
     async fn upload_base(&self, abandoned: &mut Option<BaseId>) -> Result<(BaseName, u64), BackupError> {
         let refused = || io::Error::other("the bucket has not stored an object");
         let mut checkpoint = self.context.member.read_checkpoint().await?;
-        let CheckpointChunk { snapshot, position, mut chunk } = checkpoint.next().await?;
+        let CheckpointChunk { snapshot, position, mut chunk } =
+            within(CHECKPOINT_TIMEOUT, checkpoint.next()).await?;
         let position = position.ok_or(BackupError::Unreadable)?;
         let time = self.context.mark().await.clock.time;
         let mut base = BaseName {
@@ -238,7 +248,8 @@ impl<M: StateMachine> Writer<'_, M> {
         self.await_tail(|tail| tail.last >= base.index && tail.lifetime >= base.lifetime).await;
         // A manifest may take effect although its upload fails.
         *abandoned = None;
-        let manifest = Manifest { snapshot, state_machine: M::name() }.encode();
+        let manifest =
+            Manifest { snapshot, state_hash: position.state_hash, state_machine: M::name() }.encode();
         self.store(Object::Base(base), &manifest, BASE_ATTEMPTS).await.ok_or_else(refused)?;
         Ok((base, bytes))
     }
@@ -249,10 +260,18 @@ impl<M: StateMachine> Writer<'_, M> {
         for object in &expired {
             survey.listing.objects.remove(object);
         }
-        for object in expired {
+        // A day's objects expire at once. The rest can wait, but a base that is due cannot.
+        let deadline = Instant::now() + self.context.settings.idle_interval();
+        let runs = expired.chunk_by(|one, next| discriminant(one) == discriminant(next));
+        for batch in runs.flat_map(|run| run.chunks(DELETES)).collect::<Vec<_>>() {
+            let deletes =
+                batch.iter().map(|&object| self.context.archive.delete(Name(self.directory, object)));
             // A bucket may refuse deletes, to protect the backup.
-            if let Err(error) = self.context.archive.delete(Name(self.directory, object)).await {
+            if let Err(error) = try_join_all(deletes).await {
                 return self.context.failed("delete expired objects", &error).await;
+            }
+            if Instant::now() >= deadline {
+                return;
             }
         }
     }

@@ -10,13 +10,13 @@ use tenure_raft::{ClusterTime, Entry, Index, RoleKind, Term};
 use tenure_replica::{Archived, Position, Replica};
 use tenure_runtime::metrics::ArchiveMetrics;
 use tenure_runtime::{Member, StateMachine};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::settings::Settings;
-use crate::archive::Archive;
+use crate::archive::{Archive, within};
 use crate::clock::ClockSample;
 use crate::error::ObjectError;
-use crate::names::Name;
+use crate::names::{Directory, Name};
 use crate::point::Timestamp;
 
 /// The pause after a failure.
@@ -56,6 +56,7 @@ pub(super) struct Context<M: StateMachine> {
 #[derive(Default)]
 struct Retries {
     read_timeout: Duration,
+    list_timeout: Duration,
     last_logged: Option<Instant>,
     /// The end of the archive when this member has last given up its leadership for it.
     declined_at: Option<u64>,
@@ -147,19 +148,25 @@ impl<M: StateMachine> Context<M> {
 
     // ---- The bucket ---------------------------------------------------------------------------
 
-    /// Gives up on a listing or a download that hangs. Their duration depends on the archive, so
-    /// the limit doubles until it is enough.
+    /// Gives up on a download that hangs. The limit adapts to the size of the objects.
     pub(super) async fn read<T, E: From<io::Error>>(
         &self,
         request: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
         let limit = self.retries().read_timeout.max(MIN_READ_TIMEOUT);
         let began = Instant::now();
-        let result = timeout(limit, request).await;
-        // After a quick response the limit falls again, slowly enough for the next listing.
+        let result = within(limit, request).await;
         self.retries().read_timeout = (2 * began.elapsed()).max(limit * 9 / 10).min(MAX_READ_TIMEOUT);
-        let late = |_| io::Error::new(io::ErrorKind::TimedOut, format!("no response within {limit:.0?}"));
-        result.map_err(late)?
+        result
+    }
+
+    /// Gives up on a listing that takes twice as long as the one before.
+    pub(super) async fn list(&self, directory: Option<Directory>) -> io::Result<Vec<(String, u64)>> {
+        let limit = self.retries().list_timeout.max(MIN_READ_TIMEOUT).max(self.settings.idle_interval());
+        let began = Instant::now();
+        let result = within(limit, self.archive.list(directory)).await;
+        self.retries().list_timeout = 2 * began.elapsed();
+        result
     }
 
     // ---- Reports ------------------------------------------------------------------------------
@@ -181,7 +188,6 @@ impl<M: StateMachine> Context<M> {
 
     pub(super) fn on_readable(&self) {
         self.metrics().is_unreadable.set(0);
-        self.metrics().has_task_failed.set(0);
     }
 
     pub(super) fn on_unreadable(&self, name: Name, why: &ObjectError) {

@@ -48,7 +48,7 @@ impl Archive {
         let context = Context::new(self.clone(), member, settings);
         // Encrypting and signing megabytes would hold up the caller's other tasks.
         host.off_thread(async move {
-            while AssertUnwindSafe(take_part(&context)).catch_unwind().await.is_err() {
+            while AssertUnwindSafe(Box::pin(take_part(&context))).catch_unwind().await.is_err() {
                 context.metrics().has_task_failed.set(1);
                 tracing::error!("the task of the continuous backup has panicked; restarting it");
                 sleep(settings.idle_interval()).await;
@@ -70,9 +70,9 @@ impl Archive {
         limit: Duration,
     ) -> bool {
         let context = Context::new(self.clone(), member.clone(), settings);
-        let flush = member
-            .host()
-            .off_thread(async move { AssertUnwindSafe(upload_rest(&context)).catch_unwind().await });
+        let flush = member.host().off_thread(async move {
+            AssertUnwindSafe(Box::pin(upload_rest(&context))).catch_unwind().await
+        });
         settings.check().is_ok() && matches!(timeout(limit, flush).await, Ok(Ok(Some(()))))
     }
 }
@@ -118,14 +118,23 @@ async fn check_leader<M: StateMachine>(context: &Context<M>) {
             Ok(_) => context.on_readable(),
             Err(why) => context.on_unreadable(name, &why),
         }
+        context.metrics().has_task_failed.set(0);
     }
 }
 
 async fn upload_rest<M: StateMachine>(context: &Context<M>) -> Option<()> {
-    // The first base of a cluster may still be on its way.
+    // The leader of a new cluster may still be uploading its first object, and its first base.
+    while context.is_leader() && context.archived().await.object.is_empty() {
+        sleep(RETRY / 50).await;
+    }
+    upload_applied(context).await?;
     while context.is_leader() && context.archived().await.verified_us == 0 {
         sleep(RETRY / 50).await;
     }
+    Some(())
+}
+
+async fn upload_applied<M: StateMachine>(context: &Context<M>) -> Option<()> {
     let known = Name::parse(&context.archived().await.object);
     let confirmed = if context.is_leader() { timeout(RETRY / 2, context.mark()).await.ok() } else { None };
     let start = match known {

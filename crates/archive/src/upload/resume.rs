@@ -44,6 +44,12 @@ type Unreadable = (Name, ObjectError);
 pub(super) async fn find_start<M: StateMachine>(context: &Context<M>) -> Start {
     loop {
         let known = Name::parse(&context.archived().await.object);
+        // After an ordinary election, the uploads need not wait for a listing.
+        if known.is_some()
+            && let Some(start) = find_tail(context, known).await
+        {
+            return start;
+        }
         let mut listings = list(context, known).await;
         // Taken after the listing, the mark is not behind anything that this cluster has uploaded.
         let mark = context.mark().await;
@@ -63,7 +69,12 @@ pub(super) async fn find_start<M: StateMachine>(context: &Context<M>) -> Start {
             return new_timeline(context, &mark, why);
         };
         match continue_timeline(context, listing, &mark).await {
-            Ok(start) => return start,
+            Ok(start) => {
+                if start.tail.is_none() {
+                    context.on_gap("its newest objects are missing or damaged");
+                }
+                return start;
+            }
             Err((_, ObjectError::Bucket(error))) => context.failed("read the backup", &error).await,
             Err((name, why)) => {
                 context.on_unreadable(name, &why);
@@ -75,9 +86,8 @@ pub(super) async fn find_start<M: StateMachine>(context: &Context<M>) -> Start {
     }
 }
 
-/// The start of a member that stops. Unlike a leader, it never begins a timeline.
+/// A start without a gap, after the object that this member has heard of, or else after a listed one.
 pub(super) async fn find_tail<M: StateMachine>(context: &Context<M>, known: Option<Name>) -> Option<Start> {
-    // There may be no time for a listing.
     let listings = match known {
         Some(known) => Listing::group([(known.to_string(), 0)]),
         None => list(context, None).await,
@@ -87,7 +97,10 @@ pub(super) async fn find_tail<M: StateMachine>(context: &Context<M>, known: Opti
         if listing.directory.history_id == mark.position.history_id.0.get()
             && ancestry(context, listing.end()?, &mark).await == Ancestry::Ancestor
         {
-            return continue_timeline(context, listing, &mark).await.ok();
+            return continue_timeline(context, listing, &mark)
+                .await
+                .ok()
+                .filter(|start| start.tail.is_some());
         }
     }
     None
@@ -109,7 +122,7 @@ fn first_directory<M: StateMachine>(context: &Context<M>, mark: &Mark) -> Direct
 /// All timelines, longest first. `known` is included, since a listing may lack the newest objects.
 async fn list<M: StateMachine>(context: &Context<M>, known: Option<Name>) -> Vec<Listing> {
     loop {
-        match context.read(context.archive.list(None)).await {
+        match context.list(None).await {
             Ok(mut listed) => {
                 listed.extend(known.map(|name| (name.to_string(), 0)));
                 let mut listings = Listing::group(listed);
@@ -187,6 +200,5 @@ async fn continue_timeline<M: StateMachine>(
             return Ok(start);
         }
     }
-    context.on_gap("its newest objects are missing or damaged");
     Ok(start)
 }

@@ -103,10 +103,10 @@ impl<'a, M: StateMachine> Writer<'a, M> {
 
     /// Uploads an object until it reads back unchanged. Returns its size; `None` if all attempts
     /// have failed.
-    pub(super) async fn store(&self, object: Object, content: &[u8], attempts: u32) -> Option<u64> {
+    pub(super) async fn store(&self, object: Object, bytes: &[u8], attempts: u32) -> Option<u64> {
         let context = self.context;
         let name = Name(self.directory, object).to_string();
-        let sealed = context.archive.encryption.seal(&name, context.member.host().random_bytes(), content);
+        let sealed = context.archive.encryption.seal(&name, context.member.host().random_bytes(), bytes);
         for _ in 0..attempts {
             if let Err(error) = context.archive.put(&name, sealed.clone()).await {
                 context.failed("upload", &error).await;

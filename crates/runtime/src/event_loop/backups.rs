@@ -94,7 +94,7 @@ impl Backup {
             self.held = Some((held, request.hold.clone()));
             let taken = self.newest.filter(|taken| taken.last_included == held);
             self.held_position = taken.and_then(|taken| taken.position);
-            if taken.is_some_and(|taken| !taken.is_complete) {
+            if taken.map_or(replica.is_repair_overdue(), |taken| !taken.is_complete) {
                 let _ = self.request.take()?.reply.send(None);
                 return None;
             }

@@ -30,7 +30,7 @@ pub struct ArchiveMetrics {
     pub is_unreadable: Gauge,
     /// 1 from a panic of the backup's task until the task works again.
     pub has_task_failed: Gauge,
-    /// 1 on a leader that cannot upload a snapshot which is due.
+    /// 1 on a leader that cannot list the snapshots, or upload one that is due.
     pub has_snapshot_failed: Gauge,
     /// 1 on the leader if the last replay of the whole backup has failed.
     pub has_replay_failed: Gauge,

@@ -11,9 +11,16 @@ pub(super) async fn verify(source: &Source, record: bool) -> Result<(), String> 
     let mut total = 0;
     for branch in source.branches(&catalog) {
         let failures = verify_branch(source, &archive, branch).await?;
-        total += failures;
+        let gaps = branch.gaps();
+        for Gap { from, to } in &gaps {
+            print(&format!("FAILED  {}: objects are missing from {from} to {to}\n", branch.timeline()))?;
+        }
+        total += failures + gaps.len();
         if record {
-            let recorded = archive.record_replay(branch, now(), failures == 0).await;
+            // Nobody can close a gap. An alert until it has expired would only hide new damage.
+            let is_new = |gap: &Gap| branch.last_replay.is_none_or(|last| last.time <= gap.to);
+            let recorded =
+                archive.record_replay(branch, now(), failures == 0 && !gaps.iter().any(is_new)).await;
             recorded.map_err(|error| format!("cannot record the result: {error}"))?;
         }
     }
@@ -28,7 +35,9 @@ async fn verify_branch(source: &Source, archive: &Archive, branch: &Branch) -> R
         let result = match Recovered::replay(archive, plan, &source.work_dir(), &mut Progress::new()).await {
             Ok(recovered) => read_values(&recovered),
             Err(
-                error @ (ArchiveError::Object { why: ObjectError::Bucket(_), .. }
+                error @ (ArchiveError::Object {
+                    why: ObjectError::Bucket(_) | ObjectError::NewerFormat, ..
+                }
                 | ArchiveError::Start(StartError::File { .. })),
             ) => {
                 return Err(explain(error));
@@ -48,10 +57,6 @@ async fn verify_branch(source: &Source, archive: &Archive, branch: &Branch) -> R
                 print(&format!("FAILED  {first}: {why}\n"))?;
             }
         }
-    }
-    for Gap { from, to } in branch.gaps() {
-        failures += 1;
-        print(&format!("FAILED  {}: objects are missing from {from} to {to}\n", branch.timeline()))?;
     }
     Ok(failures)
 }

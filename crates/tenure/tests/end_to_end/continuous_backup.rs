@@ -8,6 +8,7 @@ use tempfile::TempDir;
 use crate::backups::run;
 use crate::cluster::Cluster;
 use crate::eventually;
+use crate::metrics::reaches;
 
 struct Backup {
     directory: TempDir,
@@ -185,6 +186,31 @@ async fn an_unrestorable_target_reports_the_nearest_point_and_leaves_no_files() 
         .expect("that one is intact");
     assert!(said.contains("revision 2, 1 keys"), "{said}");
     assert!(run(&["snapshot", "status", &backup.path("out.db")]).await.is_ok());
+}
+
+#[tokio::test]
+async fn verify_fails_on_a_gap_between_two_ranges_and_the_leader_reports_it() {
+    let backup = Backup::new();
+    let mut cluster = backup.cluster(1);
+    cluster.start().await;
+    backup.await_revision(1).await;
+    let member = &cluster.members[0];
+    for value in ["lost", "kept"] {
+        backup.await_revision(member.client().put("key", value).await.expect("a put")).await;
+    }
+    backup.run(&["verify", "--record"]).await.expect("it is intact");
+
+    let has_first_put = |path: &&PathBuf| path.to_string_lossy().contains("-0000000000000002000");
+    fs::remove_file(backup.objects("log").iter().find(has_first_put).expect("an object")).expect("a file");
+    // The leader notices, and begins a second range. A restart spares the wait for its next listing.
+    cluster.members[0].kill();
+    cluster.start().await;
+    assert!(backup.await_revision(3).await.contains("  gap\n"));
+    assert!(backup.run(&["verify", "--record"]).await.is_err());
+    assert!(backup.run(&["list"]).await.expect("a list").contains("FAILED"));
+    cluster.members[0].kill();
+    cluster.start().await;
+    reaches(cluster.members[0].client_port, "tenure_backup_problem", "replay", 1).await;
 }
 
 #[tokio::test]
