@@ -28,8 +28,6 @@ jobs:
     timeout-minutes: 350
     env:
       ADVISORIES: 1
-      # As many as fit into a job.
-      SEEDS: 200000
     steps:
       - uses: actions/checkout@v4
         with:
