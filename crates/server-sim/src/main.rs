@@ -24,9 +24,9 @@ struct Arguments {
     /// How many seeds
     #[arg(long, default_value_t = 1)]
     seeds: u64,
-    /// Skip the seeds whose plan, as --log prints it, lacks this text
-    #[arg(long, default_value = "")]
-    having: String,
+    /// Skip the seeds whose plan, as --log prints it, lacks this text; can be repeated
+    #[arg(long)]
+    having: Vec<String>,
     /// Go on after a seed has failed
     #[arg(long)]
     keep_going: bool,
@@ -62,7 +62,7 @@ fn main() -> ExitCode {
                 return;
             }
             let plan = Plan::of(arguments.from + number);
-            if !format!("{plan:?}").contains(&arguments.having) {
+            if !arguments.having.iter().all(|text| format!("{plan:?}").contains(text)) {
                 continue;
             }
             let (outcome, has_passed) = check(&plan, &arguments);

@@ -119,13 +119,11 @@ impl Branch {
     /// The newest restorable state whose objects a member is known to have read back. A member does
     /// that before its next upload, so this lags one object behind.
     pub fn verified(&self) -> Option<Moment> {
-        let range = self.ranges.last()?;
-        let predecessor = range
-            .log
-            .split_last()
-            .and_then(|(newest, earlier)| earlier.iter().rfind(|log| log.log_hash == newest.hash_before));
-        let moments = range.bases().chain(predecessor.map(|log| log.moment(self.timeline())));
-        moments.max_by_key(|moment| (moment.point.index, moment.time))
+        self.ranges.iter().rev().find_map(|range| {
+            let newest = range.log.iter().rposition(|log| log.has_base)?;
+            let hash = range.log[newest].hash_before;
+            Some(range.log[..newest].iter().rfind(|log| log.log_hash == hash)?.moment(self.timeline()))
+        })
     }
 
     /// The gaps before, between and after the ranges.

@@ -205,6 +205,8 @@ impl<M: StateMachine> Writer<'_, M> {
         self.progress().base = Some((base, bytes));
         self.progress().log_bytes -= log_bytes;
         self.report().await;
+        // The next log object records that the base was read back.
+        self.log_due.notify_one();
         true
     }
 

@@ -1,14 +1,15 @@
 //! Two invariants of the backup: a point keeps its state until its retention ends, and a restore
 //! yields exactly the state at its target or fails.
 
-use tenure_archive::{ArchiveError, Moment, Point, Range, Target, Timestamp};
+use tenure_archive::{ArchiveError, Moment, Point, Range, Target, Timeline, Timestamp};
 use tenure_server::revision_target;
 use tenure_store::Cursor;
 
 use super::history::Head;
 use super::view::{Restored, View};
 use super::{Backup, SHORT_RETENTION};
-use crate::plan::Feature;
+use crate::coverage::Event;
+use crate::plan::{Feature, Mistake};
 
 /// The error of a time that is derived from two clocks, each of which is read at another moment.
 const ROUNDING_US: u64 = 5000;
@@ -32,7 +33,10 @@ impl Backup {
         let ranges: Vec<&Range> = view.ranges().collect();
         let Some(&newest) = ranges.last() else { return };
         let range = if random.percent(50) { newest } else { random.pick(&ranges) };
-        let Some(end) = self.restore_listed(&view, range.last).await else { return };
+        self.check_fork(&view, range.last.point.timeline);
+        let Some(end) = self.restore_listed(&view, range.last).await else {
+            return self.check_verified(&view, range.last.point.timeline).await;
+        };
         self.promise(&end);
         match random.below(10) {
             0 => self.check_base(&view, random.pick(&range.bases().collect::<Vec<_>>())).await,
@@ -40,6 +44,25 @@ impl Backup {
             3..5 => self.check_damaged(&view, &end).await,
             5..7 => self.check_revision(&view, range, &end).await,
             _ => self.check_time(&view, range, &end).await,
+        }
+    }
+
+    /// A cluster that was rolled back leaves its old timeline alone, if it can see that timeline's end.
+    fn check_fork(&self, view: &View<'_>, timeline: Timeline) {
+        let may_fork = self.cluster.has_occurred(Event::Mistake(Mistake::CopyToSpare))
+            || self.has_any(&[Feature::BucketFlaky, Feature::BucketTearing, Feature::DifferingBucket]);
+        self.cluster.report.require(may_fork || !view.has_forked(timeline), "timelines-are-apart", || {
+            format!("the timeline {timeline} has two branches")
+        });
+    }
+
+    /// An upload may be torn, but then it does not count as verified.
+    async fn check_verified(&self, view: &View<'_>, timeline: Timeline) {
+        if !self.has_any(&[Feature::DifferingKey, Feature::DeletedObjects])
+            && let Some(verified) = view.verified(timeline)
+            && let Err(error) = view.restore(None, Target::Point(verified.point)).await
+        {
+            self.cluster.report.fail("status-is-honest", format!("{verified} is verified: {error}"));
         }
     }
 

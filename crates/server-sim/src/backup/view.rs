@@ -40,6 +40,11 @@ impl View<'_> {
         self.catalog.ranges().filter(|range| !self.is_foreign(range.first.point.timeline))
     }
 
+    /// The newest state of a timeline that `backup list` calls verified.
+    pub(super) fn verified(&self, timeline: Timeline) -> Option<Moment> {
+        self.catalog.branches().iter().find(|branch| branch.timeline() == timeline)?.verified()
+    }
+
     pub(super) fn has_forked(&self, timeline: Timeline) -> bool {
         self.catalog.branches().iter().filter(|branch| branch.timeline() == timeline).count() > 1
     }
