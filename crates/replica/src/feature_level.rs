@@ -55,9 +55,10 @@ pub enum Incompatible {
 /// The paths of the opaque types in a machine's commands and state, such as `Command::Put.link`.
 ///
 /// A type is opaque if serde does not reveal its fields and variants: tagged and untagged enums,
-/// structs with a flattened field, and dynamic values such as JSON. So are the elements of a tuple
-/// after an opaque type or a string of an unusual format, and types beyond 32 levels of nesting or
-/// 48 KiB of schema. See [`StateMachine::command_level`] for the effect on an upgrade.
+/// structs with a flattened field, dynamic values such as JSON, and strings and integers that accept
+/// only unusual values, such as an enum that is written as its name or number. So are the elements
+/// of a tuple after an opaque type, and types beyond 32 levels of nesting or 48 KiB of schema.
+/// See [`StateMachine::command_level`] for the effect on an upgrade.
 pub fn opaque_paths<M: StateMachine>() -> Vec<String> {
     [M::Command::shape().opaque_paths("Command"), M::state_shape().opaque_paths("Self")].concat()
 }

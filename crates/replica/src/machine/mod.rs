@@ -5,6 +5,8 @@ mod codec;
 mod context;
 mod files;
 #[cfg(feature = "serde")]
+mod lost_fields;
+#[cfg(feature = "serde")]
 mod msgpack;
 pub(crate) mod schema;
 pub(crate) mod sessions;

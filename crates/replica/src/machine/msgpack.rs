@@ -3,8 +3,6 @@
 //! Addresses, UUIDs and the like have their human-readable form. Serde reads tagged, untagged and
 //! flattened types through a buffer that always asks for that form, whatever the format says.
 
-mod lost_fields;
-
 use std::fmt::Display;
 use std::io;
 
@@ -46,20 +44,6 @@ pub(super) fn read<T: DeserializeOwned>(bytes: &[u8], max_depth: usize) -> io::R
     }
 }
 
-/// Like [`read`], but fails if `T` ignores a field.
-pub(super) fn read_all_fields<T: Serialize + DeserializeOwned>(
-    bytes: &[u8],
-    max_depth: usize,
-) -> io::Result<T> {
-    let value = read(bytes, max_depth)?;
-    let mut rewritten = Vec::with_capacity(bytes.len());
-    write(&value, &mut rewritten)?;
-    match lost_fields::find(bytes, &rewritten)? {
-        None => Ok(value),
-        Some(path) => Err(invalid::<T>(&format_args!("unknown field `{path}`, whose value would be lost"))),
-    }
-}
-
 /// Takes one value from the front.
 pub(super) fn skip<'a>(input: &mut &'a [u8]) -> io::Result<&'a [u8]> {
     let start = *input;
@@ -69,6 +53,7 @@ pub(super) fn skip<'a>(input: &mut &'a [u8]) -> io::Result<&'a [u8]> {
     Ok(&start[..start.len() - input.len()])
 }
 
-fn invalid<T>(why: &dyn Display) -> io::Error {
+/// The error for bytes that are not a `T`.
+pub(super) fn invalid<T>(why: &dyn Display) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("not a {}: {why}", std::any::type_name::<T>()))
 }

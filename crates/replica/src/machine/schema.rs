@@ -8,6 +8,8 @@
 //! ```
 
 #[cfg(feature = "serde")]
+mod probe;
+#[cfg(feature = "serde")]
 pub(crate) mod restrict;
 #[cfg(feature = "serde")]
 mod samples;
@@ -26,6 +28,9 @@ const MAX_DEPTH: usize = 32;
 const DYNAMIC: &str = "dynamic";
 /// The kind of a type that the tracer has not reached.
 const UNTRACED: &str = "untraced";
+/// The first word of the kind of a string or an integer whose valid values are unknown, such as an
+/// enum that is written as its name or number.
+const CHECKED: &str = "checked";
 
 /// A type, or a field or variant with its type.
 #[doc(hidden)]
@@ -98,9 +103,9 @@ impl Shape {
         !self.kind.is_empty()
     }
 
-    /// Whether this is a serde type whose fields and variants are unknown.
+    /// Whether this is a serde type whose fields, variants or valid values are unknown.
     fn is_opaque(&self) -> bool {
-        self.kind == DYNAMIC || self.kind == UNTRACED
+        self.kind == DYNAMIC || self.kind == UNTRACED || self.kind.starts_with(CHECKED)
     }
 
     /// The paths of all opaque types, given the path of this shape.

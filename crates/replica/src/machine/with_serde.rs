@@ -3,15 +3,15 @@
 //! Serde can write values that it cannot read, so every snapshot is loaded before it is written.
 //!
 //! The schema cannot show whether a reader knows the fields of an opaque type, so the reader checks
-//! that it loses none. Only the fields of a newer release may be ignored: they cannot be left out,
-//! and have their defaults until the level rises. A prefix tells the two cases apart:
+//! that it loses none. Only the new fields of a release that is being tried may be ignored: they
+//! cannot be left out, and have their defaults until the level rises. A prefix marks such values:
 //!
 //! ```text
 //! value = [0xc1 release:1] MessagePack      release: the writer's FEATURE_LEVEL
 //! ```
 //!
-//! Snapshots of a state with opaque types have the prefix, and so do commands with opaque values
-//! during an upgrade.
+//! During an upgrade, snapshots of a state with opaque types have the prefix, and so do commands
+//! with opaque values.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -21,6 +21,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::codec::Codec;
+use super::lost_fields::{self, LostFields};
 use super::msgpack::{self, COMMAND_DEPTH, MAX_DEPTH};
 use super::schema::Shape;
 use super::schema::restrict::{Finding, restrict};
@@ -41,7 +42,8 @@ impl<T: Serialize + DeserializeOwned> Codec for T {
     }
 
     fn decode_in_release(bytes: &Bytes, release: u8) -> io::Result<T> {
-        read_in_release(bytes, release, COMMAND_DEPTH)
+        let (command, lost) = read_in_release(bytes, release, "Command", COMMAND_DEPTH)?;
+        lost.traced.or(lost.opaque).map_or(Ok(command), |path| Err(would_be_lost::<T>(&path)))
     }
 
     fn decode_output(bytes: &Bytes) -> io::Result<T> {
@@ -88,7 +90,7 @@ impl<'a> Split<'a> {
     fn new(command: &'a [u8], older: &Shape) -> io::Result<Split<'a>> {
         let mut split = Split::default();
         restrict(command, older, "Command", &mut split.kept, &mut |path, finding| match finding {
-            Finding::Opaque => {
+            Finding::Opaque { .. } => {
                 split.opaque.get_or_insert_with(|| path.to_string());
             }
             Finding::Dropped { name, value } => {
@@ -118,7 +120,7 @@ pub fn save_state<M: StateMachine + Serialize + DeserializeOwned>(
         })?;
     }
     let is_opaque = has_opaque_types::<M>();
-    if is_opaque {
+    if is_opaque && out.older.is_some() {
         bytes.splice(..0, [RELEASE_PREFIX, M::FEATURE_LEVEL]);
     }
     read_state::<M>(&bytes, is_opaque).map_err(|error| would_not_load(&error))?;
@@ -130,34 +132,46 @@ pub fn save_state<M: StateMachine + Serialize + DeserializeOwned>(
 pub fn load_state<M: StateMachine + Serialize + DeserializeOwned>(input: &mut dyn Read) -> io::Result<M> {
     let mut bytes = Vec::new();
     input.read_to_end(&mut bytes)?;
-    read_state(&bytes, split_prefix(&bytes).0.is_some() || has_opaque_types::<M>())
+    read_state(&bytes, has_opaque_types::<M>())
 }
 
 fn read_state<M: StateMachine + Serialize + DeserializeOwned>(
     bytes: &[u8],
     is_opaque: bool,
 ) -> io::Result<M> {
-    if is_opaque {
-        read_in_release(bytes, M::FEATURE_LEVEL, MAX_DEPTH)
-    } else {
-        // The comparison of the schemas covers every field.
-        msgpack::read(bytes, MAX_DEPTH)
+    // The comparison of the schemas covers all traced fields. One that the shape lacks has
+    // `skip_deserializing`.
+    if !is_opaque {
+        return msgpack::read(split_prefix(bytes).1, MAX_DEPTH);
     }
+    let (state, lost) = read_in_release(bytes, M::FEATURE_LEVEL, "Self", MAX_DEPTH)?;
+    lost.opaque.map_or(Ok(state), |path| Err(would_be_lost::<M>(&path)))
 }
 
 fn has_opaque_types<M: StateMachine>() -> bool {
     !M::state_shape().opaque_paths("").is_empty()
 }
 
+/// Reads a value in the release with this feature level, and finds the fields that it should know.
 fn read_in_release<T: Serialize + DeserializeOwned>(
     bytes: &[u8],
     release: u8,
+    root: &str,
     max_depth: usize,
-) -> io::Result<T> {
-    match split_prefix(bytes) {
-        (Some(writer), value) if writer > release => msgpack::read(value, max_depth),
-        (_, value) => msgpack::read_all_fields(value, max_depth),
+) -> io::Result<(T, LostFields)> {
+    let (writer, bytes) = split_prefix(bytes);
+    let value = msgpack::read(bytes, max_depth)?;
+    // A writer of the same level may be an earlier build, which was tried and rolled back.
+    if writer.is_some_and(|writer| writer >= release) {
+        return Ok((value, LostFields::default()));
     }
+    let mut rewritten = Vec::with_capacity(bytes.len());
+    msgpack::write(&value, &mut rewritten)?;
+    Ok((value, lost_fields::find(bytes, &rewritten, root, shape_of::<T>)?))
+}
+
+fn would_be_lost<T>(path: &str) -> io::Error {
+    msgpack::invalid::<T>(&format_args!("unknown field `{path}`, whose value would be lost"))
 }
 
 /// The writer's release, if the bytes name it, and the value.

@@ -143,10 +143,10 @@ async fn a_release_that_renames_a_field_of_a_tagged_type_stops_and_can_be_rolled
     propose(&start::<v1::Journal>(&cluster, 0).await, ADD).await;
     let renamed = start::<renamed_event::Journal>(&cluster, 0).await;
     let error = in_time(renamed.stopped()).await.unwrap_err();
-    assert!(error.to_string().contains("`Event.amount`"), "from the log: {error}");
+    assert!(error.to_string().contains("`Command::Event.amount`"), "from the log: {error}");
 
     propose_until_compacted(&start::<v1::Journal>(&cluster, 0).await, ADD).await;
     let error = Member::start(options(&cluster, 0), renamed_event::Journal::default()).await.unwrap_err();
-    assert!(error.to_string().contains("`commands[].Event.amount`"), "from a snapshot: {error}");
+    assert!(error.to_string().contains("`Self.commands[]::Event.amount`"), "from a snapshot: {error}");
     assert_eq!(read(&start::<v1::Journal>(&cluster, 0).await, |it| it.commands[0].clone()).await, ADD);
 }

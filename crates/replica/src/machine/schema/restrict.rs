@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use rmp::decode::{read_array_len, read_map_len, read_str_from_slice};
 use rmp::encode::{write_array_len, write_map_len};
 
-use super::Shape;
+use super::{DYNAMIC, Shape};
 use crate::machine::msgpack::skip;
 
 /// A part of a value that the older shape does not describe.
@@ -14,7 +14,7 @@ pub(crate) enum Finding<'a> {
     /// A new field, which is left out.
     Dropped { name: &'a str, value: &'a [u8] },
     /// A value of an opaque type, which is copied unchecked.
-    Opaque,
+    Opaque { value: &'a [u8] },
 }
 
 type OnFinding<'a, 'b> = &'b mut dyn FnMut(&ShapePath<'_>, Finding<'a>);
@@ -61,7 +61,9 @@ impl<'a> Copier<'a, '_> {
             return self.copy(input, same);
         }
         if place.shape.is_opaque() {
-            (self.on_finding)(place, Finding::Opaque);
+            let value = skip(input)?;
+            (self.on_finding)(place, Finding::Opaque { value });
+            return self.out.write_all(value);
         }
         let inside = |shape| ShapePath { shape, parent: Some(place), root: place.root };
         let (mut after_map, mut after_array) = (*input, *input);
@@ -123,8 +125,8 @@ impl<'a> Copier<'a, '_> {
                 None => (self.on_finding)(place, Finding::Dropped { name, value }),
             }
         }
-        // The content of an adjacently tagged enum is opaque, and only some variants require it.
-        for field in place.shape.children.iter().filter(|field| field.is_required && !field.is_opaque()) {
+        // The content of an adjacently tagged enum is dynamic, and only some variants require it.
+        for field in place.shape.children.iter().filter(|field| field.is_required && field.kind != DYNAMIC) {
             if !kept
                 .iter()
                 .any(|(_, _, shape)| shape.name == field.name || shape.has_alias && field.has_alias)

@@ -2,20 +2,20 @@
 
 use std::cell::{Cell, RefCell};
 
-/// The usual formats. A type that accepts none of them hides the rest of its tuple.
-const TEXTS: [&str; 12] = [
-    "1",
-    "a",
-    "2001-01-01T01:01:01Z",
-    "2001-01-01T01:01:01",
-    "2001-01-01",
-    "01:01:01",
-    "01010101-0101-4101-8101-010101010101",
-    "http://a/",
-    "1.1.1.1",
-    "1.1.1.1:1",
-    "::1",
-    "[::1]:1",
+/// The name and a sample of each usual format. The names are a part of the schema.
+pub(super) const TEXTS: [(&str, &str); 12] = [
+    ("number", "1"),
+    ("word", "a"),
+    ("timestamp", "2001-01-01T01:01:01Z"),
+    ("datetime", "2001-01-01T01:01:01"),
+    ("date", "2001-01-01"),
+    ("time", "01:01:01"),
+    ("UUID", "01010101-0101-4101-8101-010101010101"),
+    ("URL", "http://a/"),
+    ("IPv4", "1.1.1.1"),
+    ("IPv4:port", "1.1.1.1:1"),
+    ("IPv6", "::1"),
+    ("IPv6:port", "[::1]:1"),
 ];
 
 /// The strings of one run, which is repeated with another string in place of a refused one.
@@ -35,7 +35,7 @@ impl Samples {
         if position == choices.len() {
             choices.push(0);
         }
-        TEXTS[choices[position]]
+        TEXTS[choices[position]].1
     }
 
     /// Prepares the next attempt. Returns false if no other text is left for the last string.

@@ -1,8 +1,10 @@
 //! Which releases can follow each other, and what a newer one writes for an older one.
 
+use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
+use bytes::Bytes;
 use proptest::prelude::*;
 use serde::{Deserialize, Serialize};
 
@@ -129,9 +131,99 @@ fn values_of_opaque_types_need_a_declared_level() {
     assert_opaque(&Open { job: job(), either: Either::Job(job()) }, "Command");
     assert_opaque(&vec![Either::Job(job())], "Command[]");
     assert_opaque(&Adjacent::Job(job()), "Command.content");
-    assert_opaque(&(Checked::<false>("#fff".into()), job()), "Command.1");
+    assert_opaque(&Checked::<false>("#fff".into()), "Command");
+    assert_opaque(&vec![Priority::Low], "Command[]");
+    assert_eq!(<(Checked<false>, v2::Job)>::shape().opaque_paths(""), [".0", ".1"]);
     restrict_to::<Adjacent, _>(&Adjacent::Nothing, None).expect("it has no opaque value");
     assert_incompatible::<v2::Job, Either>("from struct to dynamic");
+}
+
+/// An enum that is written as a number, as with `serde_repr`.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(try_from = "u8", into = "u8")]
+enum Priority {
+    Low,
+}
+
+impl From<Priority> for u8 {
+    fn from(_: Priority) -> u8 {
+        1
+    }
+}
+
+impl TryFrom<u8> for Priority {
+    type Error = &'static str;
+
+    fn try_from(number: u8) -> Result<Self, Self::Error> {
+        if number == 1 { Ok(Priority::Low) } else { Err("invalid") }
+    }
+}
+
+fn encoded(value: &impl Codec) -> Bytes {
+    let mut bytes = Vec::new();
+    value.encode(&mut bytes).expect("it can be encoded");
+    bytes.into()
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+fn is_five(number: &u8) -> bool {
+    *number == 5
+}
+
+#[test]
+fn a_release_may_begin_or_cease_to_skip_a_default() {
+    release!(skips { #[serde(default, skip_serializing_if = "is_five")] tries: u8 } {});
+    release!(writes { #[serde(default)] pub(super) tries: u8 } {});
+    let written = writes::Command::Put(writes::Job { id: 7, tries: 5 });
+    skips::Command::decode(&encoded(&written)).expect("no field is lost");
+
+    #[derive(Serialize, Deserialize)]
+    #[serde(tag = "kind")]
+    enum Tagged {
+        Put {
+            #[serde(default, skip_serializing_if = "String::is_empty")]
+            note: String,
+        },
+    }
+    let written =
+        BTreeMap::from([("kind", "Put"), ("note", "")].map(|(key, text)| (key.to_owned(), text.to_owned())));
+    Tagged::decode(&encoded(&written)).expect("no field is lost");
+}
+
+#[test]
+fn a_map_key_that_the_reader_writes_differently_is_no_lost_field() {
+    let written = BTreeMap::from([("0:0:0:0:0:0:0:1".to_owned(), 7_u8)]);
+    let read = BTreeMap::<IpAddr, u8>::decode(&encoded(&written)).expect("no field is lost");
+    assert_eq!(read, BTreeMap::from([(Ipv6Addr::LOCALHOST.into(), 7)]));
+}
+
+#[test]
+fn a_corrected_release_reads_the_commands_of_its_trial_and_a_later_one_checks_them() {
+    #[derive(Serialize, Deserialize, Default)]
+    struct Flat<T> {
+        #[serde(flatten)]
+        job: T,
+    }
+    let trial = encoded(&Flat { job: v2::Job { id: 7, priority: 3 } });
+    let logged = Flat::<v2::Job>::restrict(&trial, &Flat::<v1::Job>::shape(), Some(2)).unwrap();
+    assert!(Flat::<v1::Job>::decode_in_release(&logged, 2).is_ok());
+    assert!(Flat::<v1::Job>::decode_in_release(&logged, 3).is_err());
+}
+
+#[test]
+fn a_string_must_keep_its_format() {
+    assert_incompatible::<Ipv4Addr, IpAddr>("from string of IPv4 to string of IPv4/IPv6");
+    assert_incompatible::<Checked<true>, String>("from string of timestamp to string");
+}
+
+#[test]
+fn a_field_that_only_the_parent_requires_is_not_required() {
+    #[derive(Serialize, Deserialize)]
+    struct Parent<T> {
+        child: T,
+        priority: u8,
+    }
+    assert_eq!(schema::<Parent<v2::Job>>().check_extends(&schema::<Parent<v1::Job>>(), true), Ok(()));
 }
 
 /// Writes a command for a release of level 1, which must be able to decode the result.

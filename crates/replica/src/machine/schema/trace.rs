@@ -3,25 +3,18 @@
 //! Each run follows one path into the type and stops at its end, so few values have to be made up:
 //! the leading elements of tuples, and the required fields of structs. (`serde-reflection` needs a
 //! valid sample of every type with a check.) Unreachable types are marked as opaque, as are tagged,
-//! untagged and flattened ones.
+//! untagged and flattened ones, and strings and integers that refuse the samples.
 
-use std::any::type_name;
-use std::fmt::Display;
-use std::mem::discriminant;
+use serde::de::DeserializeOwned;
 
-use serde::de::value::{MapDeserializer, SeqDeserializer};
-use serde::de::{
-    self, DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, IntoDeserializer, MapAccess,
-    VariantAccess, Visitor,
-};
-
-use super::samples::Samples;
-use super::{DYNAMIC, MAX_DEPTH, Shape, UNTRACED};
+use super::probe::{Probe, Question, Stop};
+use super::samples::{Samples, TEXTS};
+use super::{CHECKED, DYNAMIC, MAX_DEPTH, Shape, UNTRACED};
 
 /// Beyond about this many bytes of schema, types are opaque. It must fit into the header of a checkpoint.
 const MAX_BYTES: usize = 48 << 10;
 
-type Names = &'static [&'static str];
+const INTEGERS: [&str; 10] = ["i8", "i16", "i32", "i64", "i128", "u8", "u16", "u32", "u64", "u128"];
 
 /// The shape of `T`.
 pub(crate) fn shape_of<T: DeserializeOwned>() -> Shape {
@@ -43,7 +36,7 @@ impl Tracer<'_> {
     fn ask(&self, question: Question<'_>) -> Option<Stop> {
         let samples = Samples::default();
         loop {
-            match (self.run)(Probe { goal: Goal::Reach(&self.path, question), samples: &samples }) {
+            match (self.run)(Probe::new(&self.path, question, &samples)) {
                 Some(Stop::Failed) if samples.replace_last() => {}
                 stop => return stop,
             }
@@ -57,6 +50,15 @@ impl Tracer<'_> {
         if let Some(above) = self.types.iter().rev().position(|other| other.is_some() && *other == rust_type)
         {
             return Shape { kind: format!("^{}", above + 1), ..Shape::default() };
+        }
+        if kind == "string" {
+            let kind = self.string_kind();
+            self.bytes_left = self.bytes_left.saturating_sub(kind.len());
+            return leaf(if self.bytes_left > 0 { &kind } else { UNTRACED });
+        }
+        // An enum that is written as a number, for example with `serde_repr`.
+        if INTEGERS.contains(&kind) && !self.accepts(Question::Integer) {
+            return leaf(&format!("{CHECKED} {kind}"));
         }
         let bytes: usize = children.iter().map(|name| name.len() + 16).sum();
         if self.path.len() == MAX_DEPTH
@@ -89,6 +91,23 @@ impl Tracer<'_> {
         Shape { kind: kind.to_owned(), children, ..Shape::default() }
     }
 
+    fn accepts(&self, question: Question<'_>) -> bool {
+        matches!(self.ask(question), None | Some(Stop::Accepted))
+    }
+
+    /// Names a string type by the formats that it accepts. An old member with a date or an IPv4
+    /// address here could not read every value of another format.
+    fn string_kind(&self) -> String {
+        let mut formats = TEXTS.to_vec();
+        formats.retain(|&(_, text)| self.accepts(Question::Text(text)));
+        let names: Vec<&str> = formats.iter().map(|&(name, _)| name).collect();
+        match names.len() {
+            0 => format!("{CHECKED} string"),
+            count if count == TEXTS.len() => "string".to_owned(),
+            _ => format!("string of {}", names.join("/")),
+        }
+    }
+
     /// Offers a struct some of its fields, and sees what it complains about.
     fn examine(&self, fields: &mut [Shape]) {
         let mut required = Vec::new();
@@ -114,312 +133,4 @@ impl Tracer<'_> {
 
 fn leaf(kind: &str) -> Shape {
     Shape { kind: kind.to_owned(), ..Shape::default() }
-}
-
-/// How a run ends.
-#[derive(Debug, thiserror::Error)]
-#[error("this deserializer only looks at the type")]
-enum Stop {
-    /// The type at the end of the path. The fields of a variant have no Rust type of their own.
-    Found {
-        kind: &'static str,
-        rust_type: Option<&'static str>,
-        children: Vec<String>,
-    },
-    Missing(&'static str),
-    /// A text that is equal for all names of one field.
-    Identity(String),
-    Failed,
-}
-
-impl de::Error for Stop {
-    fn custom<T: Display>(_: T) -> Stop {
-        Stop::Failed
-    }
-
-    fn missing_field(field: &'static str) -> Stop {
-        Stop::Missing(field)
-    }
-}
-
-#[derive(Clone, Copy)]
-struct Probe<'a> {
-    goal: Goal<'a>,
-    samples: &'a Samples,
-}
-
-#[derive(Clone, Copy)]
-enum Goal<'a> {
-    /// Follows a path, and asks a question at its end.
-    Reach(&'a [usize], Question<'a>),
-    /// Makes up a value, at this depth.
-    Sample(usize),
-}
-
-#[derive(Clone, Copy)]
-enum Question<'a> {
-    /// The kind of the type, and its children.
-    Kind,
-    /// The first field that a struct misses if it is offered samples of these fields.
-    Missing(&'a [usize]),
-    /// The field of a struct that the name at this position stands for.
-    Identity(usize),
-}
-
-impl<'a> Probe<'a> {
-    /// The child to follow, and the probes for all children. At the end of the path it reports the container instead.
-    fn enter<T: ToString>(
-        self,
-        kind: &'static str,
-        rust_type: Option<&'static str>,
-        children: impl IntoIterator<Item = T>,
-    ) -> Result<(Option<usize>, impl Fn(usize) -> Probe<'a>), Stop> {
-        let (next, sample) = match self.goal {
-            Goal::Reach([], _) => {
-                let children = children.into_iter().map(|child| child.to_string()).collect();
-                return Err(Stop::Found { kind, rust_type, children });
-            }
-            Goal::Reach([next, rest @ ..], question) => {
-                (Some((*next, Goal::Reach(rest, question))), Goal::Sample(0))
-            }
-            Goal::Sample(MAX_DEPTH) => return Err(Stop::Failed),
-            Goal::Sample(depth) => (None, Goal::Sample(depth + 1)),
-        };
-        let probe = move |at| match next {
-            Some((next, goal)) if next == at => Probe { goal, ..self },
-            _ => Probe { goal: sample, ..self },
-        };
-        Ok((next.map(|(next, _)| next), probe))
-    }
-
-    fn tuple<'de, V: Visitor<'de>>(
-        self,
-        rust_type: Option<&'static str>,
-        len: usize,
-        visitor: V,
-    ) -> Result<V::Value, Stop> {
-        let (_, probe) = self.enter("tuple", rust_type, 0..len)?;
-        visitor.visit_seq(SeqDeserializer::new((0..len).map(probe)))
-    }
-
-    fn fields<'de, V: Visitor<'de>>(
-        self,
-        rust_type: Option<&'static str>,
-        names: Names,
-        visitor: V,
-    ) -> Result<V::Value, Stop> {
-        let entries: Vec<_> = match self.goal {
-            Goal::Reach([], Question::Identity(at)) => return visitor.visit_map(FieldName(names[at])),
-            Goal::Reach([], Question::Missing(offered)) => {
-                offered.iter().map(|&at| (names[at], Probe { goal: Goal::Sample(0), ..self })).collect()
-            }
-            Goal::Reach(..) | Goal::Sample(_) => {
-                let (next, probe) = self.enter("struct", rust_type, names)?;
-                next.map_or(0..names.len(), |at| at..at + 1).map(|at| (names[at], probe(at))).collect()
-            }
-        };
-        visitor.visit_map(MapDeserializer::new(entries.into_iter()))
-    }
-}
-
-impl IntoDeserializer<'_, Stop> for Probe<'_> {
-    type Deserializer = Self;
-
-    fn into_deserializer(self) -> Self {
-        self
-    }
-}
-
-/// The methods for types without parts.
-macro_rules! leaves {
-    ($($method:ident $kind:tt $visit:ident($($sample:expr)?);)*) => {$(
-        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Stop> {
-            self.enter($kind, None, 0..0).and_then(|_| visitor.$visit($($sample)?))
-        }
-    )*};
-}
-
-impl<'de> Deserializer<'de> for Probe<'_> {
-    type Error = Stop;
-
-    leaves! {
-        deserialize_any DYNAMIC visit_unit();
-        deserialize_ignored_any DYNAMIC visit_unit();
-        deserialize_identifier "identifier" visit_u64(0);
-        deserialize_unit "unit" visit_unit();
-        deserialize_bool "bool" visit_bool(true);
-        deserialize_i8 "i8" visit_i8(1);
-        deserialize_i16 "i16" visit_i16(1);
-        deserialize_i32 "i32" visit_i32(1);
-        deserialize_i64 "i64" visit_i64(1);
-        deserialize_i128 "i128" visit_i128(1);
-        deserialize_u8 "u8" visit_u8(1);
-        deserialize_u16 "u16" visit_u16(1);
-        deserialize_u32 "u32" visit_u32(1);
-        deserialize_u64 "u64" visit_u64(1);
-        deserialize_u128 "u128" visit_u128(1);
-        deserialize_f32 "f32" visit_f32(1.0);
-        deserialize_f64 "f64" visit_f64(1.0);
-        deserialize_char "char" visit_char('1');
-        // As long as a UUID, which is a common key.
-        deserialize_bytes "bytes" visit_bytes(&[1; 16]);
-        deserialize_byte_buf "bytes" visit_bytes(&[1; 16]);
-    }
-
-    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Stop> {
-        let value = visitor.visit_str(self.samples.next_text());
-        // An old member with a date or a URL here could not read every string of a new one.
-        let kind = if value.is_ok() { "string" } else { "formatted string" };
-        self.enter(kind, None, 0..0).and(value)
-    }
-
-    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Stop> {
-        self.deserialize_str(visitor)
-    }
-
-    fn deserialize_unit_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, Stop> {
-        self.deserialize_unit(visitor)
-    }
-
-    fn deserialize_newtype_struct<V: Visitor<'de>>(
-        self,
-        _: &'static str,
-        visitor: V,
-    ) -> Result<V::Value, Stop> {
-        visitor.visit_newtype_struct(self)
-    }
-
-    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Stop> {
-        match self.enter("option", Some(type_name::<V::Value>()), [""])? {
-            (Some(at), probe) => visitor.visit_some(probe(at)),
-            (None, _) => visitor.visit_none(),
-        }
-    }
-
-    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Stop> {
-        let (next, probe) = self.enter("sequence", Some(type_name::<V::Value>()), [""])?;
-        visitor.visit_seq(SeqDeserializer::new(next.into_iter().map(probe)))
-    }
-
-    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Stop> {
-        let (next, probe) = self.enter("map", Some(type_name::<V::Value>()), ["key", ""])?;
-        visitor.visit_map(MapEntry { key: next.map(|_| probe(0)), value: probe(1) })
-    }
-
-    fn deserialize_tuple<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value, Stop> {
-        self.tuple(Some(type_name::<V::Value>()), len, visitor)
-    }
-
-    fn deserialize_tuple_struct<V: Visitor<'de>>(
-        self,
-        _: &'static str,
-        len: usize,
-        visitor: V,
-    ) -> Result<V::Value, Stop> {
-        self.deserialize_tuple(len, visitor)
-    }
-
-    fn deserialize_struct<V: Visitor<'de>>(
-        self,
-        _: &'static str,
-        names: Names,
-        visitor: V,
-    ) -> Result<V::Value, Stop> {
-        self.fields(Some(type_name::<V::Value>()), names, visitor)
-    }
-
-    fn deserialize_enum<V: Visitor<'de>>(
-        self,
-        _: &'static str,
-        names: Names,
-        visitor: V,
-    ) -> Result<V::Value, Stop> {
-        let (next, probe) = self.enter("enum", Some(type_name::<V::Value>()), names)?;
-        let at = next.unwrap_or(0);
-        visitor.visit_enum(Variant(names.get(at).ok_or(Stop::Failed)?, probe(at)))
-    }
-
-    fn is_human_readable(&self) -> bool {
-        true
-    }
-}
-
-/// A map with at most one entry.
-struct MapEntry<'a> {
-    key: Option<Probe<'a>>,
-    value: Probe<'a>,
-}
-
-impl<'de> MapAccess<'de> for MapEntry<'_> {
-    type Error = Stop;
-
-    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Stop> {
-        self.key.take().map(|key| seed.deserialize(key)).transpose()
-    }
-
-    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Stop> {
-        seed.deserialize(self.value)
-    }
-
-    /// Maps ask for both halves at once, so the value is reached without a sample of the key.
-    fn next_entry_seed<K: DeserializeSeed<'de>, V: DeserializeSeed<'de>>(
-        &mut self,
-        key: K,
-        value: V,
-    ) -> Result<Option<(K::Value, V::Value)>, Stop> {
-        // The run ends in the half that is on the path.
-        match self.value.goal {
-            Goal::Reach(..) => self.next_value_seed(value).map(|_| None),
-            Goal::Sample(_) => self.next_key_seed(key).map(|_| None),
-        }
-    }
-}
-
-/// A struct that ends after the name of one field.
-struct FieldName(&'static str);
-
-impl<'de> MapAccess<'de> for FieldName {
-    type Error = Stop;
-
-    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Stop> {
-        let field = seed.deserialize(IntoDeserializer::<Stop>::into_deserializer(self.0))?;
-        // Derived code parses a name into a small enum. Handwritten code may keep the string.
-        let is_enum = size_of::<K::Value>() <= 2;
-        Err(Stop::Identity(if is_enum { format!("{:?}", discriminant(&field)) } else { self.0.to_owned() }))
-    }
-
-    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, _: V) -> Result<V::Value, Stop> {
-        Err(Stop::Failed)
-    }
-}
-
-struct Variant<'a>(&'static str, Probe<'a>);
-
-impl<'de, 'a> EnumAccess<'de> for Variant<'a> {
-    type Error = Stop;
-    type Variant = Probe<'a>;
-
-    fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Probe<'a>), Stop> {
-        seed.deserialize(self.0.into_deserializer()).map(|variant| (variant, self.1))
-    }
-}
-
-impl<'de> VariantAccess<'de> for Probe<'_> {
-    type Error = Stop;
-
-    fn unit_variant(self) -> Result<(), Stop> {
-        self.enter("unit variant", None, 0..0).map(drop)
-    }
-
-    fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Stop> {
-        seed.deserialize(self)
-    }
-
-    fn tuple_variant<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value, Stop> {
-        self.tuple(None, len, visitor)
-    }
-
-    fn struct_variant<V: Visitor<'de>>(self, names: Names, visitor: V) -> Result<V::Value, Stop> {
-        self.fields(None, names, visitor)
-    }
 }

@@ -3,6 +3,9 @@
 //! A deserializer cannot observe that: serde buffers tagged, untagged and flattened types, and
 //! discards their unknown fields later. Hash tables change their order, so the comparison counts
 //! the occurrences of each path. Values are not compared, since a type may normalize them.
+//!
+//! The comparison cannot tell a lost field from one that is skipped, or from a map key that is
+//! normalized. So it decides only inside opaque values, and the type's shape decides elsewhere.
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -11,10 +14,58 @@ use std::{fmt, io};
 use rmp::Marker;
 use rmp::decode::{read_array_len, read_map_len, read_str_from_slice};
 
-use super::skip;
+use super::msgpack::skip;
+use super::schema::Shape;
+use super::schema::restrict::{Finding, restrict};
+
+/// The paths of the first fields that a type has ignored.
+#[derive(Default)]
+pub(super) struct LostFields {
+    /// A field that the shape of its struct lacks.
+    pub(super) traced: Option<String>,
+    /// A field inside an opaque value.
+    pub(super) opaque: Option<String>,
+}
+
+/// An encoded value with its path.
+type Part<'a> = (String, &'a [u8]);
+
+/// Compares a value with the encoding of its decoded form. Paths begin with `root`.
+pub(super) fn find(
+    original: &[u8],
+    rewritten: &[u8],
+    root: &str,
+    shape: fn() -> Shape,
+) -> io::Result<LostFields> {
+    // Tracing the shape takes much longer than this, and is seldom needed.
+    if first_lost(&[(String::new(), original)], &[(String::new(), rewritten)])?.is_none() {
+        return Ok(LostFields::default());
+    }
+    let shape = shape();
+    let (original, traced) = opaque_values(original, &shape, root)?;
+    let (rewritten, _) = opaque_values(rewritten, &shape, root)?;
+    Ok(LostFields { traced, opaque: first_lost(&original, &rewritten)? })
+}
+
+/// The opaque values in a value, and the first field that its shape lacks.
+fn opaque_values<'a>(
+    value: &'a [u8],
+    shape: &Shape,
+    root: &str,
+) -> io::Result<(Vec<Part<'a>>, Option<String>)> {
+    let mut values = Vec::new();
+    let mut unknown = None;
+    restrict(value, shape, root, &mut io::sink(), &mut |path, finding| match finding {
+        Finding::Opaque { value } => values.push((path.to_string(), value)),
+        Finding::Dropped { name, .. } => {
+            unknown.get_or_insert_with(|| format!("{path}.{name}"));
+        }
+    })?;
+    Ok((values, unknown))
+}
 
 /// The path of the first field of `original` that `rewritten` lacks.
-pub(super) fn find(original: &[u8], rewritten: &[u8]) -> io::Result<Option<String>> {
+fn first_lost(original: &[Part<'_>], rewritten: &[Part<'_>]) -> io::Result<Option<String>> {
     if original == rewritten {
         return Ok(None);
     }
@@ -28,7 +79,7 @@ pub(super) fn find(original: &[u8], rewritten: &[u8]) -> io::Result<Option<Strin
     }
     let mut first = None;
     if !lost.is_empty() {
-        walk(&mut &*original, &Path::default(), &mut |path, _| {
+        walk_all(original, &mut |path, _| {
             if first.is_none() && lost.contains(&path.hash) {
                 first = Some(path.to_string());
             }
@@ -37,20 +88,26 @@ pub(super) fn find(original: &[u8], rewritten: &[u8]) -> io::Result<Option<Strin
     Ok(first)
 }
 
-/// A release may begin to skip `None` and empty collections, which loses nothing.
+/// A release may begin or cease to skip the usual defaults, which loses nothing.
 fn has_data(value: Marker) -> bool {
-    !matches!(value, Marker::Null | Marker::FixArray(0) | Marker::FixMap(0))
+    use Marker::{False, FixArray, FixMap, FixPos, FixStr, Null};
+    !matches!(value, Null | False | FixPos(0) | FixStr(0) | FixArray(0) | FixMap(0))
 }
 
-fn sorted_hashes(mut bytes: &[u8], is_counted: fn(Marker) -> bool) -> io::Result<Vec<u64>> {
+fn sorted_hashes(parts: &[Part<'_>], is_counted: fn(Marker) -> bool) -> io::Result<Vec<u64>> {
     let mut hashes = Vec::new();
-    walk(&mut bytes, &Path::default(), &mut |path, value| {
+    walk_all(parts, &mut |path, value| {
         if is_counted(value) {
             hashes.push(path.hash);
         }
     })?;
     hashes.sort_unstable();
     Ok(hashes)
+}
+
+fn walk_all(parts: &[Part<'_>], visit: &mut dyn FnMut(&Path<'_>, Marker)) -> io::Result<()> {
+    let top = Path::default();
+    parts.iter().try_for_each(|(path, value)| walk(&mut &**value, &top.child(Some(path)), visit))
 }
 
 /// Takes one value from the front, and visits every map entry with a string key in that value.
@@ -118,7 +175,9 @@ mod tests {
     use serde::Serialize;
 
     fn lost(original: &impl Serialize, rewritten: &impl Serialize) -> Option<String> {
-        super::find(&rmp_serde::to_vec(original).unwrap(), &rmp_serde::to_vec(rewritten).unwrap()).unwrap()
+        let original = rmp_serde::to_vec(original).unwrap();
+        let rewritten = rmp_serde::to_vec(rewritten).unwrap();
+        super::first_lost(&[(String::new(), &original)], &[(String::new(), &rewritten)]).unwrap()
     }
 
     fn field<T>(name: &str, value: T) -> BTreeMap<&str, T> {
@@ -128,7 +187,7 @@ mod tests {
     #[test]
     fn another_order_new_fields_and_skipped_empty_fields_are_no_loss() {
         let original = (field("a", 1), field("b", 2), field("c", ()));
-        assert_eq!(lost(&original, &[field("d", 0), field("b", 2), field("a", 1)]), None);
+        assert_eq!(lost(&original, &[field("d", 3), field("b", 2), field("a", 1)]), None);
     }
 
     #[test]
