@@ -243,9 +243,6 @@ impl Server {
                     self.is_refused_for_good.set(true);
                 }
             }
-            // The removal of the last old member raises the level, which that member may see first.
-            Stopped(StopError::Failed(why))
-                if !self.is_healthy.get() && why.contains("uses feature level") => {}
             // After a split, the states may be compared before the logs are.
             _ if is_split && !self.is_healthy.get() && what().contains(SPLIT_SYMPTOM) => {}
             // It could not reach the cluster, or only members that have another one at its address. They may be behind.

@@ -262,6 +262,8 @@ impl<M: StateMachine> EventLoop<M> {
             None => Ok(()),
             Some(Halt::Identity(IdentityFault::Removed(_))) => Err(Stop::Removed),
             Some(Halt::Identity(fault)) => Err(Stop::Refused(fault)),
+            // The removal of the last member of an old release raises the feature level.
+            Some(_) if self.replica.is_removed() => Err(Stop::Removed),
             Some(halt) => Err(Stop::Failed(halt.to_string())),
         }
     }

@@ -1,9 +1,11 @@
 //! Two releases of a state machine in one cluster.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 use tenure_runtime::testing::Cluster;
 use tenure_runtime::{
-    Capabilities, Context, Failure, Member, Options, ProposeError, SessionError, StateMachine,
+    Capabilities, Context, Failure, Member, Options, ProposeError, SessionError, StateMachine, StopError,
 };
 
 use crate::cluster::{eventually, in_time, propose, propose_until_compacted, read};
@@ -140,6 +142,33 @@ async fn new_fields_are_equal_on_all_members_once_the_level_has_risen() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_last_old_member_stops_for_its_removal_and_not_for_the_level_that_follows() {
+    let cluster = Cluster::new(1, 3);
+    let [_, _, old] = found(&cluster).await;
+    let leader = start::<v2::Account>(&cluster, 0).await;
+    let follower = start::<v2::Account>(&cluster, 1).await;
+    propose(&follower, one("")).await;
+    eventually(async || {
+        let _ = old.transfer_leadership(Some(leader.id())).await;
+        let _ = follower.transfer_leadership(Some(leader.id())).await;
+        leader.leadership().borrow().is_leader.then_some(())
+    })
+    .await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+
+    // The removal and the new level wait behind another write, and are then committed together.
+    cluster.machine(0).set_disk_stalled(true);
+    propose(&follower, one("")).await;
+    let resume = async {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        cluster.machine(0).set_disk_stalled(false);
+    };
+    tokio::join!(leader.remove_member(old.id()), resume).0.unwrap();
+    let error = in_time(old.stopped()).await.unwrap_err();
+    assert!(matches!(error, StopError::Removed { .. }), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_restarted_leader_appends_nothing_new_before_it_has_replayed_the_level() {
     let cluster = Cluster::new(1, 1);
     let old = start::<v1::Account>(&cluster, 0).await;
@@ -193,7 +222,7 @@ async fn the_level_waits_while_members_run_different_builds_of_it() {
     found(&cluster).await;
     let other = start::<other_v2::Account>(&cluster, 0).await;
     let members = [start::<v2::Account>(&cluster, 1).await, start(&cluster, 2).await];
-    tokio::time::sleep(std::time::Duration::from_secs(20)).await;
+    tokio::time::sleep(Duration::from_secs(20)).await;
     assert_eq!((read(&other, |it| it.total).await, members[0].feature_level()), (0, 1));
     let _last = start::<v2::Account>(&cluster, 0).await;
     eventually(async || members[0].propose(one("new")).await.ok()).await;
