@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::TryStreamExt;
 use http::header::{HOST, HeaderValue};
 use http_body_util::{BodyExt, Limited};
 use hyper_util::rt::TokioIo;
@@ -17,8 +16,9 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody,
     HttpService,
 };
+use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
-use object_store::{ClientOptions, ObjectStore, ObjectStoreExt, RetryConfig};
+use object_store::{ClientOptions, ObjectMeta, ObjectStoreExt, RetryConfig};
 use tenure_net::tls::{self, Tls, TlsProtocol, TlsSettings};
 use tenure_net::{Url, socket};
 use tokio::time::timeout;
@@ -29,6 +29,8 @@ use crate::point::SettingError;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum wait for the next page of a listing.
 const PAGE_TIMEOUT: Duration = Duration::from_mins(1);
+/// The default size of a page of a listing.
+const MAX_PAGE_KEYS: usize = 1000;
 
 #[derive(Debug)]
 pub(super) struct S3 {
@@ -71,6 +73,50 @@ impl S3 {
 
     fn path(&self, name: &str) -> Path {
         self.prefix.parts().chain(Path::from(name).parts()).collect()
+    }
+}
+
+/// Lists the objects below a path.
+///
+/// `object_store` 0.14.2 fails a whole page for one key that is valid in S3 and is not a [`Path`],
+/// such as a key with two slashes in a row. Another program's object must not prevent a restore,
+/// so the page is halved until it has only that key, which is then skipped.
+async fn list_all(store: &impl PaginatedListStore, directory: &Path) -> io::Result<Vec<ObjectMeta>> {
+    let prefix = (!directory.is_root()).then(|| format!("{directory}/"));
+    let mut options = PaginatedListOptions::default();
+    let mut objects = Vec::new();
+    loop {
+        let max_keys = options.max_keys.unwrap_or(MAX_PAGE_KEYS);
+        match timeout(PAGE_TIMEOUT, store.list_paginated(prefix.as_deref(), options.clone())).await? {
+            Ok(page) => {
+                objects.extend(page.result.objects);
+                if page.page_token.is_none() {
+                    return Ok(objects);
+                }
+                options.page_token = page.page_token;
+                options.max_keys = (2 * max_keys < MAX_PAGE_KEYS).then_some(2 * max_keys);
+            }
+            Err(error) => match invalid_key(&error) {
+                Some(_) if max_keys > 1 => options.max_keys = Some(max_keys / 2),
+                // The comparison ends the loop if a store ignores the offset.
+                Some(key) if options.offset.as_deref() < Some(key) => {
+                    options.offset = Some(key.to_owned());
+                    options.page_token = None;
+                }
+                _ => return Err(error.into()),
+            },
+        }
+    }
+}
+
+/// The listed key that has caused an error.
+fn invalid_key(error: &object_store::Error) -> Option<&str> {
+    use object_store::path::Error::{BadSegment, EmptySegment};
+    match error {
+        object_store::Error::InvalidPath { source: EmptySegment { path } | BadSegment { path, .. } } => {
+            Some(path)
+        }
+        _ => None,
     }
 }
 
@@ -122,13 +168,12 @@ impl Bucket for S3 {
 
     fn list<'a>(&'a self, directory: Option<&'a str>) -> Pending<'a, Vec<(String, u64)>> {
         Box::pin(async move {
-            let (mut listing, mut objects) =
-                (self.store.list(Some(&self.path(directory.unwrap_or("")))), Vec::new());
-            while let Some(object) = timeout(PAGE_TIMEOUT, listing.try_next()).await?? {
-                let name = object.location.prefix_match(&self.prefix).map(Path::from_iter);
-                objects.extend(name.map(|name| (name.to_string(), object.size)));
-            }
-            Ok(objects)
+            let listed = list_all(&self.store, &self.path(directory.unwrap_or(""))).await?;
+            let with_name = |object: &ObjectMeta| {
+                let name: Path = object.location.prefix_match(&self.prefix)?.collect();
+                Some((name.to_string(), object.size))
+            };
+            Ok(listed.iter().filter_map(with_name).collect())
         })
     }
 
