@@ -59,3 +59,19 @@ tests:
           - { labels: '{alertname="TenureSlowDisk"}', value: 1 }
           - { labels: '{alertname="TenureCallsFail"}', value: 1 }
           - { labels: '{alertname="TenureFewPlacesForClients"}', value: 1 }
+  - name: a gap is reported although no counter has been seen to increase
+    interval: 1m
+    input_series:
+      - { series: 'tenure_backup_has_gap{job="tenure", instance="listed"}', values: "1x120" }
+      - { series: 'tenure_backup_gaps_total{job="tenure", instance="rolled-back"}', values: "1x120" }
+      - { series: 'process_start_time_seconds{job="tenure", instance="rolled-back"}', values: "0x120" }
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="TenureBackupGap"})
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{instance="listed"}', value: 1 }
+          - { labels: '{instance="rolled-back"}', value: 1 }
+      - expr: count by (instance) (ALERTS{alertname="TenureBackupGap"})
+        eval_time: 2h
+        exp_samples:
+          - { labels: '{instance="listed"}', value: 1 }

@@ -13,6 +13,7 @@ pub(crate) struct Memory {
     objects: Mutex<BTreeMap<String, Bytes>>,
     pub(crate) is_down: AtomicBool,
     pub(crate) panics: AtomicBool,
+    pub(crate) denies_listings: AtomicBool,
 }
 
 impl Memory {
@@ -47,6 +48,9 @@ impl Bucket for Memory {
     }
 
     fn list<'a>(&'a self, directory: Option<&'a str>) -> Pending<'a, Vec<(String, u64)>> {
+        if self.denies_listings.load(Ordering::Relaxed) {
+            return Box::pin(std::future::ready(Err(std::io::ErrorKind::PermissionDenied.into())));
+        }
         self.respond(|all| {
             let listed = all.iter().filter(|(name, _)| name.starts_with(directory.unwrap_or_default()));
             Some(listed.map(|(name, object)| (name.clone(), object.len() as u64)).collect())

@@ -118,7 +118,14 @@ impl<M: StateMachine> Writer<'_, M> {
         let listing = own.unwrap_or(Listing { directory: self.directory, objects: BTreeMap::new() });
         let branches = context.read(context.archive.branches(&listing, &mut survey.hashes)).await?;
         survey.hashes.retain(|&(log, _), _| listing.objects.contains_key(&Object::Log(log)));
-        survey.has_forked = branches.len() > 1;
+        // A machine that was reverted to a snapshot of its memory goes on without an election. Its
+        // uploads conflict with nothing if the objects at their indexes have expired.
+        let applied = context.mark().await.index();
+        let is_rolled_back = listing.end().is_some_and(|(index, _)| index > applied);
+        survey.has_forked = branches.len() > 1 || is_rolled_back;
+        if survey.has_forked {
+            return Ok(());
+        }
 
         let earlier = std::mem::replace(&mut survey.listing, listing);
         let listing = &survey.listing;
@@ -135,6 +142,9 @@ impl<M: StateMachine> Writer<'_, M> {
             return Ok(());
         }
         self.find_base(survey, branches.first(), &tail).await?;
+        // The log of a new timeline lacks a base only until the first one is uploaded.
+        let has_gap = branches.first().is_some_and(|it| !it.ranges.is_empty() && !it.gaps().is_empty());
+        context.metrics().has_gap.set(has_gap.into());
         if had_base && !has_lost_objects && self.progress().base.is_none() {
             context.on_gap("its newest snapshot or the log after it is missing or damaged");
         }

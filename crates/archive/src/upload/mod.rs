@@ -98,7 +98,8 @@ async fn lead<M: StateMachine>(context: &Context<M>) {
             () = writer.maintain_bases() => {}
         }
         first_mark = context.mark().await;
-        start = resume::new_timeline(context, &first_mark, "a copy of this cluster writes to its timeline");
+        let why = "this cluster was rolled back, or a copy of it writes to its timeline";
+        start = resume::new_timeline(context, &first_mark, why);
     }
 }
 
@@ -113,6 +114,7 @@ async fn check_leader<M: StateMachine>(context: &Context<M>) {
         // Only the leader knows these.
         context.metrics().has_snapshot_failed.set(0);
         context.metrics().has_replay_failed.set(0);
+        context.metrics().has_gap.set(0);
         let Some(name) = Name::parse(&context.archived().await.object) else { continue };
         match context.read(context.archive.get(name)).await {
             Ok(_) => context.on_readable(),

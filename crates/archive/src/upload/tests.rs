@@ -10,7 +10,7 @@ use tenure_runtime::{Context, Member, StateMachine};
 use tokio::time::sleep;
 
 use crate::bucket::memory::Memory;
-use crate::{Archive, Encryption, Settings, Target, Timestamp};
+use crate::{Archive, ArchiveError, Encryption, Settings, Target, Timestamp};
 
 /// Enough for an election, and for several uploads.
 const SETTLED: Duration = Duration::from_secs(30);
@@ -83,6 +83,27 @@ async fn a_leader_that_has_installed_a_snapshot_leaves_no_gap() {
     assert_eq!(members[1].read(|counter| counter.0).await.unwrap(), 100);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_that_cannot_list_the_bucket_uploads_the_log_and_raises_an_alert() {
+    let cluster = Cluster::new(1, 3);
+    let bucket = Arc::new(Memory::default());
+    let archive = Archive::new(bucket.clone(), Encryption::none());
+    let mut members = Vec::new();
+    for number in 0..3 {
+        members.push(start(&cluster, number, &archive).await);
+    }
+    sleep(SETTLED).await;
+    bucket.denies_listings.store(true, Ordering::Relaxed);
+    members.sort_by_key(|member| member.leadership().borrow().is_leader);
+    let [successor, _, leader] = &members[..] else { unreachable!() };
+    leader.transfer_leadership(Some(successor.id())).await.unwrap();
+    count_to_fifty(successor).await;
+    assert_eq!(successor.metrics().archive.has_snapshot_failed.get(), 1);
+
+    bucket.denies_listings.store(false, Ordering::Relaxed);
+    assert_eq!(restored_count(&archive).await, 50);
+}
+
 /// One member that has counted to fifty, with its backup.
 async fn single_member() -> (Member<Counter>, Arc<Memory>, Archive) {
     let bucket = Arc::new(Memory::default());
@@ -135,6 +156,25 @@ async fn an_object_that_is_deleted_before_the_newest_base_counts_as_a_gap() {
     bucket.objects().remove(&oldest);
     sleep(Duration::from_mins(11)).await;
     assert_eq!(member.metrics().archive.gaps.get(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_running_member_that_is_reverted_to_before_the_oldest_object_begins_a_timeline() {
+    // Two runs of one seed have the same timeline, and the longer one stands for the lost future.
+    let (future, future_bucket, _) = single_member().await;
+    count_to_fifty(&future).await;
+    count_to_fifty(&future).await;
+    future_bucket.objects().clear();
+    sleep(4 * SETTLED).await;
+    count_to_fifty(&future).await;
+
+    let (reverted, bucket, archive) = single_member().await;
+    bucket.objects().clone_from(&future_bucket.objects());
+    count_to_fifty(&reverted).await;
+    sleep(4 * SETTLED).await;
+    let catalog = archive.catalog().await.unwrap();
+    let latest = archive.plan(&catalog, None, Target::Latest).await;
+    assert!(matches!(latest, Err(ArchiveError::Ambiguous(_))), "{latest:?}");
 }
 
 #[tokio::test(start_paused = true)]

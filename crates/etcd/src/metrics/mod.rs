@@ -133,6 +133,11 @@ impl Metrics {
             "How often writes were lost to the continuous backup",
             archive.gaps,
         );
+        registry.register(
+            "tenure_backup_has_gap",
+            "Whether the backup's current timeline has a gap (leader only)",
+            archive.has_gap,
+        );
         registry.register("tenure_elections", "Elections that this member has begun", elections.campaigns);
         registry.register(
             "tenure_step_downs",

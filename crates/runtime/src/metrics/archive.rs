@@ -26,6 +26,8 @@ pub struct ArchiveMetrics {
     /// The number of gaps: entries were compacted before their upload, objects have disappeared
     /// from the bucket, or the cluster was rolled back.
     pub gaps: Counter,
+    /// 1 on the leader while its timeline has a gap, whichever member has caused or first seen it.
+    pub has_gap: Gauge,
     /// 1 while this member cannot read the newest object, as with another key or bucket.
     pub is_unreadable: Gauge,
     /// 1 from a panic of the backup's task until the task works again.
@@ -85,6 +87,7 @@ impl ArchiveMetrics {
         registry.register("uploaded_bytes", "Bytes uploaded to the continuous backup", self.uploaded_bytes);
         registry.register("failures", "Failed requests to the backup bucket", self.failures);
         registry.register("gaps", "Gaps in the continuous backup", self.gaps);
+        registry.register("has_gap", "Whether the current timeline has a gap", self.has_gap);
         registry.register("unreadable", "Whether the newest object cannot be read", self.is_unreadable);
         registry.register("task_failed", "Whether the backup's task has panicked", self.has_task_failed);
         registry.register(

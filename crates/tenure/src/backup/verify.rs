@@ -17,10 +17,8 @@ pub(super) async fn verify(source: &Source, record: bool) -> Result<(), String> 
         }
         total += failures + gaps.len();
         if record {
-            // Nobody can close a gap. An alert until it has expired would only hide new damage.
-            let is_new = |gap: &Gap| branch.last_replay.is_none_or(|last| last.time <= gap.to);
-            let recorded =
-                archive.record_replay(branch, now(), failures == 0 && !gaps.iter().any(is_new)).await;
+            // The leader reports gaps itself. In the record, an old gap would hide new damage.
+            let recorded = archive.record_replay(branch, now(), failures == 0).await;
             recorded.map_err(|error| format!("cannot record the result: {error}"))?;
         }
     }

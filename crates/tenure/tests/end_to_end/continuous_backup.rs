@@ -207,10 +207,10 @@ async fn verify_fails_on_a_gap_between_two_ranges_and_the_leader_reports_it() {
     cluster.start().await;
     assert!(backup.await_revision(3).await.contains("  gap\n"));
     assert!(backup.run(&["verify", "--record"]).await.is_err());
-    assert!(backup.run(&["list"]).await.expect("a list").contains("FAILED"));
+    // This process has not seen the object disappear.
     cluster.members[0].kill();
     cluster.start().await;
-    reaches(cluster.members[0].client_port, "tenure_backup_problem", "replay", 1).await;
+    reaches(cluster.members[0].client_port, "tenure_backup_has_gap", "", 1).await;
 }
 
 #[tokio::test]
