@@ -249,11 +249,14 @@ impl Writer<'_> {
             let mut client = client(options, connection);
             let get = |revision| RangeRequest { key: old.key.clone(), revision, ..RangeRequest::default() };
             let found = client.range(get(0)).await?.into_inner().kvs.pop().unwrap_or_default();
-            if found.mod_revision != present.mod_revision {
-                return Ok(if is_same(&found, old) { action } else { Action::SkipChanged });
-            }
-            let header = client.put(put.clone()).await?.into_inner().header.unwrap_or_default();
-            let before = header.revision - 1;
+            let written_at = if found.mod_revision == present.mod_revision {
+                client.put(put.clone()).await?.into_inner().header.unwrap_or_default().revision
+            } else if is_same(&found, old) {
+                found.mod_revision
+            } else {
+                return Ok(Action::SkipChanged);
+            };
+            let before = written_at - 1;
             let replaced = client.range(get(before)).await?.into_inner().kvs.pop().unwrap_or_default();
             if replaced.mod_revision != present.mod_revision && !is_same(&replaced, old) {
                 return Err(Status::aborted(format!(
