@@ -25,6 +25,17 @@ pub(crate) enum Health {
     Flaky,
     /// Like `Flaky`, and an upload may leave only a part of its object.
     Tearing,
+    /// One kind of request is denied, as by an access policy or an object lock.
+    Denying(Request),
+}
+
+/// A kind of request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Request {
+    Put,
+    Get,
+    List,
+    Delete,
 }
 
 #[derive(Clone, Debug)]
@@ -132,11 +143,14 @@ impl FaultyBucket {
     }
 
     /// Lets a request arrive. The result says whether the bucket is flaky.
-    async fn arrive(&self) -> io::Result<bool> {
+    async fn arrive(&self, request: Request) -> io::Result<bool> {
         let mut random = self.random();
         let health = self.state().health;
         match health {
-            Health::Good => return Ok(false),
+            Health::Denying(denied) if denied == request => {
+                return Err(io::ErrorKind::PermissionDenied.into());
+            }
+            Health::Good | Health::Denying(_) => return Ok(false),
             Health::Down if random.percent(30) => std::future::pending().await,
             Health::Down => return Err(io::ErrorKind::ConnectionRefused.into()),
             Health::Flaky | Health::Tearing => {
@@ -150,7 +164,7 @@ impl FaultyBucket {
 impl Bucket for FaultyBucket {
     fn put<'a>(&'a self, name: &'a str, mut object: Bytes) -> Pending<'a, ()> {
         Box::pin(async move {
-            let (is_flaky, mut random) = (self.arrive().await?, self.random());
+            let (is_flaky, mut random) = (self.arrive(Request::Put).await?, self.random());
             let is_lost = is_flaky && random.percent(15);
             let mut delay = |is_late: bool| {
                 Duration::from_millis(if is_late && random.percent(40) { random.below(15_000) } else { 0 })
@@ -175,7 +189,7 @@ impl Bucket for FaultyBucket {
 
     fn get<'a>(&'a self, name: &'a str) -> Pending<'a, Bytes> {
         Box::pin(async move {
-            self.arrive().await?;
+            self.arrive(Request::Get).await?;
             let stored =
                 self.state().objects.get(name).cloned().filter(|stored| stored.exists_from <= Instant::now());
             Ok(stored.ok_or(io::ErrorKind::NotFound)?.object)
@@ -184,7 +198,7 @@ impl Bucket for FaultyBucket {
 
     fn list<'a>(&'a self, directory: Option<&'a str>) -> Pending<'a, Vec<(String, u64)>> {
         Box::pin(async move {
-            self.arrive().await?;
+            self.arrive(Request::List).await?;
             let (state, now) = (self.state(), Instant::now());
             let listed = state.objects.iter().filter(|(name, stored)| {
                 stored.listed_from <= now && name.starts_with(directory.unwrap_or(""))
@@ -195,7 +209,7 @@ impl Bucket for FaultyBucket {
 
     fn delete<'a>(&'a self, name: &'a str) -> Pending<'a, ()> {
         Box::pin(async move {
-            self.arrive().await?;
+            self.arrive(Request::Delete).await?;
             self.state().objects.remove(name);
             Ok(())
         })

@@ -54,6 +54,10 @@ pub(crate) struct Cluster {
     pub(crate) is_epoch_over: Cell<bool>,
     /// The end of the last disaster, or the start of the run. `None` during a disaster.
     pub(crate) recovered_at: Cell<Option<Instant>>,
+    /// The number of disasters that have ended.
+    pub(crate) recoveries: Cell<u32>,
+    /// The number of times that a new cluster was forced.
+    pub(crate) forced_clusters: Cell<u32>,
     /// The number of times that all members were rolled back.
     pub(crate) rollbacks: Cell<u32>,
     pub(crate) events: RefCell<BTreeSet<Event>>,
@@ -149,6 +153,8 @@ impl Cluster {
             epoch: 0.into(),
             is_epoch_over: false.into(),
             recovered_at: Some(Instant::now()).into(),
+            recoveries: 0.into(),
+            forced_clusters: 0.into(),
             rollbacks: 0.into(),
             events: RefCell::default(),
             is_over: false.into(),

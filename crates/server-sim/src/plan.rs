@@ -61,6 +61,12 @@ kinds! {
         PatientClients,
         /// Clients that keep their leases and sessions through disasters.
         LockHolders,
+        /// A client that keeps its watch through disasters.
+        Cache,
+        /// The workload goes on during disasters.
+        BusyDisasters,
+        /// Faults are injected while the operator forces, restores and adds members.
+        FaultyRecoveries,
         /// The cluster begins at an older feature level.
         Upgrade,
         /// Wall clocks are wrong by up to weeks, in either direction.
@@ -76,6 +82,8 @@ kinds! {
         BucketFlaky,
         /// Failed uploads leave partial objects.
         BucketTearing,
+        /// The bucket denies one kind of request.
+        BucketDenying,
         /// Somebody deletes objects from the bucket.
         DeletedObjects,
         /// One member encrypts with a key that the operator has not saved.
@@ -173,8 +181,9 @@ impl Feature {
         match self {
             Self::Backup => 60,
             Self::Watches | Self::PatientClients | Self::LockHolders | Self::BucketDown => 50,
+            Self::Cache | Self::BusyDisasters | Self::FaultyRecoveries => 50,
             Self::Auth | Self::Leases | Self::ZooKeeper | Self::LinearizableZnodeReads => 35,
-            Self::WrongClocks | Self::BucketFlaky | Self::DifferingSnapshots => 30,
+            Self::WrongClocks | Self::BucketFlaky | Self::BucketDenying | Self::DifferingSnapshots => 30,
             Self::Upgrade | Self::DamagedValues | Self::ShortLogHold | Self::DifferingRetention => 20,
             Self::GreedyClients | Self::BucketTearing | Self::SharedBucket => 15,
             Self::DeletedObjects | Self::DifferingKey | Self::DifferingBucket => 12,
@@ -281,8 +290,12 @@ fn draw_steps(members: usize, features: &[Feature], random: &mut Random) -> Vec<
     let mut possible = Vec::new();
     possible.extend(Mistake::ALL.iter().filter(|it| it.fits(members)).copied().map(Step::Mistake));
     possible.extend(Disaster::ALL.iter().filter(|it| it.fits(members)).copied().map(Step::Disaster));
-    if !features.contains(&Feature::Backup) {
-        possible.retain(|&step| step != Step::Disaster(Disaster::RestoredFromBucket));
+    let from_bucket = Step::Disaster(Disaster::RestoredFromBucket);
+    if features.contains(&Feature::Backup) {
+        // Only some seeds have a backup, so they draw this twice as often.
+        possible.push(from_bucket);
+    } else {
+        possible.retain(|&step| step != from_bucket);
     }
     let count = random.pick(&[0, 0, 1, 1, 1, 2, 3]);
     let mut steps: Vec<Step> = (0..count).map(|_| random.pick(&possible)).collect();

@@ -1,8 +1,8 @@
 //! The course of a run, from the bootstrap to the last checks.
 //!
 //! Disasters divide a run into epochs. No write may be lost within an epoch, so each has its own
-//! workload, whose history must be linearizable. The backup's writer, the lock holders and the
-//! lasting faults go on through the disasters.
+//! history, which must be linearizable. The workload, the backup's writer, the lock holders, the
+//! cache and the lasting faults go on through the disasters.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ pub(crate) async fn run(cluster: Rc<Cluster>) {
             Step::Upgrade => operator::upgrade(&cluster).await,
             Step::Disaster(disaster) => {
                 epoch.finish(&cluster).await;
-                Box::pin(recovery.recover_from(disaster)).await;
+                during_disaster(&cluster, recovery.recover_from(disaster)).await;
                 epoch = Epoch::after_disaster(&cluster).await;
             }
         }
@@ -62,6 +62,9 @@ fn start_lasting_tasks(cluster: &Rc<Cluster>, backup: Option<&Rc<Backup>>) -> Ve
     if cluster.uses(Feature::LockHolders) {
         tasks.push(spawn_local(clients::hold_locks(cluster.clone())));
     }
+    if cluster.uses(Feature::Cache) {
+        tasks.push(spawn_local(clients::keep_cache(cluster.clone())));
+    }
     if cluster.plan.has(Feature::WrongClocks) {
         tasks.push(spawn_local(lasting::skew_clocks(cluster.clone())));
     }
@@ -81,12 +84,34 @@ async fn bootstrap(cluster: &Rc<Cluster>, recovery: &Rc<Recovery>) -> Epoch {
         cluster.note(Event::Feature(Feature::DifferingSnapshots));
     }
     if plan.bootstrap == Bootstrap::WithSecondCluster {
-        recovery.bootstrap_two_clusters().await;
+        during_disaster(cluster, recovery.bootstrap_two_clusters()).await;
         return Epoch::after_disaster(cluster).await;
     }
     let epoch = Epoch::start(cluster, 1);
     operator::bootstrap(cluster, plan.bootstrap).await;
     epoch
+}
+
+/// Plays a disaster, with the workload if the plan says so. Writes may be lost, so each response
+/// is checked by itself, and the history is not.
+async fn during_disaster(cluster: &Cluster, disaster: impl Future<Output = ()>) {
+    let load =
+        cluster.uses(Feature::BusyDisasters).then(|| start_load(cluster, &Arc::new(Recorder::start())));
+    Box::pin(disaster).await;
+    if let Some(load) = load {
+        finish_load(cluster, load).await;
+    }
+}
+
+fn start_load(cluster: &Cluster, recorder: &Arc<Recorder>) -> Load {
+    let mut random = cluster.split_random();
+    Load::start(recorder, &cluster.members(), cluster.plan.intensity, &mut random, &cluster.report.0)
+}
+
+async fn finish_load(cluster: &Cluster, load: Load) {
+    // A panic was reported where it happened.
+    let _ =
+        cluster.report.within(LIVENESS_BOUND, "service-resumes", "the workload ends", load.finish()).await;
 }
 
 /// The clients of one epoch.
@@ -101,14 +126,7 @@ impl Epoch {
         cluster.epoch.update(|epoch| epoch + 1);
         cluster.is_epoch_over.set(false);
         let recorder = Arc::new(Recorder::start());
-        let mut random = cluster.split_random();
-        let load = Load::start(
-            &recorder,
-            &cluster.members(),
-            cluster.plan.intensity,
-            &mut random,
-            &cluster.report.0,
-        );
+        let load = start_load(cluster, &recorder);
         Epoch { recorder, load, clients: clients::start(cluster, revision) }
     }
 
@@ -130,9 +148,7 @@ impl Epoch {
     async fn finish(self, cluster: &Cluster) {
         let report = &cluster.report;
         cluster.settle().await;
-        // A panic was reported where it happened.
-        let _ =
-            report.within(LIVENESS_BOUND, "service-resumes", "the workload ends", self.load.finish()).await;
+        finish_load(cluster, self.load).await;
         cluster.is_epoch_over.set(true);
         let events = self.clients.finish(cluster).await;
         // The administrator may just have ended all tokens.

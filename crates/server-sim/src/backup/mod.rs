@@ -132,7 +132,7 @@ impl Backup {
             if self.find(write).await.is_some() {
                 return true;
             }
-            if self.is_misconfigured() && self.has_alert().await {
+            if self.is_misconfigured() && self.is_raised("tenure_backup_problem").await {
                 return false;
             }
         }
@@ -141,10 +141,11 @@ impl Backup {
         false
     }
 
-    async fn has_alert(&self) -> bool {
+    /// Whether a metric is above zero on any member.
+    async fn is_raised(&self, metric: &str) -> bool {
         for server in &self.cluster.servers {
             let metrics = scrape(&self.cluster, server.index).await.unwrap_or_default();
-            if metrics.iter().any(|(name, &value)| name.starts_with("tenure_backup_problem") && value > 0.0) {
+            if metrics.iter().any(|(name, &value)| name.starts_with(metric) && value > 0.0) {
                 return true;
             }
         }
@@ -187,9 +188,27 @@ impl Backup {
         restored
     }
 
+    /// A gap in the timeline of a new write is reported by the leader, also one of an earlier term.
+    async fn check_gap_is_reported(&self) {
+        let write = self.history.write_once(&self.cluster).await;
+        let reported = async {
+            loop {
+                sleep(10 * RETRY).await;
+                let Some(restored) = self.find(write).await else { continue };
+                let has_gap = self.view().await.has_gap(restored.moment.point.timeline);
+                if !has_gap || self.is_raised("tenure_backup_has_gap").await {
+                    return;
+                }
+            }
+        };
+        self.cluster.report.within(LIVENESS_BOUND, "status-is-honest", "a gap is reported", reported).await;
+    }
+
     /// The last checks, when all faults have ended.
     pub(crate) async fn finish(&self) {
-        self.catch_up().await;
+        if self.catch_up().await && !self.is_misconfigured() && self.view().await.has_any_gap() {
+            self.check_gap_is_reported().await;
+        }
         self.check_restores().await;
         let plan = &self.cluster.plan;
         // Otherwise every member has the log that the bucket lacks, whichever is elected.

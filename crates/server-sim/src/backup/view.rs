@@ -49,6 +49,14 @@ impl View<'_> {
         self.catalog.branches().iter().filter(|branch| branch.timeline() == timeline).count() > 1
     }
 
+    pub(super) fn has_gap(&self, timeline: Timeline) -> bool {
+        self.catalog.branches().iter().any(|it| it.timeline() == timeline && !it.gaps().is_empty())
+    }
+
+    pub(super) fn has_any_gap(&self) -> bool {
+        self.catalog.branches().iter().any(|branch| !branch.gaps().is_empty())
+    }
+
     /// Whether a timeline belongs to the unrelated cluster.
     pub(super) fn is_foreign(&self, timeline: Timeline) -> bool {
         self.bucket.first_uploader(&timeline.to_string()) == Some(self.cluster.neighbour.index)

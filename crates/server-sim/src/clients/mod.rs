@@ -2,6 +2,7 @@
 
 mod auth;
 mod budgets;
+mod cache;
 mod leases;
 mod lock_holders;
 mod patient;
@@ -14,6 +15,7 @@ use std::rc::Rc;
 use tokio::task::{JoinHandle, spawn_local};
 
 pub(crate) use self::budgets::{check_released, scrape};
+pub(crate) use self::cache::run as keep_cache;
 use crate::cluster::{Cluster, LIVENESS_BOUND};
 use crate::plan::Feature;
 

@@ -48,6 +48,8 @@ struct Session {
     password: Bytes,
     /// Its timeout after the last request that got a response had been sent.
     promised_until: Instant,
+    /// The number of forced clusters before the session. The next one ends the session.
+    forced_clusters: u32,
     has_own_node: bool,
     /// The number that was last written to its ephemeral znode.
     written: u64,
@@ -190,7 +192,9 @@ impl Client {
             return None;
         }
         if !is_granted {
-            let is_early = self.session.take().is_some_and(|session| Instant::now() < session.promised_until);
+            let session = self.session.take()?;
+            let is_fenced = session.forced_clusters != self.cluster.forced_clusters.get();
+            let is_early = Instant::now() < session.promised_until && !is_fenced;
             self.require(!is_early, "session-not-early", "a session has expired before its timeout");
             return None;
         }
@@ -199,6 +203,7 @@ impl Client {
             id,
             password,
             promised_until,
+            forced_clusters: self.cluster.forced_clusters.get(),
             has_own_node: false,
             written: 0,
         });

@@ -10,7 +10,7 @@ use tenure_workload::Client;
 use tokio::time::sleep;
 
 use super::leader;
-use crate::bucket::Health;
+use crate::bucket::{Health, Request};
 use crate::cluster::{Cluster, RETRY, error_of, put};
 use crate::coverage::Event;
 use crate::plan::Feature;
@@ -50,7 +50,9 @@ pub(crate) async fn skew_clocks(cluster: Rc<Cluster>) {
 /// Changes the health of the bucket, and deletes objects.
 pub(crate) async fn disturb_bucket(cluster: Rc<Cluster>) {
     let mut random = cluster.split_random();
+    let denied = random.pick(&[Request::Put, Request::Get, Request::List, Request::Delete]);
     let mut kinds = vec![
+        (Feature::BucketDenying, Health::Denying(denied)),
         (Feature::BucketDown, Health::Down),
         (Feature::BucketFlaky, Health::Flaky),
         (Feature::BucketTearing, Health::Tearing),

@@ -1,7 +1,8 @@
 //! The loss of a cluster, and the recovery with `--force-new-cluster` or from a backup.
 //!
-//! Acknowledged writes may be lost here, so the linearizable workload pauses. The key `history` names each set of data, and a server must
-//! never serve another one than the operator has given it.
+//! Acknowledged writes may be lost here, so the history need not be linearizable. Instead the key
+//! `history` names each set of data, and a server must serve only the one that the operator has
+//! given it.
 
 use std::cell::{Cell, RefCell};
 use std::fs::File;
@@ -19,7 +20,9 @@ use tenure_workload::Client;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::{add_all, announce, await_rejection, force, let_members_meet, replace, start, stop, wipe};
+use super::{
+    add_all, announce, await_rejection, despite_faults, force, let_members_meet, replace, start, stop, wipe,
+};
 use crate::backup::Backup;
 use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY, TIMEOUT, get, put};
 use crate::coverage::Event;
@@ -115,6 +118,7 @@ impl Recovery {
             "the recovery is complete"
         );
         cluster.recovered_at.set(Some(Instant::now()));
+        cluster.recoveries.update(|count| count + 1);
         cluster.settle().await;
         sleep(TIMEOUT).await;
         drop(checkers);
@@ -392,7 +396,7 @@ impl Recovery {
             server.replace_data(Some(copy));
         }
         cluster.rollbacks.update(|count| count + 1);
-        start(cluster, servers).await;
+        despite_faults(cluster, start(cluster, servers)).await;
     }
 
     async fn restore_from_bucket(&self, servers: &[Rc<Server>]) {
@@ -408,7 +412,7 @@ impl Recovery {
             self.restore(servers, &snapshot_file(&restored.state, restored.term), ORIGINAL).await;
             self.expect(servers, None);
         }
-        start(&self.cluster, servers).await;
+        despite_faults(&self.cluster, start(&self.cluster, servers)).await;
     }
 
     async fn restore_and_forget_one(&self, servers: &[Rc<Server>]) {
@@ -434,7 +438,7 @@ impl Recovery {
             stop(servers).await;
         }
         self.restore(others, &backup, ORIGINAL).await;
-        start(cluster, others).await;
+        despite_faults(cluster, start(cluster, others)).await;
         cluster.settle().await;
         start(cluster, forgotten).await;
         sleep(BOOTSTRAP_TIME).await;
@@ -470,7 +474,7 @@ impl Recovery {
         for server in wrong {
             server.is_healthy.set(false);
         }
-        start(cluster, &cluster.shuffled()).await;
+        despite_faults(cluster, start(cluster, &cluster.shuffled())).await;
         await_rejection(cluster, wrong).await;
         // "Delete this data directory, and restore it again."
         self.restore(wrong, &backup, "later").await;

@@ -20,6 +20,7 @@ pub(crate) use self::disasters::Recovery;
 pub(crate) use self::mistakes::{bootstrap, make};
 use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY, error_of};
 use crate::coverage::Event;
+use crate::faults;
 use crate::plan::Feature;
 use crate::server::{PEER_PORT, Server, url};
 
@@ -144,17 +145,28 @@ async fn force(cluster: &Cluster, survivor: &Rc<Server>) {
     tracing::info!("operator: forces {}", survivor.name());
     cluster.servers.iter().for_each(|server| server.is_healthy.set(server.index == survivor.index));
     survivor.forces.set(true);
-    survivor.start();
+    cluster.forced_clusters.update(|count| count + 1);
+    despite_faults(cluster, async { survivor.start() }).await;
     cluster.settle().await;
+}
+
+/// Takes a step of a recovery, during faults if the plan says so.
+async fn despite_faults(cluster: &Cluster, step: impl Future<Output = ()>) {
+    if cluster.percent(60) && cluster.uses(Feature::FaultyRecoveries) {
+        tokio::join!(step, faults::inject(cluster, cluster.time_up_to(6000)));
+    } else {
+        step.await;
+    }
 }
 
 /// Adds servers to a cluster that was forced.
 async fn add_all(cluster: &Cluster, servers: &[Rc<Server>]) {
-    for server in servers {
-        cluster
-            .report
-            .within(LIVENESS_BOUND, "advice-works", "a member is added", add(cluster, server))
-            .await;
-    }
+    let steps = async {
+        for server in servers {
+            let added = add(cluster, server);
+            cluster.report.within(LIVENESS_BOUND, "advice-works", "a member is added", added).await;
+        }
+    };
+    despite_faults(cluster, steps).await;
     cluster.settle().await;
 }

@@ -1,0 +1,133 @@
+//! A client that lists a directory once and then follows it with a watch, as kube-apiserver does.
+//!
+//! The client is not restarted after a disaster. Its cache may then have writes that were lost, and
+//! only a cancelled watch makes it list the directory again.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tenure_api::pb::etcdserverpb::{DeleteRangeRequest, RangeRequest, WatchCreateRequest};
+use tenure_api::pb::mvccpb::event::EventType;
+use tenure_api::pb::mvccpb::{Event, KeyValue};
+use tenure_workload::Client;
+use tokio::time::{sleep, timeout};
+
+use super::watches;
+use crate::cluster::{Cluster, RETRY, list, put};
+use crate::plan::Feature;
+
+const DIRECTORY: &str = "cached";
+const KEYS: u64 = 8;
+/// The longest wait for an event before the next write.
+const WRITE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The keys of the directory at one revision.
+struct Cache {
+    pairs: BTreeMap<Bytes, KeyValue>,
+    revision: i64,
+    /// The value of [`undetectable_losses`] when the directory was listed.
+    losses: u32,
+}
+
+/// The reason for which a watch stream is given up without an error.
+enum End {
+    /// The cache must be listed again.
+    Invalid,
+    /// The run is over, and the cache has the last write.
+    Done,
+}
+
+/// Keeps a cache until the run is over.
+pub(crate) async fn run(cluster: Rc<Cluster>) {
+    loop {
+        let mut cache = cluster.insist(async |client: Client| Cache::list(&cluster, &client).await).await;
+        loop {
+            match cache.follow(&cluster, &cluster.connect().await).await {
+                Some(End::Done) => return,
+                Some(End::Invalid) => break,
+                None => sleep(RETRY).await,
+            }
+        }
+    }
+}
+
+/// Counts the disasters that no client can notice, after which the operator restarts the clients.
+/// The revisions of a new timeline come from the wall clock, so with a wrong clock they may fall.
+fn undetectable_losses(cluster: &Cluster) -> u32 {
+    let recoveries = if cluster.plan.has(Feature::WrongClocks) { cluster.recoveries.get() } else { 0 };
+    cluster.rollbacks.get() + recoveries
+}
+
+impl Cache {
+    async fn list(cluster: &Cluster, client: &Client) -> Option<Cache> {
+        let losses = undetectable_losses(cluster);
+        let response = client.in_time(client.kv().range(list(DIRECTORY))).await.ok()?;
+        let pairs = response.kvs.into_iter().map(|pair| (pair.key.clone(), pair)).collect();
+        Some(Cache { pairs, revision: response.header?.revision, losses })
+    }
+
+    /// Writes to the directory and applies its events. Returns `None` if the connection fails.
+    async fn follow(&mut self, cluster: &Cluster, client: &Client) -> Option<End> {
+        let RangeRequest { key, range_end, .. } = list(DIRECTORY);
+        let start_revision = self.revision + 1;
+        let request = WatchCreateRequest { key, range_end, start_revision, ..WatchCreateRequest::default() };
+        let (_requests, mut responses) = watches::open(client, request).await.ok()?;
+        loop {
+            let is_last_write = cluster.is_over.get();
+            let written = write(cluster, client, is_last_write).await?;
+            while let Ok(response) = timeout(WRITE_INTERVAL, responses.message()).await {
+                let response = response.ok()??;
+                if response.canceled {
+                    // Without a compaction, the cause is a token that has expired.
+                    return (response.compact_revision > 0).then_some(End::Invalid);
+                }
+                response.events.into_iter().for_each(|event| self.apply(event));
+            }
+            if self.losses != undetectable_losses(cluster) {
+                return Some(End::Invalid);
+            }
+            self.check(cluster, client).await;
+            if is_last_write && self.revision == written {
+                return Some(End::Done);
+            }
+        }
+    }
+
+    fn apply(&mut self, event: Event) {
+        let is_put = event.r#type() == EventType::Put;
+        let pair = event.kv.expect("an event has a key");
+        self.revision = pair.mod_revision;
+        if is_put {
+            self.pairs.insert(pair.key.clone(), pair);
+        } else {
+            self.pairs.remove(&pair.key);
+        }
+    }
+
+    /// Compares the cache with the directory at the cache's revision, if the cluster still has that.
+    async fn check(&self, cluster: &Cluster, client: &Client) {
+        // During a disaster, the client may alternate between two clusters.
+        let Some(recovered_at) = cluster.recovered_at.get() else { return };
+        let request = RangeRequest { revision: self.revision, ..list(DIRECTORY) };
+        let Ok(response) = client.in_time(client.kv().range(request)).await else { return };
+        let is_judged = cluster.recovered_at.get() == Some(recovered_at);
+        let holds = !is_judged || self.pairs.values().eq(&response.kvs);
+        cluster.report.require(holds, "cache-equals-state", || {
+            format!("a cache differs from the keys at its revision {}", self.revision)
+        });
+    }
+}
+
+/// Puts or deletes a key, and returns the cluster's revision. Only a put is sure to cause an event.
+async fn write(cluster: &Cluster, client: &Client, must_put: bool) -> Option<i64> {
+    let key = format!("{DIRECTORY}/{}", cluster.split_random().below(KEYS));
+    let header = if must_put || cluster.percent(70) {
+        client.in_time(client.kv().put(put(&key, &cluster.now().to_string()))).await.ok()?.header
+    } else {
+        let request = DeleteRangeRequest { key: key.into(), ..DeleteRangeRequest::default() };
+        client.in_time(client.kv().delete_range(request)).await.ok()?.header
+    };
+    Some(header?.revision)
+}
