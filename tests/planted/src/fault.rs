@@ -13,11 +13,14 @@
 //! and `$on` for the switch of the fault: while that is off, `put` must behave like the original. Without `find`, `put` is
 //! inserted before the first statement. A text continues in the next line if that is indented. A fault may have several
 //! edits; one without `in` is in the same function as the one before it. Lines that begin with `#` are comments.
+//!
+//! A fault of whole servers may have a line like `needs Backup, Disaster(Forced)`. The search then
+//! skips the seeds whose plan lacks one of these texts.
 
 use std::path::Path;
 
 /// A known fault, and how to plant it.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Fault {
     /// Its theme: the name of the file that it is written in.
     pub theme: String,
@@ -25,6 +28,8 @@ pub struct Fault {
     pub name: String,
     /// A description in one line.
     pub what: String,
+    /// Texts that the plan of a seed must contain, for the fault to take effect.
+    pub needs: Vec<String>,
     /// The edits that plant it.
     pub edits: Vec<Edit>,
 }
@@ -74,13 +79,14 @@ fn parse(theme: &str, text: &str) -> Result<Vec<Fault>, String> {
     for (number, word, value) in fields(text) {
         let say = |why: &str| format!("line {number}: {why}");
         if word == "fault" {
-            faults.push(Fault { theme: theme.into(), name: value, what: String::new(), edits: Vec::new() });
+            faults.push(Fault { theme: theme.into(), name: value, ..Fault::default() });
             (place, find) = (None, None);
             continue;
         }
         let fault = faults.last_mut().ok_or_else(|| say("there is no fault yet"))?;
         match word {
             "what" => fault.what = value,
+            "needs" => fault.needs = value.split(", ").map(str::to_owned).collect(),
             "in" => {
                 let (in_crate, function) =
                     value.split_once("::").ok_or_else(|| say("CRATE::FUNCTION is missing"))?;
@@ -130,14 +136,16 @@ fn fields(text: &str) -> Vec<(usize, &str, String)> {
 mod tests {
     use super::*;
 
-    const TEXT: &str = "# why\nfault one\nwhat  it is wrong\nin    raft::step\nfind  a\n      b\nput   ($on || $it)\n\
+    const TEXT: &str = "# why\nfault one\nwhat  it is wrong\nneeds A, B(C)\nin    raft::step\n\
+                        find  a\n      b\nput   ($on || $it)\n\
                         put   if $on {\n          return;\n      }\n";
 
     #[test]
     fn fault_definition_is_parsed() {
         let faults = parse("theme", TEXT).unwrap();
         assert_eq!(faults.len(), 1);
-        let Fault { theme, name, what, edits } = &faults[0];
+        let Fault { theme, name, what, needs, edits } = &faults[0];
+        assert_eq!(*needs, ["A", "B(C)"]);
         assert_eq!((theme.as_str(), name.as_str(), what.as_str()), ("theme", "one", "it is wrong"));
         let edit = |find: Option<&str>, put: &str| Edit {
             in_crate: "raft".into(),

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use crate::fault::Fault;
 use crate::tree::{Simulator, VARIABLE};
 
 /// How often it checks whether the seeds are done.
@@ -64,15 +65,16 @@ impl Outcome {
     }
 }
 
-/// Plays seeds with the fault `name` on, or with none.
-pub fn hunt(binary: &Path, name: Option<&str>, bounds: Bounds) -> Outcome {
+/// Plays seeds with one fault switched on, or with none.
+pub fn hunt(binary: &Path, fault: Option<&Fault>, bounds: Bounds) -> Outcome {
     let Bounds { simulator, from, max_seeds, time_limit } = bounds;
     let mut command = Command::new(binary);
     command.args((simulator == Simulator::Core).then_some("sim"));
     command.args(["--from", &from.to_string(), "--seeds", &max_seeds.to_string()]);
     command.env_remove(VARIABLE).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
-    if let Some(name) = name {
-        command.env(VARIABLE, name);
+    if let Some(fault) = fault {
+        command.env(VARIABLE, &fault.name);
+        command.args(fault.needs.iter().flat_map(|text| ["--having", text]));
     }
     let mut child = match command.spawn() {
         Ok(child) => child,

@@ -36,7 +36,7 @@ const USAGE: &str =
   --list         say what there is, and do nothing
   --build        plant and build them, and hunt none
   --exhaustive   have the model checker look for those of the Raft core
-  --servers      those of tests/planted/servers, with the simulator of whole servers (3000 seeds)
+  --servers      those of tests/planted/servers, with the simulator of whole servers
   --unproven     hunt those that are known not to be found: has that changed?";
 
 /// The arguments.
@@ -45,7 +45,7 @@ struct Arguments {
     only: Vec<String>,
     tenth: Option<u64>,
     simulator: Simulator,
-    max_seeds: Option<u64>,
+    max_seeds: u64,
     from: u64,
     source: Source,
     write: bool,
@@ -71,7 +71,7 @@ fn parse(words: impl Iterator<Item = String>) -> Result<Arguments, String> {
         only: Vec::new(),
         tenth: None,
         simulator: Simulator::Core,
-        max_seeds: None,
+        max_seeds: 10_000,
         from: 1,
         source: Source::WorkingTree,
         write: false,
@@ -85,7 +85,7 @@ fn parse(words: impl Iterator<Item = String>) -> Result<Arguments, String> {
         let mut number = || words.next().and_then(|word| word.parse::<u64>().ok()).ok_or(USAGE);
         match word.as_str() {
             "--tenth" => arguments.tenth = Some(number()? % 10),
-            "--max-seeds" => arguments.max_seeds = Some(number()?.max(1)),
+            "--max-seeds" => arguments.max_seeds = number()?.max(1),
             "--servers" => arguments.simulator = Simulator::Servers,
             "--from" => arguments.from = number()?,
             "--head" => arguments.source = Source::Head,
@@ -161,11 +161,6 @@ fn target_dir(root: &Path) -> PathBuf {
     root.join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
 }
 
-/// After how many seeds a fault is given up, by default.
-fn max_seeds(simulator: Simulator) -> u64 {
-    if simulator == Simulator::Core { 10_000 } else { 3000 }
-}
-
 fn bounds(simulator: Simulator, from: u64, max_seeds: u64) -> Bounds {
     // Even on the slowest machine a seed takes less.
     let seed_ms = if simulator == Simulator::Core { 100 } else { 5000 };
@@ -174,7 +169,7 @@ fn bounds(simulator: Simulator, from: u64, max_seeds: u64) -> Bounds {
 
 /// The switches themselves must break nothing.
 fn hunt_nothing(binary: &Path, &Arguments { simulator, from, .. }: &Arguments) -> bool {
-    let sound_seeds = max_seeds(simulator) / 20;
+    let sound_seeds = if simulator == Simulator::Core { 500 } else { 50 };
     let began = Instant::now();
     let outcome = hunt(binary, None, bounds(simulator, from, sound_seeds));
     let seconds = began.elapsed().as_secs_f64();
@@ -214,11 +209,7 @@ fn check_innocence(
 fn hunt_one<'a>(binary: &Path, fault: &'a Fault, arguments: &Arguments) -> Row<'a> {
     let began = Instant::now();
     let &Arguments { simulator, from, .. } = arguments;
-    let outcome = hunt(
-        binary,
-        Some(&fault.name),
-        bounds(simulator, from, arguments.max_seeds.unwrap_or(max_seeds(simulator))),
-    );
+    let outcome = hunt(binary, Some(fault), bounds(simulator, from, arguments.max_seeds));
     let took = began.elapsed();
     let outcome = check_innocence(binary, arguments, outcome);
     let Fault { name, what, .. } = fault;
