@@ -68,7 +68,8 @@ impl Archive {
                 }
             }
         }
-        Ok(drafts.into_iter().map(|draft| draft.finish(listing)).collect())
+        let has_forked = drafts.len() > 1;
+        Ok(drafts.into_iter().map(|draft| draft.finish(listing, has_forked)).collect())
     }
 
     /// The hash of the log up to an index; `None` if no readable object of `log` covers the index.
@@ -121,7 +122,7 @@ impl Draft {
         }
     }
 
-    fn finish(mut self, listing: &Listing) -> Branch {
+    fn finish(mut self, listing: &Listing, has_siblings: bool) -> Branch {
         self.bases.sort_unstable();
         self.log.sort_unstable();
         let mut all = [&self.log[..], &self.duplicates].concat();
@@ -129,6 +130,7 @@ impl Draft {
         Branch {
             ranges: Range::from_objects(listing, &self.bases, &all),
             last_replay: listing.last_replay(),
+            has_siblings,
             directory: listing.directory,
             log: self.log,
         }

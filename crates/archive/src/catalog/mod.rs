@@ -27,6 +27,8 @@ pub struct Branch {
     pub ranges: Vec<Range>,
     /// The result of the timeline's last full replay, if one was recorded.
     pub last_replay: Option<ReplayRecord>,
+    /// Whether the timeline has other branches, to which its last replay may belong.
+    has_siblings: bool,
     pub(crate) directory: Directory,
     /// The log objects without duplicates, ordered by their last entries.
     pub(crate) log: Vec<LogName>,
@@ -145,7 +147,14 @@ impl Branch {
         if last.last.point.index < end.point.index {
             gaps.push(Gap { from: last.last.time, to: end.time });
         }
+        gaps.extend(self.replay_beyond_end().map(|replay| Gap { from: end.time, to: replay.time }));
         gaps
+    }
+
+    /// The last replay, if it has reached entries that the bucket no longer has. No object names its
+    /// successor, so this is the only evidence that the newest objects were deleted.
+    pub(crate) fn replay_beyond_end(&self) -> Option<ReplayRecord> {
+        self.last_replay.filter(|replay| !self.has_siblings && replay.index > self.uploaded().point.index)
     }
 
     pub(crate) fn range_with(&self, index: u64) -> Option<&Range> {

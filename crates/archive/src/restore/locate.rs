@@ -52,6 +52,7 @@ impl Archive {
 
     async fn locate_in<'a>(&self, branch: &'a Branch, target: Target) -> Result<Located<'a>, ArchiveError> {
         let index = match target {
+            Target::Latest if branch.replay_beyond_end().is_some() => None,
             Target::Latest => Some(branch.uploaded().point.index),
             Target::Point(point) => Some(point.index),
             Target::Time(time) => self.index_at(branch, time).await?,

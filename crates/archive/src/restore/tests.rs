@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::bucket::memory::Memory;
 use crate::listing::Listing;
-use crate::names::{BaseName, Directory, Lifetime, LogName, Name, Object};
+use crate::names::{BaseName, Directory, Lifetime, LogName, Name, Object, ReplayRecord};
 use crate::{Archive, ArchiveError, Encryption, Point, Target, Timeline, Timestamp};
 
 fn lifetime(uptime_s: u64, retention_s: u32) -> Lifetime {
@@ -85,6 +85,22 @@ async fn gaps_before_between_and_after_the_ranges_are_reported() {
         };
         assert_eq!([before, after].map(|it| it.map(|it| it.point.index)), nearest);
     }
+}
+
+#[tokio::test]
+async fn a_log_that_ends_before_its_last_replay_has_a_gap_and_no_latest_state() {
+    let mut listing = timeline(0, &[base(10)], &[log(5, 20), log(20, 30)]);
+    let replay = ReplayRecord { index: 30, time: Timestamp(31), is_ok: true };
+    listing.objects.insert(Object::Replay(replay), 1);
+    assert_eq!(find(&archive(&[&listing]), None, Target::Latest).await.unwrap(), 30);
+
+    listing.objects.remove(&Object::Log(log(20, 30)));
+    let archive = archive(&[&listing]);
+    let gaps = archive.catalog().await.unwrap().branches()[0].gaps();
+    assert_eq!(gaps.iter().map(|gap| (gap.from.0, gap.to.0)).collect::<Vec<_>>(), [(20, 31)]);
+    let latest = find(&archive, None, Target::Latest).await;
+    let Err(ArchiveError::NotCovered { before: Some(before), .. }) = latest else { panic!("{latest:?}") };
+    assert_eq!(before.point.index, 20);
 }
 
 #[tokio::test]
