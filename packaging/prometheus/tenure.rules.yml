@@ -75,10 +75,7 @@ groups:
           description: Check tenure-backup-verify.timer or the chart's CronJob, which run `tenure backup verify --record`.
       - alert: TenureBackupGap
         # A rollback is counted before the first scrape of the process, so no increase is seen.
-        expr: >-
-          tenure_backup_has_gap{job="tenure"} > 0
-          or increase(tenure_backup_gaps_total{job="tenure"}[1h]) > 0
-          or tenure_backup_gaps_total{job="tenure"} > 0 and time() - process_start_time_seconds < 3600
+        expr: tenure_backup_has_gap{job="tenure"} > 0 or increase(tenure_backup_gaps_total{job="tenure"}[1h]) > 0 or tenure_backup_gaps_total{job="tenure"} > 0 and time() - process_start_time_seconds < 3600
         labels: { severity: warning }
         annotations:
           summary: "the continuous backup has a gap"

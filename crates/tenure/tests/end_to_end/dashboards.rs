@@ -29,7 +29,7 @@ fn queries(value: &Value) -> Vec<String> {
     }
 }
 
-/// The metrics in a query: its words, without functions, labels and ranges.
+/// The metrics in a query: its words, without functions, operators, labels and ranges.
 fn metrics(query: &str) -> BTreeSet<String> {
     let mut rest: String =
         query.split_inclusive(['}', ']']).filter_map(|part| part.split(['{', '[']).next()).collect();
@@ -42,7 +42,8 @@ fn metrics(query: &str) -> BTreeSet<String> {
     let is_name =
         |word: &&str| word.starts_with(|first: char| first.is_ascii_lowercase()) && !word.ends_with('(');
     let without_end = |word: &str| word.trim_end_matches(|end: char| !end.is_ascii_alphanumeric()).to_owned();
-    words.filter(is_name).map(without_end).collect()
+    let is_operator = |word: &String| word == "and" || word == "or";
+    words.filter(is_name).map(without_end).filter(|word| !is_operator(word)).collect()
 }
 
 #[test]
@@ -52,6 +53,7 @@ fn the_metrics_of_a_query_are_found() {
         ("histogram_quantile(0.9, sum by (le) (rate(a_bucket[$__rate_interval])))", vec!["a_bucket"]),
         ("scalar(max(a{x=\"y\"})) - b{x=\"y\"}", vec!["a", "b"]),
         ("a / (b > 0) > 0.8", vec!["a", "b"]),
+        ("a > 0 or b > 0 and time() - c < 9", vec!["a", "b", "c"]),
     ] {
         assert_eq!(metrics(query).into_iter().collect::<Vec<_>>(), expected, "{query}");
     }
