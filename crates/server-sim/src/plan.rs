@@ -180,8 +180,13 @@ impl Feature {
     fn percent(self) -> u64 {
         match self {
             Self::Backup => 60,
-            Self::Watches | Self::PatientClients | Self::LockHolders | Self::BucketDown => 50,
-            Self::Cache | Self::BusyDisasters | Self::FaultyRecoveries => 50,
+            Self::Watches
+            | Self::PatientClients
+            | Self::LockHolders
+            | Self::BucketDown
+            | Self::Cache
+            | Self::BusyDisasters
+            | Self::FaultyRecoveries => 50,
             Self::Auth | Self::Leases | Self::ZooKeeper | Self::LinearizableZnodeReads => 35,
             Self::WrongClocks | Self::BucketFlaky | Self::BucketDenying | Self::DifferingSnapshots => 30,
             Self::Upgrade | Self::DamagedValues | Self::ShortLogHold | Self::DifferingRetention => 20,
