@@ -176,7 +176,10 @@ fn a_release_may_begin_or_cease_to_skip_a_default() {
     release!(writes { #[serde(default)] pub(super) tries: u8 } {});
     let written = writes::Command::Put(writes::Job { id: 7, tries: 5 });
     skips::Command::decode(&encoded(&written)).expect("no field is lost");
+}
 
+#[test]
+fn a_tagged_type_may_begin_to_skip_an_empty_string() {
     #[derive(Serialize, Deserialize)]
     #[serde(tag = "kind")]
     enum Tagged {
