@@ -164,7 +164,8 @@ impl FaultyBucket {
 impl Bucket for FaultyBucket {
     fn put<'a>(&'a self, name: &'a str, mut object: Bytes) -> Pending<'a, ()> {
         Box::pin(async move {
-            let (is_flaky, mut random) = (self.arrive(Request::Put).await?, self.random());
+            let is_flaky = self.arrive(Request::Put).await?;
+            let mut random = self.random();
             let is_lost = is_flaky && random.percent(15);
             let mut delay = |is_late: bool| {
                 Duration::from_millis(if is_late && random.percent(40) { random.below(15_000) } else { 0 })
