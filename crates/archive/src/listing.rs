@@ -34,7 +34,7 @@ impl Listing {
     }
 
     /// The bases that have all their parts, oldest first.
-    pub(crate) fn bases(&self) -> impl Iterator<Item = &BaseName> {
+    pub(crate) fn bases(&self) -> impl DoubleEndedIterator<Item = &BaseName> {
         let all =
             self.objects.keys().filter_map(|it| if let Object::Base(base) = it { Some(base) } else { None });
         all.filter(|base| self.base_bytes(base).is_some())
@@ -53,11 +53,6 @@ impl Listing {
     pub(crate) fn end(&self) -> Option<(u64, u64)> {
         let log = self.log().next_back().map(|log| (log.last, log.log_hash));
         self.bases().map(|base| (base.index, base.log_hash)).chain(log).max()
-    }
-
-    /// The timeline's uptime at its last upload.
-    pub(crate) fn uptime_ms(&self) -> u64 {
-        self.log().next_back().map_or(0, |log| log.lifetime.uptime_ms)
     }
 
     pub(crate) fn last_replay(&self) -> Option<ReplayRecord> {

@@ -62,6 +62,10 @@ pub(super) async fn find_start<M: StateMachine>(context: &Context<M>) -> Start {
         }
         listings.retain(|listing| listing.directory.history_id == own.history_id && listing.end().is_some());
         if listings.is_empty() {
+            tracing::info!(
+                index = mark.index(),
+                "the backup's URL has no objects of this cluster: earlier states cannot be restored from it"
+            );
             return Start { directory: own, tail: None, uptime_ms: 0 };
         }
         let Some(listing) = own_timeline(context, &listings, known, &mark).await else {
@@ -186,7 +190,7 @@ async fn continue_timeline<M: StateMachine>(
     mark: &Mark,
 ) -> Result<Start, Unreadable> {
     let directory = listing.directory;
-    let mut start = Start { directory, tail: None, uptime_ms: listing.uptime_ms() };
+    let mut start = Start { directory, tail: None, uptime_ms: 0 };
     let end = listing.end();
     for &name in listing.log().rev().take(MAX_UNREADABLE) {
         let clock = match context.read(context.archive.get_log(directory, name)).await {
@@ -194,11 +198,30 @@ async fn continue_timeline<M: StateMachine>(
             Err(ObjectError::Missing | ObjectError::Damaged) => continue,
             Err(why) => return Err((Name(directory, Object::Log(name)), why)),
         };
+        // The uptime decides what is deleted, so it only comes from names that were authenticated.
+        start.uptime_ms = start.uptime_ms.max(name.lifetime.uptime_ms);
         let state = (name.last, name.log_hash);
         if Some(state) == end || ancestry(context, state, mark).await == Ancestry::Ancestor {
             start.tail = Some(Tail { name, clock });
             return Ok(start);
         }
     }
+    start.uptime_ms = start.uptime_ms.max(uptime_of_bases(context, listing).await?);
     Ok(start)
+}
+
+/// The uptime of the newest base that is intact, in milliseconds; 0 if there is none.
+async fn uptime_of_bases<M: StateMachine>(
+    context: &Context<M>,
+    listing: &Listing,
+) -> Result<u64, Unreadable> {
+    for &base in listing.bases().rev() {
+        let name = Name(listing.directory, Object::Base(base));
+        match context.read(context.archive.get(name)).await {
+            Ok(_) => return Ok(base.lifetime.uptime_ms),
+            Err(ObjectError::Missing | ObjectError::Damaged) => {}
+            Err(why) => return Err((name, why)),
+        }
+    }
+    Ok(0)
 }

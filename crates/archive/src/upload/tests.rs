@@ -10,6 +10,7 @@ use tenure_runtime::{Context, Member, StateMachine};
 use tokio::time::sleep;
 
 use crate::bucket::memory::Memory;
+use crate::names::{Name, Object};
 use crate::{Archive, ArchiveError, Encryption, Settings, Target, Timestamp};
 
 /// Enough for an election, and for several uploads.
@@ -175,6 +176,31 @@ async fn a_running_member_that_is_reverted_to_before_the_oldest_object_begins_a_
     let catalog = archive.catalog().await.unwrap();
     let latest = archive.plan(&catalog, None, Target::Latest).await;
     assert!(matches!(latest, Err(ArchiveError::Ambiguous(_))), "{latest:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_name_of_a_damaged_object_does_not_advance_the_retention() {
+    const YEAR_MS: u64 = 365 * 24 * 3_600_000;
+    let cluster = Cluster::new(1, 1);
+    let bucket = Arc::new(Memory::default());
+    let archive = Archive::new(bucket.clone(), Encryption::none());
+    count_to_fifty(&start(&cluster, 0, &archive).await).await;
+    cluster.crash(0);
+    sleep(SETTLED).await;
+
+    let newest_log = || {
+        let name = bucket.objects().keys().rfind(|name| name.contains("/log-")).unwrap().clone();
+        let Some(Name(directory, Object::Log(log))) = Name::parse(&name) else { unreachable!() };
+        (directory, log)
+    };
+    let (directory, mut damaged) = newest_log();
+    damaged.lifetime.uptime_ms = YEAR_MS;
+    bucket.objects().insert(Name(directory, Object::Log(damaged)).to_string(), "damaged".into());
+
+    count_to_fifty(&start(&cluster, 0, &archive).await).await;
+    let (_, newest) = newest_log();
+    assert!(newest.last > damaged.last && newest.lifetime.uptime_ms < YEAR_MS, "{newest:?}");
+    assert_eq!(restored_count(&archive).await, 100);
 }
 
 #[tokio::test(start_paused = true)]
