@@ -266,8 +266,9 @@ fn compacted(mut records: Vec<(Revision, Event)>, compact_revision: i64) -> Vec<
 
 /// The leases, roles and users.
 fn leases_and_users(file: &File, mut imported: Imported) -> Result<Imported, RestoreError> {
-    for Lease { id, ttl_s, .. } in all(file, "lease")? {
-        imported.leases.push(tenure_store::Lease::restored(id, ttl_s));
+    for Lease { id, ttl_s, is_fenced, .. } in all(file, "lease")? {
+        let lease = tenure_store::Lease::restored(id, ttl_s);
+        imported.leases.push(if is_fenced { lease.fenced() } else { lease });
     }
     for Role { name, permissions } in all(file, "authRoles")? {
         let permissions = permissions.into_iter().map(permission).collect();

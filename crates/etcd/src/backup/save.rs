@@ -172,6 +172,9 @@ pub(crate) struct Lease {
     /// 0 if the lease has all of its time left.
     #[prost(int64, tag = "3")]
     pub(crate) remaining_s: i64,
+    /// Whether the lease can no longer be renewed. etcd lacks this field, and ignores it.
+    #[prost(bool, tag = "1000")]
+    pub(crate) is_fenced: bool,
 }
 
 /// `authpb.User`.
@@ -243,8 +246,8 @@ fn buckets(state: &Snapshot, raft_term: u64, values: Arc<ValueSource>) -> Vec<Bu
     let lease = |lease: &tenure_store::Lease| {
         let remaining_s = lease.end_us.saturating_sub(state.time_us()).div_ceil(1_000_000).max(1) as i64;
         let remaining_s = if remaining_s < lease.ttl_s { remaining_s } else { 0 };
-        let value = Lease { id: lease.id, ttl_s: lease.ttl_s, remaining_s }.encode_to_vec();
-        (big_endian(lease.id as u64), value.into())
+        let record = Lease { id: lease.id, ttl_s: lease.ttl_s, remaining_s, is_fenced: lease.is_fenced() };
+        (big_endian(lease.id as u64), record.encode_to_vec().into())
     };
     let leases = state.leases().map(lease).collect();
     let users = state.users();

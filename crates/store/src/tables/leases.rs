@@ -62,6 +62,11 @@ impl Lease {
         Lease { owner: FENCED, ..self }
     }
 
+    /// Whether renewals are refused: see [`fenced`](Self::fenced).
+    pub fn is_fenced(&self) -> bool {
+        self.owner == FENCED
+    }
+
     /// Whether it is older than a restore or a forced new cluster. Which writes it has made as a session is not known then, so it can make no more.
     pub fn is_restored(&self) -> bool {
         self.owner == RESTORED || self.owner == FENCED
@@ -161,7 +166,7 @@ impl Leases {
 
     pub(crate) fn renew(&mut self, ids: &[i64], now_us: u64) -> Vec<i64> {
         let renew = |&id: &i64| {
-            let Some(&lease) = self.by_id.get(&id).filter(|lease| lease.owner != FENCED) else { return 0 };
+            let Some(&lease) = self.by_id.get(&id).filter(|lease| !lease.is_fenced()) else { return 0 };
             // Another entry with the same time has renewed it already.
             let end_us = end_of(lease.ttl_s, now_us);
             if end_us != lease.end_us {

@@ -108,6 +108,20 @@ fn restore_resets_lease_ttls_and_ends_sessions() {
 }
 
 #[test]
+fn keep_leases_does_not_renew_a_lease_that_an_earlier_recovery_has_fenced() {
+    let grant = |id| Command::Leases(LeaseCommand::Grant { id, ttl_s: 900 });
+    let mut store = Store::new();
+    apply(&mut store, &grant(7)).expect("a lease");
+    store.fence_leases();
+    apply(&mut store, &grant(8)).expect("a lease");
+
+    let options = RestoreOptions { keep_leases: true, ..RestoreOptions::default() };
+    let restored = read_snapshot(saved(&store), options).expect("it is restored").0.store().snapshot();
+    let leases: Vec<_> = restored.leases().map(|lease| (lease.id, lease.is_fenced())).collect();
+    assert_eq!(leases, [(7, true), (8, false)]);
+}
+
+#[test]
 fn invalid_stored_permissions_load_and_grant_no_more() {
     let reads = |key: &'static str, range_end: &'static str| Permission {
         reads: true,
