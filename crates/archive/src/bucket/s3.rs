@@ -87,7 +87,8 @@ async fn list_all(store: &impl PaginatedListStore, directory: &Path) -> io::Resu
     let mut objects = Vec::new();
     loop {
         let max_keys = options.max_keys.unwrap_or(MAX_PAGE_KEYS);
-        match timeout(PAGE_TIMEOUT, store.list_paginated(prefix.as_deref(), options.clone())).await? {
+        let page = timeout(PAGE_TIMEOUT, store.list_paginated(prefix.as_deref(), options.clone())).await;
+        match page.map_err(|_| no_response())? {
             Ok(page) => {
                 objects.extend(page.result.objects);
                 if page.page_token.is_none() {
@@ -107,6 +108,11 @@ async fn list_all(store: &impl PaginatedListStore, directory: &Path) -> io::Resu
             },
         }
     }
+}
+
+fn no_response() -> io::Error {
+    let why = format!("the store has not responded within {PAGE_TIMEOUT:?}; check it, and AWS_ENDPOINT_URL");
+    io::Error::new(io::ErrorKind::TimedOut, why)
 }
 
 /// The listed key that has caused an error.

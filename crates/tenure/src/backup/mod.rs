@@ -148,7 +148,8 @@ fn now() -> Timestamp {
 fn target(text: &str) -> Result<Target, String> {
     match text.parse() {
         Ok(revision @ 1..) => Ok(revision_target(revision)),
-        _ => text
+        Ok(_) => Err("revisions begin at 1; `latest` is the newest state".to_owned()),
+        Err(_) => text
             .parse()
             .map_err(|error| format!("it must be a time, a revision, TIMELINE@INDEX or `latest`; {error}")),
     }

@@ -46,6 +46,11 @@ pub(crate) struct RestoreArguments {
 pub(super) async fn restore(arguments: RestoreArguments) -> Result<(), String> {
     let RestoreArguments { to, source, output, member, prefix, put_back, connection } = arguments;
     // Mistakes are reported before the replay, which may be long.
+    if let (Target::Point(point), Some(timeline)) = (to, source.timeline)
+        && point.timeline != timeline
+    {
+        return Err(format!("--to {point} is not in --timeline {timeline}; a point needs no --timeline"));
+    }
     let config = member.data_dir.is_some().then(|| crate::restore::config(&member)).transpose()?;
     config
         .iter()

@@ -32,7 +32,7 @@ pub(super) struct BackupArguments {
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = |text: &str| duration(text, Duration::from_millis(100)))]
     backup_interval: Duration,
     /// How much of the log is kept while the bucket is unreachable, in bytes; beyond that the backup gets a gap
-    #[arg(long, value_name = "BYTES", default_value_t = 1 << 30, value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "BYTES", default_value_t = 1 << 30, value_parser = byte_count)]
     backup_max_log_bytes: u64,
 }
 
@@ -68,6 +68,11 @@ pub(crate) fn open_archive(url: &str, key_file: Option<&Path>) -> Result<Archive
     };
     let encryption = key_file.map_or(Ok(Encryption::none()), read)?;
     Archive::open(url, encryption).map_err(|error| format!("--backup-url: {error}"))
+}
+
+fn byte_count(text: &str) -> Result<u64, &'static str> {
+    let bytes = text.parse().ok().filter(|&bytes| bytes > 0);
+    bytes.ok_or("it must be a positive number of bytes without a unit, such as 1073741824 for 1 GiB")
 }
 
 /// A duration in Go's notation, or in days.

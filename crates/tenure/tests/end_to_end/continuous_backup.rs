@@ -171,6 +171,8 @@ async fn an_unrestorable_target_reports_the_nearest_point_and_leaves_no_files() 
     fails(&["--to=latest", "--backup-key-file", &other_key], "encrypted with a key that was not given").await;
     fails(&["--to=2020-01-01T00:00:00Z"], "The nearest point after it is").await;
     fails(&["--to=4"], "The nearest point before it is").await;
+    fails(&["--to=0"], "revisions begin at 1").await;
+    fails(&["--to=ab@1", "--timeline=cd"], "is not in --timeline").await;
 
     let is_of_the_last_put = |path: &&PathBuf| path.to_string_lossy().contains("-0000000000000003000");
     let object = backup.objects("log").iter().find(is_of_the_last_put).expect("an object").clone();
