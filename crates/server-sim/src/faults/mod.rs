@@ -37,6 +37,15 @@ pub(crate) async fn inject(cluster: &Cluster, duration: Duration) {
     }
 }
 
+/// Sometimes kills all members now, if the plan has that fault. The operator calls this at moments
+/// that are too short for [`inject`] to hit.
+pub(crate) async fn maybe_crash_all(cluster: &Cluster) {
+    if cluster.plan.faults.contains(&Fault::CrashAll) && cluster.percent(30) {
+        inject_one(cluster, Fault::CrashAll, &mut cluster.split_random()).await;
+        sleep(Duration::from_millis(MAX_DOWNTIME_MS)).await;
+    }
+}
+
 /// The leader, if it says so at once.
 pub(crate) async fn leader(cluster: &Cluster) -> Option<Rc<Server>> {
     for server in cluster.shuffled() {

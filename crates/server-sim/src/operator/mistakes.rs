@@ -164,5 +164,10 @@ async fn reject_and_replace(cluster: &Cluster, servers: &[Rc<Server>]) {
 }
 
 async fn replace_during_faults(cluster: &Cluster, servers: &[Rc<Server>]) {
-    tokio::join!(faults::inject(cluster, cluster.time_up_to(6000)), replace(cluster, servers));
+    let steps = async {
+        replace(cluster, servers).await;
+        // The new member then gets its id from members that have not applied their logs yet.
+        faults::maybe_crash_all(cluster).await;
+    };
+    tokio::join!(faults::inject(cluster, cluster.time_up_to(6000)), steps);
 }
