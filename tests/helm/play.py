@@ -20,6 +20,7 @@ CLIENT_PORT, METRICS_PORT, ZOOKEEPER_PORT = 25579, 25581, 25582
 SETTINGS = f"ports.client={CLIENT_PORT},ports.peer=25580,ports.metrics={METRICS_PORT},snapshots.enabled=true"
 SETTINGS += f",zookeeper.enabled=true,ports.zookeeper={ZOOKEEPER_PORT}"
 TLS = "tls.serverSecret=s,tls.adminSecret=a,tls.peerSecret=p"
+BACKUP = f"backup.url=file://{WORK}/bucket,backup.keySecret=b"
 MONITORING = "monitoring.serviceMonitor=true,monitoring.alerts=true"
 
 
@@ -42,13 +43,14 @@ def define(kind):
 
 
 def render(settings, *flags):
-    """The objects of a release by kind, as the server would store them."""
+    """The objects of a release as the server would store them, by kind and also by kind/name."""
     words = ["helm", "template", "db", os.environ["CHART"], "--set", f"{SETTINGS},{settings}", *flags]
     objects = {}
     for text in subprocess.run(words, check=True, capture_output=True, text=True).stdout.split("\n---\n"):
         version, kind = (re.search(rf"^{key}: (\S+)", text, re.M)[1] for key in ("apiVersion", "kind"))
         group = "api/v1" if version == "v1" else f"apis/{version}"
         objects[kind] = api(f"{group}/namespaces/default/{kind.lower()}s?dryRun=All&fieldValidation=Strict", text)
+        objects[f"{kind}/{objects[kind]['metadata']['name']}"] = objects[kind]
     return objects
 
 
@@ -75,20 +77,26 @@ class Release:
         [container] = template["spec"]["containers"]
         name = f"db-tenure-{number}"
         env = dict(self.objects["ConfigMap"]["data"]) if "envFrom" in container else {}
-        env |= {variable["name"]: variable.get("value", name) for variable in container["env"]}
+        env |= {variable["name"]: variable.get("value", name) for variable in container.get("env", [])}
 
         def local(text):
             text = text.replace("$(POD_NAME)", name).replace("0.0.0.0", address(number))
             text = re.sub(r"db-tenure-(\d+)\.db-tenure-headless\.default\.svc\.cluster\.local", lambda it: address(int(it[1])), text)
             text = text.replace("db-tenure.default.svc.cluster.local", address(0))
             for mount in container.get("volumeMounts", []):
-                volume = WORK / {"data": f"volume{number}", "snapshots": "snapshots"}.get(mount["name"], "secret")
+                directories = {"data": f"volume{number}", "snapshots": "snapshots", "replay": "replay"}
+                volume = WORK / directories.get(mount["name"], "secret")
                 volume.mkdir(exist_ok=True)
-                text = re.sub(rf"(^|=){mount['mountPath']}/", rf"\1{volume}/", text)
+                text = re.sub(rf"(^|=){mount['mountPath']}(/|$)", rf"\1{volume}\2", text)
             return text
 
         words, env = [TENURE, *map(local, container["args"])], {key: local(value) for key, value in env.items()}
         return subprocess.Popen(words, env=env, stdout=(output := open(WORK / log, "a")), stderr=output)
+
+    def run_cron_job(self, name):
+        """Runs the pod of a CronJob once, and returns whether it has succeeded."""
+        job = self.objects[f"CronJob/db-tenure-{name}"]["spec"]["jobTemplate"]
+        return self.launch(job["spec"]["template"], 0, f"pod-{name}.log").wait() == 0
 
     def ctl(self, *words):
         template = json.loads(json.dumps(self.objects["Job"]["spec"]["template"]))
@@ -161,9 +169,12 @@ class Release:
         self.upgrade(3)
         assert self.ctl("get", "key") == "key\nvalue\n"
         eventually("the ZooKeeper port has the znode", lambda: self.zk("get", "/znode") == "data\n")
-        assert self.launch(self.objects["CronJob"]["spec"]["jobTemplate"]["spec"]["template"], 0, "pod-snapshot.log").wait() == 0
+        assert self.run_cron_job("hourly")
         [snapshot] = (WORK / "snapshots").iterdir()
         eventually("the scheduled snapshot has the key", lambda: '"totalKey":1,' in self.ctl("snapshot", "status", str(snapshot), "-w", "json"))
+        if BACKUP in self.settings:
+            eventually("the scheduled replay of the backup succeeds", lambda: self.run_cron_job("verify"))
+            assert any(WORK.glob("bucket/*/replay-*-1")), "the result is recorded"
 
 
 def main():
@@ -177,7 +188,9 @@ def main():
     subprocess.run(["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=root", "-addext", f"subjectAltName={names}",
                     "-keyout", secret / "tls.key", "-out", secret / "tls.crt"], check=True, capture_output=True)
     shutil.copy(secret / "tls.crt", secret / "ca.crt")
-    for settings in ["replicas=3", TLS]:
+    (secret / "key").write_text(os.urandom(32).hex())
+    (WORK / "bucket").mkdir()
+    for settings in ["replicas=3", f"{TLS},{BACKUP}"]:
         release = Release(settings)
         try:
             release.play()
