@@ -18,6 +18,7 @@ const MAX_ELECTION_US: u64 = 10_000_000;
 /// leader's term, unless the wall clock is set.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct ClockSample {
+    /// The leader's term; 0 if the sample cannot be attributed to a leader.
     pub(crate) term: Term,
     pub(crate) cluster_time: ClusterTime,
     pub(crate) time: Timestamp,

@@ -5,12 +5,14 @@
 
 use std::cmp::Reverse;
 
+use tenure_raft::{Payload, Term};
 use tenure_replica::next_log_hash;
 use tenure_runtime::StateMachine;
 use tokio::time::sleep;
 
 use super::context::{Context, Mark};
 use super::writer::Tail;
+use crate::clock::ClockSample;
 use crate::error::ObjectError;
 use crate::listing::Listing;
 use crate::names::{Directory, Name, Object};
@@ -202,12 +204,24 @@ async fn continue_timeline<M: StateMachine>(
         start.uptime_ms = start.uptime_ms.max(name.lifetime.uptime_ms);
         let state = (name.last, name.log_hash);
         if Some(state) == end || ancestry(context, state, mark).await == Ancestry::Ancestor {
-            start.tail = Some(Tail { name, clock });
+            let term = if is_command(context, name.last, mark).await { clock.term } else { Term(0) };
+            start.tail = Some(Tail { name, clock: ClockSample { term, ..clock } });
             return Ok(start);
         }
     }
     start.uptime_ms = start.uptime_ms.max(uptime_of_bases(context, listing).await?);
     Ok(start)
+}
+
+/// Whether this member's log has a command at an index; false if the entry was compacted.
+///
+/// Only a command identifies the leader that took a clock sample. A cluster that was rolled back
+/// reuses a term, and begins it with the same no-op entry as the lost leader did. The lost leader's
+/// sample would date the new leader's entries too early.
+async fn is_command<M: StateMachine>(context: &Context<M>, index: u64, mark: &Mark) -> bool {
+    let Some(before) = index.checked_sub(1).filter(|&before| before < mark.index()) else { return false };
+    let entries = context.entries(before, mark).await.unwrap_or_default();
+    entries.first().is_some_and(|entry| matches!(entry.payload, Payload::Command(_)))
 }
 
 /// The uptime of the newest base that is intact, in milliseconds; 0 if there is none.

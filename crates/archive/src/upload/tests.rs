@@ -116,8 +116,12 @@ async fn single_member() -> (Member<Counter>, Arc<Memory>, Archive) {
 }
 
 async fn restored_count(archive: &Archive) -> u64 {
+    count_at(archive, Target::Latest).await
+}
+
+async fn count_at(archive: &Archive, target: Target) -> u64 {
     let cluster = Cluster::new(2, 1);
-    archive.restore(&cluster.options(0), Counter::default(), None, Target::Latest).await.unwrap();
+    archive.restore(&cluster.options(0), Counter::default(), None, target).await.unwrap();
     let members = cluster.start_all(Counter::default).await.unwrap();
     members[0].read(|counter| counter.0).await.unwrap()
 }
@@ -178,15 +182,54 @@ async fn a_running_member_that_is_reverted_to_before_the_oldest_object_begins_a_
     assert!(matches!(latest, Err(ArchiveError::Ambiguous(_))), "{latest:?}");
 }
 
-#[tokio::test(start_paused = true)]
-async fn the_name_of_a_damaged_object_does_not_advance_the_retention() {
-    const YEAR_MS: u64 = 365 * 24 * 3_600_000;
+/// A cluster of one member that has counted to fifty and crashed, with its backup.
+async fn crashed_member() -> (Cluster, Arc<Memory>, Archive) {
     let cluster = Cluster::new(1, 1);
     let bucket = Arc::new(Memory::default());
     let archive = Archive::new(bucket.clone(), Encryption::none());
     count_to_fifty(&start(&cluster, 0, &archive).await).await;
     cluster.crash(0);
     sleep(SETTLED).await;
+    (cluster, bucket, archive)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_term_that_is_reused_after_a_rollback_is_not_dated_by_the_lost_leader() {
+    // Two runs of one seed have the same log. The first stands for the future that is rolled back,
+    // in which a leader has uploaded only its no-op entry.
+    let (future, future_bucket, future_archive) = crashed_member().await;
+    start(&future, 0, &future_archive).await;
+    sleep(SETTLED).await;
+    future.crash(0);
+
+    let (cluster, bucket, archive) = crashed_member().await;
+    bucket.objects().clone_from(&future_bucket.objects());
+    bucket.is_down.store(true, Ordering::Relaxed);
+    sleep(2 * SETTLED).await;
+    let member = start(&cluster, 0, &archive).await;
+    sleep(SETTLED).await;
+    let before_write = Timestamp::from_unix(member.host().unix_time());
+    sleep(Duration::from_secs(1)).await;
+    member.propose(1).await.unwrap();
+    cluster.crash(0);
+    sleep(SETTLED).await;
+
+    bucket.is_down.store(false, Ordering::Relaxed);
+    start(&cluster, 0, &archive).await;
+    sleep(SETTLED).await;
+    let catalog = archive.catalog().await.unwrap();
+    let Err(ArchiveError::AmbiguousTime { earliest, .. }) =
+        archive.plan(&catalog, None, Target::Time(before_write)).await
+    else {
+        panic!("no sample dates the write");
+    };
+    assert_eq!(count_at(&archive, Target::Point(earliest)).await, 50);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_name_of_a_damaged_object_does_not_advance_the_retention() {
+    const YEAR_MS: u64 = 365 * 24 * 3_600_000;
+    let (cluster, bucket, archive) = crashed_member().await;
 
     let newest_log = || {
         let name = bucket.objects().keys().rfind(|name| name.contains("/log-")).unwrap().clone();
