@@ -55,7 +55,7 @@ pub(super) async fn find_start<M: StateMachine>(context: &Context<M>) -> Start {
         let mut listings = list(context, known).await;
         // Taken after the listing, the mark is not behind anything that this cluster has uploaded.
         let mark = context.mark().await;
-        let own = first_directory(context, &mark);
+        let own = new_directory(context, &mark);
         if let Some(other) = listings.iter().find(|it| it.directory.cluster_id != own.cluster_id) {
             tracing::warn!(
                 cluster = format!("{:x}", other.directory.cluster_id),
@@ -113,16 +113,19 @@ pub(super) async fn find_tail<M: StateMachine>(context: &Context<M>, known: Opti
 }
 
 pub(super) fn new_timeline<M: StateMachine>(context: &Context<M>, mark: &Mark, why: &str) -> Start {
-    let timeline = Timeline(context.member.host().random());
-    context.on_gap(&format!("{why}. It continues in the new timeline {timeline}"));
-    Start { directory: Directory { timeline, ..first_directory(context, mark) }, tail: None, uptime_ms: 0 }
+    let directory = new_directory(context, mark);
+    context.on_gap(&format!("{why}. It continues in the new timeline {}", directory.timeline));
+    Start { directory, tail: None, uptime_ms: 0 }
 }
 
-/// The first timeline of a history has the history's id, so that successive leaders agree on it
-/// before any object is listed.
-fn first_directory<M: StateMachine>(context: &Context<M>, mark: &Mark) -> Directory {
-    let history_id = mark.position.history_id.0.get();
-    Directory { timeline: Timeline(history_id), cluster_id: context.member.identity().cluster_id, history_id }
+/// A directory that no member has used. Even the first timeline of a history gets a random id: an
+/// empty listing may be that of a file system that is not mounted yet, and hide an older timeline.
+fn new_directory<M: StateMachine>(context: &Context<M>, mark: &Mark) -> Directory {
+    Directory {
+        timeline: Timeline(context.member.host().random()),
+        cluster_id: context.member.identity().cluster_id,
+        history_id: mark.position.history_id.0.get(),
+    }
 }
 
 /// All timelines, longest first. `known` is included, since a listing may lack the newest objects.

@@ -227,6 +227,26 @@ async fn a_term_that_is_reused_after_a_rollback_is_not_dated_by_the_lost_leader(
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_rolled_back_member_whose_bucket_is_mounted_late_leaves_its_timeline_alone() {
+    let (future, future_bucket, future_archive) = crashed_member().await;
+    count_to_fifty(&start(&future, 0, &future_archive).await).await;
+    future.crash(0);
+    let good = future_bucket.objects().clone();
+    let timeline = future_archive.catalog().await.unwrap().branches()[0].timeline();
+
+    let (cluster, bucket, archive) = crashed_member().await;
+    bucket.objects().clear();
+    let member = start(&cluster, 0, &archive).await;
+    sleep(SETTLED).await;
+    bucket.objects().clone_from(&good);
+    count_to_fifty(&member).await;
+
+    let mut objects = bucket.objects().clone();
+    objects.retain(|name, _| name.starts_with(&timeline.to_string()));
+    assert!(objects.keys().eq(good.keys()));
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_name_of_a_damaged_object_does_not_advance_the_retention() {
     const YEAR_MS: u64 = 365 * 24 * 3_600_000;
     let (cluster, bucket, archive) = crashed_member().await;
