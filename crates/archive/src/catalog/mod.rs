@@ -151,6 +151,11 @@ impl Branch {
         gaps
     }
 
+    /// Whether the branch has a complete base, or its log records that it had one.
+    pub(crate) fn has_had_base(&self) -> bool {
+        !self.ranges.is_empty() || self.log.iter().any(|log| log.has_base)
+    }
+
     /// The last replay, if it has reached entries that the bucket no longer has. No object names its
     /// successor, so this is the only evidence that the newest objects were deleted.
     pub(crate) fn replay_beyond_end(&self) -> Option<ReplayRecord> {

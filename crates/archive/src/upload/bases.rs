@@ -143,8 +143,10 @@ impl<M: StateMachine> Writer<'_, M> {
         }
         self.find_base(survey, branches.first(), &tail).await?;
         // The log of a new timeline lacks a base only until the first one is uploaded.
-        let has_gap = branches.first().is_some_and(|it| !it.ranges.is_empty() && !it.gaps().is_empty());
-        context.metrics().has_gap.set(has_gap.into());
+        let has_gap = branches.first().is_some_and(|it| it.has_had_base() && !it.gaps().is_empty());
+        if context.metrics().has_gap.set(has_gap.into()) == 0 && has_gap {
+            tracing::warn!("some states of the continuous backup cannot be restored; its listing has a gap");
+        }
         if had_base && !has_lost_objects && self.progress().base.is_none() {
             context.on_gap("its newest snapshot or the log after it is missing or damaged");
         }

@@ -247,6 +247,15 @@ async fn a_rolled_back_member_whose_bucket_is_mounted_late_leaves_its_timeline_a
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_restarted_leader_reports_at_once_that_the_only_base_is_lost() {
+    let (cluster, bucket, archive) = crashed_member().await;
+    bucket.objects().retain(|name, _| !name.contains("/part-"));
+    let member = start(&cluster, 0, &archive).await;
+    sleep(SETTLED).await;
+    assert_eq!(member.metrics().archive.has_gap.get(), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_name_of_a_damaged_object_does_not_advance_the_retention() {
     const YEAR_MS: u64 = 365 * 24 * 3_600_000;
     let (cluster, bucket, archive) = crashed_member().await;
