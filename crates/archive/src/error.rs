@@ -105,7 +105,8 @@ impl fmt::Display for Candidate {
         write!(f, "timeline {} of cluster {cluster_id:x} ends at {end}", end.point.timeline)?;
         match point {
             Some(point) if *point != end.point => write!(f, " and has {point} as the target"),
-            _ => Ok(()),
+            Some(_) => write!(f, ", which is the target"),
+            None => Ok(()),
         }
     }
 }

@@ -13,7 +13,7 @@ use std::time::SystemTime;
 
 use clap::{Args, Subcommand};
 use tenure_archive::{
-    Archive, ArchiveError, Branch, Catalog, ObjectError, Plan, Target, Timeline, Timestamp,
+    Archive, ArchiveError, Branch, Candidate, Catalog, ObjectError, Plan, Target, Timeline, Timestamp,
 };
 use tenure_server::{Recovered, revision_target};
 use tokio::signal::unix::{SignalKind, signal};
@@ -159,6 +159,9 @@ fn target(text: &str) -> Result<Target, String> {
 #[expect(clippy::needless_pass_by_value, reason = "it is passed to `map_err`")]
 fn explain(error: ArchiveError) -> String {
     let advice = match &error {
+        ArchiveError::Ambiguous(candidates) if is_one_timeline(candidates) => {
+            ". Two copies of a cluster have written to this timeline: give one of these points to --to"
+        }
         ArchiveError::Ambiguous(_) => ". Add --timeline, or give one of these points to --to",
         ArchiveError::Object { why: ObjectError::WrongKey(_), .. } => {
             ". --backup-key-file must contain the key that was in use at that time"
@@ -173,6 +176,10 @@ fn explain(error: ArchiveError) -> String {
         _ => "",
     };
     format!("{error}{advice}")
+}
+
+fn is_one_timeline(candidates: &[Candidate]) -> bool {
+    candidates.windows(2).all(|pair| pair[0].end.point.timeline == pair[1].end.point.timeline)
 }
 
 fn print(text: &str) -> Result<(), String> {
