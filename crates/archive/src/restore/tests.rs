@@ -70,6 +70,22 @@ async fn range_is_a_base_snapshot_and_the_contiguous_log_after_it() {
 }
 
 #[tokio::test]
+async fn a_range_restores_from_the_time_of_its_base_although_its_log_begins_later() {
+    let archive = archive(&[&timeline(0, &[base(10), base(40)], &[log(10, 20), log(40, 50)])]);
+    assert_eq!(find(&archive, None, time(45)).await.unwrap(), 40);
+    let in_gap = find(&archive, None, time(39)).await;
+    assert!(matches!(in_gap, Err(ArchiveError::NotCovered { .. })), "{in_gap:?}");
+}
+
+#[tokio::test]
+async fn a_clock_that_is_set_back_does_not_extend_a_range_into_the_past() {
+    let set_back = at(5, LogName { lifetime: lifetime(41, 0), ..log(40, 40) });
+    let archive = archive(&[&timeline(0, &[base(40)], &[log(40, 40), set_back, log(40, 50)])]);
+    let before_range = find(&archive, None, time(30)).await;
+    assert!(matches!(before_range, Err(ArchiveError::NotCovered { .. })), "{before_range:?}");
+}
+
+#[tokio::test]
 async fn gaps_before_between_and_after_the_ranges_are_reported() {
     let orphan = LogName { has_base: true, lifetime: lifetime(5, 1000), ..log(0, 5) };
     let log = [orphan, log(5, 20), log(40, 50), log(60, 70)];
