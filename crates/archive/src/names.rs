@@ -45,7 +45,8 @@ pub(crate) struct Lifetime {
 pub(crate) struct LogName {
     pub(crate) last: u64,
     pub(crate) lifetime: Lifetime,
-    /// A time at which `last` was the newest entry.
+    /// A time at which `last` was the newest entry. If the time of that entry is uncertain, this is
+    /// its lower bound, so that no report claims too much.
     pub(crate) time: Timestamp,
     pub(crate) after: u64,
     /// The cursor of the state after `last`, or of an earlier state.

@@ -78,7 +78,7 @@ impl<M: StateMachine> Writer<'_, M> {
         let mut name = LogName {
             after: tail.name.last,
             last: tail.name.last + log.entries.len() as u64,
-            time: log.entries.last().map_or(tail.name.time, |(_, span)| span.latest),
+            time: log.entries.last().map_or(tail.name.time, |(_, span)| span.earliest),
             hash_before: tail.name.log_hash,
             lifetime: self.lifetime(),
             has_base: self.progress().connected_base().is_some(),

@@ -31,11 +31,15 @@ impl StateMachine for Counter {
 }
 
 async fn start(cluster: &Cluster, number: u8, archive: &Archive) -> Member<Counter> {
+    start_with(cluster, number, archive, Settings::default()).await
+}
+
+async fn start_with(cluster: &Cluster, number: u8, archive: &Archive, settings: Settings) -> Member<Counter> {
     let options =
         cluster.options(number).snapshot_entries(8).catch_up_entries(2).max_unarchived_bytes(1 << 30);
     let member = Member::start(options, Counter::default()).await.unwrap();
     let (archive, uploading) = (archive.clone(), member.clone());
-    tokio::spawn(async move { archive.upload(uploading, Settings::default()).await });
+    tokio::spawn(async move { archive.upload(uploading, settings).await });
     member
 }
 
@@ -224,6 +228,26 @@ async fn a_term_that_is_reused_after_a_rollback_is_not_dated_by_the_lost_leader(
         panic!("no sample dates the write");
     };
     assert_eq!(count_at(&archive, Target::Point(earliest)).await, 50);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_object_that_ends_in_an_entry_of_uncertain_time_claims_the_earliest() {
+    let (cluster, bucket, archive) = crashed_member().await;
+    let old_names = bucket.objects().clone();
+    bucket.is_down.store(true, Ordering::Relaxed);
+    let member = start(&cluster, 0, &archive).await;
+    count_to_fifty(&member).await;
+    let crashed_at = Timestamp::from_unix(member.host().unix_time());
+    cluster.crash(0);
+    sleep(2 * SETTLED).await;
+
+    bucket.is_down.store(false, Ordering::Relaxed);
+    start_with(&cluster, 0, &archive, Settings { object_bytes: 1024, ..Settings::default() }).await;
+    sleep(SETTLED).await;
+    let objects = bucket.objects().clone();
+    let first = objects.keys().find(|name| name.contains("/log-") && !old_names.contains_key(*name));
+    let Some(Name(_, Object::Log(log))) = Name::parse(first.unwrap()) else { unreachable!() };
+    assert!(log.time < crashed_at && crashed_at < log.latest, "{log:?}");
 }
 
 #[tokio::test(start_paused = true)]
