@@ -14,8 +14,9 @@ use super::context::{Context, Mark};
 use super::writer::Tail;
 use crate::clock::ClockSample;
 use crate::error::ObjectError;
+use crate::format::Log;
 use crate::listing::Listing;
-use crate::names::{Directory, Name, Object};
+use crate::names::{Directory, LogName, Name, Object};
 use crate::point::Timeline;
 
 /// The maximum number of objects that are tried as the tail. An upload that was cut off may be
@@ -198,8 +199,8 @@ async fn continue_timeline<M: StateMachine>(
     let mut start = Start { directory, tail: None, uptime_ms: 0 };
     let end = listing.end();
     for &name in listing.log().rev().take(MAX_UNREADABLE) {
-        let clock = match context.read(context.archive.get_log(directory, name)).await {
-            Ok(log) => log.clock,
+        let log = match context.read(context.archive.get_log(directory, name)).await {
+            Ok(log) => log,
             Err(ObjectError::Missing | ObjectError::Damaged) => continue,
             Err(why) => return Err((Name(directory, Object::Log(name)), why)),
         };
@@ -207,8 +208,7 @@ async fn continue_timeline<M: StateMachine>(
         start.uptime_ms = start.uptime_ms.max(name.lifetime.uptime_ms);
         let state = (name.last, name.log_hash);
         if Some(state) == end || ancestry(context, state, mark).await == Ancestry::Ancestor {
-            let term = if is_command(context, name.last, mark).await { clock.term } else { Term(0) };
-            start.tail = Some(Tail { name, clock: ClockSample { term, ..clock } });
+            start.tail = Some(Tail { name, clock: inherited_sample(context, &name, log, mark).await });
             return Ok(start);
         }
     }
@@ -216,15 +216,30 @@ async fn continue_timeline<M: StateMachine>(
     Ok(start)
 }
 
-/// Whether this member's log has a command at an index; false if the entry was compacted.
+/// The clock sample of the tail. It keeps its term only if the archived log ends in a command.
 ///
-/// Only a command identifies the leader that took a clock sample. A cluster that was rolled back
-/// reuses a term, and begins it with the same no-op entry as the lost leader did. The lost leader's
-/// sample would date the new leader's entries too early.
-async fn is_command<M: StateMachine>(context: &Context<M>, index: u64, mark: &Mark) -> bool {
-    let Some(before) = index.checked_sub(1).filter(|&before| before < mark.index()) else { return false };
-    let entries = context.entries(before, mark).await.unwrap_or_default();
-    entries.first().is_some_and(|entry| matches!(entry.payload, Payload::Command(_)))
+/// Only a command identifies the leader that took the sample. A cluster that was rolled back reuses
+/// a term, and begins it with the same no-op entry as the lost leader did. The lost leader's sample
+/// would date the new leader's entries too early.
+async fn inherited_sample<M: StateMachine>(
+    context: &Context<M>,
+    name: &LogName,
+    mut log: Log,
+    mark: &Mark,
+) -> ClockSample {
+    let last_entry = match log.entries.pop() {
+        Some((entry, _)) => Some(entry),
+        // The cluster was idle, so the object has no entries.
+        None if (1..=mark.index()).contains(&name.last) => {
+            context.entries(name.last - 1, mark).await.and_then(|entries| entries.into_iter().next())
+        }
+        None => None,
+    };
+    if last_entry.is_some_and(|entry| matches!(entry.payload, Payload::Command(_))) {
+        log.clock
+    } else {
+        ClockSample { term: Term(0), ..log.clock }
+    }
 }
 
 /// The uptime of the newest base that is intact, in milliseconds; 0 if there is none.

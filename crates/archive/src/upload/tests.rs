@@ -231,6 +231,27 @@ async fn a_term_that_is_reused_after_a_rollback_is_not_dated_by_the_lost_leader(
 }
 
 #[tokio::test(start_paused = true)]
+async fn writes_during_an_outage_keep_their_times_although_the_archived_log_was_compacted() {
+    let (cluster, bucket, archive) = crashed_member().await;
+    let member = start(&cluster, 0, &archive).await;
+    sleep(SETTLED).await;
+    member.propose(1).await.unwrap();
+    sleep(Settings::default().interval).await;
+    bucket.is_down.store(true, Ordering::Relaxed);
+    count_to_fifty(&member).await;
+    let between_writes = Timestamp::from_unix(member.host().unix_time());
+    sleep(Duration::from_secs(1)).await;
+    count_to_fifty(&member).await;
+    cluster.crash(0);
+    sleep(2 * SETTLED).await;
+
+    bucket.is_down.store(false, Ordering::Relaxed);
+    start(&cluster, 0, &archive).await;
+    sleep(SETTLED).await;
+    assert_eq!(count_at(&archive, Target::Time(between_writes)).await, 101);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_object_that_ends_in_an_entry_of_uncertain_time_claims_the_earliest() {
     let (cluster, bucket, archive) = crashed_member().await;
     let old_names = bucket.objects().clone();
