@@ -178,6 +178,7 @@ impl Bucket for FaultyBucket {
             if is_torn {
                 object.truncate(object.len() / 2);
             }
+            tracing::info!("bucket: stores {name}");
             state.uploads.insert(self.user, Instant::now());
             // A repeated upload does not harm an object that has arrived.
             if state.objects.get(name).is_none_or(|old| old.is_torn || old.exists_from > exists_from) {
