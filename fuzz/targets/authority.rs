@@ -3,7 +3,7 @@
 
 use libfuzzer_sys::fuzz_target;
 
-#[path = "../../crates/etcd/src/grpc/authority/masker.rs"]
+#[path = "../../server/etcd/src/grpc/authority/masker.rs"]
 mod masker;
 
 fuzz_target!(|bytes: &[u8]| {

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use libfuzzer_sys::fuzz_target;
 use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor};
 
-#[path = "../../crates/etcd/src/http/gateway/object.rs"]
+#[path = "../../server/etcd/src/http/gateway/object.rs"]
 mod object;
 
 static INPUTS: LazyLock<Vec<MessageDescriptor>> = LazyLock::new(|| {

@@ -11,7 +11,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jwt::{Jwt, JwtSettings, SignMethod};
 use libfuzzer_sys::fuzz_target;
 
-#[path = "../../crates/service/src/auth/jwt/mod.rs"]
+#[path = "../../server/service/src/auth/jwt/mod.rs"]
 mod jwt;
 /// No token is remembered, so that an input always takes the same way.
 mod cache {
@@ -32,7 +32,7 @@ mod cache {
     }
 }
 
-const SECRET: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/service/tests/jwt/secret.pem");
+const SECRET: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../server/service/tests/jwt/secret.pem");
 
 static KEYS: LazyLock<(Jwt, hmac::Key)> = LazyLock::new(|| {
     let method = SignMethod::named("HS256").expect("a method");

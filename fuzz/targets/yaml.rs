@@ -4,15 +4,15 @@
 
 use libfuzzer_sys::fuzz_target;
 
-#[path = "../../crates/tenure/src/serve/config_file.rs"]
+#[path = "../../tenure/src/serve/config_file.rs"]
 mod config_file;
-#[path = "../../crates/tenure/src/serve/etcd_flags.rs"]
+#[path = "../../tenure/src/serve/etcd_flags.rs"]
 mod etcd_flags;
-#[path = "../../crates/tenure/src/serve/go.rs"]
+#[path = "../../tenure/src/serve/go.rs"]
 mod go;
-#[path = "../../crates/tenure/src/serve/log_outputs.rs"]
+#[path = "../../tenure/src/serve/log_outputs.rs"]
 mod log_outputs;
-#[path = "../../crates/tenure/src/serve/yaml.rs"]
+#[path = "../../tenure/src/serve/yaml.rs"]
 mod yaml;
 
 fuzz_target!(|bytes: &[u8]| {

@@ -253,7 +253,7 @@ test('a folder shows all scenes without a server', async (t) => {
   }
 });
 
-const NO_ENGINE = !process.env.ENGINE && 'ENGINE names no build of crates/lab/wasm';
+const NO_ENGINE = !process.env.ENGINE && 'ENGINE names no build of lab/lab/wasm';
 
 test('a folder with the engine can be intervened in, without a server', { skip: NO_ENGINE }, async (t) => {
   const folder = join(scratch, 'engine');

@@ -2,7 +2,7 @@
 //! writes finish at once, so only the core works. `run` counts its instructions.
 
 mod raft_rs;
-#[path = "../../../crates/raft/benches/core/three_nodes.rs"]
+#[path = "../../../library/raft/benches/core/three_nodes.rs"]
 mod tenure;
 
 use bytes::Bytes;

@@ -1,7 +1,7 @@
 //! The handshake on a connection between members, as far as a proxy needs it: which member sends it.
 //!
 //! It is parsed here without the members' own code, which would bring in Raft, the log and the store: a length (32
-//! bits, big-endian), and a protobuf message of `crates/peer/proto/peer.proto`.
+//! bits, big-endian), and a protobuf message of `library/peer/proto/peer.proto`.
 
 use prost::Message;
 

@@ -37,7 +37,7 @@ pub struct Fault {
 /// A piece of source and its replacement.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Edit {
-    /// The crate: its directory below `crates`.
+    /// The name of the crate's directory.
     pub in_crate: String,
     /// The function.
     pub function: String,

@@ -46,10 +46,10 @@ const MAIN: &str = "
 extern crate self as tenure_console;
 
 mod lab;
-#[path = \"../../console/src/local_page.rs\"]
+#[path = \"../../server/console/src/local_page.rs\"]
 mod local_page;
 mod sim;
-#[path = \"../../ctl/src/stdout.rs\"]
+#[path = \"../../server/ctl/src/stdout.rs\"]
 mod stdout;
 
 #[global_allocator]
@@ -113,7 +113,7 @@ pub fn build(
             ("tree", "tenure", BINARY)
         }
         Simulator::Servers => {
-            let manifest = "crates/server-sim/Cargo.toml";
+            let manifest = "lab/server-sim/Cargo.toml";
             let renamed = self::source(&files, manifest).replace(
                 "[[bin]]\nname = \"tenure-server-sim\"",
                 &format!("[[bin]]\nname = \"{SERVERS_BINARY}\""),
@@ -164,8 +164,10 @@ fn read_tree(root: &Path, source: Source) -> Result<BTreeMap<String, Vec<u8>>, S
             ".cargo",
             "Cargo.toml",
             "Cargo.lock",
-            "crates",
-            "examples/job-queue",
+            "library",
+            "server",
+            "lab",
+            "tenure",
         ],
         Source::Head => &[
             "ls-tree",
@@ -176,8 +178,10 @@ fn read_tree(root: &Path, source: Source) -> Result<BTreeMap<String, Vec<u8>>, S
             ".cargo/",
             "Cargo.toml",
             "Cargo.lock",
-            "crates/",
-            "examples/job-queue/",
+            "library/",
+            "server/",
+            "lab/",
+            "tenure/",
         ],
     };
     let names = String::from_utf8(git(root, list)?).map_err(|error| error.to_string())?;
@@ -252,8 +256,8 @@ fn source(files: &BTreeMap<String, Vec<u8>>, file: &str) -> String {
 /// The file and the place of an edit: there must be exactly one such place in the crate. Tests are ignored.
 fn locate(files: &BTreeMap<String, Vec<u8>>, edit: &Edit) -> Result<(String, Range<usize>), String> {
     let Edit { in_crate, function, find, .. } = edit;
-    let directory = format!("crates/{in_crate}/src/");
-    let sources = files.keys().filter(|file| file.starts_with(&directory) && !file.ends_with("tests.rs"));
+    let directory = format!("/{in_crate}/src/");
+    let sources = files.keys().filter(|file| file.contains(&directory) && !file.ends_with("tests.rs"));
     let mut places = Vec::new();
     for file in sources {
         let text = source(files, file);
@@ -272,13 +276,13 @@ fn locate(files: &BTreeMap<String, Vec<u8>>, edit: &Edit) -> Result<(String, Ran
 
 /// Only the simulator and the laboratory are needed from the binary: the server and its own dependencies are not built.
 fn keep_simulator_only(files: &mut BTreeMap<String, Vec<u8>>) -> Result<(), String> {
-    let manifest = files.get_mut("crates/tenure/Cargo.toml").ok_or("there is no binary")?;
+    let manifest = files.get_mut("tenure/Cargo.toml").ok_or("there is no binary")?;
     let text = String::from_utf8_lossy(manifest);
     let (head, _) = text.split_once("[features]").ok_or("the binary has no features")?;
     let head = head.replacen("[package]", "[package]\nautobins = false\nautotests = false", 1);
     *manifest =
         format!("{head}{DEPENDENCIES}\n[[bin]]\nname = \"{BINARY}\"\npath = \"src/main.rs\"\n").into();
-    files.insert("crates/tenure/src/main.rs".to_owned(), MAIN.into());
+    files.insert("tenure/src/main.rs".to_owned(), MAIN.into());
     Ok(())
 }
 

@@ -15,8 +15,8 @@ const RENAMED: [(&str, &str); 2] = [("peerURLs", "peer_urls"), ("clientURLs", "c
 fn main() -> ExitCode {
     let only_checks = env::args().any(|argument| argument == "--check");
     let mut status = ExitCode::SUCCESS;
-    for (name, generate) in [("api", api as fn(&Path, &Path)), ("peer", peer)] {
-        let package = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates").join(name);
+    for (directory, generate) in [("server/api", api as fn(&Path, &Path)), ("library/peer", peer)] {
+        let package = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(directory);
         let out = tempfile::tempdir().expect("a temporary directory");
         generate(&package.join("proto"), out.path());
         for entry in fs::read_dir(out.path()).expect("a directory") {

@@ -1,0 +1,49 @@
+//! Plans and questions that several tests share.
+
+use std::collections::BTreeSet;
+
+use tenure_lab_models::{Act, Health, Id, Mistake, Part, Plan, Trace};
+
+/// A run of so many milliseconds, with what is done at which millisecond.
+pub(crate) fn plan(servers: usize, length_ms: u64, mistakes: &[Mistake], steps: Vec<(u64, Act)>) -> Plan {
+    let acts = steps.into_iter().map(|(at_ms, act)| (at_ms * 1_000, act)).collect();
+    Plan { mistakes: mistakes.to_vec(), acts, ..Plan::usual(servers, length_ms) }
+}
+
+/// Cuts all links between these servers and the others.
+pub(crate) fn cut_between(servers: usize, side: &[usize]) -> Act {
+    Act::Cut(links(servers).filter(|(from, to)| side.contains(&from.0) != side.contains(&to.0)).collect())
+}
+
+/// Heals all links.
+pub(crate) fn heal_all(servers: usize) -> Act {
+    Act::Heal(links(servers).collect())
+}
+
+fn links(servers: usize) -> impl Iterator<Item = (Id, Id)> {
+    (0..servers).flat_map(move |from| (0..servers).map(move |to| (Id(from), Id(to))))
+}
+
+/// The servers that lead after everything that happened until then, counted from 0.
+pub(crate) fn leaders_at(run: &Trace, at_ms: u64) -> Vec<usize> {
+    let mut leaders = BTreeSet::new();
+    for seen in run.seen.iter().take_while(|seen| seen.at_us <= at_ms * 1_000) {
+        if seen.health == Health::Up && seen.view.part == Part::Leads {
+            leaders.insert(seen.machine);
+        } else {
+            leaders.remove(&seen.machine);
+        }
+    }
+    leaders.into_iter().collect()
+}
+
+/// When something was told that contains these words.
+pub(crate) fn told(run: &Trace, words: &str) -> u64 {
+    let moment = run.moments.iter().find(|moment| moment.text.contains(words));
+    moment.unwrap_or_else(|| panic!("nobody told “{words}”")).at_us
+}
+
+/// What clients were told, in the order in which they asked; nothing for those that never learned anything.
+pub(crate) fn responses(run: &Trace) -> Vec<&str> {
+    run.asked.iter().map(|asked| asked.response.as_str()).collect()
+}

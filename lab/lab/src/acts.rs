@@ -1,0 +1,36 @@
+//! The interventions that the models of other protocols understand.
+
+use tenure_disk::Crash;
+use tenure_lab_models::{Act, Id};
+use tenure_sim::{Action, Intervention};
+
+use crate::script::{ScriptError, Step};
+
+/// Refuses what only Raft's members know.
+pub(crate) fn check(steps: &[Step]) -> Result<(), ScriptError> {
+    match steps.iter().find(|step| act_of(&step.intervention).is_none() || step.named.is_some()) {
+        Some(Step { text, .. }) => {
+            let why = "only members of Raft know that".to_owned();
+            Err(ScriptError::Step { step: text.clone(), why })
+        }
+        None => Ok(()),
+    }
+}
+
+pub(crate) fn act_of(intervention: &Intervention) -> Option<Act> {
+    let ids = |links: &[(usize, usize)]| links.iter().map(|&(from, to)| (Id(from), Id(to))).collect();
+    let key = |key: u8| char::from(b'a' + key % 26);
+    Some(match *intervention {
+        Intervention::Crash { machine, crash: Crash::Power } => Act::Power(Id(machine)),
+        Intervention::Crash { machine, .. } => Act::Crash(Id(machine)),
+        Intervention::Start { machine } => Act::Start(Id(machine)),
+        Intervention::Pause { machine } => Act::Pause(Id(machine)),
+        Intervention::Resume { machine } => Act::Resume(Id(machine)),
+        Intervention::EndTimer { machine } => Act::EndTimer(Id(machine)),
+        Intervention::Cut { ref links } => Act::Cut(ids(links)),
+        Intervention::Heal { ref links } => Act::Heal(ids(links)),
+        Intervention::Request { machine, action: Action::Put { key: at } } => Act::Put(Id(machine), key(at)),
+        Intervention::Request { machine, action: Action::Get { key: at } } => Act::Get(Id(machine), key(at)),
+        _ => return None,
+    })
+}

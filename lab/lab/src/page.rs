@@ -1,0 +1,249 @@
+//! The page's files, what it fetches, and a run as one file that needs no server.
+
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use serde::{Deserialize, Serialize};
+use tenure_lab_models::Protocol;
+
+use crate::beside;
+use crate::decide::decide;
+use crate::order::{Order, OrderError, Source};
+use crate::play::play;
+use crate::recording::Recording;
+use crate::scene::Scene;
+use crate::scenes::{CHAPTERS, scenes};
+use crate::script::Step;
+use crate::settings::{Setting, settings_of};
+
+/// A file of the page.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct PageFile {
+    /// Its name below the page's address; the page itself has none.
+    pub name: &'static str,
+    /// Its type.
+    pub content_type: &'static str,
+    /// What it contains.
+    pub content: &'static str,
+}
+
+macro_rules! files {
+    ($content_type:literal: $($name:literal)*) => {
+        [$(PageFile { name: $name, content_type: $content_type, content: include_str!(concat!("../page/", $name)) },)*]
+    };
+}
+
+const INDEX: &str = include_str!("../page/index.html");
+/// Where the page names its style and its first module.
+const STYLE_LINK: &str = "<link rel=\"stylesheet\" href=\"lab.css\">";
+const MAIN_SCRIPT: &str = "<script type=\"module\" src=\"main.js\"></script>";
+const STYLE: &str = include_str!("../page/lab.css");
+/// The scripts, as modules that import each other.
+const MODULES: [PageFile; 27] = files!(
+    "text/javascript; charset=utf-8":
+    "address.js" "changes.js" "dom.js" "engine.js" "etcdctl.js" "futures.js" "glyphs.js" "guide.js" "lanes.js" "list.js" "logs.js" "main.js" "now.js" "panel.js" "player.js" "prompt.js" "recording.js" "ring.js" "settings.js" "source.js" "strip.js" "text.js" "theme.js" "timeline.js" "tours.js" "twin.js" "verdict.js"
+);
+
+/// The file with this name.
+pub fn page_file(name: &str) -> Option<PageFile> {
+    match name {
+        "" => Some(PageFile { name: "", content_type: "text/html; charset=utf-8", content: INDEX }),
+        "lab.css" => {
+            Some(PageFile { name: "lab.css", content_type: "text/css; charset=utf-8", content: STYLE })
+        }
+        _ => MODULES.into_iter().find(|file| file.name == name),
+    }
+}
+
+/// A scene in the list.
+#[derive(Serialize)]
+struct Listed {
+    name: &'static str,
+    /// The title of its chapter, and what that is about.
+    chapter: [&'static str; 2],
+    title: &'static str,
+    claim: &'static str,
+    source: &'static str,
+    numbers: &'static [&'static str],
+    /// The leaders, and when they led: machine, term, from, to.
+    reigns: Vec<(usize, u64, u64, u64)>,
+    machines: usize,
+    length_us: u64,
+}
+
+/// The list of all scenes, as JSON. To draw each in small, it plays them all.
+pub fn catalogue() -> String {
+    let scenes = CHAPTERS.iter().flat_map(|chapter| chapter.scenes.iter().map(move |scene| (chapter, scene)));
+    let listed = scenes.map(|(chapter, scene)| {
+        let order = Order::parse([("scene", scene.name)]).expect("a test parses all scenes");
+        let run = play(&order);
+        Listed {
+            name: scene.name,
+            chapter: [chapter.title, chapter.about],
+            title: scene.title,
+            claim: scene.claim,
+            source: scene.source,
+            numbers: scene.numbers,
+            reigns: run.reigns(),
+            machines: run.machines,
+            length_us: run.length_us,
+        }
+    });
+    serde_json::to_string(&listed.collect::<Vec<_>>()).expect("text and numbers are JSON")
+}
+
+/// The page with one run in it, as a file that needs no server.
+pub fn page_with(order: &Order) -> String {
+    // Inside a script, `<` could begin its end.
+    let run = shown(order).replace('<', "\\u003c");
+    one_file(&format!("<script type=\"application/json\" id=\"recorded\">{run}</script>"))
+}
+
+/// The page and all scenes, as files for a directory that needs no server: names, and what they contain.
+/// With an `engine` (`lab/lab/wasm`) the page plays the runs itself, so the reader can intervene; otherwise they are recorded.
+pub fn exported(engine: Option<&[u8]>) -> Vec<(String, String)> {
+    let data = |name: &str, json: &str| {
+        (format!("data/{name}.js"), format!("(globalThis.tenureLab ??= {{}})[\"{name}\"] = {json};\n"))
+    };
+    let scene = |scene: &Scene| {
+        let order = Order::parse([("scene", scene.name)]).expect("a test parses all scenes");
+        data(scene.name, &shown(&order))
+    };
+    let (kind, runs) = match engine {
+        Some(engine) => ("engine", vec![data("engine", &format!("\"{}\"", BASE64_STANDARD.encode(engine)))]),
+        None => ("recordings", scenes().map(scene).collect()),
+    };
+    let page = ("index.html".to_owned(), one_file(&format!("<meta name=\"exported\" content=\"{kind}\">")));
+    [page, data("scenes", &catalogue())].into_iter().chain(runs).collect()
+}
+
+/// The page with its style and its modules in it.
+///
+/// A page that was opened from a disk can load no modules. So they are data URLs, which can only import each other by names that
+/// a map explains.
+fn one_file(more: &str) -> String {
+    let in_one_file = |source: &str| source.replace(" from './", " from 'lab/");
+    let modules: BTreeMap<String, String> = MODULES
+        .iter()
+        .map(|file| {
+            let content = BASE64_STANDARD.encode(in_one_file(file.content));
+            (format!("lab/{}", file.name), format!("data:text/javascript;base64,{content}"))
+        })
+        .collect();
+    let imports = serde_json::json!({ "imports": modules });
+    let scripts = format!(
+        "<script type=\"importmap\">{imports}</script>\n{more}\n<script type=\"module\">import 'lab/main.js'</script>"
+    );
+    INDEX.replace(STYLE_LINK, &format!("<style>{STYLE}</style>")).replace(MAIN_SCRIPT, &scripts)
+}
+
+/// What Raft calls it.
+const TERM_NAME: &str = "term ";
+
+/// What the page shows of a run.
+#[derive(Serialize)]
+struct Shown<'a> {
+    title: String,
+    claim: &'a str,
+    source: &'a str,
+    numbers: &'a [&'a str],
+    captions: &'a [(u64, &'a str)],
+    settings: Vec<ShownSetting>,
+    /// The same faults in other scenes: the name of the scene, and its title.
+    beside: Vec<(&'a str, &'a str)>,
+    /// What stands before the number of a term.
+    term_name: &'a str,
+    /// Interventions that this scene does not know.
+    unknown: &'a [&'a str],
+    script: &'a [Step],
+    added: &'a [Step],
+    run: &'a Recording,
+}
+
+#[derive(Serialize)]
+struct ShownSetting {
+    name: &'static str,
+    about: &'static str,
+    least: u64,
+    most: u64,
+    usual: u64,
+    value: u64,
+}
+
+impl ShownSetting {
+    fn of(setting: &Setting, scene: &Scene, order: &Order) -> ShownSetting {
+        let Setting { name, about, least, most, .. } = *setting;
+        ShownSetting {
+            name,
+            about,
+            least,
+            most,
+            usual: setting.of(scene.settings),
+            value: setting.of(order.settings),
+        }
+    }
+}
+
+/// What the page asks about a run: of the server, or of the engine in the browser.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Question {
+    /// What happens: see [`shown`].
+    Run,
+    /// The field `round` of its other futures, or `null` if it does not fail: see [`decide`].
+    Decide,
+}
+
+impl Question {
+    /// The response as JSON, for the run that these fields of an address describe.
+    pub fn respond(self, fields: &[(String, String)]) -> Result<String, OrderError> {
+        let order = Order::parse(fields.iter().map(|(name, value)| (name.as_str(), value.as_str())))?;
+        let round = fields.iter().find(|(name, _)| name == "round").and_then(|(_, value)| value.parse().ok());
+        Ok(match self {
+            Question::Run => shown(&order),
+            Question::Decide => {
+                serde_json::to_string(&decide(&order, round.unwrap_or(0))).expect("numbers are JSON")
+            }
+        })
+    }
+}
+
+/// Plays an order. Returns what the page shows of it, as JSON.
+pub fn shown(order: &Order) -> String {
+    let run = play(order);
+    let shown = match order.source {
+        Source::Scene(scene) => Shown {
+            title: scene.title.to_owned(),
+            claim: scene.claim,
+            source: scene.source,
+            numbers: scene.numbers,
+            captions: scene.captions,
+            settings: settings_of(scene.settings.protocol)
+                .iter()
+                .map(|setting| ShownSetting::of(setting, scene, order))
+                .collect(),
+            beside: beside::same_faults(scene),
+            term_name: scene.settings.protocol.map_or(TERM_NAME, Protocol::term_name),
+            unknown: if scene.settings.protocol.is_some() { &beside::UNKNOWN } else { &[] },
+            script: &order.script,
+            added: &order.added,
+            run: &run,
+        },
+        Source::Seed(seed) => Shown {
+            title: format!("Seed {seed}"),
+            claim: "",
+            source: "",
+            numbers: &[],
+            captions: &[],
+            settings: Vec::new(),
+            beside: Vec::new(),
+            term_name: TERM_NAME,
+            unknown: &[],
+            script: &order.script,
+            added: &order.added,
+            run: &run,
+        },
+    };
+    serde_json::to_string(&shown).expect("text and numbers are JSON")
+}

@@ -1,0 +1,147 @@
+//! A client whose writes identify every state that the cluster has had.
+//!
+//! Each write replaces the number in the key `archived/head` by its own, if the key has the number
+//! that the client expects. So the writes form a tree, which branches where a disaster has lost
+//! some of them, and the head of a restored state names the state's place in that tree.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use tenure_api::pb::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use tenure_api::pb::etcdserverpb::request_op::Request;
+use tenure_api::pb::etcdserverpb::response_op::Response;
+use tenure_api::pb::etcdserverpb::{Compare, DeleteRangeRequest, RequestOp, TxnRequest};
+use tenure_backup::Timestamp;
+use tenure_store::{RangeRequest, Snapshot};
+use tenure_workload::Client;
+use tokio::time::sleep;
+
+use crate::cluster::{Cluster, RETRY, list, put};
+
+const DIRECTORY: &str = "archived";
+const HEAD: &str = "archived/head";
+
+/// The keys of the directory, each with its value and its revision.
+pub(super) type Pairs = Vec<(Bytes, Bytes, i64)>;
+
+/// The number of the last write in a state; `None` before the first.
+pub(super) type Head = Option<usize>;
+
+/// One transaction.
+#[derive(Clone, Debug)]
+pub(super) struct Write {
+    parent: Head,
+    pub(super) sent_at: Timestamp,
+    /// `None` if the write was not executed, or its outcome is unknown.
+    pub(super) result: Option<Rc<Acknowledged>>,
+}
+
+/// The response to a write.
+#[derive(Debug)]
+pub(super) struct Acknowledged {
+    pub(super) at: Timestamp,
+    pub(super) revision: i64,
+    pub(super) pairs: Pairs,
+}
+
+/// All writes, by their numbers.
+#[derive(Default)]
+pub(super) struct History(RefCell<Vec<Write>>);
+
+impl History {
+    pub(super) fn get(&self, number: usize) -> Write {
+        self.0.borrow()[number].clone()
+    }
+
+    /// The writes that a state contains, newest first.
+    pub(super) fn ancestors(&self, head: Head) -> impl Iterator<Item = usize> {
+        std::iter::successors(head, |&number| self.get(number).parent)
+    }
+
+    /// Whether the state at `head` has all writes of the state at `earlier`.
+    pub(super) fn contains(&self, head: Head, earlier: Head) -> bool {
+        earlier.is_none_or(|earlier| self.ancestors(head).any(|number| number == earlier))
+    }
+
+    /// Writes until the run is over.
+    pub(super) async fn keep_writing(&self, cluster: &Cluster) {
+        let mut head = None;
+        while !cluster.is_over.get() {
+            let client = cluster.connect().await;
+            while !cluster.is_over.get() && self.write(cluster, &client, &mut head).await.is_some() {
+                cluster.pause(if cluster.percent(2) { 8000 } else { 600 }).await;
+            }
+            sleep(RETRY).await;
+        }
+    }
+
+    /// Makes one write, and returns its number.
+    pub(super) async fn write_once(&self, cluster: &Cluster) -> usize {
+        let mut head = None;
+        let attempt = async |client: Client| {
+            while !self.write(cluster, &client, &mut head).await? {}
+            head
+        };
+        cluster.insist(attempt).await
+    }
+
+    /// Returns whether `head` was right, and updates it.
+    async fn write(&self, cluster: &Cluster, client: &Client, head: &mut Head) -> Option<bool> {
+        let number = self.0.borrow().len();
+        self.0.borrow_mut().push(Write { parent: *head, sent_at: cluster.now(), result: None });
+        let request = transaction(cluster, *head, number);
+        let mut response = client.in_time(client.kv().txn(request)).await.ok()?;
+        let Response::ResponseRange(range) = response.responses.pop()?.response? else { return None };
+        let pairs = range.kvs.into_iter().map(|pair| (pair.key, pair.value, pair.mod_revision)).collect();
+        *head = head_of(&pairs);
+        if response.succeeded {
+            let result = Acknowledged { at: cluster.now(), revision: response.header?.revision, pairs };
+            self.0.borrow_mut()[number].result = Some(result.into());
+        }
+        Some(response.succeeded)
+    }
+}
+
+fn transaction(cluster: &Cluster, parent: Head, number: usize) -> TxnRequest {
+    let mut random = cluster.split_random();
+    let (target, expected) = match parent {
+        Some(parent) => (CompareTarget::Value, TargetUnion::Value(parent.to_string().into())),
+        None => (CompareTarget::Version, TargetUnion::Version(0)),
+    };
+    let compare = Compare {
+        key: HEAD.into(),
+        result: CompareResult::Equal.into(),
+        target: target.into(),
+        target_union: Some(expected),
+        ..Compare::default()
+    };
+    let key = format!("{DIRECTORY}/{}", random.below(6));
+    let width = random.pick(&[20, 20, 900]);
+    let change = if random.percent(15) {
+        Request::RequestDeleteRange(DeleteRangeRequest { key: key.into(), ..DeleteRangeRequest::default() })
+    } else {
+        Request::RequestPut(put(&key, &format!("{number:<width$}")))
+    };
+    let advance = Request::RequestPut(put(HEAD, &number.to_string()));
+    let read = Request::RequestRange(list(DIRECTORY));
+    let operation = |request| RequestOp { request: Some(request) };
+    TxnRequest {
+        compare: vec![compare],
+        success: [advance, change, read.clone()].map(operation).into(),
+        failure: vec![operation(read)],
+    }
+}
+
+pub(super) fn head_of(pairs: &Pairs) -> Head {
+    let (_, value, _) = pairs.iter().find(|(key, ..)| key == HEAD)?;
+    Some(String::from_utf8_lossy(value).parse().expect("the head is a number"))
+}
+
+/// The directory in a restored state. A value that cannot be read is empty.
+pub(super) fn pairs_of(state: &Snapshot) -> Pairs {
+    let bounds = list(DIRECTORY);
+    let request = RangeRequest { key: bounds.key, range_end: bounds.range_end, ..RangeRequest::default() };
+    let pairs = state.range(&request).expect("the latest revision").kvs.into_iter();
+    pairs.map(|pair| (pair.key, pair.value.read().unwrap_or_default(), pair.mod_revision)).collect()
+}

@@ -1,0 +1,226 @@
+//! The continuous backup: the members' settings, and the checks of what can be restored.
+//!
+//! The checks see the bucket as an operator does, with the one key that the operator has saved.
+
+mod history;
+mod restores;
+mod view;
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use tenure_backup::{Settings, Target};
+use tenure_server::BackupConfig;
+use tokio::time::{Instant, sleep};
+
+use self::history::History;
+use self::restores::Promise;
+pub(crate) use self::view::Restored;
+use self::view::View;
+use crate::bucket::{FaultyBucket, OTHER_KEY, SAVED_KEY};
+use crate::clients::scrape;
+use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY};
+use crate::coverage::Event;
+use crate::plan::{Bootstrap, Fault, Feature};
+
+/// The retention of the member whose retention differs.
+const SHORT_RETENTION: Duration = Duration::from_secs(3);
+
+/// The checker of a run's backup.
+pub(crate) struct Backup {
+    cluster: Rc<Cluster>,
+    settings: Settings,
+    /// The member whose settings differ, if the plan says so.
+    odd_member: usize,
+    history: History,
+    promises: RefCell<Vec<Promise>>,
+}
+
+impl Backup {
+    /// Gives all servers their settings.
+    pub(crate) fn configure(cluster: &Rc<Cluster>) -> Rc<Backup> {
+        let mut random = cluster.split_random();
+        let mut settings = Settings::default();
+        settings.interval = Duration::from_millis(random.pick(&[500, 1000]));
+        settings.retention = Duration::from_secs(random.pick(&[8, 25, 1000]));
+        settings.base_interval = Duration::from_secs(random.pick(&[5, 20, 100]));
+        settings.min_log_bytes = random.pick(&[1, 1 << 20]);
+        settings.object_bytes = random.pick(&[1024, 4000, 1 << 20]);
+        let max_log_bytes = if cluster.uses(Feature::ShortLogHold) { 2000 } else { 1 << 30 };
+        let odd_member = cluster.any_member();
+
+        for server in cluster.servers.iter().chain([&cluster.spare, &cluster.neighbour]) {
+            let differs = |feature| server.index == odd_member && cluster.uses(feature);
+            let mut settings = settings;
+            if differs(Feature::DifferingRetention) {
+                settings.retention = SHORT_RETENTION;
+            }
+            let mut keys = vec![SAVED_KEY];
+            if differs(Feature::DifferingKey) {
+                keys.insert(0, OTHER_KEY);
+                keys.truncate(random.pick(&[1, 2]));
+            }
+            let bucket =
+                if differs(Feature::DifferingBucket) { FaultyBucket::new(0) } else { cluster.bucket.clone() };
+            let archive = bucket.used_by(server.index).archive(&keys);
+            server.backup.replace(Some(BackupConfig { archive, settings, max_log_bytes }));
+        }
+        if cluster.uses(Feature::SharedBucket) {
+            cluster.neighbour.start();
+        }
+        Rc::new(Backup {
+            cluster: cluster.clone(),
+            settings,
+            odd_member,
+            history: History::default(),
+            promises: RefCell::default(),
+        })
+    }
+
+    /// Writes and restores until the run is over.
+    pub(crate) async fn run(self: Rc<Self>) {
+        let check = async {
+            while !self.cluster.is_over.get() {
+                self.cluster.pause(8000).await;
+                self.check_status().await;
+                self.check_restores().await;
+            }
+        };
+        tokio::join!(self.history.keep_writing(&self.cluster), Box::pin(check));
+    }
+
+    async fn view(&self) -> View<'_> {
+        View::new(&self.cluster, self.cluster.bucket.frozen()).await
+    }
+
+    fn has_any(&self, features: &[Feature]) -> bool {
+        features.iter().any(|&feature| self.cluster.has_occurred(Event::Feature(feature)))
+    }
+
+    /// Whether one member uploads what the operator cannot find or read.
+    fn is_misconfigured(&self) -> bool {
+        self.has_any(&[Feature::DifferingKey, Feature::DifferingBucket])
+    }
+
+    /// The time that a server reports as verified is covered by a point that restores.
+    async fn check_status(&self) {
+        let metrics = scrape(&self.cluster, self.cluster.any_member()).await.unwrap_or_default();
+        let Some(&claimed_s) = metrics.get("tenure_backup_restorable_timestamp_seconds") else { return };
+        if self.is_misconfigured() || self.has_any(&[Feature::WrongClocks, Feature::DeletedObjects]) {
+            return;
+        }
+        let newest_us = self.view().await.ranges().map(|range| range.last.time.0).max().unwrap_or(0);
+        let is_honest = claimed_s as u64 * 1_000_000 <= newest_us + self.skew_us();
+        self.cluster.report.require(is_honest, "status-is-honest", || {
+            format!("a server reports {claimed_s} s, and the backup ends at {newest_us} µs")
+        });
+    }
+
+    /// The largest error of a clock that counts as right.
+    fn skew_us(&self) -> u64 {
+        if self.cluster.has_occurred(Event::Fault(Fault::JumpClock)) { 1_000_000 } else { 0 }
+    }
+
+    /// Waits until a new write can be restored. Returns false if instead a server raises the alert
+    /// for settings that do differ. The cluster and the bucket must have no faults.
+    pub(crate) async fn catch_up(&self) -> bool {
+        let write = self.history.write_once(&self.cluster).await;
+        let deadline = Instant::now() + 2 * LIVENESS_BOUND;
+        while Instant::now() < deadline {
+            sleep(10 * RETRY).await;
+            if self.find(write).await.is_some() {
+                return true;
+            }
+            if self.is_misconfigured() && self.is_raised("tenure_backup_problem").await {
+                return false;
+            }
+        }
+        let what = format!("write {write} cannot be restored with the saved key");
+        self.cluster.report.fail("restorable-or-alert", what);
+        false
+    }
+
+    /// Whether a metric is above zero on any member.
+    async fn is_raised(&self, metric: &str) -> bool {
+        for server in &self.cluster.servers {
+            let metrics = scrape(&self.cluster, server.index).await.unwrap_or_default();
+            if metrics.iter().any(|(name, &value)| name.starts_with(metric) && value > 0.0) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// The end of a range that contains a write.
+    async fn find(&self, write: usize) -> Option<Restored> {
+        let view = self.view().await;
+        for range in view.ranges().rev() {
+            if let Ok(restored) = view.restore(None, Target::Point(range.last.point)).await
+                && self.history.contains(restored.head, Some(write))
+            {
+                return Some(restored);
+            }
+        }
+        None
+    }
+
+    /// The newest state of some range, which may lack any writes.
+    pub(crate) async fn any_state(&self) -> Option<Restored> {
+        let view = self.view().await;
+        view.restore(None, Target::Point(view.ranges().next_back()?.last.point)).await.ok()
+    }
+
+    /// Stops all members with SIGTERM right after a write, which the backup must then have.
+    pub(crate) async fn stop_cleanly(&self) -> Option<Restored> {
+        let cluster = &self.cluster;
+        let _turn = cluster.bucket_turn.lock().await;
+        let is_healthy = self.catch_up().await && !self.is_misconfigured();
+        let write = self.history.write_once(cluster).await;
+        for server in cluster.shuffled() {
+            server.terminate().await;
+        }
+        let restored = self.find(write).await;
+        let may_be_lost = !is_healthy || self.has_any(&[Feature::ShortLogHold]);
+        cluster.report.require(restored.is_some() || may_be_lost, "clean-stop-uploads", || {
+            format!("write {write} was acknowledged before SIGTERM, and cannot be restored")
+        });
+        restored
+    }
+
+    /// A gap in the timeline of a new write is reported by the leader, also one of an earlier term.
+    async fn check_gap_is_reported(&self) {
+        let write = self.history.write_once(&self.cluster).await;
+        let reported = async {
+            loop {
+                sleep(10 * RETRY).await;
+                let Some(restored) = self.find(write).await else { continue };
+                let has_gap = self.view().await.has_gap(restored.moment.point.timeline);
+                if !has_gap || self.is_raised("tenure_backup_has_gap").await {
+                    return;
+                }
+            }
+        };
+        self.cluster.report.within(LIVENESS_BOUND, "status-is-honest", "a gap is reported", reported).await;
+    }
+
+    /// The last checks, when all faults have ended.
+    pub(crate) async fn finish(&self) {
+        if self.catch_up().await && !self.is_misconfigured() && self.view().await.has_any_gap() {
+            self.check_gap_is_reported().await;
+        }
+        self.check_restores().await;
+        let plan = &self.cluster.plan;
+        // Otherwise every member has the log that the bucket lacks, whichever is elected.
+        let may_have_gap = !plan.steps.is_empty()
+            || plan.bootstrap != Bootstrap::Together
+            || plan.faults.contains(&Fault::FillDisk)
+            || self.is_misconfigured()
+            || self.has_any(&[Feature::ShortLogHold, Feature::DeletedObjects])
+            || self.has_any(&[Feature::BucketFlaky, Feature::BucketTearing]);
+        let ranges = self.view().await.ranges().count();
+        self.cluster.report.require(ranges == 1 || may_have_gap, "no-gap-below-the-cap", || {
+            format!("there are {ranges} ranges")
+        });
+    }
+}

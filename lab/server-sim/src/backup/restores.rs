@@ -1,0 +1,252 @@
+//! Two invariants of the backup: a point keeps its state until its retention ends, and a restore
+//! yields exactly the state at its target or fails.
+
+use tenure_backup::{ArchiveError, Moment, Point, Range, Target, Timeline, Timestamp};
+use tenure_server::revision_target;
+use tenure_store::Cursor;
+
+use super::history::Head;
+use super::view::{Restored, View};
+use super::{Backup, SHORT_RETENTION};
+use crate::coverage::Event;
+use crate::plan::{Feature, Mistake};
+
+/// The error of a time that is derived from two clocks, each of which is read at another moment.
+const ROUNDING_US: u64 = 5000;
+
+/// A point that was listed as restorable.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Promise {
+    point: Point,
+    state_hash: u64,
+    head: Head,
+    /// The earliest end of its retention, by the true time.
+    until: Timestamp,
+}
+
+impl Backup {
+    /// Restores a few targets of one range.
+    pub(super) async fn check_restores(&self) {
+        let view = self.view().await;
+        self.check_promise(&view).await;
+        let mut random = self.cluster.split_random();
+        let ranges: Vec<&Range> = view.ranges().collect();
+        let Some(&newest) = ranges.last() else { return };
+        let range = if random.percent(50) { newest } else { random.pick(&ranges) };
+        self.check_fork(&view, range.last.point.timeline);
+        let Some(end) = self.restore_listed(&view, range.last).await else {
+            return self.check_verified(&view, range.last.point.timeline).await;
+        };
+        self.promise(&end);
+        match random.below(10) {
+            0 => self.check_base(&view, random.pick(&range.bases().collect::<Vec<_>>())).await,
+            1..3 => self.check_latest(&view, range).await,
+            3..5 => self.check_damaged(&view, &end).await,
+            5..7 => self.check_revision(&view, range, &end).await,
+            _ => self.check_time(&view, range, &end).await,
+        }
+    }
+
+    /// A cluster that was rolled back leaves its old timeline alone, if it can see that timeline's end.
+    fn check_fork(&self, view: &View<'_>, timeline: Timeline) {
+        let may_fork = self.cluster.has_occurred(Event::Mistake(Mistake::CopyToSpare))
+            || self.has_any(&[Feature::BucketFlaky, Feature::BucketTearing, Feature::DifferingBucket]);
+        self.cluster.report.require(may_fork || !view.has_forked(timeline), "timelines-are-apart", || {
+            format!("the timeline {timeline} has two branches")
+        });
+    }
+
+    /// An upload may be torn, but then it does not count as verified.
+    async fn check_verified(&self, view: &View<'_>, timeline: Timeline) {
+        if !self.has_any(&[Feature::DifferingKey, Feature::DeletedObjects])
+            && let Some(verified) = view.verified(timeline)
+            && let Err(error) = view.restore(None, Target::Point(verified.point)).await
+        {
+            self.cluster.report.fail("status-is-honest", format!("{verified} is verified: {error}"));
+        }
+    }
+
+    /// Whether the run's faults explain why a listed state does not restore.
+    fn is_excused(&self, error: &ArchiveError) -> bool {
+        matches!(error, ArchiveError::Object { .. })
+            && self.has_any(&[Feature::DifferingKey, Feature::BucketTearing])
+    }
+
+    async fn restore_listed(&self, view: &View<'_>, listed: Moment) -> Option<Restored> {
+        let result = view.restore(None, Target::Point(listed.point)).await;
+        match &result {
+            Ok(restored) => self.check_pairs(restored),
+            Err(error) if self.is_excused(error) => {}
+            Err(error) => self.cluster.report.fail("listing-is-honest", format!("{listed}: {error}")),
+        }
+        result.ok()
+    }
+
+    /// The keys are those that the client was shown with the state's last write.
+    fn check_pairs(&self, restored: &Restored) {
+        let known = restored.head.and_then(|head| self.history.get(head).result);
+        let is_equal = known.is_none_or(|known| known.pairs == restored.pairs);
+        self.cluster.report.require(is_equal, "restore-equals-history", || {
+            format!("{} has other keys than the response to write {:?}", restored.moment, restored.head)
+        });
+    }
+
+    async fn check_base(&self, view: &View<'_>, base: Moment) {
+        let Some(restored) = self.restore_listed(view, base).await else { return };
+        let revision = restored.state.revision();
+        self.cluster.report.require(revision == revision_of(base), "listing-is-honest", || {
+            format!("the base {base} has revision {revision}, and is listed with {}", revision_of(base))
+        });
+    }
+
+    fn promise(&self, restored: &Restored) {
+        let Some(head) = restored.head else { return };
+        let written_at = self.history.get(head).sent_at;
+        let has_odd_member_uploaded = self
+            .cluster
+            .bucket
+            .since_upload_by(self.odd_member)
+            .is_some_and(|since| since.as_micros() as u64 <= self.cluster.now().0 - written_at.0);
+        let is_short = has_odd_member_uploaded && self.has_any(&[Feature::DifferingRetention]);
+        let retention = if is_short { SHORT_RETENTION } else { self.settings.retention };
+        self.promises.borrow_mut().push(Promise {
+            point: restored.moment.point,
+            state_hash: restored.state_hash,
+            head: restored.head,
+            until: Timestamp(written_at.0 + retention.as_micros() as u64),
+        });
+    }
+
+    async fn check_promise(&self, view: &View<'_>) {
+        self.promises.borrow_mut().retain(|promise| promise.until > self.cluster.now());
+        let Some(oldest) = self.promises.borrow().first().copied() else { return };
+        let any = self.cluster.split_random().pick(&self.promises.borrow());
+        let promise = if self.cluster.percent(40) { oldest } else { any };
+        let what = match view.restore(None, Target::Point(promise.point)).await {
+            Ok(restored) if restored.state_hash == promise.state_hash => return,
+            Ok(_) => "restores to another state".to_owned(),
+            Err(_) if self.has_any(&[Feature::DeletedObjects]) => return,
+            Err(error) => format!("no longer restores: {error}"),
+        };
+        self.cluster.report.fail("point-is-stable", format!("{} {what}", promise.point));
+    }
+
+    /// If `latest` restores, no point that could have been meant is on another branch.
+    async fn check_latest(&self, view: &View<'_>, range: &Range) {
+        let timeline = self.cluster.percent(70).then_some(range.last.point.timeline);
+        let Ok(latest) = view.restore(timeline, Target::Latest).await else { return };
+        self.check_cluster(view, &latest);
+        if self.has_any(&[Feature::DeletedObjects]) {
+            return;
+        }
+        for promise in self.promises.borrow().iter() {
+            let is_meant = timeline.is_none_or(|timeline| timeline == promise.point.timeline);
+            let holds = !is_meant || self.history.contains(latest.head, promise.head);
+            self.cluster.report.require(holds, "restore-never-guesses", || {
+                format!("latest is {}, which lacks writes of {}", latest.moment, promise.point)
+            });
+        }
+    }
+
+    fn check_cluster(&self, view: &View<'_>, restored: &Restored) {
+        self.cluster.report.require(
+            !view.is_foreign(restored.moment.point.timeline),
+            "restore-never-guesses",
+            || format!("{} belongs to another cluster", restored.moment),
+        );
+    }
+
+    /// With damaged objects, a point restores to the same state or not at all.
+    async fn check_damaged(&self, view: &View<'_>, end: &Restored) {
+        let bucket = view.bucket.frozen();
+        for _ in 0..3 {
+            bucket.damage();
+        }
+        let result =
+            View::new(&self.cluster, bucket).await.restore(None, Target::Point(end.moment.point)).await;
+        let differs = result.is_ok_and(|restored| restored.state_hash != end.state_hash);
+        self.cluster.report.require(!differs, "restore-never-guesses", || {
+            format!("with damaged objects, {} restores to another state", end.moment)
+        });
+    }
+
+    async fn check_revision(&self, view: &View<'_>, range: &Range, end: &Restored) {
+        let listed = revision_of(range.first)..=revision_of(range.last);
+        let writes = self.history.ancestors(end.head);
+        let writes = writes.filter_map(|number| Some((number, self.history.get(number).result?.revision)));
+        let writes: Vec<_> = writes.filter(|(_, revision)| listed.contains(revision)).collect();
+        if writes.is_empty() {
+            return;
+        }
+        let (number, revision) = self.cluster.split_random().pick(&writes);
+        let what = match view.restore(Some(range.last.point.timeline), revision_target(revision)).await {
+            Ok(restored) if restored.head == Some(number) && restored.state.revision() == revision => {
+                return self.check_pairs(&restored);
+            }
+            Ok(restored) => format!("restores to write {:?}, not {number}", restored.head),
+            Err(ArchiveError::Ambiguous(_)) if view.has_forked(range.last.point.timeline) => return,
+            Err(error) if self.is_excused(&error) => return,
+            Err(error) => format!("does not restore: {error}"),
+        };
+        self.cluster.report.fail("restore-equals-history", format!("revision {revision} {what}"));
+    }
+
+    /// The state at a true time has all writes of its branch that were acknowledged before that
+    /// time, and none that were sent after it.
+    async fn check_time(&self, view: &View<'_>, range: &Range, end: &Restored) {
+        let report = &self.cluster.report;
+        let mut random = self.cluster.split_random();
+        let max_age_us = random.pick(&[2_000_000, 10_000_000, 60_000_000]);
+        let time = Timestamp(self.cluster.now().0 - random.below(max_age_us));
+        let timeline = range.last.point.timeline;
+        let is_explicit = random.percent(70);
+        let restored = match view.restore(is_explicit.then_some(timeline), Target::Time(time)).await {
+            Ok(restored) => restored,
+            Err(ArchiveError::AmbiguousTime { earliest, .. }) => {
+                return self.check_ambiguity(view, time, earliest).await;
+            }
+            Err(error) => {
+                let is_listed = is_explicit && (range.first.time..=range.last.time).contains(&time);
+                let may_fail = !is_listed
+                    || self.is_excused(&error)
+                    || view.has_forked(timeline)
+                    || self.skew_us() > 0
+                    || self.has_any(&[Feature::WrongClocks]);
+                return report.require(may_fail, "listing-is-honest", || format!("{time}: {error}"));
+            }
+        };
+        self.check_cluster(view, &restored);
+        self.check_pairs(&restored);
+        let margin_us = self.skew_us() + ROUNDING_US;
+        self.check_not_after(&restored, time);
+        let is_earlier =
+            |&number: &usize| self.history.get(number).result.is_some_and(|it| it.at.0 + margin_us < time.0);
+        let needed = self.history.ancestors(end.head).find(is_earlier);
+        let is_complete =
+            restored.moment.point.timeline != timeline || self.history.contains(restored.head, needed);
+        report.require(is_complete, "restore-not-before-target", || {
+            format!("{time} restores to {}, without the earlier write {needed:?}", restored.moment)
+        });
+    }
+
+    /// With right clocks, the earliest candidate for an ambiguous time has no later write.
+    async fn check_ambiguity(&self, view: &View<'_>, time: Timestamp, earliest: Point) {
+        if self.has_any(&[Feature::WrongClocks]) {
+            return;
+        }
+        let Ok(restored) = view.restore(None, Target::Point(earliest)).await else { return };
+        self.check_not_after(&restored, time);
+    }
+
+    fn check_not_after(&self, restored: &Restored, time: Timestamp) {
+        let limit_us = time.0 + self.skew_us() + ROUNDING_US;
+        let is_late = restored.head.is_some_and(|head| self.history.get(head).sent_at.0 > limit_us);
+        self.cluster.report.require(!is_late, "restore-not-after-target", || {
+            format!("{time} restores to {}, with the later write {:?}", restored.moment, restored.head)
+        });
+    }
+}
+
+fn revision_of(moment: Moment) -> i64 {
+    Cursor::from_bits(moment.cursor).revision
+}

@@ -1,0 +1,91 @@
+//! Restores from a copy of the bucket, as an operator would make them.
+
+use tenure_backup::{Archive, ArchiveError, Catalog, Moment, Range, Target, Timeline};
+use tenure_kv::Kv;
+use tenure_replica::Restore;
+use tenure_runtime::simulation::MemoryDisk;
+use tenure_store::Snapshot;
+
+use super::history::{Head, Pairs, head_of, pairs_of};
+use crate::bucket::{FaultyBucket, SAVED_KEY};
+use crate::cluster::Cluster;
+
+/// The bucket at one moment.
+pub(super) struct View<'a> {
+    cluster: &'a Cluster,
+    pub(super) bucket: FaultyBucket,
+    archive: Archive,
+    catalog: Catalog,
+}
+
+/// The result of a restore.
+pub(crate) struct Restored {
+    pub(crate) state: Snapshot,
+    pub(crate) term: u64,
+    pub(super) moment: Moment,
+    pub(super) state_hash: u64,
+    pub(super) pairs: Pairs,
+    pub(super) head: Head,
+}
+
+impl View<'_> {
+    pub(super) async fn new(cluster: &Cluster, bucket: FaultyBucket) -> View<'_> {
+        let archive = bucket.archive(&[SAVED_KEY]);
+        let catalog = archive.catalog().await.expect("the copy is healthy");
+        View { cluster, bucket, archive, catalog }
+    }
+
+    /// The ranges of the cluster under test.
+    pub(super) fn ranges(&self) -> impl DoubleEndedIterator<Item = &Range> {
+        self.catalog.ranges().filter(|range| !self.is_foreign(range.first.point.timeline))
+    }
+
+    /// The newest state of a timeline that `backup list` calls verified.
+    pub(super) fn verified(&self, timeline: Timeline) -> Option<Moment> {
+        self.catalog.branches().iter().find(|branch| branch.timeline() == timeline)?.verified()
+    }
+
+    pub(super) fn has_forked(&self, timeline: Timeline) -> bool {
+        self.catalog.branches().iter().filter(|branch| branch.timeline() == timeline).count() > 1
+    }
+
+    pub(super) fn has_gap(&self, timeline: Timeline) -> bool {
+        self.catalog.branches().iter().any(|it| it.timeline() == timeline && !it.gaps().is_empty())
+    }
+
+    pub(super) fn has_any_gap(&self) -> bool {
+        self.catalog.branches().iter().any(|branch| !branch.gaps().is_empty())
+    }
+
+    /// Whether a timeline belongs to the unrelated cluster.
+    pub(super) fn is_foreign(&self, timeline: Timeline) -> bool {
+        self.bucket.first_uploader(&timeline.to_string()) == Some(self.cluster.neighbour.index)
+    }
+
+    pub(super) async fn restore(
+        &self,
+        timeline: Option<Timeline>,
+        target: Target,
+    ) -> Result<Restored, ArchiveError> {
+        let mut plan = self.archive.plan(&self.catalog, timeline, target).await?;
+        plan.max_unsaved_bytes = 50_000;
+        let restore = Restore::begin(MemoryDisk::new(), Kv::default())?;
+        let (replay, moment) = Box::pin(self.archive.replay(&plan, restore, &mut ())).await?;
+        let store = replay.state().machine().store();
+        let state = store.snapshot();
+        let unreadable = state.records().find(|(_, event)| event.kv.value.read().is_err());
+        self.cluster.report.require(unreadable.is_none(), "restore-is-complete", || {
+            format!("the state at {moment} lacks a value")
+        });
+        let pairs = pairs_of(&state);
+        let head = head_of(&pairs);
+        Ok(Restored {
+            state,
+            term: replay.last().term.0,
+            moment,
+            state_hash: store.state_hash().0,
+            pairs,
+            head,
+        })
+    }
+}

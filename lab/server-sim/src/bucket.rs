@@ -1,0 +1,219 @@
+//! A bucket with the faults of real object stores.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tenure_backup::{Archive, Bucket, Encryption, Pending};
+use tenure_workload::Random;
+use tokio::time::{Instant, sleep};
+
+/// The key of which the operator has a copy.
+pub(crate) const SAVED_KEY: &str = "0123456789abcdef0123456789abcdef";
+/// A key that only one member has.
+pub(crate) const OTHER_KEY: &str = "fedcba9876543210fedcba9876543210";
+
+/// How a bucket behaves for now.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Health {
+    Good,
+    /// Requests fail or hang, and have no effect.
+    Down,
+    /// Requests are slow, fail with or without their effect, take effect long after they have timed out, and are listed late.
+    Flaky,
+    /// Like `Flaky`, and an upload may leave only a part of its object.
+    Tearing,
+    /// One kind of request is denied, as by an access policy or an object lock.
+    Denying(Request),
+}
+
+/// A kind of request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Request {
+    Put,
+    Get,
+    List,
+    Delete,
+}
+
+#[derive(Clone, Debug)]
+struct Stored {
+    object: Bytes,
+    exists_from: Instant,
+    listed_from: Instant,
+    uploader: usize,
+    is_torn: bool,
+}
+
+#[derive(Debug)]
+struct State {
+    objects: BTreeMap<String, Stored>,
+    health: Health,
+    seed: u64,
+    /// The time of each server's last upload.
+    uploads: BTreeMap<usize, Instant>,
+}
+
+/// A handle of a bucket. Clones share the objects.
+#[derive(Clone, Debug)]
+pub(crate) struct FaultyBucket {
+    state: Arc<Mutex<State>>,
+    /// The index of the server that uses this handle.
+    user: usize,
+}
+
+impl FaultyBucket {
+    pub(crate) fn new(seed: u64) -> FaultyBucket {
+        let state = State { objects: BTreeMap::new(), health: Health::Good, seed, uploads: BTreeMap::new() };
+        FaultyBucket { state: Arc::new(Mutex::new(state)), user: 0 }
+    }
+
+    pub(crate) fn used_by(self, user: usize) -> FaultyBucket {
+        FaultyBucket { user, ..self }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("a panic ends the run")
+    }
+
+    fn random(&self) -> Random {
+        let mut state = self.state();
+        state.seed = state.seed.wrapping_add(1);
+        Random::new(state.seed).split()
+    }
+
+    pub(crate) fn archive(&self, keys: &[&str]) -> Archive {
+        let keys = Encryption::from_key_file(keys.join("\n").as_bytes()).expect("valid keys");
+        Archive::new(Arc::new(self.clone()), keys)
+    }
+
+    pub(crate) fn set_health(&self, health: Health) {
+        tracing::info!("bucket: {health:?}");
+        self.state().health = health;
+    }
+
+    /// A healthy copy of what exists now, for a checker.
+    pub(crate) fn frozen(&self) -> FaultyBucket {
+        let (copy, now) = (FaultyBucket::new(self.random().below(u64::MAX)), Instant::now());
+        let objects =
+            self.state().objects.clone().into_iter().filter(|(_, stored)| stored.exists_from <= now);
+        copy.state().objects =
+            objects.map(|(name, stored)| (name, Stored { listed_from: now, ..stored })).collect();
+        copy
+    }
+
+    fn names(&self) -> Vec<String> {
+        self.state().objects.keys().cloned().collect()
+    }
+
+    /// The server that has uploaded the first object whose name has this prefix.
+    pub(crate) fn first_uploader(&self, prefix: &str) -> Option<usize> {
+        self.state().objects.range(prefix.to_owned()..).next().map(|(_, stored)| stored.uploader)
+    }
+
+    /// The time since a server's last upload.
+    pub(crate) fn since_upload_by(&self, server: usize) -> Option<Duration> {
+        self.state().uploads.get(&server).map(Instant::elapsed)
+    }
+
+    /// Deletes each object with this chance.
+    pub(crate) fn delete_some(&self, percent: u64) {
+        tracing::info!("bucket: loses {percent} % of its objects");
+        let mut random = self.random();
+        self.state().objects.retain(|_, _| !random.percent(percent));
+    }
+
+    /// Deletes an object, cuts it short, changes a bit of it, or replaces it by another one.
+    pub(crate) fn damage(&self) {
+        let (mut random, names) = (self.random(), self.names());
+        let Some(count) = Some(names.len() as u64).filter(|&count| count > 0) else { return };
+        let [name, other] = [(); 2].map(|()| &names[random.below(count) as usize]);
+        let objects = &mut self.state().objects;
+        let mut object = objects[name].object.to_vec();
+        let at = random.below(object.len().max(1) as u64) as usize;
+        match random.below(4) {
+            0 => return drop(objects.remove(name)),
+            1 => object.truncate(at),
+            2 => object.iter_mut().skip(at).take(1).for_each(|byte| *byte ^= 1),
+            _ => object = objects[other].object.to_vec(),
+        }
+        objects.entry(name.clone()).and_modify(|stored| stored.object = object.into());
+    }
+
+    /// Lets a request arrive. The result says whether the bucket is flaky.
+    async fn arrive(&self, request: Request) -> io::Result<bool> {
+        let mut random = self.random();
+        let health = self.state().health;
+        match health {
+            Health::Denying(denied) if denied == request => {
+                return Err(io::ErrorKind::PermissionDenied.into());
+            }
+            Health::Good | Health::Denying(_) => return Ok(false),
+            Health::Down if random.percent(30) => std::future::pending().await,
+            Health::Down => return Err(io::ErrorKind::ConnectionRefused.into()),
+            Health::Flaky | Health::Tearing => {
+                sleep(Duration::from_millis(random.pick(&[1, 20, 20, 700]))).await;
+            }
+        }
+        if random.percent(10) { Err(io::Error::other("503 Slow Down")) } else { Ok(true) }
+    }
+}
+
+impl Bucket for FaultyBucket {
+    fn put<'a>(&'a self, name: &'a str, mut object: Bytes) -> Pending<'a, ()> {
+        Box::pin(async move {
+            let is_flaky = self.arrive(Request::Put).await?;
+            let mut random = self.random();
+            let is_lost = is_flaky && random.percent(15);
+            let mut delay = |is_late: bool| {
+                Duration::from_millis(if is_late && random.percent(40) { random.below(15_000) } else { 0 })
+            };
+            let exists_from = Instant::now() + delay(is_lost);
+            let listed_from = exists_from + delay(is_flaky) / 4;
+            let mut state = self.state();
+            // An upload may also be acknowledged although only a part of it was stored.
+            let is_torn = state.health == Health::Tearing && (is_lost || random.percent(10));
+            if is_torn {
+                object.truncate(object.len() / 2);
+            }
+            tracing::info!("bucket: stores {name}");
+            state.uploads.insert(self.user, Instant::now());
+            // A repeated upload does not harm an object that has arrived.
+            if state.objects.get(name).is_none_or(|old| old.is_torn || old.exists_from > exists_from) {
+                let stored = Stored { object, exists_from, listed_from, uploader: self.user, is_torn };
+                state.objects.insert(name.to_owned(), stored);
+            }
+            if is_lost { Err(io::ErrorKind::ConnectionReset.into()) } else { Ok(()) }
+        })
+    }
+
+    fn get<'a>(&'a self, name: &'a str) -> Pending<'a, Bytes> {
+        Box::pin(async move {
+            self.arrive(Request::Get).await?;
+            let stored =
+                self.state().objects.get(name).cloned().filter(|stored| stored.exists_from <= Instant::now());
+            Ok(stored.ok_or(io::ErrorKind::NotFound)?.object)
+        })
+    }
+
+    fn list<'a>(&'a self, directory: Option<&'a str>) -> Pending<'a, Vec<(String, u64)>> {
+        Box::pin(async move {
+            self.arrive(Request::List).await?;
+            let (state, now) = (self.state(), Instant::now());
+            let listed = state.objects.iter().filter(|(name, stored)| {
+                stored.listed_from <= now && name.starts_with(directory.unwrap_or(""))
+            });
+            Ok(listed.rev().map(|(name, stored)| (name.clone(), stored.object.len() as u64)).collect())
+        })
+    }
+
+    fn delete<'a>(&'a self, name: &'a str) -> Pending<'a, ()> {
+        Box::pin(async move {
+            self.arrive(Request::Delete).await?;
+            self.state().objects.remove(name);
+            Ok(())
+        })
+    }
+}

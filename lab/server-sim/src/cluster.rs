@@ -1,0 +1,275 @@
+//! The servers of a run, and how clients and the operator reach them.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tenure_api::ApiError;
+use tenure_api::pb::etcdserverpb::auth_client::AuthClient;
+use tenure_api::pb::etcdserverpb::{AuthenticateRequest, PutRequest, RangeRequest};
+use tenure_backup::Timestamp;
+use tenure_net::socket::Socket;
+use tenure_runtime::Host;
+use tenure_runtime::simulation::{Machine, Simulation};
+use tenure_workload::{Client, Members, Random};
+use tokio::time::{Instant, sleep, timeout};
+use tonic::Status;
+
+use crate::bucket::FaultyBucket;
+use crate::coverage::Event;
+use crate::plan::{Feature, Plan};
+use crate::report::Report;
+use crate::server::{CLIENT_PORT, Server, url};
+
+/// How long a client waits for a response.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(2);
+/// How long anything may take when there are no faults.
+pub(crate) const LIVENESS_BOUND: Duration = Duration::from_mins(1);
+pub(crate) const RETRY: Duration = Duration::from_millis(200);
+/// For how long new connections use the same token.
+pub(crate) const TOKEN_REUSE: Duration = Duration::from_secs(2);
+/// The name and the password of the administrator.
+pub(crate) const ROOT: &str = "root";
+
+pub(crate) struct Cluster {
+    pub(crate) plan: Rc<Plan>,
+    pub(crate) simulation: Simulation,
+    pub(crate) servers: Vec<Rc<Server>>,
+    /// A machine that is no member.
+    pub(crate) spare: Rc<Server>,
+    /// The only member of an unrelated cluster.
+    pub(crate) neighbour: Rc<Server>,
+    pub(crate) bucket: FaultyBucket,
+    /// Held during a fault of the bucket, and by a check that needs a healthy bucket.
+    pub(crate) bucket_turn: tokio::sync::Mutex<()>,
+    /// Where the clients run.
+    pub(crate) client_machine: Machine,
+    pub(crate) dialer: Dialer,
+    pub(crate) report: Report,
+    /// The number of the current epoch: a time between disasters, in which no write may be lost.
+    pub(crate) epoch: Cell<u32>,
+    /// Set when the faults of an epoch have ended. Its clients then make their last checks.
+    pub(crate) is_epoch_over: Cell<bool>,
+    /// The end of the last disaster, or the start of the run. `None` during a disaster.
+    pub(crate) recovered_at: Cell<Option<Instant>>,
+    /// The number of disasters that have ended.
+    pub(crate) recoveries: Cell<u32>,
+    /// The number of times that a new cluster was forced.
+    pub(crate) forced_clusters: Cell<u32>,
+    /// The number of times that all members were rolled back.
+    pub(crate) rollbacks: Cell<u32>,
+    pub(crate) events: RefCell<BTreeSet<Event>>,
+    /// Set when the last epoch ends.
+    pub(crate) is_over: Cell<bool>,
+    random: RefCell<Random>,
+}
+
+/// Makes the connections of clients.
+#[derive(Clone)]
+pub(crate) struct Dialer {
+    pub(crate) host: Host,
+    has_auth: bool,
+    /// Root's latest token, and when it was requested. Checking a password for each connection would take a fifth of a run.
+    token: Arc<Mutex<Option<(String, Instant)>>>,
+}
+
+impl Dialer {
+    pub(crate) fn new(machine: &Machine, plan: &Plan) -> Dialer {
+        Dialer { host: Host::simulated(machine), has_auth: plan.has(Feature::Auth), token: Arc::default() }
+    }
+
+    pub(crate) async fn socket(&self, member: usize, port: u16) -> Option<Socket> {
+        timeout(TIMEOUT / 2, self.host.connect(&url(member, port))).await.ok()?.ok()
+    }
+
+    /// A client without a token. It buffers little, so the server notices when it stops reading.
+    pub(crate) async fn anonymous(&self, member: usize, timeout: Duration) -> Option<Client> {
+        Client::over(self.socket(member, CLIENT_PORT).await?, timeout, Some(16 << 10)).await
+    }
+
+    /// A client that may do everything, until its token ends.
+    pub(crate) async fn root(&self, member: usize, timeout: Duration) -> Option<Client> {
+        let client = self.anonymous(member, timeout).await?;
+        if !self.has_auth {
+            return Some(client);
+        }
+        let (latest, now) = (self.token.lock().ok()?.clone(), Instant::now());
+        if let Some((token, _)) = latest.filter(|&(_, at)| now - at < TOKEN_REUSE) {
+            return Some(client.with_token(Some(&token)));
+        }
+        match log_in(&client, ROOT, ROOT).await {
+            Ok(token) => Some(client.with_token(Some(&self.token.lock().ok()?.insert((token, now)).0))),
+            Err(status) => (error_of(&status) == Some(ApiError::AuthNotEnabled)).then_some(client),
+        }
+    }
+}
+
+/// The token for a password.
+pub(crate) async fn log_in(client: &Client, name: &str, password: &str) -> Result<String, Status> {
+    let request = AuthenticateRequest { name: name.to_owned(), password: password.to_owned() };
+    Ok(client.in_time(AuthClient::new(client.grpc()).authenticate(request)).await?.token)
+}
+
+/// The error of etcd's API in a status.
+pub(crate) fn error_of(status: &Status) -> Option<ApiError> {
+    ApiError::from_message(status.message())
+}
+
+pub(crate) fn put(key: &str, value: &str) -> PutRequest {
+    PutRequest { key: key.to_owned().into(), value: value.to_owned().into(), ..PutRequest::default() }
+}
+
+pub(crate) fn get(key: &str) -> RangeRequest {
+    RangeRequest { key: key.to_owned().into(), ..RangeRequest::default() }
+}
+
+/// The keys in a directory.
+pub(crate) fn list(directory: &str) -> RangeRequest {
+    RangeRequest { range_end: format!("{directory}0").into(), ..get(&format!("{directory}/")) }
+}
+
+impl Cluster {
+    pub(crate) fn new(plan: &Plan, report: Report) -> Cluster {
+        let (plan, mut random) = (Rc::new(plan.clone()), Random::new(plan.seed));
+        let simulation = Simulation::new(random.below(u64::MAX));
+        let mut server = |index| Server::new(index, &simulation, &plan, random.split(), &report);
+        let (servers, spare) = ((0..plan.members).map(&mut server).collect(), server(plan.members));
+        let neighbour = server(plan.members + 1);
+        let client_machine = simulation.machine([10, 0, 1, 1]);
+        let dialer = Dialer::new(&client_machine, &plan);
+        Cluster {
+            plan,
+            simulation,
+            servers,
+            spare,
+            neighbour,
+            bucket: FaultyBucket::new(random.below(u64::MAX)),
+            bucket_turn: ().into(),
+            client_machine,
+            dialer,
+            report,
+            epoch: 0.into(),
+            is_epoch_over: false.into(),
+            recovered_at: Some(Instant::now()).into(),
+            recoveries: 0.into(),
+            forced_clusters: 0.into(),
+            rollbacks: 0.into(),
+            events: RefCell::default(),
+            is_over: false.into(),
+            random: random.into(),
+        }
+    }
+
+    /// The true time.
+    pub(crate) fn now(&self) -> Timestamp {
+        Timestamp(self.dialer.host.unix_time().as_micros() as u64)
+    }
+
+    // ---- Coverage -----------------------------------------------------------------------------------
+
+    pub(crate) fn note(&self, event: Event) {
+        self.events.borrow_mut().insert(event);
+    }
+
+    pub(crate) fn has_occurred(&self, event: Event) -> bool {
+        self.events.borrow().contains(&event)
+    }
+
+    /// Whether the plan has a feature, which the caller then puts into effect.
+    pub(crate) fn uses(&self, feature: Feature) -> bool {
+        if self.plan.has(feature) {
+            self.note(Event::Feature(feature));
+        }
+        self.plan.has(feature)
+    }
+
+    // ---- Random choices -----------------------------------------------------------------------------
+
+    /// A generator for one task.
+    pub(crate) fn split_random(&self) -> Random {
+        self.random.borrow_mut().split()
+    }
+
+    pub(crate) fn percent(&self, chance: u64) -> bool {
+        self.random.borrow_mut().percent(chance)
+    }
+
+    pub(crate) fn any_member(&self) -> usize {
+        self.random.borrow_mut().below(self.servers.len() as u64) as usize
+    }
+
+    /// The servers, in random order.
+    pub(crate) fn shuffled(&self) -> Vec<Rc<Server>> {
+        let order = self.random.borrow_mut().shuffled(self.servers.len());
+        order.into_iter().map(|at| self.servers[at].clone()).collect()
+    }
+
+    /// A time of up to so many milliseconds.
+    pub(crate) fn time_up_to(&self, max_ms: u64) -> Duration {
+        Duration::from_millis(self.random.borrow_mut().between(1, max_ms))
+    }
+
+    /// Sleeps for such a time.
+    pub(crate) async fn pause(&self, max_ms: u64) {
+        sleep(self.time_up_to(max_ms)).await;
+    }
+
+    // ---- Requests -----------------------------------------------------------------------------------
+
+    /// The members, for the workload.
+    pub(crate) fn members(&self) -> Members {
+        let dialer = self.dialer.clone();
+        let connect = move |member, timeout| -> tenure_workload::Connecting {
+            let dialer = dialer.clone();
+            Box::pin(async move { dialer.root(member, timeout).await })
+        };
+        Members { count: self.servers.len(), connect: Arc::new(connect) }
+    }
+
+    /// Connects to any member, as root.
+    pub(crate) async fn connect(&self) -> Client {
+        loop {
+            if let Some(client) = self.dialer.root(self.any_member(), TIMEOUT).await {
+                return client;
+            }
+            sleep(RETRY).await;
+        }
+    }
+
+    /// Repeats a request on new connections until it has a result.
+    pub(crate) async fn insist<T>(&self, mut request: impl AsyncFnMut(Client) -> Option<T>) -> T {
+        loop {
+            if let Some(result) = request(self.connect().await).await {
+                return result;
+            }
+            sleep(RETRY).await;
+        }
+    }
+
+    /// Whether a server responds to a write and to a linearizable read.
+    pub(crate) async fn serves(&self, server: &Server) -> bool {
+        let Some(client) = self.dialer.root(server.index, TIMEOUT).await else { return false };
+        client.reads().await && client.weigh_down(1).await.is_ok()
+    }
+
+    /// Waits until every healthy server that is started serves. There must be no faults.
+    pub(crate) async fn settle(&self) {
+        // A server that has just been told to stop still serves.
+        for _ in 0..2 {
+            for server in self.servers.iter().filter(|server| server.is_healthy.get() && server.is_started())
+            {
+                let serves = async {
+                    while !self.serves(server).await {
+                        sleep(RETRY).await;
+                    }
+                };
+                self.report
+                    .within(LIVENESS_BOUND, "service-resumes", &format!("{} serves", server.name()), serves)
+                    .await;
+            }
+            sleep(RETRY).await;
+        }
+    }
+}

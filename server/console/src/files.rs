@@ -1,0 +1,44 @@
+//! The files of the page. They are stored with the laboratory's, because the two share modules and have no build step.
+
+macro_rules! files {
+    ($($name:literal)*) => {
+        &[$(($name, include_str!(concat!("../../../lab/lab/page/", $name))),)*]
+    };
+}
+
+const FILES: &[(&str, &str)] = files!(
+    "console/index.html" "console/console.css" "lab.css" "dom.js" "glyphs.js" "recording.js" "ring.js" "theme.js"
+    "console/api.js" "console/bytes.js" "console/changes.js" "console/claims.js" "console/cluster.js" "console/dialog.js"
+    "console/diff.js" "console/history.js" "console/keys.js" "console/live.js" "console/main.js" "console/members.js"
+    "console/metrics.js" "console/overview.js" "console/rights.js" "console/rows.js" "console/tree.js" "console/value.js"
+    "console/znodes.js"
+);
+
+/// The content type and the content of a file. The page itself has the empty name.
+pub(crate) fn find(name: &str) -> Option<(&'static str, &'static str)> {
+    let name = if name.is_empty() { "console/index.html" } else { name };
+    let (_, content) = FILES.iter().find(|(known, _)| *known == name)?;
+    let content_type = match name.rsplit('.').next() {
+        Some("html") => "text/html; charset=utf-8",
+        Some("css") => "text/css; charset=utf-8",
+        _ => "text/javascript; charset=utf-8",
+    };
+    Some((content_type, content))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_module_that_is_imported_is_served() {
+        for (name, content) in FILES {
+            for import in content.split(" from '").skip(1).filter_map(|rest| rest.split('\'').next()) {
+                let directory = if name.starts_with("console/") { "console/" } else { "" };
+                let beside = import.strip_prefix("./").map(|file| format!("{directory}{file}"));
+                let file = beside.or_else(|| import.strip_prefix("../").map(str::to_owned));
+                assert!(file.is_none_or(|file| find(&file).is_some()), "{name} imports {import}");
+            }
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! `tenure console`: a running cluster, as a page on this machine.
+//!
+//! The page (`lab/lab/page/console`) queries the members itself, over their JSON gateway and `/metrics`, so it works
+//! with etcd too. This crate serves it, and proxies its calls: it adds authentication and TLS, which a page cannot do,
+//! and allows only the calls that the page makes.
+//!
+//! Anyone who can use it has the permissions of its user, so being on this machine is not enough: each call must
+//! contain a secret. It is in the fragment of the printed URL, after the `#`, and so never in a request for the page,
+//! nor in a log. (ADR 29)
+#![forbid(unsafe_code)]
+#![warn(missing_docs)]
+
+mod calls;
+mod cluster;
+mod connections;
+mod files;
+pub mod local_page;
+mod server;
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::process::ExitCode;
+
+use anyhow::Context;
+use aws_lc_rs::rand::{SecureRandom, SystemRandom};
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use tenure_ctl::options::Options;
+use tenure_ctl::stdout::tell;
+use tokio::net::TcpListener;
+
+use self::cluster::Cluster;
+pub use self::server::ReadZnode;
+
+const USUAL_PORT: u16 = 22334;
+const SECRET_BYTES: usize = 16;
+
+/// Arguments of `tenure console`.
+#[derive(Clone, Debug, clap::Args)]
+pub struct ConsoleArguments {
+    /// The local port; 0 for any free port
+    #[arg(long, default_value_t = USUAL_PORT)]
+    port: u16,
+    #[command(flatten)]
+    options: Options,
+}
+
+/// Runs the command.
+pub fn main(arguments: ConsoleArguments, znodes: ReadZnode) -> ExitCode {
+    let ConsoleArguments { port, options } = arguments;
+    // Prompt for a missing password now, not when the page is opened.
+    let _ = options.credentials();
+    let endpoints = match options.endpoints() {
+        Ok(endpoints) => endpoints.to_vec(),
+        Err(failure) => {
+            eprintln!("{failure}");
+            return ExitCode::FAILURE;
+        }
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let result = runtime.context("cannot start").and_then(|runtime| {
+        runtime.block_on(async {
+            let console = Console::open(options, endpoints, port).await?;
+            tell(&format!("The console is at {} (Ctrl-C to stop)", console.address()));
+            console.serve(znodes).await
+        })
+    });
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("Error: {error:#}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// The page's server, bound to its port.
+pub struct Console {
+    listener: TcpListener,
+    port: u16,
+    secret: String,
+    cluster: Cluster,
+}
+
+impl Console {
+    /// Listens on a port; 0 for any.
+    pub async fn open(options: Options, endpoints: Vec<String>, port: u16) -> anyhow::Result<Console> {
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+        let listener = TcpListener::bind(address).await;
+        let listener = listener.with_context(|| format!("cannot listen on {address} (see --port)"))?;
+        let port = listener.local_addr().context("the socket has no address")?.port();
+        let mut secret = [0; SECRET_BYTES];
+        SystemRandom::new().fill(&mut secret).ok().context("cannot get random bytes from the OS")?;
+        let secret = BASE64_URL_SAFE_NO_PAD.encode(secret);
+        Ok(Console { listener, port, secret, cluster: Cluster::new(options, endpoints) })
+    }
+
+    /// The URL to open, including the secret.
+    pub fn address(&self) -> String {
+        format!("http://{}:{}/#key={}", Ipv4Addr::LOCALHOST, self.port, self.secret)
+    }
+
+    /// Serves until the process exits.
+    pub async fn serve(self, znodes: ReadZnode) -> anyhow::Result<()> {
+        let Console { listener, port, secret, cluster } = self;
+        server::run(listener, port, &secret, cluster, znodes).await.context("the server failed")
+    }
+}

@@ -1,0 +1,26 @@
+//! Shows how far a replay has come, on standard error.
+
+use std::time::{Duration, Instant};
+
+use tenure_backup::Observer;
+use tenure_kv::Kv;
+
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// When the last line was written. A short replay has none.
+pub(super) struct Progress(Instant);
+
+impl Progress {
+    pub(super) fn new() -> Progress {
+        Progress(Instant::now())
+    }
+}
+
+impl Observer<Kv> for Progress {
+    fn on_progress(&mut self, done: usize, total: usize) {
+        if self.0.elapsed() >= INTERVAL {
+            self.0 = Instant::now();
+            eprintln!("read {done} of {total} objects ({} %)", 100 * done / total);
+        }
+    }
+}

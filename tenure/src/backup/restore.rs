@@ -1,0 +1,124 @@
+//! `tenure backup restore`. A data directory is made from a snapshot file, so both kinds of restore treat clients alike.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
+use std::path::{Path, PathBuf};
+
+use clap::{ArgGroup, Args};
+use tenure_api::pb::mvccpb::KeyValue;
+use tenure_backup::Target;
+use tenure_ctl::options::Options;
+use tenure_ctl::{MemberArguments, PutBack};
+use tenure_server::{Recovered, RestoreOptions};
+use tenure_store::{RangeRequest, Snapshot};
+
+use super::progress::Progress;
+use super::{Source, explain, print, target};
+
+/// So many keys are read from the restored state at a time.
+const PAGE_KEYS: i64 = 256;
+
+/// The arguments of `backup restore`.
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("destination").required(true).args(["data_dir", "output", "prefix"]))]
+#[command(group = ArgGroup::new("of_keys").multiple(true).args(["apply", "only_missing", "prune"]).conflicts_with_all(["data_dir", "output"]))]
+#[command(group = ArgGroup::new("of_member").multiple(true).args(["keep_revisions", "keep_leases", "wal_dir", "initial_cluster"]).conflicts_with_all(["prefix", "output"]))]
+pub(crate) struct RestoreArguments {
+    /// A time like 2026-12-28T14:05:00Z, a revision, `latest`, or TIMELINE@INDEX as printed by an earlier restore
+    #[arg(long, value_name = "TARGET", value_parser = target)]
+    to: Target,
+    #[command(flatten)]
+    source: Source,
+    /// Write an etcd snapshot file, which must not exist
+    #[arg(long, value_name = "FILE")]
+    output: Option<PathBuf>,
+    #[command(flatten, next_help_heading = "A new data directory")]
+    member: MemberArguments,
+    /// Restore the keys with this prefix into the cluster at --endpoints (a dry run without --apply)
+    #[arg(long, value_name = "PREFIX", help_heading = "Restore into a live cluster")]
+    prefix: Option<OsString>,
+    #[command(flatten, next_help_heading = "Restore into a live cluster")]
+    put_back: PutBack,
+    #[command(flatten)]
+    connection: Options,
+}
+
+pub(super) async fn restore(arguments: RestoreArguments) -> Result<(), String> {
+    let RestoreArguments { to, source, output, member, prefix, put_back, connection } = arguments;
+    // Mistakes are reported before the replay, which may be long.
+    if let (Target::Point(point), Some(timeline)) = (to, source.timeline)
+        && point.timeline != timeline
+    {
+        return Err(format!("--to {point} is not in --timeline {timeline}; a point needs no --timeline"));
+    }
+    let config = member.data_dir.is_some().then(|| crate::restore::config(&member)).transpose()?;
+    config
+        .iter()
+        .try_for_each(|config| tenure_server::check_restorable(config).map_err(|error| error.to_string()))?;
+    if let Some(output) = output.as_ref().filter(|output| output.exists()) {
+        return Err(format!("{} already exists", output.display()));
+    }
+    let destination = config.as_ref().map(|config| &*config.data_dir).or(output.as_deref());
+    let work_dir =
+        source.work_dir.clone().or(destination.map(nearest_directory)).unwrap_or_else(|| source.work_dir());
+
+    let (archive, catalog) = source.open().await?;
+    let plan = archive.plan(&catalog, source.timeline, to).await.map_err(explain)?;
+    let recovered =
+        Recovered::replay(&archive, plan, &work_dir, &mut Progress::new()).await.map_err(explain)?;
+    let (moment, state) = (recovered.moment, recovered.state());
+    print(&format!("replayed to {moment}: revision {}, {} keys\n", state.revision(), state.key_count()))?;
+
+    if let Some(prefix) = prefix {
+        let prefix = prefix.into_vec();
+        return put_back.run(&connection, &prefix, &mut pairs(&state, &prefix)).await;
+    }
+    let cannot_write = |error: std::io::Error| format!("cannot write the snapshot: {error}");
+    let directory = output.as_deref().map_or(work_dir, nearest_directory);
+    let mut file =
+        tempfile::NamedTempFile::with_prefix_in("tenure-snapshot-", &directory).map_err(cannot_write)?;
+    recovered.write_snapshot(file.as_file_mut()).map_err(cannot_write)?;
+    drop((state, recovered));
+    if let Some(output) = output {
+        file.as_file().sync_all().map_err(cannot_write)?;
+        file.persist_noclobber(&output).map_err(|error| cannot_write(error.error))?;
+        std::fs::File::open(directory).and_then(|directory| directory.sync_all()).map_err(cannot_write)?;
+        return print(&format!("saved {}: restore it with `tenure snapshot restore`\n", output.display()));
+    }
+    let config = config.expect("there is one destination");
+    let options = RestoreOptions {
+        keeps_revisions: member.keep_revisions,
+        keep_leases: member.keep_leases,
+        ..RestoreOptions::default()
+    };
+    crate::restore::write(&config, file.into_file(), options).await?;
+    print(&format!("restore the other members with --to {}\n", moment.point))
+}
+
+/// The path itself if it is a directory, or else the closest one above it. A data directory may be the only writable volume.
+fn nearest_directory(path: &Path) -> PathBuf {
+    path.ancestors().find(|path| path.is_dir()).unwrap_or(Path::new(".")).to_owned()
+}
+
+/// The keys with a prefix, in order.
+fn pairs(state: &Snapshot, prefix: &[u8]) -> impl Iterator<Item = Result<KeyValue, String>> {
+    let mut next = Some(if prefix.is_empty() { vec![0] } else { prefix.to_vec() });
+    let pages = std::iter::from_fn(move || {
+        let request = RangeRequest {
+            key: next.take()?.into(),
+            range_end: "\0".into(),
+            limit: PAGE_KEYS,
+            ..RangeRequest::default()
+        };
+        let (page, _) = state.page(&request).expect("the latest revision can be read");
+        next = page.last().map(|last| [&last.key[..], b"\0"].concat());
+        Some(page)
+    });
+    pages.flatten().take_while(|pair| pair.key.starts_with(prefix)).map(|pair| {
+        let value = pair
+            .value
+            .read()
+            .map_err(|error| format!("cannot read the value of {}: {error}", pair.key.escape_ascii()))?;
+        Ok(KeyValue { key: pair.key, value, lease: pair.lease, ..KeyValue::default() })
+    })
+}

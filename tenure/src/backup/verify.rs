@@ -1,0 +1,73 @@
+//! `tenure backup verify`: replays every base and the whole log, and looks for gaps.
+
+use tenure_backup::{Archive, ArchiveError, Branch, Gap, Moment, ObjectError, Plan, Range};
+use tenure_server::{Recovered, StartError};
+
+use super::progress::Progress;
+use super::{Source, explain, now, print};
+
+pub(super) async fn verify(source: &Source, record: bool) -> Result<(), String> {
+    let (archive, catalog) = source.open().await?;
+    let mut total = 0;
+    for branch in source.branches(&catalog) {
+        let failures = verify_branch(source, &archive, branch).await?;
+        let gaps = branch.gaps();
+        for Gap { from, to } in &gaps {
+            print(&format!("FAILED  {}: objects are missing from {from} to {to}\n", branch.timeline()))?;
+        }
+        total += failures + gaps.len();
+        if record {
+            // The leader reports gaps itself. In the record, an old gap would hide new damage.
+            let recorded = archive.record_replay(branch, now(), failures == 0).await;
+            recorded.map_err(|error| format!("cannot record the result: {error}"))?;
+        }
+    }
+    if total == 0 { Ok(()) } else { Err(format!("{total} part(s) of the backup cannot be restored")) }
+}
+
+/// Returns the number of failures. An error means that the check itself could not be made.
+async fn verify_branch(source: &Source, archive: &Archive, branch: &Branch) -> Result<usize, String> {
+    let mut failures = 0;
+    for plan in branch.ranges.iter().flat_map(Plan::stages) {
+        let first = plan.first();
+        let result = match Recovered::replay(archive, plan, &source.work_dir(), &mut Progress::new()).await {
+            Ok(recovered) => read_values(&recovered),
+            Err(
+                error @ (ArchiveError::Object {
+                    why: ObjectError::Bucket(_) | ObjectError::NewerFormat, ..
+                }
+                | ArchiveError::Start(StartError::File { .. })),
+            ) => {
+                return Err(explain(error));
+            }
+            Err(ArchiveError::Object { why: ObjectError::Missing, .. })
+                if has_expired(archive, first).await? =>
+            {
+                print(&format!("expired {first}\n"))?;
+                continue;
+            }
+            Err(error) => Err(explain(error)),
+        };
+        match result {
+            Ok(last) => print(&format!("ok      {first} to {last}\n"))?,
+            Err(why) => {
+                failures += 1;
+                print(&format!("FAILED  {first}: {why}\n"))?;
+            }
+        }
+    }
+    Ok(failures)
+}
+
+/// The state hash covers the checksums of the values, which are only compared when a value is read.
+fn read_values(recovered: &Recovered) -> Result<Moment, String> {
+    let unreadable = recovered.state().records().find_map(|(_, event)| event.kv.value.read().err());
+    unreadable.map_or(Ok(recovered.moment), |error| Err(format!("a value cannot be read: {error}")))
+}
+
+/// Whether the timeline now begins after a base, because the leader has deleted it meanwhile.
+async fn has_expired(archive: &Archive, base: Moment) -> Result<bool, String> {
+    let catalog = archive.catalog().await.map_err(explain)?;
+    let oldest = catalog.ranges().flat_map(Range::bases).find(|it| it.point.timeline == base.point.timeline);
+    Ok(oldest.is_some_and(|oldest| (oldest.point.index, oldest.time) > (base.point.index, base.time)))
+}

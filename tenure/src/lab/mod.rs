@@ -1,0 +1,161 @@
+//! `tenure lab`: the laboratory, as a page on this machine, as a directory, or one run as a file.
+//!
+//! The engine is `tenure-lab`, which plays scenes in the simulator. This module adds the socket and the files.
+
+mod server;
+
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::Context;
+use tenure_lab::{Order, OrderError, decide, exported, page_with, play, scenes};
+use tokio::net::TcpListener;
+
+use crate::stdout::{tell, write};
+
+const USUAL_PORT: u16 = 22333;
+
+/// Where the page is, unless another port is chosen.
+pub(crate) fn usual_address() -> String {
+    format!("http://{}:{USUAL_PORT}/", Ipv4Addr::LOCALHOST)
+}
+
+/// `tenure lab`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(
+    after_help = "A run is a scene name (see --list, or the page's URL), or a number: a seed, as in `tenure sim`."
+)]
+pub(crate) struct LabArguments {
+    /// The local port; 0 for any free port
+    #[arg(long, default_value_t = USUAL_PORT)]
+    port: u16,
+    /// Record a run as a self-contained HTML file, instead of starting the server
+    #[arg(long, value_name = "SCENE|SEED", requires = "output")]
+    record: Option<String>,
+    /// The output file for --record
+    #[arg(short, long, value_name = "FILE", requires = "record")]
+    output: Option<PathBuf>,
+    /// Export the page and all scenes as a static site
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["record", "tell"])]
+    export: Option<PathBuf>,
+    /// Include this build of lab/lab/wasm in the exported site, which makes its runs editable
+    #[arg(long, value_name = "FILE", requires = "export")]
+    engine: Option<PathBuf>,
+    /// Print a text description of a run
+    #[arg(long, value_name = "SCENE|SEED", conflicts_with = "record")]
+    tell: Option<String>,
+    /// Branch a failing run at many points with new seeds, and print the share of branches that fail
+    #[arg(long, value_name = "SCENE|SEED", conflicts_with_all = ["record", "tell"])]
+    decide: Option<String>,
+    /// Interventions for these runs, such as "900 crash n1, 1500 start n1"
+    #[arg(long = "do", value_name = "STEPS", default_value = "")]
+    added: String,
+    /// Settings for these runs, such as "members:5,spread:0"
+    #[arg(long, value_name = "NAME:N", default_value = "")]
+    set: String,
+    /// List the scenes
+    #[arg(long, conflicts_with_all = ["record", "tell", "decide", "export"])]
+    list: bool,
+}
+
+/// Runs the command.
+pub(crate) fn main(arguments: &LabArguments) -> ExitCode {
+    let result = if arguments.list {
+        for scene in scenes() {
+            tell(&format!("{:<20} {}: {}", scene.name, scene.title, scene.claim));
+        }
+        Ok(())
+    } else if let Some(run) = &arguments.tell {
+        arguments.order(run).map_err(Into::into).and_then(|order| tell_run(&order))
+    } else if let Some(directory) = &arguments.export {
+        export(directory, arguments.engine.as_deref())
+    } else if let Some(run) = &arguments.decide {
+        arguments.order(run).map_err(Into::into).and_then(|order| print_curve(&order))
+    } else if let (Some(run), Some(output)) = (&arguments.record, &arguments.output) {
+        arguments.order(run).map_err(Into::into).and_then(|order| record(&order, output))
+    } else {
+        serve(arguments.port)
+    };
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("Error: {error:#}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+impl LabArguments {
+    /// A scene by its name, or a seed.
+    fn order(&self, run: &str) -> Result<Order, OrderError> {
+        let source = if run.bytes().all(|byte| byte.is_ascii_digit()) { "seed" } else { "scene" };
+        Order::parse([(source, run), ("do", &self.added), ("set", &self.set)])
+    }
+}
+
+fn tell_run(order: &Order) -> anyhow::Result<()> {
+    let recording = play(order);
+    let moments = recording.moments.iter().map(|moment| {
+        format!("{:>6}.{:03} ms  {}\n", moment.at_us / 1_000, moment.at_us % 1_000, moment.text)
+    });
+    let facts =
+        recording.facts.iter().map(|fact| format!("{} {}\n", if fact.holds { "✓" } else { "✗" }, fact.text));
+    let verdict = recording.verdict.iter().map(|verdict| format!("{}: {}\n", verdict.checker, verdict.cause));
+    let text: String = moments.chain(facts).chain(verdict).collect();
+    write(text).context("cannot print")
+}
+
+/// When it was decided: a line for each moment, with the share of the branches that fail.
+fn print_curve(order: &Order) -> anyhow::Result<()> {
+    const ROUNDS: u64 = 20;
+    let mut shares: BTreeMap<u64, (usize, usize)> = BTreeMap::new();
+    for round in 0..ROUNDS {
+        let branches = decide(order, round).context("this run breaks no rule")?.branches;
+        for (at_us, fails) in branches {
+            let (failed, all) = shares.entry(at_us).or_default();
+            *failed += usize::from(fails);
+            *all += 1;
+        }
+    }
+    let line = |(at_us, (failed, all)): (&u64, &(usize, usize))| {
+        let percent = 100 * failed / all;
+        format!("{:>6}.{:03} ms  {percent:>3} %  {}\n", at_us / 1_000, at_us % 1_000, "█".repeat(percent / 4))
+    };
+    write(shares.iter().map(line).collect::<String>()).context("cannot print")
+}
+
+fn record(order: &Order, output: &Path) -> anyhow::Result<()> {
+    std::fs::write(output, page_with(order)).with_context(|| format!("cannot write {}", output.display()))
+}
+
+fn export(directory: &Path, engine: Option<&Path>) -> anyhow::Result<()> {
+    let read = |file: &Path| {
+        let code = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
+        anyhow::ensure!(code.starts_with(b"\0asm"), "{} is not a Wasm module", file.display());
+        Ok(code)
+    };
+    let engine = engine.map(read).transpose()?;
+    std::fs::create_dir_all(directory.join("data"))
+        .with_context(|| format!("cannot create {}", directory.display()))?;
+    for (name, content) in exported(engine.as_deref()) {
+        let path = directory.join(name);
+        std::fs::write(&path, content).with_context(|| format!("cannot write {}", path.display()))?;
+    }
+    tell(&format!("Open {}", directory.join("index.html").display()));
+    Ok(())
+}
+
+fn serve(port: u16) -> anyhow::Result<()> {
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context("cannot start")?;
+    runtime.block_on(async {
+        // Loopback only: what is served needs no protection from the people at this machine.
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+        let listener =
+            TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))?;
+        let address = listener.local_addr().context("the socket has no address")?;
+        tell(&format!("The laboratory is at http://{address}/ (Ctrl-C to stop)"));
+        server::run(listener, address.port()).await.context("the server failed")
+    })
+}

@@ -1,0 +1,83 @@
+//! The documents lead somewhere, and quote what the program says.
+
+use std::fs;
+use std::path::Path;
+
+use crate::{PRODUCTS, files_below, root, rust_files};
+
+/// The anchor that a heading gets.
+fn anchor(heading: &str) -> String {
+    let kept = heading
+        .trim_start_matches('#')
+        .trim()
+        .chars()
+        .filter(|it| it.is_alphanumeric() || " -_".contains(*it));
+    kept.collect::<String>().to_lowercase().replace(' ', "-")
+}
+
+#[test]
+fn every_link_has_a_target() {
+    let top =
+        ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md"].map(|name| root().join(name));
+    let products = PRODUCTS.map(|product| root().join(product).join("README.md"));
+    let mut broken = Vec::new();
+    for page in files_below(&root().join("docs")).into_iter().chain(top).chain(products) {
+        // Images are no text.
+        let text = fs::read_to_string(&page).unwrap_or_default();
+        let links = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
+        for link in links.filter(|link| !link.contains("://")) {
+            let (file, wanted) = link.split_once('#').unwrap_or((link, ""));
+            let target = if file.is_empty() { page.clone() } else { page.with_file_name(file) };
+            let has_heading =
+                |text: String| text.lines().any(|line| line.starts_with('#') && anchor(line) == wanted);
+            if !target.exists() || !wanted.is_empty() && !fs::read_to_string(target).is_ok_and(has_heading) {
+                broken.push(format!("{}: {link}", page.display()));
+            }
+        }
+    }
+    assert!(broken.is_empty(), "{}", broken.join("\n"));
+}
+
+#[test]
+fn the_texts_of_the_troubleshooting_page_are_in_the_source() {
+    let sources = rust_files().into_iter().filter(|(file, _)| file.contains("/src/"));
+    // Long strings are continued after a backslash.
+    let source: String =
+        sources.map(|(_, text)| text.split("\\\n").map(str::trim_start).collect::<String>()).collect();
+    let source = tenure_server::with_flag_names(&source);
+    assert!(!source.contains(" with Options::"), "a message names an option that has no flag");
+    let page = fs::read_to_string(root().join("docs/operate/troubleshooting.md")).expect("the page");
+    let texts: Vec<&str> =
+        page.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next()).collect();
+    let missing: Vec<_> = texts.iter().filter(|text| !source.contains(**text)).collect();
+    assert!(!texts.is_empty() && missing.is_empty(), "{missing:?}");
+}
+
+#[test]
+fn the_counts_in_the_readme_are_those_that_the_tests_enforce() {
+    let read = |path: &Path| fs::read_to_string(root().join(path)).expect("a file");
+    let readme = read("README.md".as_ref()).replace('\n', " ");
+    let faults = |directory: &str, extension: &str| -> usize {
+        let files = files_below(&root().join("tests/planted").join(directory)).into_iter();
+        let files = files.filter(|file| file.extension().is_some_and(|it| it == extension));
+        files.map(|file| read(&file).lines().filter(|line| line.starts_with("fault ")).count()).sum()
+    };
+    let script = read("tests/upstream/run".as_ref());
+    let passed = |suite: &str| -> String {
+        let (_, rest) = script.split_once(&format!("\"{suite}\": ")).expect("an entry of MIN_PASSED");
+        rest.chars().take_while(char::is_ascii_digit).collect()
+    };
+    let excluded = read("tests/upstream/excluded/e2e.tsv".as_ref());
+    let names = excluded.lines().filter_map(|line| line.split('\t').next());
+    let excluded = names.filter(|name| name.starts_with("Test") && !name.contains('/')).count();
+    for claim in [
+        format!("find {} deliberately planted", faults("faults", "fault")),
+        format!("not find {} others", faults("faults", "txt")),
+        format!("find {} more, and [misses {}]", faults("servers", "fault"), faults("servers", "txt")),
+        format!("passes {} of", passed("common")),
+        format!("and {} end-to-end tests; {excluded} more", passed("e2e")),
+        format!("the {} storage tests", passed("kubernetes")),
+    ] {
+        assert!(readme.contains(&claim), "README.md should say: {claim}");
+    }
+}
