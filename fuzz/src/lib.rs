@@ -39,7 +39,10 @@ pub fn store() -> Store {
         Command::compact(3),
         put("a", 0),
         Command::Users(UserCommand::AddRole { name: name() }),
-        Command::Users(UserCommand::AddUser { name: name(), password: Some(Bytes::from_static(b"hash")) }),
+        Command::Users(UserCommand::AddUser {
+            name: name(),
+            password: Some(Bytes::from_static(b"hash")),
+        }),
         Command::Users(UserCommand::GrantRole { user: name(), role: name() }),
     ]
     .iter()

@@ -7,7 +7,8 @@ use tenure_tls::{Certificate, ecdsa};
 fuzz_target!(|bytes: &[u8]| {
     let _ = ecdsa::to_fixed(bytes, 66);
     let Ok(certificate) = Certificate::parse(bytes) else { return };
-    for host in [certificate.common_name().unwrap_or_default(), "a.example.org", "127.0.0.1", "::1"] {
+    for host in [certificate.common_name().unwrap_or_default(), "a.example.org", "127.0.0.1", "::1"]
+    {
         let _ = certificate.is_for(host);
     }
 });

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use libfuzzer_sys::fuzz_target;
 use rcgen::{
-    BasicConstraints, CertificateParams, CidrSubnet, DnType, ExtendedKeyUsagePurpose, GeneralSubtree, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, NameConstraints, SigningKey,
+    BasicConstraints, CertificateParams, CidrSubnet, DnType, ExtendedKeyUsagePurpose,
+    GeneralSubtree, IsCa, Issuer, KeyPair, KeyUsagePurpose, NameConstraints, SigningKey,
 };
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
@@ -33,7 +33,8 @@ fn key(seed: u8) -> KeyPair {
 }
 
 fn parameters(depth: u8) -> CertificateParams {
-    let mut it = CertificateParams::new(["a.example.org".to_owned(), "10.0.0.1".to_owned()]).expect("names");
+    let mut it =
+        CertificateParams::new(["a.example.org".to_owned(), "10.0.0.1".to_owned()]).expect("names");
     it.distinguished_name.push(DnType::CommonName, depth.to_string());
     it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     it.use_authority_key_identifier_extension = true;
@@ -58,7 +59,11 @@ static PKI: LazyLock<Pki> = LazyLock::new(|| {
     let verifier = |is_strict| Verifier::of_file(file.path()).expect("a CA").strict(is_strict);
     let template = |depth| {
         let issuer = Issuer::new(parameters(depth - 1), key(depth - 1));
-        let der = parameters(depth).signed_by(&key(depth), &issuer).expect("a certificate").der().to_vec();
+        let der = parameters(depth)
+            .signed_by(&key(depth), &issuer)
+            .expect("a certificate")
+            .der()
+            .to_vec();
         (der[HEADER_BYTES..der.len() - SIGNATURE_PREFIX.len() - 64].to_vec(), key(depth - 1))
     };
     Pki {
@@ -81,7 +86,9 @@ fuzz_target!(|bytes: &[u8]| {
     // From 3 on, every link is signed by its issuer.
     let forged = usize::from(forged % 12);
     let mut chain = Vec::new();
-    for (link, ((template, issuer), edits)) in PKI.templates.iter().zip([first, second, third]).enumerate() {
+    for (link, ((template, issuer), edits)) in
+        PKI.templates.iter().zip([first, second, third]).enumerate()
+    {
         chain.push(sign(
             &tenure_fuzz::edited(template, edits),
             if link == forged { &PKI.forger } else { issuer },
@@ -97,5 +104,8 @@ fuzz_target!(|bytes: &[u8]| {
         [&PKI.lenient, &PKI.strict].map(|it| it.verify_client_cert(&leaf, &chain, now).map(drop));
     assert!(lenient.is_ok() || strict.is_err(), "strict verification accepts more: {lenient:?}");
     assert!(lenient.is_err() || forged >= 3, "link {forged} is forged");
-    assert!(strict.is_ok() || forged < 3 || !edits.is_empty(), "the unedited chain is refused: {strict:?}");
+    assert!(
+        strict.is_ok() || forged < 3 || !edits.is_empty(),
+        "the unedited chain is refused: {strict:?}"
+    );
 });

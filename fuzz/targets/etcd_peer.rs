@@ -17,7 +17,8 @@ fuzz_target!(|bytes: &[u8]| {
             let was_valid = configuration.is_empty() || configuration.check().is_ok();
             for entry in &message.entries {
                 let rules = Rules::default();
-                let _ = meaning(entry, rules).and_then(|it| translate(entry, it, &mut configuration, rules));
+                let _ = meaning(entry, rules)
+                    .and_then(|it| translate(entry, it, &mut configuration, rules));
             }
             assert!(!was_valid || configuration.is_empty() || configuration.check().is_ok());
         }

@@ -20,7 +20,8 @@ fuzz_target!(|bytes: &[u8]| {
     let valid = encode_segment(&written);
     for segment in [bytes, &edited(&valid, bytes), &valid] {
         let mut records = Vec::new();
-        let _ = Reader::default().read_segment(&mut &segment[..], &mut |record| records.push(record));
+        let _ =
+            Reader::default().read_segment(&mut &segment[..], &mut |record| records.push(record));
         assert!(segment != valid || records == written);
         for record in records {
             if let Record::Entry(entry) = record {

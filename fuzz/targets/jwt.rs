@@ -36,8 +36,12 @@ const SECRET: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../server/service/tes
 
 static KEYS: LazyLock<(Jwt, hmac::Key)> = LazyLock::new(|| {
     let method = SignMethod::named("HS256").expect("a method");
-    let settings =
-        JwtSettings { method, public_key: None, private_key: Some(SECRET.into()), ttl: Duration::ZERO };
+    let settings = JwtSettings {
+        method,
+        public_key: None,
+        private_key: Some(SECRET.into()),
+        ttl: Duration::ZERO,
+    };
     let key = hmac::Key::new(hmac::HMAC_SHA256, &std::fs::read(SECRET).expect("a secret"));
     (Jwt::new(&settings).expect("a key"), key)
 });
@@ -46,7 +50,9 @@ fuzz_target!(|bytes: &[u8]| {
     let (jwt, key) = &*KEYS;
     assert_eq!(jwt.check(&String::from_utf8_lossy(bytes)), None, "a token without the key");
     // A line for each part.
-    let parts: Vec<_> = bytes.split(|&byte| byte == b'\n').map(|part| URL_SAFE_NO_PAD.encode(part)).collect();
+    let parts: Vec<_> =
+        bytes.split(|&byte| byte == b'\n').map(|part| URL_SAFE_NO_PAD.encode(part)).collect();
     let signed = parts.join(".");
-    let _ = jwt.check(&format!("{signed}.{}", URL_SAFE_NO_PAD.encode(hmac::sign(key, signed.as_bytes()))));
+    let _ = jwt
+        .check(&format!("{signed}.{}", URL_SAFE_NO_PAD.encode(hmac::sign(key, signed.as_bytes()))));
 });

@@ -8,7 +8,8 @@ use tenure_disk::MemoryDisk;
 use tenure_fuzz::edited;
 use tenure_wal::{HardState, Options, Position, Record, Wal};
 
-const OPTIONS: Options = Options { first_segment_bytes: 8192, segment_bytes: 8192, max_spares: 1, salt: 7 };
+const OPTIONS: Options =
+    Options { first_segment_bytes: 8192, segment_bytes: 8192, max_spares: 1, salt: 7 };
 const HEADER_BYTES: usize = 4096;
 const SEGMENT: &str = "segment-0000000000000001";
 
@@ -17,7 +18,8 @@ static VALID: LazyLock<Vec<u8>> = LazyLock::new(|| {
     let (mut log, _) = Wal::open(disk.clone(), OPTIONS).expect("an empty disk");
     for index in 1..=6 {
         let hard_state = HardState { current_term: index / 2 + 1, voted_for: None };
-        let entry = Record { index, term: index / 2 + 1, time: index, kind: 0, data: "command".into() };
+        let entry =
+            Record { index, term: index / 2 + 1, time: index, kind: 0, data: "command".into() };
         log.append(Some(hard_state), &[entry]).expect("nothing fails");
         log.sync().expect("nothing fails");
     }

@@ -22,14 +22,16 @@ fn apply(store: &mut Store, processor: &mut Processor<()>, command: TreeCommand)
 fuzz_target!(|bytes: &[u8]| {
     let (mut store, mut rest) = (Store::new(), bytes);
     let mut processor = Processor::new(store.tree().clone(), false);
-    let connect = Connect { connection: 1, last_zxid: 0, timeout_ms: 4_000, session: 0, password: [1; 16] };
+    let connect =
+        Connect { connection: 1, last_zxid: 0, timeout_ms: 4_000, session: 0, password: [1; 16] };
     let command = processor.connect(Time(0), connect, Arc::new([]));
     apply(&mut store, &mut processor, command);
     while let Some((frame, after)) =
         rest.split_first().and_then(|(&length, rest)| rest.split_at_checked(length.into()))
     {
         rest = after;
-        if let Some(request) = tenure_zookeeper::decode_for_fuzzing(&Bytes::copy_from_slice(frame)) {
+        if let Some(request) = tenure_zookeeper::decode_for_fuzzing(&Bytes::copy_from_slice(frame))
+        {
             processor.push(1, (), request, frame.len());
         }
     }
@@ -42,6 +44,8 @@ fuzz_target!(|bytes: &[u8]| {
         apply(&mut store, &mut processor, TreeCommand::Expire);
         store.check_invariants();
         let mut reader = Reader::new();
-        Writer::new(store.snapshot()).try_for_each(|block| reader.push(&block)).expect("its own checkpoint");
+        Writer::new(store.snapshot())
+            .try_for_each(|block| reader.push(&block))
+            .expect("its own checkpoint");
     }
 });

@@ -17,7 +17,9 @@ fuzz_target!(|bytes: &[u8]| {
     let mut log = header.to_vec();
     for (zxid, body) in (1_u64..).zip(bytes.split(|&byte| byte == 0xfe)) {
         let record = [&[0; 12][..], &zxid.to_be_bytes(), &[0; 8], body].concat();
-        log.extend([&checksum(&record)[..], &(record.len() as u32).to_be_bytes(), &record, b"B"].concat());
+        log.extend(
+            [&checksum(&record)[..], &(record.len() as u32).to_be_bytes(), &record, b"B"].concat(),
+        );
     }
     for log in [log, [header, bytes].concat()] {
         let _ = database.replay(Bytes::from(log));

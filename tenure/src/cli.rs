@@ -123,7 +123,9 @@ fn try_parse(mut words: Vec<OsString>) -> Result<Parsed, clap::Error> {
     if is_etcd {
         words.insert(1, "serve".into());
     }
-    if words.get(1).is_some_and(|word| ["--version", "-version", "-V"].iter().any(|version| word == version))
+    if words
+        .get(1)
+        .is_some_and(|word| ["--version", "-version", "-V"].iter().any(|version| word == version))
     {
         return Ok(Parsed::Version);
     }
@@ -140,7 +142,8 @@ fn try_parse(mut words: Vec<OsString>) -> Result<Parsed, clap::Error> {
     }
     let arguments = tenure_ctl::arguments::rewrite(&definition, words);
     let mut matches = definition.clone().try_get_matches_from(arguments)?;
-    let cli = Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut definition))?;
+    let cli =
+        Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut definition))?;
     let mut command = cli.command;
     if let Command::Serve(serve) = &mut command {
         serve.warnings = warnings;
@@ -168,7 +171,10 @@ fn version_lines() -> String {
 }
 
 /// `serve` has a parser of its own, and reads the environment.
-fn rewrite_serve(definition: &mut clap::Command, flags: Vec<OsString>) -> Result<Rewritten, clap::Error> {
+fn rewrite_serve(
+    definition: &mut clap::Command,
+    flags: Vec<OsString>,
+) -> Result<Rewritten, clap::Error> {
     let serve = definition.find_subcommand_mut("serve").expect("it is defined above");
     let is_elsewhere = tenure_ctl::options::is_variable;
     serve::arguments::rewrite(serve, flags, std::env::vars_os(), is_elsewhere)
@@ -239,7 +245,11 @@ mod tests {
             let Command::Client(ClientCommand::Put(put)) = parse_words(words).expect(words) else {
                 panic!("{words}: another command");
             };
-            assert_eq!(put.options.endpoints.last().map(String::as_str), Some("127.0.0.1:1"), "{words}");
+            assert_eq!(
+                put.options.endpoints.last().map(String::as_str),
+                Some("127.0.0.1:1"),
+                "{words}"
+            );
             assert_eq!(put.options.write_out, tenure_ctl::Format::Json, "{words}");
             assert_eq!(put.arguments.key_and_value, ["k", "v"], "{words}");
         }
@@ -270,7 +280,10 @@ mod tests {
             ("tenure user add --interactive ann", "name: \"ann\""),
             ("tenure user passwd ann --interactive=0", "interactive: false"),
             ("tenure get k --insecure-transport=false", "allows_plaintext: false"),
-            ("tenure get k --insecure-skip-tls-verify --insecure-skip-tls-verify=F", "trusts_anybody: false"),
+            (
+                "tenure get k --insecure-skip-tls-verify --insecure-skip-tls-verify=F",
+                "trusts_anybody: false",
+            ),
             ("tenure make-mirror a:1", "dest_insecure_transport: true"),
             ("tenure member retain a --dial-timeout 1s b", "peer_urls: [\"a\", \"b\"]"),
             ("tenure get k -d a.org", "domain: \"a.org\""),
@@ -285,7 +298,10 @@ mod tests {
     fn an_option_takes_the_next_word_whatever_it_looks_like() {
         for words in ["tenure get k --limit -1 --rev -2", "tenure get --limit=-1 k --rev=-2"] {
             let command = format!("{:?}", parse_words(words).expect(words));
-            assert!(command.contains("limit: -1") && command.contains("rev: -2"), "{words}: {command}");
+            assert!(
+                command.contains("limit: -1") && command.contains("rev: -2"),
+                "{words}: {command}"
+            );
         }
         let Err(error) = parse_words("tenure get k --limit --prefix") else {
             panic!("--prefix is no number")
@@ -295,7 +311,8 @@ mod tests {
 
     #[test]
     fn keys_and_values_may_be_non_ascii() {
-        let Ok(Command::Client(ClientCommand::Put(put))) = parse_words("tenure put é=w ü=true") else {
+        let Ok(Command::Client(ClientCommand::Put(put))) = parse_words("tenure put é=w ü=true")
+        else {
             panic!("not a put");
         };
         assert_eq!(put.arguments.key_and_value, ["é=w", "ü=true"]);
@@ -303,7 +320,8 @@ mod tests {
 
     #[test]
     fn a_value_that_looks_like_a_flag_follows_two_dashes() {
-        let Ok(Command::Client(ClientCommand::Put(put))) = parse_words("tenure put k -- --prefix=true")
+        let Ok(Command::Client(ClientCommand::Put(put))) =
+            parse_words("tenure put k -- --prefix=true")
         else {
             panic!("not a put");
         };

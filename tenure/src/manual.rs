@@ -17,8 +17,8 @@ pub(crate) fn print_completions(shell: Shell) -> ExitCode {
 
 /// Writes a page for each command into a directory: `tenure.1`, `tenure-serve.1`, …
 pub(crate) fn write_pages(directory: &Path) -> ExitCode {
-    let written =
-        fs::create_dir_all(directory).and_then(|()| clap_mangen::generate_to(cli::definition(), directory));
+    let written = fs::create_dir_all(directory)
+        .and_then(|()| clap_mangen::generate_to(cli::definition(), directory));
     exit_code(&directory.display().to_string(), written)
 }
 
@@ -50,7 +50,9 @@ mod tests {
             }
         }
         let below = command.get_subcommands().filter(|command| !command.is_hide_set());
-        1 + below.map(|below| check(below, &format!("{name}-{}", below.get_name()), directory)).sum::<usize>()
+        1 + below
+            .map(|below| check(below, &format!("{name}-{}", below.get_name()), directory))
+            .sum::<usize>()
     }
 
     #[test]
@@ -61,6 +63,10 @@ mod tests {
         let count = check(&cli::definition(), "tenure", &pages);
         let written = fs::read_dir(&pages).expect("the directory");
         assert_eq!(written.count(), count, "a page without its command");
-        assert_eq!(write_pages(&pages.join("tenure.1")), ExitCode::FAILURE, "a file is no directory");
+        assert_eq!(
+            write_pages(&pages.join("tenure.1")),
+            ExitCode::FAILURE,
+            "a file is no directory"
+        );
     }
 }

@@ -79,13 +79,21 @@ fn run(command: &MigrateCommand) -> Result<String, MigrateError> {
                     "etcd is running on this directory: its files change while they are read, so retry if the check fails"
                 );
             }
-            let report =
-                tenure_migrate::check(&layout, *max_learners, tenure_server::available_memory_bytes())?;
-            format!("{report}It can be taken over: stop etcd, and run `tenure serve` with the same flags.\n")
+            let report = tenure_migrate::check(
+                &layout,
+                *max_learners,
+                tenure_server::available_memory_bytes(),
+            )?;
+            format!(
+                "{report}It can be taken over: stop etcd, and run `tenure serve` with the same flags.\n"
+            )
         }
-        MigrateCommand::Export { directories: Directories { data_dir, wal_dir }, output, member } => {
-            tenure_migrate::export(data_dir, wal_dir.as_deref(), member.as_deref(), output)?.to_string()
-        }
+        MigrateCommand::Export {
+            directories: Directories { data_dir, wal_dir },
+            output,
+            member,
+        } => tenure_migrate::export(data_dir, wal_dir.as_deref(), member.as_deref(), output)?
+            .to_string(),
         MigrateCommand::Cleanup { directories } => {
             format!(
                 "removed {} MiB of etcd's files\n",

@@ -12,8 +12,8 @@ use crate::serve::ServeArguments;
 /// Restores a snapshot. An error is a sentence.
 pub(crate) async fn restore(arguments: RestoreArguments) -> Result<(), String> {
     let config = config(&arguments.member)?;
-    let file =
-        File::open(&arguments.file).map_err(|error| format!("{}: {error}", arguments.file.display()))?;
+    let file = File::open(&arguments.file)
+        .map_err(|error| format!("{}: {error}", arguments.file.display()))?;
     let options = RestoreOptions {
         skips_hash_check: arguments.skip_hash_check,
         keeps_revisions: arguments.member.keep_revisions,
@@ -34,15 +34,22 @@ pub(crate) fn config(arguments: &MemberArguments) -> Result<Config, String> {
         ("--initial-cluster-token", arguments.initial_cluster_token.as_ref()),
         ("--initial-advertise-peer-urls", arguments.initial_advertise_peer_urls.as_ref()),
     ];
-    let words = words.into_iter().filter_map(|(flag, value)| Some([OsString::from(flag), value?.clone()]));
+    let words =
+        words.into_iter().filter_map(|(flag, value)| Some([OsString::from(flag), value?.clone()]));
     let command = ServeArguments::augment_args(Command::new("restore").no_binary_name(true));
-    let matches = command.try_get_matches_from(words.flatten()).map_err(|error| error.to_string())?;
-    let config = ServeArguments::from_arg_matches(&matches).map_err(|error| error.to_string())?.config();
+    let matches =
+        command.try_get_matches_from(words.flatten()).map_err(|error| error.to_string())?;
+    let config =
+        ServeArguments::from_arg_matches(&matches).map_err(|error| error.to_string())?.config();
     config.map_err(|error| error.to_string())
 }
 
 /// Makes the data directory.
-pub(crate) async fn write(config: &Config, snapshot: File, options: RestoreOptions) -> Result<(), String> {
+pub(crate) async fn write(
+    config: &Config,
+    snapshot: File,
+    options: RestoreOptions,
+) -> Result<(), String> {
     tenure_server::restore(config, snapshot, options)
         .await
         .map_err(|error| tenure_server::with_flag_names(&error.to_string()).into_owned())?;

@@ -38,8 +38,10 @@ pub(crate) fn main(SalvageArguments { data_dir, wal_dir, output }: &SalvageArgum
         let _ = writeln!(text, "lost the value of {value}: {effect}");
     }
     for index in uncertain_entries {
-        let _ =
-            writeln!(text, "log entry {index} needs a lost value: its result may be wrong if it compares it");
+        let _ = writeln!(
+            text,
+            "log entry {index} needs a lost value: its result may be wrong if it compares it"
+        );
     }
     if !lost.is_empty() {
         let _ = writeln!(text, "compacted the history at revision {}", state.compact_revision());

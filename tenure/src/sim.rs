@@ -11,7 +11,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::{Args, ValueEnum};
 use tenure_sim::exhaustive::{Explored, Scenario, search};
-use tenure_sim::{Coverage, Detail, Failure, Plan, Report, Setting, Shrunk, run, run_traced, shrink};
+use tenure_sim::{
+    Coverage, Detail, Failure, Plan, Report, Setting, Shrunk, run, run_traced, shrink,
+};
 
 use crate::lab;
 use crate::stdout::tell;
@@ -116,7 +118,8 @@ impl Changes {
     /// How to replay `seed`, and how to look at it. The laboratory draws the plan of a seed itself.
     fn how_to_see(&self, seed: u64) -> String {
         let Changes { mix, members, seconds, settings } = self;
-        let is_plain = *mix == Mix::Swarm && members.is_none() && seconds.is_none() && settings.is_empty();
+        let is_plain =
+            *mix == Mix::Swarm && members.is_none() && seconds.is_none() && settings.is_empty();
         let replay = format!("to reproduce it: {}", self.replay(seed));
         if is_plain {
             format!("{replay}\nor `tenure lab`, and then {}#seed={seed}", lab::usual_address())
@@ -222,7 +225,8 @@ fn shrink_failure(arguments: &SimArguments, failure: Failure) {
 }
 
 fn print_report(report: &Report, took: Duration) {
-    let Report { simulated_us, events, operations, answered, committed, checkpoint_bytes, .. } = report;
+    let Report { simulated_us, events, operations, answered, committed, checkpoint_bytes, .. } =
+        report;
     let Report { trace_hash, coverage, .. } = report;
     let seconds = *simulated_us as f64 / 1e6;
     let text = format!(
@@ -276,7 +280,10 @@ fn play_many(arguments: &SimArguments) -> ExitCode {
     let first = arguments.from.unwrap_or_else(fresh_seed);
     let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
     let jobs = arguments.jobs.unwrap_or(cores).min(count.max(1));
-    tell(&format!("seeds {first} to {} on {jobs} threads", first.saturating_add(count).saturating_sub(1)));
+    tell(&format!(
+        "seeds {first} to {} on {jobs} threads",
+        first.saturating_add(count).saturating_sub(1)
+    ));
     // A failed assertion is reported as the failure of its seed.
     std::panic::set_hook(Box::new(|_| {}));
     let began = Instant::now();
@@ -298,13 +305,20 @@ fn play_many(arguments: &SimArguments) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-fn play_on_threads(arguments: &SimArguments, first: u64, count: u64, jobs: u64, began: Instant) -> Totals {
+fn play_on_threads(
+    arguments: &SimArguments,
+    first: u64,
+    count: u64,
+    jobs: u64,
+    began: Instant,
+) -> Totals {
     let (next, stop) = (AtomicU64::new(0), AtomicBool::new(false));
     let (outcomes, received) = channel();
     let mut totals = Totals::default();
     std::thread::scope(|scope| {
         for _ in 0..jobs {
-            let (outcomes, changes, shared) = (outcomes.clone(), &arguments.changes, (&next, &stop));
+            let (outcomes, changes, shared) =
+                (outcomes.clone(), &arguments.changes, (&next, &stop));
             scope.spawn(move || play_seeds(changes, first, count, shared, &outcomes));
         }
         drop(outcomes);
@@ -384,12 +398,18 @@ mod tests {
     fn the_replay_command_includes_overrides() {
         let arguments = parse("sim --seeds 5 --members 3 --mix typical").unwrap();
         let replay = arguments.changes.replay(17);
-        assert_eq!(replay, "cargo run --release -- sim --seed 17 --trace --mix typical --members 3");
+        assert_eq!(
+            replay,
+            "cargo run --release -- sim --seed 17 --trace --mix typical --members 3"
+        );
         let again = parse(replay.split_once("-- ").unwrap().1).unwrap();
         assert!(again.told.trace && again.seed == Some(17));
         assert_eq!(again.changes.plan(17).members, 3);
         let set = parse("sim --seed 4 --set clients=1 --set loss-ppm=0").unwrap().changes.replay(4);
-        assert_eq!(set, "cargo run --release -- sim --seed 4 --trace --set clients=1 --set loss-ppm=0");
+        assert_eq!(
+            set,
+            "cargo run --release -- sim --seed 4 --trace --set clients=1 --set loss-ppm=0"
+        );
     }
 
     #[test]

@@ -163,8 +163,11 @@ fn run(arguments: &ZkArguments) -> anyhow::Result<Vec<u8>> {
         for warning in &database.warnings {
             eprintln!("Warning: {warning}");
         }
-        let digest =
-            if database.is_verified { "ZooKeeper's digest matches" } else { "not verified by a digest" };
+        let digest = if database.is_verified {
+            "ZooKeeper's digest matches"
+        } else {
+            "not verified by a digest"
+        };
         stdout::tell(&format!(
             "read {} znodes up to zxid {:#x}; {digest}",
             database.node_count(),
@@ -174,7 +177,8 @@ fn run(arguments: &ZkArguments) -> anyhow::Result<Vec<u8>> {
             return Ok(Vec::new());
         }
     }
-    let (trusted_ca_file, cert_file, key_file) = (ca_file.clone(), cert_file.clone(), key_file.clone());
+    let (trusted_ca_file, cert_file, key_file) =
+        (ca_file.clone(), cert_file.clone(), key_file.clone());
     let mut settings = TlsSettings::default();
     (settings.cert_file, settings.key_file, settings.trusted_ca_file) =
         (cert_file, key_file, trusted_ca_file);
@@ -192,29 +196,41 @@ fn run(arguments: &ZkArguments) -> anyhow::Result<Vec<u8>> {
     })
 }
 
-async fn execute(client: &mut Client, command: &ZkCommand, database: &Database) -> anyhow::Result<Vec<u8>> {
+async fn execute(
+    client: &mut Client,
+    command: &ZkCommand,
+    database: &Database,
+) -> anyhow::Result<Vec<u8>> {
     let line = |text: String| (text + "\n").into_bytes();
     let (path, output): (_, Result<_, ClientError>) = match command {
-        ZkCommand::Ls { path } => {
-            (path, client.children(path).await.map(|names| names.into_iter().flat_map(line).collect()))
-        }
+        ZkCommand::Ls { path } => (
+            path,
+            client.children(path).await.map(|names| names.into_iter().flat_map(line).collect()),
+        ),
         ZkCommand::Get { path } => {
             (path, client.get(path).await.map(|(data, _)| [&data[..], b"\n"].concat()))
         }
-        ZkCommand::Stat { path } => (path, client.stat(path).await.map(|stat| line(describe(&stat)))),
+        ZkCommand::Stat { path } => {
+            (path, client.stat(path).await.map(|stat| line(describe(&stat))))
+        }
         ZkCommand::Create { path, data, sequential, acl } => {
             (path, client.create(path, data.as_bytes(), acl, *sequential).await.map(line))
         }
         ZkCommand::GetAcl { path } => (
             path,
-            client.acl(path).await.map(|acl| acl.iter().map(Permission::to_string).flat_map(line).collect()),
+            client
+                .acl(path)
+                .await
+                .map(|acl| acl.iter().map(Permission::to_string).flat_map(line).collect()),
         ),
-        ZkCommand::SetAcl { path, entries, if_version } => {
-            (path, client.set_acl(path, entries, if_version.unwrap_or(-1)).await.map(|_| Vec::new()))
-        }
-        ZkCommand::Set { path, data, if_version } => {
-            (path, client.set(path, data.as_bytes(), if_version.unwrap_or(-1)).await.map(|_| Vec::new()))
-        }
+        ZkCommand::SetAcl { path, entries, if_version } => (
+            path,
+            client.set_acl(path, entries, if_version.unwrap_or(-1)).await.map(|_| Vec::new()),
+        ),
+        ZkCommand::Set { path, data, if_version } => (
+            path,
+            client.set(path, data.as_bytes(), if_version.unwrap_or(-1)).await.map(|_| Vec::new()),
+        ),
         ZkCommand::Delete { path, if_version } => {
             (path, client.delete(path, if_version.unwrap_or(-1)).await.map(|()| Vec::new()))
         }
@@ -246,7 +262,9 @@ pub(crate) fn for_console(servers: Vec<Address>) -> ReadZnode {
     };
     Box::new(move |path| {
         let found = read(servers.clone(), path);
-        Box::pin(async { found.await.unwrap_or_else(|error| json!({ "error": error.to_string() })) })
+        Box::pin(async {
+            found.await.unwrap_or_else(|error| json!({ "error": error.to_string() }))
+        })
     })
 }
 

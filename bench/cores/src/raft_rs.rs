@@ -52,7 +52,9 @@ impl RaftRs {
     fn count(&mut self, at: usize, entries: &[Entry]) {
         self.applied[at] += entries
             .iter()
-            .filter(|entry| entry.get_entry_type() == EntryType::EntryNormal && !entry.data.is_empty())
+            .filter(|entry| {
+                entry.get_entry_type() == EntryType::EntryNormal && !entry.data.is_empty()
+            })
             .count();
     }
 

@@ -51,13 +51,17 @@ impl Log {
     fn create() -> Log {
         let mut file = File::create("log").expect("the log is created");
         // Overwriting needs no change of the file's metadata, which makes an fdatasync cheaper.
-        (0..PREALLOCATED_BYTES / 4096).for_each(|_| file.write_all(&[0; 4096]).expect("there is space"));
+        (0..PREALLOCATED_BYTES / 4096)
+            .for_each(|_| file.write_all(&[0; 4096]).expect("there is space"));
         file.sync_all().and_then(|()| file.rewind()).expect("the disk works");
         let (records, queue) = mpsc::channel::<Record>();
         std::thread::spawn(move || {
             while let Ok(first) = queue.recv() {
-                let (bytes, done): (Vec<_>, Vec<_>) = [first].into_iter().chain(queue.try_iter()).unzip();
-                file.write_all(&bytes.concat()).and_then(|()| file.sync_data()).expect("the disk works");
+                let (bytes, done): (Vec<_>, Vec<_>) =
+                    [first].into_iter().chain(queue.try_iter()).unzip();
+                file.write_all(&bytes.concat())
+                    .and_then(|()| file.sync_data())
+                    .expect("the disk works");
                 done.into_iter().for_each(|done| done());
             }
         });
@@ -68,7 +72,11 @@ impl Log {
         self.0.lock().expect("not poisoned")
     }
 
-    fn write(&self, record: &impl Serialize, done: impl FnOnce() + Send + 'static) -> io::Result<()> {
+    fn write(
+        &self,
+        record: &impl Serialize,
+        done: impl FnOnce() + Send + 'static,
+    ) -> io::Result<()> {
         let bytes = postcard::to_stdvec(record).map_err(io::Error::other)?;
         self.1.send((bytes, Box::new(done))).map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
@@ -111,7 +119,9 @@ impl RaftLogStorage<Types> for Log {
         I: IntoIterator<Item = EntryOf<Types>> + Send,
     {
         let entries: Vec<_> = entries.into_iter().collect();
-        self.cached().entries.extend(entries.iter().map(|entry| (entry.log_id.index, entry.clone())));
+        self.cached()
+            .entries
+            .extend(entries.iter().map(|entry| (entry.log_id.index, entry.clone())));
         self.write(&entries, || callback.io_completed(Ok(())))
     }
 
@@ -144,7 +154,9 @@ impl RaftStateMachine<Types> for Machine {
     type SnapshotData = ();
     type SnapshotBuilder = Machine;
 
-    async fn applied_state(&mut self) -> io::Result<(Option<LogIdOf<Types>>, StoredMembershipOf<Types>)> {
+    async fn applied_state(
+        &mut self,
+    ) -> io::Result<(Option<LogIdOf<Types>>, StoredMembershipOf<Types>)> {
         Ok((self.last, self.membership.clone()))
     }
 
@@ -252,7 +264,11 @@ impl RaftNetworkV2<Types> for Link {
         unreachable!("no snapshots")
     }
 
-    async fn vote(&mut self, request: VoteRequest<Types>, _: RPCOption) -> Called<VoteResponse<Types>> {
+    async fn vote(
+        &mut self,
+        request: VoteRequest<Types>,
+        _: RPCOption,
+    ) -> Called<VoteResponse<Types>> {
         self.call(Request::Vote(request)).await
     }
 }
@@ -265,7 +281,9 @@ async fn serve(raft: Raft, stream: TcpStream) -> io::Result<()> {
             Request::Append(it) => {
                 send(&mut connection, &raft.append_entries(it).await.expect("it runs")).await?
             }
-            Request::Vote(it) => send(&mut connection, &raft.vote(it).await.expect("it runs")).await?,
+            Request::Vote(it) => {
+                send(&mut connection, &raft.vote(it).await.expect("it runs")).await?
+            }
         }
     }
 }
@@ -280,9 +298,12 @@ pub async fn start(id: Id, base_port: u64) -> Raft {
         ..Config::default()
     };
     let config = Arc::new(config.validate().expect("a valid configuration"));
-    let raft = Raft::new(id, config, Network, Log::create(), Machine::default()).await.expect("an empty log");
+    let raft = Raft::new(id, config, Network, Log::create(), Machine::default())
+        .await
+        .expect("an empty log");
     let address = |id| format!("127.0.0.1:{}", base_port + id);
-    let (listener, served) = (TcpListener::bind(address(id)).await.expect("the port is free"), raft.clone());
+    let (listener, served) =
+        (TcpListener::bind(address(id)).await.expect("the port is free"), raft.clone());
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             tokio::spawn(serve(served.clone(), stream));

@@ -17,7 +17,11 @@ const SAMPLE_STEP: usize = 13;
 
 type Pair = (Vec<u8>, Vec<u8>);
 
-pub async fn fill(clients: &[Client], keys: usize, mut value: impl FnMut() -> Vec<u8>) -> Result<()> {
+pub async fn fill(
+    clients: &[Client],
+    keys: usize,
+    mut value: impl FnMut() -> Vec<u8>,
+) -> Result<()> {
     put_all(clients, (0..keys).map(|number| (key(number).into(), value()))).await
 }
 
@@ -42,7 +46,9 @@ pub async fn list(client: &Client, pause: Option<Duration>) -> Result<(usize, us
         let page = kv.get(start, Some(options.with_revision(revision))).await?;
         keys += page.kvs().len();
         bytes += page.kvs().iter().map(|pair| pair.value().len()).sum::<usize>();
-        let Some(last) = page.kvs().last().filter(|_| page.more()) else { return Ok((keys, bytes)) };
+        let Some(last) = page.kvs().last().filter(|_| page.more()) else {
+            return Ok((keys, bytes));
+        };
         start = [last.key(), &[0]].concat();
         if revision == 0 {
             revision = page.header().ok_or("no header")?.revision();
@@ -55,13 +61,21 @@ pub async fn list(client: &Client, pause: Option<Duration>) -> Result<(usize, us
 
 /// The file has each key and each value after its length, in four bytes.
 pub async fn capture(client: &Client, path: &str) -> Result<()> {
-    let last = client.kv_client().put("end", "", None).await?.header().ok_or("no header")?.revision();
+    let last =
+        client.kv_client().put("end", "", None).await?.header().ok_or("no header")?.revision();
     let options = WatchOptions::new().with_all_keys().with_start_revision(1);
-    let mut stream =
-        client.watch_client().max_decoding_message_size(usize::MAX).watch("", Some(options)).await?;
+    let mut stream = client
+        .watch_client()
+        .max_decoding_message_size(usize::MAX)
+        .watch("", Some(options))
+        .await?;
     let mut out = BufWriter::new(File::create(path)?);
     while let Some(response) = stream.message().await?.filter(|response| !response.canceled()) {
-        for pair in response.events().iter().filter_map(|event| event.kv()).filter(|pair| pair.version() > 0)
+        for pair in response
+            .events()
+            .iter()
+            .filter_map(|event| event.kv())
+            .filter(|pair| pair.version() > 0)
         {
             if pair.mod_revision() == last {
                 return Ok(out.flush()?);
@@ -88,7 +102,8 @@ pub fn captured(path: &str) -> Result<impl Iterator<Item = Pair>> {
 
 /// Captured pods in random order, each with new random digits in its long hexadecimal numbers: UIDs and container ids.
 pub fn variants(path: &str) -> Result<impl FnMut() -> Vec<u8>> {
-    let pods = captured(path)?.filter(|(key, _)| key.starts_with(b"/registry/pods/")).step_by(SAMPLE_STEP);
+    let pods =
+        captured(path)?.filter(|(key, _)| key.starts_with(b"/registry/pods/")).step_by(SAMPLE_STEP);
     let samples: Vec<_> = pods.map(|(_, value)| (id_positions(&value), value)).collect();
     Ok(move || {
         let (positions, value) = &samples[fastrand::usize(..samples.len())];

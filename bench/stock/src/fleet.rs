@@ -14,7 +14,13 @@ const VALUE_BYTES: usize = 700;
 const WATCH_SECONDS: u32 = 8;
 
 /// `rate` is in puts a second. Prints the servers' CPU time for the lists in seconds, the same per delivered event in µs, and the p99 delay of an event in ms.
-pub async fn run(writers: &[Client], endpoints: &str, agents: usize, rate: u32, pids: &str) -> Result<()> {
+pub async fn run(
+    writers: &[Client],
+    endpoints: &str,
+    agents: usize,
+    rate: u32,
+    pids: &str,
+) -> Result<()> {
     bulk::fill(writers, KEYS, || random_value(VALUE_BYTES)).await?;
     let mut clients = Vec::new();
     for endpoint in endpoints.split(',').cycle().take(agents) {
@@ -44,13 +50,18 @@ pub async fn run(writers: &[Client], endpoints: &str, agents: usize, rate: u32, 
         let mut value = random_value(VALUE_BYTES);
         value[..8].copy_from_slice(&((due - start).as_micros() as u64).to_le_bytes());
         let mut kv = writer.kv_client();
-        writes.spawn(async move { kv.put(key(fastrand::usize(..KEYS)), value, None).await.map(drop) });
+        writes.spawn(
+            async move { kv.put(key(fastrand::usize(..KEYS)), value, None).await.map(drop) },
+        );
     }
     writes.join_all().await.into_iter().collect::<std::result::Result<(), _>>()?;
     let mut delays = watchers.join_all().await.into_iter().collect::<Result<Vec<_>>>()?.concat();
     let event_us = (cpu_us(pids)? - before) / delays.len() as f64;
     delays.sort();
-    println!("{list_s:.2} {event_us:.1} {:.1}", delays[delays.len() * 99 / 100].as_secs_f64() * 1e3);
+    println!(
+        "{list_s:.2} {event_us:.1} {:.1}",
+        delays[delays.len() * 99 / 100].as_secs_f64() * 1e3
+    );
     Ok(())
 }
 
@@ -63,7 +74,8 @@ async fn list(mut client: Client) -> Result<()> {
 async fn watch(mut stream: WatchStream, start: Instant, events: usize) -> Result<Vec<Duration>> {
     let mut delays = Vec::with_capacity(events);
     while delays.len() < events {
-        let response = stream.message().await?.filter(|it| !it.canceled()).ok_or("a watch has ended")?;
+        let response =
+            stream.message().await?.filter(|it| !it.canceled()).ok_or("a watch has ended")?;
         for pair in response.events().iter().filter_map(|event| event.kv()) {
             let due = Duration::from_micros(u64::from_le_bytes(pair.value()[..8].try_into()?));
             delays.push(start.elapsed() - due);

@@ -77,10 +77,14 @@ impl Load {
         sleep_until(start.into()).await;
         let before = cpu_times(pids)?;
         sleep(end - start).await;
-        let used =
-            cpu_times(pids)?.into_iter().zip(before).map(|(now, then)| (now.0 - then.0, now.1 - then.1));
-        let (cpu_us, event_loop_us) = used.fold((0.0, 0.0_f64), |sum, it| (sum.0 + it.0, sum.1.max(it.1)));
-        let mut latencies = loops.join_all().await.into_iter().collect::<Result<Vec<_>>>()?.concat();
+        let used = cpu_times(pids)?
+            .into_iter()
+            .zip(before)
+            .map(|(now, then)| (now.0 - then.0, now.1 - then.1));
+        let (cpu_us, event_loop_us) =
+            used.fold((0.0, 0.0_f64), |sum, it| (sum.0 + it.0, sum.1.max(it.1)));
+        let mut latencies =
+            loops.join_all().await.into_iter().collect::<Result<Vec<_>>>()?.concat();
         readers.try_join_next().transpose()?.transpose()?;
         latencies.sort();
         let (count, percentile) =
@@ -121,11 +125,15 @@ impl Load {
                 Kind::Put => drop(kv.put(key, value(), None).await?),
                 Kind::Mixed if fastrand::u8(..5) == 0 => drop(kv.put(key, value(), None).await?),
                 Kind::Get | Kind::Mixed => drop(kv.get(key, None).await?),
-                Kind::Serializable => drop(kv.get(key, Some(GetOptions::new().with_serializable())).await?),
+                Kind::Serializable => {
+                    drop(kv.get(key, Some(GetOptions::new().with_serializable())).await?)
+                }
                 Kind::Kubernetes if at % 4 == 0 => {
                     swap(kv, key, random_value(HEARTBEAT_BYTES), &mut revisions[at]).await?
                 }
-                Kind::CompareAndPut | Kind::Kubernetes => swap(kv, key, value(), &mut revisions[at]).await?,
+                Kind::CompareAndPut | Kind::Kubernetes => {
+                    swap(kv, key, value(), &mut revisions[at]).await?
+                }
             }
             latencies.extend(Some(sent.elapsed()).filter(|_| sent >= start));
         }
@@ -139,8 +147,13 @@ pub async fn gets(clients: &[Client], keys: usize, seconds: u64, pids: &str) -> 
     let repeat = |mut kv: KvClient| async move {
         let mut count = 0;
         while Instant::now() < end {
-            count +=
-                kv.get(key(fastrand::usize(..keys)), None).await?.kvs().first().map(|_| 1).ok_or("no key")?;
+            count += kv
+                .get(key(fastrand::usize(..keys)), None)
+                .await?
+                .kvs()
+                .first()
+                .map(|_| 1)
+                .ok_or("no key")?;
         }
         Result::<usize>::Ok(count)
     };
@@ -154,16 +167,20 @@ pub async fn gets(clients: &[Client], keys: usize, seconds: u64, pids: &str) -> 
 /// The update of kube-apiserver.
 async fn swap(kv: &mut KvClient, key: String, value: Vec<u8>, revision: &mut i64) -> Result<()> {
     let txn = Txn::new().when([Compare::mod_revision(&*key, CompareOp::Equal, *revision)]);
-    let response =
-        kv.txn(txn.and_then([TxnOp::put(&*key, value, None)]).or_else([TxnOp::get(key, None)])).await?;
+    let response = kv
+        .txn(txn.and_then([TxnOp::put(&*key, value, None)]).or_else([TxnOp::get(key, None)]))
+        .await?;
     *revision = response.header().filter(|_| response.succeeded()).ok_or("a conflict")?.revision();
     Ok(())
 }
 
 async fn watch(client: Client) -> Result<()> {
     let options = WatchOptions::new().with_prefix().with_prev_key();
-    let mut stream =
-        client.watch_client().max_decoding_message_size(usize::MAX).watch(PREFIX, Some(options)).await?;
+    let mut stream = client
+        .watch_client()
+        .max_decoding_message_size(usize::MAX)
+        .watch(PREFIX, Some(options))
+        .await?;
     while stream.message().await?.is_some_and(|response| !response.canceled()) {}
     Err("a watch has ended".into())
 }
@@ -185,13 +202,20 @@ fn cpu_times(pids: &str) -> Result<Vec<(f64, f64)>> {
         let stat = fs::read_to_string(directory.join("stat")).ok()?;
         let (name, rest) = stat.split_once('(')?.1.rsplit_once(") ")?;
         // User and system time, in ticks of 10 ms.
-        let ticks = rest.split(' ').skip(11).take(2).map(|it| it.parse::<f64>().ok()).sum::<Option<f64>>()?;
+        let ticks = rest
+            .split(' ')
+            .skip(11)
+            .take(2)
+            .map(|it| it.parse::<f64>().ok())
+            .sum::<Option<f64>>()?;
         Some((name.to_owned(), ticks * 1e4))
     };
     let of_process = |pid| {
         let directory = std::path::Path::new("/proc").join(pid);
-        let threads = fs::read_dir(directory.join("task"))?.filter_map(|entry| read(&entry.ok()?.path()));
-        let event_loop_us = threads.filter(|(name, _)| name == "event-loop").map(|(_, us)| us).sum();
+        let threads =
+            fs::read_dir(directory.join("task"))?.filter_map(|entry| read(&entry.ok()?.path()));
+        let event_loop_us =
+            threads.filter(|(name, _)| name == "event-loop").map(|(_, us)| us).sum();
         Ok((read(&directory).ok_or("a server has ended")?.1, event_loop_us))
     };
     pids.split(',').map(of_process).collect()

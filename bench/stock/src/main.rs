@@ -49,7 +49,8 @@ async fn connect(endpoint: &str) -> Result<Client> {
     };
     let read = |name: &str| std::fs::read(format!("{directory}/{name}"));
     let identity = Identity::from_pem(read("leaf.crt")?, read("leaf.key")?);
-    let tls = TlsOptions::new().ca_certificate(Certificate::from_pem(read("ca.crt")?)).identity(identity);
+    let tls =
+        TlsOptions::new().ca_certificate(Certificate::from_pem(read("ca.crt")?)).identity(identity);
     Ok(Client::connect([endpoint], Some(ConnectOptions::new().with_tls(tls))).await?)
 }
 
@@ -57,7 +58,8 @@ async fn connect(endpoint: &str) -> Result<Client> {
 async fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    let (endpoints, command) = arguments.split_first().ok_or("usage: see bench/stock/src/main.rs")?;
+    let (endpoints, command) =
+        arguments.split_first().ok_or("usage: see bench/stock/src/main.rs")?;
     if let ["relay", target, delay_us] = *command {
         return relay::run(endpoints, target, Duration::from_micros(delay_us.parse()?));
     }
@@ -79,12 +81,16 @@ async fn main() -> Result<()> {
             Ok(bytes) => bulk::fill(&clients, keys.parse()?, || random_value(bytes)).await,
             Err(_) => bulk::fill(&clients, keys.parse()?, bulk::variants(values)?).await,
         },
-        ["gets", keys, seconds, pids] => load::gets(&clients, keys.parse()?, seconds.parse()?, pids).await,
+        ["gets", keys, seconds, pids] => {
+            load::gets(&clients, keys.parse()?, seconds.parse()?, pids).await
+        }
         ["fleet", agents, rate, pids] => {
             fleet::run(&clients, endpoints, agents.parse()?, rate.parse()?, pids).await
         }
         ["stall", keys] => stall::run(&clients, endpoints, keys.parse()?).await,
-        ["list"] => bulk::list(&clients[0], None).await.map(|(keys, bytes)| println!("{keys} {bytes}")),
+        ["list"] => {
+            bulk::list(&clients[0], None).await.map(|(keys, bytes)| println!("{keys} {bytes}"))
+        }
         ["capture", file] => bulk::capture(&clients[0], file).await,
         ["replay", file] => bulk::put_all(&clients, bulk::captured(file)?).await,
         _ => Err("usage: see bench/stock/src/main.rs".into()),

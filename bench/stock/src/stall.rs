@@ -36,7 +36,8 @@ pub async fn run(clients: &[Client], endpoints: &str, keys: usize) -> Result<()>
     kv.delete(PREFIX, Some(DeleteOptions::new().with_prefix())).await?;
     sleep(AFTERMATH).await;
     drop(step);
-    let [compact, list, delete] = writer.join().expect("it does not panic")?.map(|it| it.as_millis());
+    let [compact, list, delete] =
+        writer.join().expect("it does not panic")?.map(|it| it.as_millis());
     println!("{} {compact} {list} {delete}", compact.max(list).max(delete));
     Ok(())
 }

@@ -181,7 +181,9 @@ impl CommonArguments {
         let endpoints: Vec<String> =
             self.endpoints.iter().map(|endpoint| endpoint.trim().to_owned()).collect();
         Target {
-            connections: self.connections.map_or(endpoints.len(), |connections| connections as usize),
+            connections: self
+                .connections
+                .map_or(endpoints.len(), |connections| connections as usize),
             endpoints,
             pids: self.pids.clone(),
             warm_up: Duration::from_secs(self.warm_up_seconds.into()),

@@ -118,8 +118,12 @@ fn text(out: &mut String, (x, y): (f64, f64), anchor: &str, text: &str) {
 fn draw(out: &mut String, scale: &Scale, line: &Line, colour: &str) {
     let points: Vec<String> =
         line.points.iter().map(|&(x, y)| format!("{:.1},{:.1}", scale.x(x), scale.y(y))).collect();
-    writeln!(out, "<polyline fill='none' stroke='{colour}' stroke-width='2' points='{}'/>", points.join(" "))
-        .expect("a string takes everything");
+    writeln!(
+        out,
+        "<polyline fill='none' stroke='{colour}' stroke-width='2' points='{}'/>",
+        points.join(" ")
+    )
+    .expect("a string takes everything");
     if let Some(&(x, y)) = line.points.last() {
         text(out, (scale.x(x) + 6.0, scale.y(y) + 4.0), "start", line.name);
     }
@@ -132,7 +136,8 @@ mod tests {
     #[test]
     fn chart_axes_increase_upwards_and_to_the_right() {
         let line = Line { name: "p50", points: vec![(1000.0, 0.5), (2000.0, 5.0), (4000.0, 50.0)] };
-        let chart = Chart { title: "puts".to_owned(), across: "a second", up: "ms", lines: vec![line] };
+        let chart =
+            Chart { title: "puts".to_owned(), across: "a second", up: "ms", lines: vec![line] };
         let scale = Scale::new(&chart.lines);
         assert_eq!(scale.decades, (-1, 2));
         assert!(scale.x(1000.0) < scale.x(2000.0) && scale.y(0.5) > scale.y(5.0));
@@ -153,10 +158,19 @@ mod tests {
 
     #[test]
     fn axis_steps_are_round_numbers() {
-        for (least, step) in
-            [(0.3, 1.0), (1.0, 1.0), (3.0, 5.0), (6.0, 10.0), (1666.0, 2000.0), (30_000.0, 50_000.0)]
-        {
-            assert!((round_step(least) / step - 1.0).abs() < 1e-9, "{least}: {}", round_step(least));
+        for (least, step) in [
+            (0.3, 1.0),
+            (1.0, 1.0),
+            (3.0, 5.0),
+            (6.0, 10.0),
+            (1666.0, 2000.0),
+            (30_000.0, 50_000.0),
+        ] {
+            assert!(
+                (round_step(least) / step - 1.0).abs() < 1e-9,
+                "{least}: {}",
+                round_step(least)
+            );
         }
     }
 }

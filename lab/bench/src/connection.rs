@@ -109,7 +109,8 @@ impl Drop for Connection {
 impl Connection {
     /// Connects to `host:port` or `http://host:port`.
     pub(crate) async fn open(endpoint: &str) -> Result<Connection, String> {
-        let authority = endpoint.strip_prefix("http://").unwrap_or(endpoint).trim_end_matches('/').to_owned();
+        let authority =
+            endpoint.strip_prefix("http://").unwrap_or(endpoint).trim_end_matches('/').to_owned();
         if authority.contains("://") {
             return Err(format!("{endpoint}: only http:// is supported"));
         }
@@ -269,7 +270,8 @@ fn split_message(buffer: &mut Bytes) -> Option<Bytes> {
 fn heads(authority: &str) -> Result<[Request<()>; Rpc::ALL.len()], http::Error> {
     let authority = Authority::try_from(authority)?;
     let head = |rpc: Rpc| {
-        let uri = Uri::builder().scheme("http").authority(authority.clone()).path_and_query(rpc.path());
+        let uri =
+            Uri::builder().scheme("http").authority(authority.clone()).path_and_query(rpc.path());
         let request = Request::post(uri.build().expect("the parts are complete"));
         let request = request.header("content-type", "application/grpc").header("te", "trailers");
         request.body(()).expect("the headers are valid")
@@ -318,10 +320,13 @@ fn percent_decoded(text: &str) -> String {
 }
 
 fn check_status(headers: &HeaderMap) -> Result<(), CallError> {
-    let text = |name: &str| headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()));
+    let text =
+        |name: &str| headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()));
     match text("grpc-status").as_deref() {
         Some("0") => Ok(()),
-        None => Err(CallError::Refused("a response without grpc-status: not a gRPC server?".to_owned())),
+        None => {
+            Err(CallError::Refused("a response without grpc-status: not a gRPC server?".to_owned()))
+        }
         Some(code) => {
             let message = percent_decoded(&text("grpc-message").unwrap_or_default());
             Err(CallError::Refused(format!("{message} (gRPC status {code})")))

@@ -87,7 +87,9 @@ fn fail(message: &str) -> ExitCode {
 
 async fn run(command: BenchCommand) -> Result<(), String> {
     match command {
-        BenchCommand::Put(PutArguments { fill, load }) => requests(Operation::Put, fill, &load).await,
+        BenchCommand::Put(PutArguments { fill, load }) => {
+            requests(Operation::Put, fill, &load).await
+        }
         BenchCommand::Get(GetArguments { serializable, load }) => {
             requests(Operation::Get { serializable }, true, &load).await
         }
@@ -110,8 +112,11 @@ async fn run(command: BenchCommand) -> Result<(), String> {
             print(&common, &watching::run(&load).await?)
         }
         BenchCommand::Lease(LeaseArguments { rate, common }) => {
-            let load =
-                Renewing { target: common.target(), clients: common.clients as usize, rate: rate.rate };
+            let load = Renewing {
+                target: common.target(),
+                clients: common.clients as usize,
+                rate: rate.rate,
+            };
             print(&common, &[renewing::run(&load).await?])
         }
         BenchCommand::Lock(LockArguments { common }) => {
@@ -123,7 +128,11 @@ async fn run(command: BenchCommand) -> Result<(), String> {
 }
 
 /// A load of requests, or the same at several rates.
-async fn requests(operation: Operation, fill: bool, arguments: &LoadArguments) -> Result<(), String> {
+async fn requests(
+    operation: Operation,
+    fill: bool,
+    arguments: &LoadArguments,
+) -> Result<(), String> {
     let load = arguments.load(operation);
     if fill {
         load::fill(&load, None).await?;

@@ -41,7 +41,12 @@ pub(crate) async fn run(load: &Load) -> Result<Reported, String> {
         let connections = connections.iter().skip(number % connections.len()).step_by(load.clients);
         let keys = Keys::new(load.key_space, load.distribution, number, load.clients);
         let requests = Requests::new(load.operation, keys, values.clone(), number as u64);
-        clients.spawn_local(client(connections.cloned().collect(), requests, pace.clone(), tally.clone()));
+        clients.spawn_local(client(
+            connections.cloned().collect(),
+            requests,
+            pace.clone(),
+            tally.clone(),
+        ));
     }
     let [measurement] = load.target.measure(&pace, [&tally], clients).await?;
     let mut parameters = vec![
@@ -50,11 +55,21 @@ pub(crate) async fn run(load: &Load) -> Result<Reported, String> {
         ("keys", load.key_space.to_string()),
     ];
     parameters.extend(load.rate.map(|rate| ("rate", rate.to_string())));
-    Ok(Reported { what: load.operation.name(), parameters, target: load.target.clone(), measurement })
+    Ok(Reported {
+        what: load.operation.name(),
+        parameters,
+        target: load.target.clone(),
+        measurement,
+    })
 }
 
 /// One client: sends a request when it is its turn, and waits for the response.
-async fn client(connections: Vec<Rc<Connection>>, mut requests: Requests, pace: Rc<Pace>, tally: Rc<Tally>) {
+async fn client(
+    connections: Vec<Rc<Connection>>,
+    mut requests: Requests,
+    pace: Rc<Pace>,
+    tally: Rc<Tally>,
+) {
     for connection in connections.iter().cycle() {
         let Some(due) = pace.turn().await else { return };
         let (request, sent) = (requests.next(), Instant::now());

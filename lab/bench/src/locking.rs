@@ -43,7 +43,12 @@ pub(crate) async fn run(load: &Locking) -> Result<Reported, String> {
 }
 
 /// Takes the lock and releases it at once, again and again.
-async fn contend(connection: &Connection, lease: i64, pace: &Pace, tally: &Tally) -> Result<(), String> {
+async fn contend(
+    connection: &Connection,
+    lease: i64,
+    pace: &Pace,
+    tally: &Tally,
+) -> Result<(), String> {
     let request = frame(&v3lockpb::LockRequest { name: "bench/lock".into(), lease });
     while let Some(due) = pace.turn().await {
         let response =

@@ -129,7 +129,12 @@ impl Schedule {
 }
 
 /// Hands out a permit for each request when it is due.
-async fn announce(arrivals: Arrivals, mut timer: Timer, due: Rc<Semaphore>, announced: Rc<Cell<u64>>) {
+async fn announce(
+    arrivals: Arrivals,
+    mut timer: Timer,
+    due: Rc<Semaphore>,
+    announced: Rc<Cell<u64>>,
+) {
     // A timer that worked once goes on working.
     while timer.at(arrivals.at(announced.get())).await.is_ok() {
         let now_due = arrivals.until(Instant::now());
@@ -174,9 +179,15 @@ mod tests {
             assert_eq!(arrivals.at(7 * per_second), arrivals.began + Duration::from_secs(7));
             for number in (0..3 * per_second).step_by(1 + per_second as usize / 100) {
                 let due = arrivals.at(number);
-                assert!(arrivals.until(due) > number, "{per_second}: number {number} is due when it is due");
+                assert!(
+                    arrivals.until(due) > number,
+                    "{per_second}: number {number} is due when it is due"
+                );
                 let before = due.checked_sub(Duration::from_nanos(1)).expect("no clock begins now");
-                assert!(number == 0 || arrivals.until(before) <= number, "{per_second}: and not before");
+                assert!(
+                    number == 0 || arrivals.until(before) <= number,
+                    "{per_second}: and not before"
+                );
             }
         }
     }
@@ -196,7 +207,11 @@ mod tests {
             }
             let late_us = pace.late_us().expect("an open loop");
             assert_eq!(late_us.len(), 51);
-            assert!(late_us.max() >= 49_000, "the second one was due after a millisecond: {}", late_us.max());
+            assert!(
+                late_us.max() >= 49_000,
+                "the second one was due after a millisecond: {}",
+                late_us.max()
+            );
         };
         LocalSet::new().run_until(load).await;
     }

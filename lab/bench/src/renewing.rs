@@ -57,15 +57,23 @@ pub(crate) async fn grant(connection: &Connection, target: &Target) -> Result<i6
     Ok(granted.map_err(|error| format!("cannot decode the lease grant response: {error}"))?.id)
 }
 
-async fn renew(connection: &Connection, lease: i64, pace: &Pace, tally: &Tally) -> Result<(), String> {
-    let mut stream = connection.open_stream(Rpc::LeaseKeepAlive).await.map_err(|error| error.to_string())?;
+async fn renew(
+    connection: &Connection,
+    lease: i64,
+    pace: &Pace,
+    tally: &Tally,
+) -> Result<(), String> {
+    let mut stream =
+        connection.open_stream(Rpc::LeaseKeepAlive).await.map_err(|error| error.to_string())?;
     let request = frame(&pb::LeaseKeepAliveRequest { id: lease });
     while let Some(due) = pace.turn().await {
         stream.requests.send(request.clone()).map_err(|error| error.to_string())?;
         let response = stream.next().await.map_err(|error| error.to_string())?;
         let response = response.ok_or("the server closed a keep-alive stream")?;
         let renewed = pb::LeaseKeepAliveResponse::decode(response);
-        if renewed.map_err(|error| format!("cannot decode a keep-alive response: {error}"))?.ttl == 0 {
+        if renewed.map_err(|error| format!("cannot decode a keep-alive response: {error}"))?.ttl
+            == 0
+        {
             return Err("a lease has expired".to_owned());
         }
         tally.on_done(due);

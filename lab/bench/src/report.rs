@@ -43,10 +43,14 @@ pub(crate) fn text(reported: &Reported) -> String {
     }
     if let Some(servers) = measurement.servers {
         row("servers' CPU", cpu(measurement, servers.cpu_us));
-        let [memory, peak] = [servers.memory_bytes, servers.peak_memory_bytes].map(|bytes| bytes >> 20);
+        let [memory, peak] =
+            [servers.memory_bytes, servers.peak_memory_bytes].map(|bytes| bytes >> 20);
         row("servers' memory", format!("{memory} MiB, at most {peak} MiB"));
         if let Some(bytes) = servers.written_bytes {
-            row("servers' disks", format!("{:.0} bytes written each", measurement.per_operation(bytes)));
+            row(
+                "servers' disks",
+                format!("{:.0} bytes written each", measurement.per_operation(bytes)),
+            );
         }
     }
     row("own CPU", cpu(measurement, measurement.own_cpu_us));
@@ -65,17 +69,23 @@ pub(crate) fn text(reported: &Reported) -> String {
 fn latencies(histogram: &Histogram<u64>) -> String {
     let mut out = format!("min {}, mean {:.0}", histogram.min(), histogram.mean());
     for (name, quantile) in QUANTILES {
-        write!(out, ", {name} {}", histogram.value_at_quantile(quantile)).expect("a string takes everything");
+        write!(out, ", {name} {}", histogram.value_at_quantile(quantile))
+            .expect("a string takes everything");
     }
     out + &format!(", max {} µs", histogram.max())
 }
 
 fn cpu(measurement: &Measurement, cpu_us: u64) -> String {
-    format!("{:.1} µs each ({:.2} cores)", measurement.per_operation(cpu_us), measurement.cores(cpu_us))
+    format!(
+        "{:.1} µs each ({:.2} cores)",
+        measurement.per_operation(cpu_us),
+        measurement.cores(cpu_us)
+    )
 }
 
 fn latencies_json(histogram: &Histogram<u64>) -> Value {
-    let mut json = json!({ "min": histogram.min(), "mean": histogram.mean(), "max": histogram.max() });
+    let mut json =
+        json!({ "min": histogram.min(), "mean": histogram.mean(), "max": histogram.max() });
     for (name, quantile) in QUANTILES {
         json[name] = json!(histogram.value_at_quantile(quantile));
     }

@@ -10,7 +10,8 @@ use super::report::Reported;
 /// The rates, in hundredths of what a closed loop reaches. Latencies change most near the end.
 const SHARES: [u64; 9] = [10, 25, 40, 55, 70, 80, 90, 100, 110];
 /// The percentiles that are drawn.
-const QUANTILES: [(&str, f64); 4] = [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999), ("p99.99", 0.9999)];
+const QUANTILES: [(&str, f64); 4] =
+    [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999), ("p99.99", 0.9999)];
 
 /// Runs the load at each rate, and draws the latencies into the file. Without rates, they follow from a closed loop, whose
 /// result is the first.
@@ -39,6 +40,7 @@ pub(crate) async fn run(load: &Load, rates: &[u32], path: &Path) -> Result<Vec<R
         up: "ms",
         lines: lines.to_vec(),
     };
-    fs::write(path, chart.svg()).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
+    fs::write(path, chart.svg())
+        .map_err(|error| format!("cannot write {}: {error}", path.display()))?;
     Ok(results)
 }

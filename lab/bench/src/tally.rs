@@ -132,7 +132,8 @@ impl Tally {
         servers: Option<Usage>,
         own_cpu_us: u64,
     ) -> Measurement {
-        let window = self.closed.get().zip(self.opened.get()).map(|(closed, opened)| closed - opened);
+        let window =
+            self.closed.get().zip(self.opened.get()).map(|(closed, opened)| closed - opened);
         Measurement {
             window: window.unwrap_or_default(),
             done: self.done.get(),
@@ -191,7 +192,8 @@ mod tests {
             tally.on_done_at(start, start + Duration::from_micros(us));
         }
         let histogram = tally.measurement(None, None, 0).latency_us;
-        for (quantile, expected) in [(0.5, 50_000.0), (0.99, 99_000.0), (0.999, 99_900.0), (0.9999, 99_990.0)]
+        for (quantile, expected) in
+            [(0.5, 50_000.0), (0.99, 99_000.0), (0.999, 99_900.0), (0.9999, 99_990.0)]
         {
             let value = histogram.value_at_quantile(quantile) as f64;
             assert!((value / expected - 1.0).abs() < 0.001, "{quantile}: {value}");

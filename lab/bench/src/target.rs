@@ -52,7 +52,8 @@ impl Target {
         let drained = async { while clients.join_next().await.is_some() {} };
         if tokio::time::timeout(DRAIN_TIMEOUT, drained).await.is_err() {
             for _ in 0..clients.len() {
-                tallies[0].on_error(format!("a client was still busy {DRAIN_TIMEOUT:?} after the end"));
+                tallies[0]
+                    .on_error(format!("a client was still busy {DRAIN_TIMEOUT:?} after the end"));
             }
         }
         let now = Instant::now();

@@ -23,8 +23,8 @@ impl Usage {
         for &pid in pids {
             let status = read(pid, "status")?;
             let bytes = |name: &str| {
-                let kib =
-                    number_after(&status, name).ok_or_else(|| format!("process {pid} has no {name}"))?;
+                let kib = number_after(&status, name)
+                    .ok_or_else(|| format!("process {pid} has no {name}"))?;
                 Ok::<u64, String>(kib << 10)
             };
             sum.cpu_us += cpu_us(pid)?;
@@ -91,7 +91,9 @@ mod tests {
 
     #[test]
     fn a_malformed_stat_is_refused() {
-        for stat in ["", "42 (name", "42 (name) S 1", "42 (n) S 1 42 42 0 -1 4194560 100 0 0 0 x 25"] {
+        for stat in
+            ["", "42 (name", "42 (name) S 1", "42 (n) S 1 42 42 0 -1 4194560 100 0 0 0 x 25"]
+        {
             assert_eq!(ticks(stat), None, "{stat}");
         }
     }
@@ -101,7 +103,10 @@ mod tests {
         let status = "VmHWM:\t  900 kB\nVmRSS:\t  512 kB\nVmSwap:\t many kB\n";
         assert_eq!(number_after(status, "VmRSS:"), Some(512));
         assert_eq!(number_after(status, "VmSwap:"), None);
-        assert_eq!(number_after("write_bytes: 4096\ncancelled_write_bytes: 7\n", "write_bytes:"), Some(4096));
+        assert_eq!(
+            number_after("write_bytes: 4096\ncancelled_write_bytes: 7\n", "write_bytes:"),
+            Some(4096)
+        );
     }
 
     #[test]
@@ -111,7 +116,9 @@ mod tests {
         let memory = vec![1_u8; 20 << 20];
         let mut sum = 0_u64;
         while own_cpu_us().expect("this process") < before.cpu_us + 20_000 {
-            sum = std::hint::black_box(sum.wrapping_add(memory.iter().map(|&byte| u64::from(byte)).sum()));
+            sum = std::hint::black_box(
+                sum.wrapping_add(memory.iter().map(|&byte| u64::from(byte)).sum()),
+            );
         }
         drop(memory);
         let used = Usage::of(&own).expect("this process").since(before);

@@ -56,8 +56,9 @@ pub(crate) async fn run(load: &Watching) -> Result<[Reported; 2], String> {
     let connections = load.target.connect().await?;
     let mut streams = Vec::new();
     for (number, connection) in connections.iter().enumerate() {
-        let keys =
-            (number..load.watches).step_by(connections.len()).map(|watch| watch as u32 % load.key_space);
+        let keys = (number..load.watches)
+            .step_by(connections.len())
+            .map(|watch| watch as u32 % load.key_space);
         streams.push(watch(connection, keys.map(key)).await?);
     }
     let shared = Rc::new(Shared {
@@ -77,7 +78,8 @@ pub(crate) async fn run(load: &Watching) -> Result<[Reported; 2], String> {
         let connection = connections[number % connections.len()].clone();
         clients.spawn_local(put(load.clone(), number, connection, shared.clone()));
     }
-    let [events, puts] = load.target.measure(&shared.pace, [&shared.events, &shared.puts], clients).await?;
+    let [events, puts] =
+        load.target.measure(&shared.pace, [&shared.events, &shared.puts], clients).await?;
     let delivered = async {
         while shared.in_flight.get() > 0 {
             shared.progress.notified().await;
@@ -102,7 +104,10 @@ pub(crate) async fn run(load: &Watching) -> Result<[Reported; 2], String> {
 }
 
 /// Begins to watch the keys on one stream.
-async fn watch(connection: &Connection, keys: impl Iterator<Item = Bytes>) -> Result<ResponseStream, String> {
+async fn watch(
+    connection: &Connection,
+    keys: impl Iterator<Item = Bytes>,
+) -> Result<ResponseStream, String> {
     let mut stream = connection.open_stream(Rpc::Watch).await.map_err(|error| error.to_string())?;
     let mut pending = 0;
     for key in keys {
@@ -124,7 +129,8 @@ async fn watch(connection: &Connection, keys: impl Iterator<Item = Bytes>) -> Re
 async fn next_response(stream: &mut ResponseStream) -> Result<pb::WatchResponse, String> {
     let message = stream.next().await.map_err(|error| error.to_string())?;
     let message = message.ok_or("the server ended a watch stream")?;
-    pb::WatchResponse::decode(message).map_err(|error| format!("cannot decode a watch response: {error}"))
+    pb::WatchResponse::decode(message)
+        .map_err(|error| format!("cannot decode a watch response: {error}"))
 }
 
 /// Counts the events of one stream.
@@ -138,7 +144,8 @@ async fn receive(mut stream: ResponseStream, shared: Rc<Shared>) {
         for event in &response.events {
             let value = event.kv.as_ref().and_then(|kv| kv.value.first_chunk::<8>());
             let after = value.map(|bytes| Duration::from_micros(u64::from_be_bytes(*bytes)));
-            match after.and_then(|after| shared.began.checked_add(after)).filter(|&due| due <= now) {
+            match after.and_then(|after| shared.began.checked_add(after)).filter(|&due| due <= now)
+            {
                 Some(due) => shared.events.on_done_at(due, now),
                 None => shared.events.on_error("unexpected event: no matching put".to_owned()),
             }
@@ -160,7 +167,8 @@ async fn put(load: Watching, number: usize, connection: Rc<Connection>, shared: 
         let after_us = due.saturating_duration_since(shared.began).as_micros() as u64;
         let mut value = BytesMut::from(&after_us.to_be_bytes()[..]);
         value.resize(load.value_bytes.max(value.len()), b'x');
-        let request = pb::PutRequest { key: key(chosen), value: value.freeze(), ..pb::PutRequest::default() };
+        let request =
+            pb::PutRequest { key: key(chosen), value: value.freeze(), ..pb::PutRequest::default() };
         shared.in_flight.set(shared.in_flight.get() + watches_of(chosen, &load));
         match connection.call(Rpc::Put, frame(&request)).await {
             Ok(_) => shared.puts.on_done(due),

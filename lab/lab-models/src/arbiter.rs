@@ -16,7 +16,8 @@ use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
 use crate::view::{Part, View};
 
 /// A replica that no longer hears the other one goes on alone.
-pub const NO_ARBITER: Mistake = Mistake { name: "no-arbiter", about: "replicas decide by themselves" };
+pub const NO_ARBITER: Mistake =
+    Mistake { name: "no-arbiter", about: "replicas decide by themselves" };
 /// The primary answers before the backup has the write.
 pub const HASTY: Mistake = Mistake { name: "hasty", about: "answer before the backup knows" };
 
@@ -100,7 +101,8 @@ impl Server for Machine {
         }
         // It learns from the arbiter who serves now.
         let lease_us = if now_us == 0 { io.times().timeout_us } else { 0 };
-        let roles = if now_us == 0 { roles } else { Roles { number: 0, primary: ARBITER, backup: None } };
+        let roles =
+            if now_us == 0 { roles } else { Roles { number: 0, primary: ARBITER, backup: None } };
         let (log, heard_us) = (disk.log, now_us);
         Machine::Replica(Replica {
             me,
@@ -156,13 +158,17 @@ impl Server for Machine {
     fn describe(message: &Message) -> Words {
         match message {
             Message::Report(_, view) => Words::new("Heartbeat", *view, "I live"),
-            Message::Roles(roles, _) => {
-                Words::new("Heartbeat yes", roles.number, format!("{} is the primary", roles.primary))
-            }
+            Message::Roles(roles, _) => Words::new(
+                "Heartbeat yes",
+                roles.number,
+                format!("{} is the primary", roles.primary),
+            ),
             Message::Copy(view, log) => {
                 Words::new("Copy", *view, format!("all that I have: {} entries", log.len()))
             }
-            Message::Copied(view, length) => Words::new("Copy yes", *view, format!("I have {length}")),
+            Message::Copied(view, length) => {
+                Words::new("Copy yes", *view, format!("I have {length}"))
+            }
         }
     }
 }
@@ -178,13 +184,16 @@ impl Arbiter {
             Some(backup) if is_alive(&primary) && !is_alive(&backup) => (primary, None),
             None => (
                 primary,
-                REPLICAS.into_iter().find(|id| *id != primary && is_alive(id) && is_alive(&primary)),
+                REPLICAS
+                    .into_iter()
+                    .find(|id| *id != primary && is_alive(id) && is_alive(&primary)),
             ),
             Some(_) => return,
         };
         if chosen != (primary, backup) {
             self.roles = Roles { number: number + 1, primary: chosen.0, backup: chosen.1 };
-            let backup = chosen.1.map_or("alone".to_owned(), |backup| format!("with {backup} as backup"));
+            let backup =
+                chosen.1.map_or("alone".to_owned(), |backup| format!("with {backup} as backup"));
             io.tell("leader", format!("the arbiter makes {} the primary, {backup}", chosen.0));
             io.write(Disk { roles: Some(self.roles), ..Disk::default() });
         }
@@ -199,20 +208,28 @@ impl Replica {
             && self.roles.backup.is_some()
             && now_us > self.heard_us + io.times().timeout_us
         {
-            io.tell("leader", format!("{} no longer hears the other one, and goes on alone", self.me));
+            io.tell(
+                "leader",
+                format!("{} no longer hears the other one, and goes on alone", self.me),
+            );
             self.take(Roles { primary: self.me, backup: None, ..self.roles }, io);
         }
         self.copy(io);
         let was_serving = self.is_serving;
         self.is_serving = self.serves(io);
         if was_serving && !self.is_serving {
-            io.tell("leader", format!("{} no longer serves: the arbiter does not answer it", self.me));
+            io.tell(
+                "leader",
+                format!("{} no longer serves: the arbiter does not answer it", self.me),
+            );
         }
     }
 
     fn on_message(&mut self, from: Id, message: Message, io: &mut Io<Machine>) {
         match message {
-            Message::Roles(roles, sent_us) if !io.makes(NO_ARBITER) && roles.number >= self.roles.number => {
+            Message::Roles(roles, sent_us)
+                if !io.makes(NO_ARBITER) && roles.number >= self.roles.number =>
+            {
                 self.lease_us = sent_us + io.times().timeout_us;
                 if roles != self.roles {
                     self.take(roles, io);
@@ -229,7 +246,9 @@ impl Replica {
                 }
                 io.send(from, Message::Copied(view, self.log.len()));
             }
-            Message::Copied(view, length) if view == self.roles.number && self.roles.backup == Some(from) => {
+            Message::Copied(view, length)
+                if view == self.roles.number && self.roles.backup == Some(from) =>
+            {
                 self.heard_us = io.now_us();
                 self.safe_view = view;
                 self.settle(length, io);
@@ -256,7 +275,9 @@ impl Replica {
         let (part, does) = match (self.roles.primary == self.me, self.is_serving) {
             (true, true) => (Part::Leads, "primary"),
             (true, false) => (Part::Tries, "not allowed"),
-            _ => (Part::Follows, if self.roles.backup == Some(self.me) { "backup" } else { "spare" }),
+            _ => {
+                (Part::Follows, if self.roles.backup == Some(self.me) { "backup" } else { "spare" })
+            }
         };
         let (term, log) = (self.roles.number, entries(&self.log));
         View { part, does, term, epoch: term, log, settled: self.settled, ..View::default() }

@@ -75,7 +75,8 @@ impl Server for Bully {
         let forgets = !has_promised || io.makes(FORGETFUL) || io.makes(ANY_WINNER);
         let free_us = if forgets { 0 } else { io.now_us() + io.times().timeout_us };
         let promise = (Id(usize::MAX), free_us);
-        let mut bully = Bully { me, state: State::Follows(None), promise, followers: BTreeMap::new() };
+        let mut bully =
+            Bully { me, state: State::Follows(None), promise, followers: BTreeMap::new() };
         if me.0 + 1 == io.servers() {
             // Nobody is above it: there is nobody to ask.
             bully.claim(io);
@@ -88,7 +89,10 @@ impl Server for Bully {
     fn on_timer(&mut self, io: &mut Io<Bully>) {
         match self.state {
             State::Follows(_) => {
-                io.tell("vote", format!("{} hears no leader, and asks all that are above it", self.me));
+                io.tell(
+                    "vote",
+                    format!("{} hears no leader, and asks all that are above it", self.me),
+                );
                 self.ask(io);
             }
             State::Asks => self.claim(io),
@@ -141,7 +145,9 @@ impl Server for Bully {
         match message {
             Message::Election => Words::new("Election", 0, "does anybody above me live?"),
             Message::Alive => Words::new("Election yes", 0, "I do, leave it to me"),
-            Message::Leader { is_new: true, .. } => Words::new("Leader", 0, "I am the highest: follow me"),
+            Message::Leader { is_new: true, .. } => {
+                Words::new("Leader", 0, "I am the highest: follow me")
+            }
             Message::Leader { .. } => Words::new("Heartbeat", 0, "I am still there"),
             Message::Follow { .. } => Words::new("Heartbeat yes", 0, "I follow you"),
         }
@@ -166,7 +172,10 @@ impl Bully {
         if self.state == State::Leads {
             io.tell("leader", format!("{} hears nobody above it, and leads", self.me));
         } else {
-            io.tell("vote", format!("{} hears nobody above it, and asks all to follow it", self.me));
+            io.tell(
+                "vote",
+                format!("{} hears nobody above it, and asks all to follow it", self.me),
+            );
         }
         self.beat(io, true);
     }
@@ -195,7 +204,8 @@ impl Bully {
         let mut answered: Vec<u64> = self.followers.values().copied().collect();
         answered.sort_unstable_by(|one, other| other.cmp(one));
         // A majority has answered what was sent then, or later. They follow for some time from when they got it.
-        let sure_until_us = answered.get(io.servers() / 2).map_or(0, |sent_us| sent_us + timeout_us);
+        let sure_until_us =
+            answered.get(io.servers() / 2).map_or(0, |sent_us| sent_us + timeout_us);
         let has_majority = sure_until_us > now_us || io.makes(ANY_WINNER);
         if has_majority && self.state == State::Claims {
             self.state = State::Leads;
@@ -224,7 +234,8 @@ impl Bully {
             io.tell("leader", format!("{} no longer leads: {leader} is above it", self.me));
         }
         // It gives up what it has promised itself.
-        if self.can_follow(leader, io.now_us()) || self.promise.0 == self.me || io.makes(ANY_WINNER) {
+        if self.can_follow(leader, io.now_us()) || self.promise.0 == self.me || io.makes(ANY_WINNER)
+        {
             self.follow(leader, io);
             self.state = State::Follows(Some(leader));
             io.send(leader, Message::Follow { sent_us });

@@ -112,20 +112,29 @@ impl<const CRAQ: bool> Server for Link<CRAQ> {
                     self.pass(io);
                 }
             }
-            Message::Pass(number, log) if number == self.chain.number && self.before() == Some(from) => {
+            Message::Pass(number, log)
+                if number == self.chain.number && self.before() == Some(from) =>
+            {
                 if log.len() > self.log.len() {
                     self.log = log;
                     io.write((None, self.log.clone()));
                 }
                 self.pass(io);
             }
-            Message::Settled(number, length) if number == self.chain.number => self.settle(length, io),
+            Message::Settled(number, length) if number == self.chain.number => {
+                self.settle(length, io)
+            }
             Message::Forward(request) => self.on_request(request, io),
-            Message::Ask(number, request) if number == self.chain.number && io.now_us() < self.lease_us => {
+            Message::Ask(number, request)
+                if number == self.chain.number && io.now_us() < self.lease_us =>
+            {
                 io.send(from, Message::Has(number, request, self.log.len()));
             }
             Message::Has(number, request, length) if number == self.chain.number => {
-                io.respond(request, respond_after(&self.log[..length.min(self.log.len())], request));
+                io.respond(
+                    request,
+                    respond_after(&self.log[..length.min(self.log.len())], request),
+                );
             }
             Message::Chain(..)
             | Message::Pass(..)
@@ -188,9 +197,15 @@ impl<const CRAQ: bool> Server for Link<CRAQ> {
             Message::Report(_) => Words::new("Heartbeat", 0, "I live"),
             Message::Chain(chain, _) => {
                 let order: Vec<String> = chain.order.iter().map(ToString::to_string).collect();
-                Words::new("Heartbeat yes", chain.number, format!("the chain is {}", order.join(" → ")))
+                Words::new(
+                    "Heartbeat yes",
+                    chain.number,
+                    format!("the chain is {}", order.join(" → ")),
+                )
             }
-            Message::Pass(number, log) => Words::new("Pass", *number, format!("{} writes", log.len())),
+            Message::Pass(number, log) => {
+                Words::new("Pass", *number, format!("{} writes", log.len()))
+            }
             Message::Settled(number, length) => {
                 Words::new("Pass yes", *number, format!("the tail has {length}"))
             }
@@ -198,7 +213,9 @@ impl<const CRAQ: bool> Server for Link<CRAQ> {
             Message::Ask(number, request) => {
                 Words::new("Ask", *number, format!("how much do you have? For “{request}”"))
             }
-            Message::Has(number, _, length) => Words::new("Ask yes", *number, format!("{length} writes")),
+            Message::Has(number, _, length) => {
+                Words::new("Ask yes", *number, format!("{length} writes"))
+            }
         }
     }
 }
@@ -220,7 +237,8 @@ impl<const CRAQ: bool> Link<CRAQ> {
 
     /// CRAQ: answers a read, with the help of the tail if a write of the key is in flight.
     fn read(&self, request: Request, io: &mut Io<Link<CRAQ>>) {
-        let is_dirty = self.log.iter().skip(self.settled).any(|logged| logged.request.key == request.key);
+        let is_dirty =
+            self.log.iter().skip(self.settled).any(|logged| logged.request.key == request.key);
         match self.chain.order.last() {
             Some(&tail) if is_dirty && tail != self.me && !io.makes(DIRTY) => {
                 io.send(tail, Message::Ask(self.chain.number, request));
@@ -239,7 +257,10 @@ impl<const CRAQ: bool> Link<CRAQ> {
             return;
         }
         let names: Vec<String> = alive.iter().map(ToString::to_string).collect();
-        io.tell("members", format!("{me} drops silent servers: the chain is {}", names.join(" → ")));
+        io.tell(
+            "members",
+            format!("{me} drops silent servers: the chain is {}", names.join(" → ")),
+        );
         self.chain.order = alive;
         // The manager alone can number the chains.
         if me == MANAGER {

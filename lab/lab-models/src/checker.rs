@@ -110,10 +110,13 @@ impl Checker {
             seen.is_none_or(|seen| seen.known_us.is_some_and(|known_us| known_us < write.asked_us))
         };
         let missed = self.writes.iter().find(|(_, write)| {
-            write.key == key && write.known_us.is_some_and(|known_us| known_us < asked_us) && is_older(write)
+            write.key == key
+                && write.known_us.is_some_and(|known_us| known_us < asked_us)
+                && is_older(write)
         });
         if let Some((&value, _)) = missed {
-            let cause = format!("{key}={value} was acknowledged or read, and a later read does not see it");
+            let cause =
+                format!("{key}={value} was acknowledged or read, and a later read does not see it");
             self.object(at_us, "nothing acknowledged is lost", cause);
         }
     }

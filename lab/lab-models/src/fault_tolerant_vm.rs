@@ -135,7 +135,9 @@ impl Server for Machine {
                     io.send(self.other(), Message::Inputs(self.inputs.clone()));
                 }
             }
-            Role::Disk | Role::Backup | Role::Halted => io.respond(request, ClientResponse::Refused),
+            Role::Disk | Role::Backup | Role::Halted => {
+                io.respond(request, ClientResponse::Refused)
+            }
         }
     }
 

@@ -17,11 +17,13 @@ use crate::view::{Entry, Part, View};
 pub const NO_WRITE_BACK: Mistake =
     Mistake { name: "no-write-back", about: "give up a lock, not the changes" };
 /// The lock of a dead server is given away, and nobody looks at its log.
-pub const NO_RECOVERY: Mistake = Mistake { name: "no-recovery", about: "ignore the log of the dead" };
+pub const NO_RECOVERY: Mistake =
+    Mistake { name: "no-recovery", about: "ignore the log of the dead" };
 /// All that is in a log is done again, though others have changed it since.
 pub const REPLAY_ALL: Mistake = Mistake { name: "replay-all", about: "replay old changes, too" };
 /// A server trusts its cache, however long it has heard nothing.
-pub const NO_LEASE: Mistake = Mistake { name: "no-lease", about: "trust the cache without a lease" };
+pub const NO_LEASE: Mistake =
+    Mistake { name: "no-lease", about: "trust the cache without a lease" };
 
 const DISK: Id = Id(0);
 
@@ -167,7 +169,14 @@ impl Server for Machine {
         let entry = |(key, value): (&char, &u32)| Entry { term: 1, text: format!("{key}={value}") };
         let log: Vec<Entry> = files.values.iter().map(entry).collect();
         let settled = if files.version <= clean { log.len() } else { 0 };
-        View { part, does, term: 1 + u64::from(part == Part::Leads), log, settled, ..View::default() }
+        View {
+            part,
+            does,
+            term: 1 + u64::from(part == Part::Leads),
+            log,
+            settled,
+            ..View::default()
+        }
     }
 
     fn describe(message: &Message) -> Words {
@@ -180,8 +189,12 @@ impl Server for Machine {
             }
             Message::Revoke(_) => Words::new("Revoke", 2, "another one wants the lock"),
             Message::Release(_, _, None) => Words::new("Revoke yes", 1, "here it is"),
-            Message::Release(_, _, Some(_)) => Words::new("Revoke yes", 1, "here it is, and all my changes"),
-            Message::Log(_, (_, key, value)) => Words::new("Write", 2, format!("to my log: {key}={value}")),
+            Message::Release(_, _, Some(_)) => {
+                Words::new("Revoke yes", 1, "here it is, and all my changes")
+            }
+            Message::Log(_, (_, key, value)) => {
+                Words::new("Write", 2, format!("to my log: {key}={value}"))
+            }
             Message::Logged(..) => Words::new("Write yes", 2, "it is in your log"),
         }
     }
@@ -213,9 +226,11 @@ impl Disk {
                 io.send(from, Message::Logged(session, change.0));
             }
             Message::Release(session, number, files)
-                if (Some(session), Some(from), number) == (known, self.shared.holder, self.shared.grants) =>
+                if (Some(session), Some(from), number)
+                    == (known, self.shared.holder, self.shared.grants) =>
             {
-                if let Some(files) = files.filter(|files| files.version > self.shared.files.version) {
+                if let Some(files) = files.filter(|files| files.version > self.shared.files.version)
+                {
                     self.shared.files = files;
                 }
                 self.shared.holder = None;
@@ -250,8 +265,12 @@ impl Disk {
 
     fn end_leases(&mut self, io: &mut Io<Machine>) {
         let now_us = io.now_us();
-        let over: Vec<Id> =
-            self.until_us.iter().filter(|(_, until_us)| **until_us <= now_us).map(|(id, _)| *id).collect();
+        let over: Vec<Id> = self
+            .until_us
+            .iter()
+            .filter(|(_, until_us)| **until_us <= now_us)
+            .map(|(id, _)| *id)
+            .collect();
         for id in over {
             self.end_session(id, io);
             // Nothing that was sent in this session counts any more.
@@ -268,7 +287,8 @@ impl Disk {
     fn end_session(&mut self, id: Id, io: &mut Io<Machine>) {
         self.until_us.remove(&id);
         self.waiting.remove(&id);
-        let log = self.shared.logs.get_mut(&id).map(|(_, log)| std::mem::take(log)).unwrap_or_default();
+        let log =
+            self.shared.logs.get_mut(&id).map(|(_, log)| std::mem::take(log)).unwrap_or_default();
         let files = &mut self.shared.files;
         let before = files.version;
         for (version, key, value) in log.into_iter().filter(|_| !io.makes(NO_RECOVERY)) {
@@ -278,7 +298,10 @@ impl Disk {
             }
         }
         if files.version > before {
-            io.tell("log", format!("n1 plays back the log of {id}: {} changes", files.version - before));
+            io.tell(
+                "log",
+                format!("n1 plays back the log of {id}: {} changes", files.version - before),
+            );
         }
         if self.shared.holder == Some(id) {
             io.tell("leader", format!("n1 takes the lock from {id}, whose lease is over"));
@@ -384,7 +407,10 @@ impl Cache {
                 io.send(DISK, Message::Log(self.session, change));
             } else {
                 self.waiting.pop_front();
-                io.respond(request, ClientResponse::Value(self.files.values.get(&request.key).copied()));
+                io.respond(
+                    request,
+                    ClientResponse::Value(self.files.values.get(&request.key).copied()),
+                );
             }
         }
     }

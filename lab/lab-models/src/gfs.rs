@@ -109,7 +109,10 @@ impl Server for Machine {
             .map(|it| *it.0)
             .collect();
         for request in late {
-            io.tell("log", format!("nobody answers “{request}”: {} has it appended again", self.me));
+            io.tell(
+                "log",
+                format!("nobody answers “{request}”: {} has it appended again", self.me),
+            );
             self.append(request, io);
         }
     }
@@ -190,7 +193,10 @@ impl Server for Machine {
             Message::Report(_) => Words::new("Heartbeat", 0, "I live"),
             Message::Lease(Chunk { version, replicas }, _) => {
                 let names: Vec<String> = replicas.iter().map(ToString::to_string).collect();
-                let text = format!("the replicas are {}, and the first one is the primary", names.join(" "));
+                let text = format!(
+                    "the replicas are {}, and the first one is the primary",
+                    names.join(" ")
+                );
                 Words::new("Heartbeat yes", *version, text)
             }
             Message::Write(version, records, _) => {

@@ -13,7 +13,8 @@ use crate::view::{Part, View};
 /// The holder uses the lease to the last moment by its own clock.
 pub const NO_MARGIN: Mistake = Mistake { name: "no-margin", about: "trust one's own clock" };
 /// The time of the lease begins for its holder when it hears of it, and for the issuer before.
-pub const FROM_RESPONSE: Mistake = Mistake { name: "from-answer", about: "count from the response" };
+pub const FROM_RESPONSE: Mistake =
+    Mistake { name: "from-answer", about: "count from the response" };
 /// The issuer has forgotten in a crash that somebody has the lease.
 pub const FORGETFUL: Mistake = Mistake { name: "forgetful", about: "forget in a crash who has it" };
 
@@ -118,7 +119,9 @@ impl Server for Member {
         match message {
             Message::Ask(_) => Words::new("Ask", 0, "I want the lease"),
             Message::Granted(_) => Words::new("Ask yes", 0, "you have it"),
-            Message::Taken(holder) => Words::new("Ask no", holder.0 as u64 + 1, format!("{holder} has it")),
+            Message::Taken(holder) => {
+                Words::new("Ask no", holder.0 as u64 + 1, format!("{holder} has it"))
+            }
         }
     }
 }

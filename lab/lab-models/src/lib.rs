@@ -118,9 +118,13 @@ impl Protocol {
             Protocol::Bully => &[bully::ANY_WINNER, bully::STUBBORN, bully::FORGETFUL],
             Protocol::Zab => &[zab::BY_NUMBER, zab::NO_DISK],
             Protocol::Paxos => &[paxos::FORGETFUL, paxos::OWN_VALUE, paxos::SAME_BALLOTS],
-            Protocol::Viewstamped => &[viewstamped::NO_RECOVERY, viewstamped::LONGEST, viewstamped::HASTY],
+            Protocol::Viewstamped => {
+                &[viewstamped::NO_RECOVERY, viewstamped::LONGEST, viewstamped::HASTY]
+            }
             Protocol::Arbiter => &[arbiter::NO_ARBITER, arbiter::HASTY],
-            Protocol::FaultTolerantVm => &[fault_tolerant_vm::NO_OUTPUT_RULE, fault_tolerant_vm::NO_FLAG],
+            Protocol::FaultTolerantVm => {
+                &[fault_tolerant_vm::NO_OUTPUT_RULE, fault_tolerant_vm::NO_FLAG]
+            }
             Protocol::Chain => &[chain::NO_MANAGER, chain::READ_ANYWHERE],
             Protocol::Craq => &[chain::NO_MANAGER, chain::DIRTY],
             Protocol::Leases => &[leases::NO_MARGIN, leases::FROM_RESPONSE, leases::FORGETFUL],
@@ -132,7 +136,9 @@ impl Protocol {
             ],
             Protocol::Gfs => &[gfs::READ_STALE, gfs::NO_FILTER, gfs::NO_LEASE],
             Protocol::TwoPhase => &[two_phase::IMPATIENT, two_phase::UNWRITTEN],
-            Protocol::PaxosCommit => &[paxos_commit::ALONE, paxos_commit::HEEDLESS, paxos_commit::FORGETFUL],
+            Protocol::PaxosCommit => {
+                &[paxos_commit::ALONE, paxos_commit::HEEDLESS, paxos_commit::FORGETFUL]
+            }
             Protocol::Quorums => &[quorums::READ_ONE, quorums::WRITE_ONE, quorums::NO_WRITE_BACK],
         }
     }

@@ -27,5 +27,7 @@ pub(crate) fn respond_after(log: &[Logged], request: Request) -> ClientResponse 
         return ClientResponse::Done;
     }
     let writes = log.iter().rev().map(|logged| logged.request);
-    ClientResponse::Value(writes.filter(|write| write.key == request.key).find_map(|write| write.value))
+    ClientResponse::Value(
+        writes.filter(|write| write.key == request.key).find_map(|write| write.value),
+    )
 }

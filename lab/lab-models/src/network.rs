@@ -280,7 +280,11 @@ impl<S: Server> Network<S> {
                 let held = self.machines[id.0].held.take();
                 self.machines[id.0].is_touched = true;
                 if held.is_some() {
-                    self.tell(Some(id), "healed", format!("{id} goes on as if nothing had happened"));
+                    self.tell(
+                        Some(id),
+                        "healed",
+                        format!("{id} goes on as if nothing had happened"),
+                    );
                 }
                 // Its timer has run out as well: it sees that before anybody sees it.
                 held.into_iter().flatten().for_each(|event| self.on_event(event));
@@ -331,7 +335,11 @@ impl<S: Server> Network<S> {
             machine.disk = machine.written.clone();
         }
         machine.life += 1;
-        self.tell(Some(id), "fault", format!("{id} {}", if power { "loses power" } else { "crashes" }));
+        self.tell(
+            Some(id),
+            "fault",
+            format!("{id} {}", if power { "loses power" } else { "crashes" }),
+        );
     }
 
     // ---- What a server does ---------------------------------------------------------------------
@@ -362,7 +370,10 @@ impl<S: Server> Network<S> {
         }
         if machine.disk_ready_us > now_us {
             let (at_us, written) = (machine.disk_ready_us, machine.written.clone());
-            self.plan(at_us, Event::Written { of: id, life, disk: is_written.then_some(written), done });
+            self.plan(
+                at_us,
+                Event::Written { of: id, life, disk: is_written.then_some(written), done },
+            );
         } else {
             self.let_out(id, done);
         }
@@ -434,7 +445,11 @@ impl<S: Server> Network<S> {
             };
             seen.view = machine.server.as_ref().map_or_else(
                 // Of a server that is down, only its disk can be seen.
-                || View { does: "down", log: std::mem::take(&mut seen.view.log), ..View::default() },
+                || View {
+                    does: "down",
+                    log: std::mem::take(&mut seen.view.log),
+                    ..View::default()
+                },
                 Server::view,
             );
             seen.durable = machine.disk.entries.min(seen.view.log.len());
@@ -447,9 +462,13 @@ impl<S: Server> Network<S> {
                 self.trace.seen.push(Seen { at_us: now_us, ..seen });
             }
         }
-        let running =
-            self.machines.iter().map(|machine| &machine.seen).filter(|seen| seen.health == Health::Up);
-        let running: Vec<(Id, &View)> = running.map(|seen| (Id(seen.machine), &seen.view)).collect();
+        let running = self
+            .machines
+            .iter()
+            .map(|machine| &machine.seen)
+            .filter(|seen| seen.health == Health::Up);
+        let running: Vec<(Id, &View)> =
+            running.map(|seen| (Id(seen.machine), &seen.view)).collect();
         self.checker.look(now_us, &running);
     }
 

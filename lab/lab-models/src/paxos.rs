@@ -16,9 +16,11 @@ use crate::view::{Entry, Part, View};
 /// Acceptors keep their promises in memory.
 pub const FORGETFUL: Mistake = Mistake { name: "forgetful", about: "forget promises in a crash" };
 /// A proposer does not take over what has been accepted.
-pub const OWN_VALUE: Mistake = Mistake { name: "own-value", about: "always propose one's own value" };
+pub const OWN_VALUE: Mistake =
+    Mistake { name: "own-value", about: "always propose one's own value" };
 /// Ballots of different servers can have the same number.
-pub const SAME_BALLOTS: Mistake = Mistake { name: "same-ballots", about: "use the ballots of others" };
+pub const SAME_BALLOTS: Mistake =
+    Mistake { name: "same-ballots", about: "use the ballots of others" };
 
 /// A number, and the server that uses it, so that no two proposals have the same.
 pub type Ballot = (u64, Id);
@@ -138,7 +140,10 @@ impl Server for Paxos {
                 if self.proposal.take_if(|proposal| proposal.ballot == ballot).is_some() {
                     io.tell(
                         "vote",
-                        format!("{} is refused ballot {}: there is a higher one", self.me, ballot.0),
+                        format!(
+                            "{} is refused ballot {}: there is a higher one",
+                            self.me, ballot.0
+                        ),
                     );
                     // Its next ballot must be higher.
                     self.acceptor.prepare(higher);
@@ -181,13 +186,17 @@ impl Server for Paxos {
             Message::Promise((number, _), None) => {
                 Words::new("Prepare yes", *number, "I will, and have accepted nothing")
             }
-            Message::Promise((number, _), Some(((old, _), value))) => {
-                Words::new("Prepare yes", *number, format!("I will, and accepted “{value}” in ballot {old}"))
-            }
+            Message::Promise((number, _), Some(((old, _), value))) => Words::new(
+                "Prepare yes",
+                *number,
+                format!("I will, and accepted “{value}” in ballot {old}"),
+            ),
             Message::Accept((number, _), value) => {
                 Words::new("Accept", *number, format!("will you accept “{value}”?"))
             }
-            Message::Accepted((number, _)) => Words::new("Accept yes", *number, "I have accepted it"),
+            Message::Accepted((number, _)) => {
+                Words::new("Accept yes", *number, "I have accepted it")
+            }
             Message::Refused((number, _), (higher, _)) => {
                 Words::new("Accept no", *number, format!("I have promised ballot {higher}"))
             }
@@ -210,7 +219,8 @@ impl Paxos {
         let owner = if io.makes(SAME_BALLOTS) { Id(0) } else { self.me };
         let ballot = (self.acceptor.promised.0 + 1, owner);
         io.tell("vote", format!("{} prepares ballot {}", self.me, ballot.0));
-        self.proposal = Some(Proposal { ballot, responses: BTreeSet::new(), newest: None, value: None });
+        self.proposal =
+            Some(Proposal { ballot, responses: BTreeSet::new(), newest: None, value: None });
         io.send_all(&Message::Prepare(ballot));
         io.set_election_timer();
         self.acceptor.prepare(ballot);
@@ -251,11 +261,13 @@ impl Paxos {
     }
 
     fn on_accepted(&mut self, from: Id, ballot: Ballot, io: &mut Io<Paxos>) {
-        let Some(proposal) = self.proposal.as_mut().filter(|proposal| proposal.ballot == ballot) else {
+        let Some(proposal) = self.proposal.as_mut().filter(|proposal| proposal.ballot == ballot)
+        else {
             return;
         };
         proposal.responses.insert(from);
-        if let Some(value) = proposal.value.filter(|_| proposal.responses.len() > io.servers() / 2) {
+        if let Some(value) = proposal.value.filter(|_| proposal.responses.len() > io.servers() / 2)
+        {
             io.tell("log", format!("a majority has accepted “{value}”: it is chosen"));
             io.send_all(&Message::Chosen(ballot, value));
             self.choose(ballot, value, io);

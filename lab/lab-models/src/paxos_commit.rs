@@ -87,7 +87,8 @@ impl Server for Member {
     /// Something may have waited for too long.
     fn on_timer(&mut self, io: &mut Io<Member>) {
         io.set_election_timer();
-        let coordinators: Vec<Id> = (0..io.servers()).map(Id).filter(|id| is_coordinator(*id)).collect();
+        let coordinators: Vec<Id> =
+            (0..io.servers()).map(Id).filter(|id| is_coordinator(*id)).collect();
         self.asked += 1;
         let next = coordinators[self.asked % coordinators.len()];
         let waiting = self.kept.transactions.iter().filter(|(_, phase)| *phase == Phase::Prepared);
@@ -95,7 +96,10 @@ impl Server for Member {
             if is_coordinator(self.me) {
                 self.claim(request, io);
             } else {
-                io.tell("log", format!("{} waits for a decision on “{request}”, and asks {next}", self.me));
+                io.tell(
+                    "log",
+                    format!("{} waits for a decision on “{request}”, and asks {next}", self.me),
+                );
                 io.send(next, (request, Message::Ask));
             }
         }
@@ -109,7 +113,8 @@ impl Server for Member {
                 let is_locked = |(other, phase): &(Request, Phase)| {
                     *phase == Phase::Prepared && other.key == request.key && *other != request
                 };
-                let can = phase != Some(Phase::Aborted) && !self.kept.transactions.iter().any(is_locked);
+                let can =
+                    phase != Some(Phase::Aborted) && !self.kept.transactions.iter().any(is_locked);
                 if can && phase.is_none() {
                     self.set(request, Phase::Prepared, io);
                 }
@@ -126,7 +131,9 @@ impl Server for Member {
                 self.set(request, if commits { Phase::Committed } else { Phase::Aborted }, io);
             }
             // It is decided.
-            Message::Ask | Message::Claim(_) if phase.is_some_and(|phase| phase != Phase::Prepared) => {
+            Message::Ask | Message::Claim(_)
+                if phase.is_some_and(|phase| phase != Phase::Prepared) =>
+            {
                 io.send(from, (request, Message::Decide(phase == Some(Phase::Committed))));
             }
             Message::Ask if self.attempts.contains_key(&request) => {}
@@ -145,7 +152,9 @@ impl Server for Member {
                     io.send(from, (request, Message::Recorded(ballot)));
                 }
             }
-            Message::Claimed(ballot, recorded) => self.on_claimed(from, request, ballot, recorded, io),
+            Message::Claimed(ballot, recorded) => {
+                self.on_claimed(from, request, ballot, recorded, io)
+            }
             Message::Recorded(ballot) => self.on_recorded(from, request, ballot, io),
             Message::Vote(_) | Message::Decide(_) => {}
         }
@@ -153,7 +162,8 @@ impl Server for Member {
 
     /// Coordinators begin transactions. A read is answered from what has committed, unless a lock forbids it.
     fn on_request(&mut self, request: Request, io: &mut Io<Member>) {
-        let same_key = self.kept.transactions.iter().rev().filter(|(other, _)| other.key == request.key);
+        let same_key =
+            self.kept.transactions.iter().rev().filter(|(other, _)| other.key == request.key);
         let is_locked = same_key.clone().any(|(_, phase)| *phase == Phase::Prepared);
         if is_coordinator(self.me) && request.value.is_some() {
             self.set(request, Phase::Prepared, io);
@@ -182,7 +192,9 @@ impl Server for Member {
             term: if waits { 2 } else { 1 },
             log: transactions.iter().map(entry_of).collect(),
             settled: transactions.iter().take_while(|(_, phase)| *phase != Phase::Prepared).count(),
-            decided: decided.map(|(request, phase)| (request.number, *phase == Phase::Committed)).collect(),
+            decided: decided
+                .map(|(request, phase)| (request.number, *phase == Phase::Committed))
+                .collect(),
             ..View::default()
         }
     }
@@ -194,7 +206,9 @@ impl Server for Member {
             Message::Vote(true) => Words::new("Prepare yes", 2, "yes, and I will if you say so"),
             Message::Vote(false) => Words::new("Prepare no", 2, "no, something else has locked it"),
             Message::Decide(true) => Words::new("Commit", 1, format!("“{request}”: we do it")),
-            Message::Decide(false) => Words::new("Abort", 6, format!("“{request}”: we do not do it")),
+            Message::Decide(false) => {
+                Words::new("Abort", 6, format!("“{request}”: we do not do it"))
+            }
             Message::Ask => Words::new("Ask", 2, format!("what has become of “{request}”?")),
             Message::Claim((number, _)) => {
                 Words::new("Claim", 3, format!("let me decide on “{request}”, in ballot {number}"))
@@ -298,7 +312,9 @@ impl Member {
         let Some(attempt) = self.attempts.get_mut(&request).filter(is_it) else { return };
         attempt.responses.insert(from);
         let enough = if io.makes(ALONE) { 1 } else { majority(io) };
-        let Some(commits) = attempt.value.filter(|_| attempt.responses.len() >= enough) else { return };
+        let Some(commits) = attempt.value.filter(|_| attempt.responses.len() >= enough) else {
+            return;
+        };
         self.attempts.remove(&request);
         self.set(request, if commits { Phase::Committed } else { Phase::Aborted }, io);
         io.tell("log", format!("“{request}” {}", if commits { "commits" } else { "aborts" }));

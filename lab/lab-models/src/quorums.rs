@@ -19,7 +19,8 @@ pub const READ_ONE: Mistake = Mistake { name: "read-one", about: "read from one 
 /// W = 1: a write is done when one server has it.
 pub const WRITE_ONE: Mistake = Mistake { name: "write-one", about: "write to one server" };
 /// A read answers what it has seen, though a majority may not have it.
-pub const NO_WRITE_BACK: Mistake = Mistake { name: "no-write-back", about: "read without writing back" };
+pub const NO_WRITE_BACK: Mistake =
+    Mistake { name: "no-write-back", about: "read without writing back" };
 
 /// A version of a key: its number, and the server that made it, so that no two are equal. The newest wins.
 type Version = (u64, Id);
@@ -103,7 +104,9 @@ impl Server for Replica {
 
     fn describe(message: &Message) -> Words {
         match message {
-            Message::Read(request) => Words::new("Read", 0, format!("which {} do you have?", request.key)),
+            Message::Read(request) => {
+                Words::new("Read", 0, format!("which {} do you have?", request.key))
+            }
             Message::Cell(_, ((number, _), value)) => {
                 let value = value.map_or("nothing".to_owned(), |value| value.to_string());
                 Words::new("Read yes", *number, format!("{value}, version {number}"))
@@ -129,9 +132,16 @@ impl Replica {
     }
 
     /// A server has answered, perhaps this one itself. With enough answers, the request goes on.
-    fn on_response(&mut self, request: Request, cell: Cell, is_written: bool, io: &mut Io<Replica>) {
+    fn on_response(
+        &mut self,
+        request: Request,
+        cell: Cell,
+        is_written: bool,
+        io: &mut Io<Replica>,
+    ) {
         // Responses that nobody waits for any more are dropped.
-        let Some(task) = self.tasks.get_mut(&request).filter(|task| task.writes == is_written) else {
+        let Some(task) = self.tasks.get_mut(&request).filter(|task| task.writes == is_written)
+        else {
             return;
         };
         task.responses += 1;
@@ -151,7 +161,10 @@ impl Replica {
         let number = number.max(self.cells.get(&request.key).map_or(0, |((number, _), _)| *number));
         if task.writes || (is_read && (io.makes(NO_WRITE_BACK) || io.makes(READ_ONE))) {
             self.tasks.remove(&request);
-            io.respond(request, if is_read { ClientResponse::Value(seen) } else { ClientResponse::Done });
+            io.respond(
+                request,
+                if is_read { ClientResponse::Value(seen) } else { ClientResponse::Done },
+            );
             return;
         }
         if !is_read {

@@ -136,7 +136,13 @@ pub(crate) struct Done<S: Server> {
 
 impl<S: Server> Default for Done<S> {
     fn default() -> Done<S> {
-        Done { disk: None, sent: Vec::new(), responses: Vec::new(), timer_us: None, told: Vec::new() }
+        Done {
+            disk: None,
+            sent: Vec::new(),
+            responses: Vec::new(),
+            timer_us: None,
+            told: Vec::new(),
+        }
     }
 }
 

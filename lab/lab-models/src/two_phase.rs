@@ -16,7 +16,8 @@ use crate::view::{Entry, Part, View};
 /// A server that has said yes aborts when it hears nothing for a while.
 pub const IMPATIENT: Mistake = Mistake { name: "impatient", about: "give up after saying yes" };
 /// The coordinator tells its decision before it has written it down.
-pub const UNWRITTEN: Mistake = Mistake { name: "unwritten", about: "decide without writing it down" };
+pub const UNWRITTEN: Mistake =
+    Mistake { name: "unwritten", about: "decide without writing it down" };
 
 const COORDINATOR: Id = Id(0);
 
@@ -80,8 +81,9 @@ impl Server for Participant {
         match message {
             Message::Prepare(request) => {
                 // What another transaction has locked cannot be promised.
-                let is_locked =
-                    |(other, phase): &(Request, Phase)| *phase == Phase::Prepared && other.key == request.key;
+                let is_locked = |(other, phase): &(Request, Phase)| {
+                    *phase == Phase::Prepared && other.key == request.key
+                };
                 let can = !self.transactions.iter().any(is_locked);
                 if can {
                     self.set(request, Phase::Prepared, io);
@@ -97,7 +99,9 @@ impl Server for Participant {
                     self.decide(request, true, io);
                 }
             }
-            Message::Decide(request, commits) if self.phase_of(request) == Some(Phase::Prepared) => {
+            Message::Decide(request, commits)
+                if self.phase_of(request) == Some(Phase::Prepared) =>
+            {
                 self.set(request, if commits { Phase::Committed } else { Phase::Aborted }, io);
             }
             // What the coordinator does not know, it has not decided: nobody can have committed it.
@@ -139,8 +143,14 @@ impl Server for Participant {
             does,
             term: if waits { 2 } else { 1 },
             log: self.transactions.iter().map(entry_of).collect(),
-            settled: self.transactions.iter().take_while(|(_, phase)| *phase != Phase::Prepared).count(),
-            decided: decided.map(|(request, phase)| (request.number, *phase == Phase::Committed)).collect(),
+            settled: self
+                .transactions
+                .iter()
+                .take_while(|(_, phase)| *phase != Phase::Prepared)
+                .count(),
+            decided: decided
+                .map(|(request, phase)| (request.number, *phase == Phase::Committed))
+                .collect(),
             ..View::default()
         }
     }
@@ -149,9 +159,13 @@ impl Server for Participant {
         match message {
             Message::Prepare(request) => Words::new("Prepare", 2, format!("can you do {request}?")),
             Message::Vote(_, true) => Words::new("Prepare yes", 2, "yes, and I will if you say so"),
-            Message::Vote(_, false) => Words::new("Prepare no", 2, "no, something else has locked it"),
+            Message::Vote(_, false) => {
+                Words::new("Prepare no", 2, "no, something else has locked it")
+            }
             Message::Decide(request, true) => Words::new("Commit", 1, format!("we do {request}")),
-            Message::Decide(request, false) => Words::new("Abort", 6, format!("we do not do {request}")),
+            Message::Decide(request, false) => {
+                Words::new("Abort", 6, format!("we do not do {request}"))
+            }
             Message::Ask(request) => Words::new("Ask", 2, format!("what has become of {request}?")),
         }
     }
@@ -193,9 +207,15 @@ impl Participant {
     fn decide(&mut self, request: Request, commits: bool, io: &mut Io<Participant>) {
         self.set(request, if commits { Phase::Committed } else { Phase::Aborted }, io);
         if self.me == COORDINATOR {
-            io.tell("log", format!("n1 decides: {request} {}", if commits { "commits" } else { "aborts" }));
+            io.tell(
+                "log",
+                format!("n1 decides: {request} {}", if commits { "commits" } else { "aborts" }),
+            );
             io.send_all(&Message::Decide(request, commits));
-            io.respond(request, if commits { ClientResponse::Done } else { ClientResponse::Refused });
+            io.respond(
+                request,
+                if commits { ClientResponse::Done } else { ClientResponse::Refused },
+            );
         }
     }
 }

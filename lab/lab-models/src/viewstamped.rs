@@ -17,9 +17,11 @@ use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
 use crate::view::{Part, View};
 
 /// A server that comes back goes on with an empty memory.
-pub const NO_RECOVERY: Mistake = Mistake { name: "no-recovery", about: "come back without a memory" };
+pub const NO_RECOVERY: Mistake =
+    Mistake { name: "no-recovery", about: "come back without a memory" };
 /// The new primary takes the longest log, whichever view it is from.
-pub const LONGEST: Mistake = Mistake { name: "longest", about: "take the longest log, not the latest" };
+pub const LONGEST: Mistake =
+    Mistake { name: "longest", about: "take the longest log, not the latest" };
 /// The primary answers before the others know.
 pub const HASTY: Mistake = Mistake { name: "hasty", about: "answer before a majority knows" };
 
@@ -83,7 +85,8 @@ impl Server for Replica {
         let is_first = io.now_us() == 0 || io.makes(NO_RECOVERY);
         let status = if is_first { Status::Works } else { Status::Recovers(io.now_us()) };
         let (have, agree, told) = (BTreeMap::new(), BTreeSet::new(), BTreeMap::new());
-        let mut replica = Replica { me: io.me(), status, view: view.max(1), state, have, agree, told };
+        let mut replica =
+            Replica { me: io.me(), status, view: view.max(1), state, have, agree, told };
         if is_first {
             replica.wait(io);
         } else {
@@ -96,7 +99,10 @@ impl Server for Replica {
         match self.status {
             Status::Works if self.leads(io) => self.prepare(io),
             Status::Works | Status::ChangesView => {
-                io.tell("vote", format!("{} misses a primary, and wants view {}", self.me, self.view + 1));
+                io.tell(
+                    "vote",
+                    format!("{} misses a primary, and wants view {}", self.me, self.view + 1),
+                );
                 self.change_view(self.view + 1, io);
             }
             Status::Recovers(since_us) => {
@@ -109,13 +115,17 @@ impl Server for Replica {
 
     fn on_message(&mut self, from: Id, message: Message, io: &mut Io<Replica>) {
         match (self.status, message) {
-            (Status::Recovers(since_us), Message::Recall(to_us, view, state)) if to_us == since_us => {
+            (Status::Recovers(since_us), Message::Recall(to_us, view, state))
+                if to_us == since_us =>
+            {
                 self.told.insert(from, (view, state));
                 self.recover(io);
             }
             // It does not know what it may say.
             (Status::Recovers(_), _) => {}
-            (_, Message::Prepare(view, state)) if view >= self.view => self.follow(from, view, state, io),
+            (_, Message::Prepare(view, state)) if view >= self.view => {
+                self.follow(from, view, state, io)
+            }
             (Status::Works, Message::PrepareOk(view, length)) if view == self.view => {
                 self.have.insert(from, length);
                 self.settle(io);
@@ -181,19 +191,27 @@ impl Server for Replica {
     fn describe(message: &Message) -> Words {
         match message {
             Message::Prepare(view, state) => {
-                let text = format!("{} requests, {} of them settled", state.log.len(), state.settled);
+                let text =
+                    format!("{} requests, {} of them settled", state.log.len(), state.settled);
                 Words::new("Prepare", *view, text)
             }
-            Message::PrepareOk(view, length) => Words::new("Prepare yes", *view, format!("I have {length}")),
+            Message::PrepareOk(view, length) => {
+                Words::new("Prepare yes", *view, format!("I have {length}"))
+            }
             Message::StartViewChange(view) => {
                 Words::new("StartViewChange", *view, format!("let us begin view {view}"))
             }
             Message::DoViewChange(view, state) => {
-                let text =
-                    format!("lead it; I have {} requests, from view {}", state.log.len(), state.latest);
+                let text = format!(
+                    "lead it; I have {} requests, from view {}",
+                    state.log.len(),
+                    state.latest
+                );
                 Words::new("DoViewChange", *view, text)
             }
-            Message::Recovery(_) => Words::new("Recovery", 0, "I have lost my memory: what do you know?"),
+            Message::Recovery(_) => {
+                Words::new("Recovery", 0, "I have lost my memory: what do you know?")
+            }
             Message::Recall(_, view, None) => Words::new("Recovery yes", *view, "ask the primary"),
             Message::Recall(_, view, Some(state)) => {
                 Words::new("Recovery yes", *view, format!("all {} requests", state.log.len()))
@@ -299,7 +317,10 @@ impl Replica {
             self.state = State { latest: self.view, log: best.log.clone(), settled };
         }
         self.status = Status::Works;
-        io.tell("leader", format!("{} leads view {}, with the latest log of a majority", self.me, self.view));
+        io.tell(
+            "leader",
+            format!("{} leads view {}, with the latest log of a majority", self.me, self.view),
+        );
         self.wait(io);
         self.prepare(io);
     }
@@ -309,9 +330,15 @@ impl Replica {
     /// A majority has answered, and among them the primary of the latest view.
     fn recover(&mut self, io: &mut Io<Replica>) {
         let latest = self.told.values().map(|(view, _)| *view).max().unwrap_or(0);
-        let state = self.told.values().find_map(|(view, state)| state.clone().filter(|_| *view == latest));
-        if let Some(state) = state.filter(|_| self.told.len() > io.servers() / 2 && latest >= self.view) {
-            io.tell("log", format!("{} has recovered {} requests from the others", self.me, state.log.len()));
+        let state =
+            self.told.values().find_map(|(view, state)| state.clone().filter(|_| *view == latest));
+        if let Some(state) =
+            state.filter(|_| self.told.len() > io.servers() / 2 && latest >= self.view)
+        {
+            io.tell(
+                "log",
+                format!("{} has recovered {} requests from the others", self.me, state.log.len()),
+            );
             (self.view, self.state, self.status) = (latest, state, Status::Works);
             self.told.clear();
             io.write(latest);

@@ -77,7 +77,9 @@ impl Server for Zab {
     fn on_message(&mut self, from: Id, message: Message, io: &mut Io<Zab>) {
         match message {
             Message::Elect(epoch, newness) => self.on_elect(from, epoch, newness, io),
-            Message::Vote(epoch, agrees) if epoch == self.disk.promised && self.part == Part::Tries => {
+            Message::Vote(epoch, agrees)
+                if epoch == self.disk.promised && self.part == Part::Tries =>
+            {
                 if agrees {
                     self.votes.insert(from);
                     self.count_votes(io);
@@ -86,7 +88,9 @@ impl Server for Zab {
                 }
             }
             Message::Lead(epoch, log, settled) => self.on_lead(from, epoch, log, settled, io),
-            Message::Have(epoch, length) if epoch == self.disk.promised && self.part == Part::Leads => {
+            Message::Have(epoch, length)
+                if epoch == self.disk.promised && self.part == Part::Leads =>
+            {
                 let known = self.lengths.entry(from).or_default();
                 *known = length.max(*known);
                 self.settle(io);
@@ -117,7 +121,15 @@ impl Server for Zab {
             (Part::Follows, None) => "waits",
         };
         let (term, log) = (self.disk.promised, entries(&self.disk.log));
-        View { part: self.part, does, term, epoch: term, log, settled: self.settled, ..View::default() }
+        View {
+            part: self.part,
+            does,
+            term,
+            epoch: term,
+            log,
+            settled: self.settled,
+            ..View::default()
+        }
     }
 
     fn describe(message: &Message) -> Words {
@@ -128,10 +140,13 @@ impl Server for Zab {
             Message::Vote(epoch, true) => Words::new("Elect yes", *epoch, "I follow you"),
             Message::Vote(epoch, false) => Words::new("Elect no", *epoch, "I know better"),
             Message::Lead(epoch, log, settled) => {
-                let text = format!("the log has {} transactions, {settled} of them settled", log.len());
+                let text =
+                    format!("the log has {} transactions, {settled} of them settled", log.len());
                 Words::new(if log.len() > *settled { "Log" } else { "Heartbeat" }, *epoch, text)
             }
-            Message::Have(epoch, length) => Words::new("Log yes", *epoch, format!("I have {length}")),
+            Message::Have(epoch, length) => {
+                Words::new("Log yes", *epoch, format!("I have {length}"))
+            }
             Message::Forward(request) => Words::new("Forward", 0, request.to_string()),
         }
     }
@@ -153,11 +168,15 @@ impl Zab {
 
     /// Another server wants to lead. A stronger one refuses, and bullies it out of the way.
     fn on_elect(&mut self, from: Id, epoch: u64, newness: Newness, io: &mut Io<Zab>) {
-        let is_stronger =
-            if io.makes(BY_NUMBER) { self.me > from } else { (self.newness(), self.me) > (newness, from) };
+        let is_stronger = if io.makes(BY_NUMBER) {
+            self.me > from
+        } else {
+            (self.newness(), self.me) > (newness, from)
+        };
         // Two may want the same epoch. Then the stronger one goes on to the next, and the other one votes for it
         // there.
-        let is_late = epoch < self.disk.promised || epoch == self.disk.promised && self.part != Part::Tries;
+        let is_late =
+            epoch < self.disk.promised || epoch == self.disk.promised && self.part != Part::Tries;
         if is_late || (epoch == self.disk.promised && !is_stronger) {
             return;
         }
@@ -200,10 +219,17 @@ impl Zab {
         self.settle(io);
     }
 
-    fn on_lead(&mut self, from: Id, epoch: u64, log: Vec<Logged>, settled: usize, io: &mut Io<Zab>) {
+    fn on_lead(
+        &mut self,
+        from: Id,
+        epoch: u64,
+        log: Vec<Logged>,
+        settled: usize,
+        io: &mut Io<Zab>,
+    ) {
         // An earlier leader, or a message that others have overtaken.
-        let is_old =
-            epoch < self.disk.promised || epoch == self.disk.sent_in && log.len() < self.disk.log.len();
+        let is_old = epoch < self.disk.promised
+            || epoch == self.disk.sent_in && log.len() < self.disk.log.len();
         if is_old {
             return;
         }

@@ -18,7 +18,8 @@ pub(crate) fn check(steps: &[Step]) -> Result<(), ScriptError> {
 }
 
 pub(crate) fn act_of(intervention: &Intervention) -> Option<Act> {
-    let ids = |links: &[(usize, usize)]| links.iter().map(|&(from, to)| (Id(from), Id(to))).collect();
+    let ids =
+        |links: &[(usize, usize)]| links.iter().map(|&(from, to)| (Id(from), Id(to))).collect();
     let key = |key: u8| char::from(b'a' + key % 26);
     Some(match *intervention {
         Intervention::Crash { machine, crash: Crash::Power } => Act::Power(Id(machine)),
@@ -29,8 +30,12 @@ pub(crate) fn act_of(intervention: &Intervention) -> Option<Act> {
         Intervention::EndTimer { machine } => Act::EndTimer(Id(machine)),
         Intervention::Cut { ref links } => Act::Cut(ids(links)),
         Intervention::Heal { ref links } => Act::Heal(ids(links)),
-        Intervention::Request { machine, action: Action::Put { key: at } } => Act::Put(Id(machine), key(at)),
-        Intervention::Request { machine, action: Action::Get { key: at } } => Act::Get(Id(machine), key(at)),
+        Intervention::Request { machine, action: Action::Put { key: at } } => {
+            Act::Put(Id(machine), key(at))
+        }
+        Intervention::Request { machine, action: Action::Get { key: at } } => {
+            Act::Get(Id(machine), key(at))
+        }
         _ => return None,
     })
 }

@@ -4,7 +4,9 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use tenure_lab_models::{Act, Flight as Sent, Part, Plan, Protocol, Seen as SeenServer, Times, Trace};
+use tenure_lab_models::{
+    Act, Flight as Sent, Part, Plan, Protocol, Seen as SeenServer, Times, Trace,
+};
 use tenure_sim::Intervention;
 
 use crate::acts::act_of;
@@ -18,15 +20,17 @@ use crate::story;
 
 /// The interventions that only Raft's members know.
 pub(crate) const UNKNOWN: [&str; 31] = [
-    "stall", "peek", "transfer", "lease", "renew", "revoke", "claim", "look", "use", "release", "add",
-    "remove", "delete", "swap", "all", "both", "raise", "send", "again", "lose", "delay", "double",
-    "reorder", "fill", "rot", "drift", "snapshot", "compact", "learner", "promote", "replace",
+    "stall", "peek", "transfer", "lease", "renew", "revoke", "claim", "look", "use", "release",
+    "add", "remove", "delete", "swap", "all", "both", "raise", "send", "again", "lose", "delay",
+    "double", "reorder", "fill", "rot", "drift", "snapshot", "compact", "learner", "promote",
+    "replace",
 ];
 
 /// Other scenes with the same script. If one is of Raft and one is not, they show what difference that makes.
 pub(crate) fn same_faults(scene: &Scene) -> Vec<(&'static str, &'static str)> {
-    let is_same =
-        |other: &&Scene| !scene.script.is_empty() && other.script == scene.script && other.name != scene.name;
+    let is_same = |other: &&Scene| {
+        !scene.script.is_empty() && other.script == scene.script && other.name != scene.name
+    };
     scenes().filter(is_same).map(|other| (other.name, other.title)).collect()
 }
 
@@ -61,8 +65,14 @@ fn plan_of(order: &Order, protocol: Protocol) -> Plan {
             heartbeat_us: ms(settings.heartbeat),
         },
         loss: settings.loss,
-        mistakes: mistakes.filter(|(_, is_made)| *is_made > 0).map(|(mistake, _)| *mistake).collect(),
-        acts: order.steps().filter_map(|step| Some((step.at_us, act_of(&step.intervention)?))).collect(),
+        mistakes: mistakes
+            .filter(|(_, is_made)| *is_made > 0)
+            .map(|(mistake, _)| *mistake)
+            .collect(),
+        acts: order
+            .steps()
+            .filter_map(|step| Some((step.at_us, act_of(&step.intervention)?)))
+            .collect(),
     }
 }
 
@@ -229,12 +239,15 @@ mod tests {
             "replace n1 n2 n3",
         ];
         let is_unknown = |step: &&str| {
-            let steps =
-                script::parse(&format!("1 {step}"), 3, 2_000).unwrap_or_else(|error| panic!("{error}"));
+            let steps = script::parse(&format!("1 {step}"), 3, 2_000)
+                .unwrap_or_else(|error| panic!("{error}"));
             check(&steps).is_err()
         };
-        let unknown: BTreeSet<&str> =
-            one_of_each.into_iter().filter(is_unknown).filter_map(|step| step.split(' ').next()).collect();
+        let unknown: BTreeSet<&str> = one_of_each
+            .into_iter()
+            .filter(is_unknown)
+            .filter_map(|step| step.split(' ').next())
+            .collect();
         assert_eq!(unknown, BTreeSet::from(UNKNOWN));
     }
 }

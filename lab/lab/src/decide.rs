@@ -91,11 +91,12 @@ mod tests {
     #[test]
     fn late_branches_of_a_failing_run_all_fail() {
         let order = order(&[("scene", "two-phase"), ("set", "impatient:1,loss:10,seed:3")]);
-        let rounds: Vec<Branches> = (0..20).map(|round| decide(&order, round).expect("it fails")).collect();
+        let rounds: Vec<Branches> =
+            (0..20).map(|round| decide(&order, round).expect("it fails")).collect();
         let share = |from: usize, to: usize| {
             let branches = rounds.iter().flat_map(|round| &round.branches[from..to]);
-            let (failed, all) =
-                branches.fold((0, 0), |(failed, all), branch| (failed + u64::from(branch.1), all + 1));
+            let (failed, all) = branches
+                .fold((0, 0), |(failed, all), branch| (failed + u64::from(branch.1), all + 1));
             100 * failed / all
         };
         assert!(share(0, 40) < 40, "{} %", share(0, 40));
@@ -110,7 +111,8 @@ mod tests {
     #[test]
     fn raft_passes_on_every_random_branch() {
         let order = order(&[("scene", "old-leader"), ("set", "loss:20")]);
-        let branches = of_raft(&order, 900_000, (0..9).map(|moment| moment * 100_000), |at_us| at_us);
+        let branches =
+            of_raft(&order, 900_000, (0..9).map(|moment| moment * 100_000), |at_us| at_us);
         let expected: Vec<(u64, bool)> = (0..9).map(|moment| (moment * 100_000, false)).collect();
         assert_eq!(branches, expected);
     }

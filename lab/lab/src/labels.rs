@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use tenure_raft::{Configuration, Payload};
 use tenure_replica::command_bytes;
-use tenure_sim::{Action, ClientResponse, Expected, LeaseAction, LockStep, OperationId, Reply, Side};
+use tenure_sim::{
+    Action, ClientResponse, Expected, LeaseAction, LockStep, OperationId, Reply, Side,
+};
 use tenure_store::{
     Command, Compare, KeyCommand, KeyResponse, LeaseCommand, Operand, PutRequest, RangeRequest,
     RangeResponse, RequestOp, Response, Snapshot, TxnRequest,
@@ -23,8 +25,10 @@ pub(crate) struct Names(BTreeMap<OperationId, String>);
 pub(crate) fn members(configuration: &Configuration) -> String {
     let old = configuration.old_voters.as_ref().map(|old| format!(", and the old {old}"));
     let learners: Vec<String> = configuration.learners.keys().map(ToString::to_string).collect();
-    let learners = (!learners.is_empty()).then(|| format!("; {} without a vote", learners.join(" ")));
-    [configuration.voters.to_string(), old.unwrap_or_default(), learners.unwrap_or_default()].concat()
+    let learners =
+        (!learners.is_empty()).then(|| format!("; {} without a vote", learners.join(" ")));
+    [configuration.voters.to_string(), old.unwrap_or_default(), learners.unwrap_or_default()]
+        .concat()
 }
 
 /// What a client with a lease asks.
@@ -58,14 +62,18 @@ pub(crate) fn lease_response(action: LeaseAction, reply: &Reply) -> String {
             Some((holder, _)) => return format!("no, client {holder} has it"),
             None => "nobody has it",
         },
-        Reply::Write(Err(_)) | Reply::Read(Err(_)) | Reply::KeepAlive(Err(_)) | Reply::Change(_) => "unknown",
+        Reply::Write(Err(_))
+        | Reply::Read(Err(_))
+        | Reply::KeepAlive(Err(_))
+        | Reply::Change(_) => "unknown",
     };
     text.to_owned()
 }
 
 /// The client with the oldest claim, and its fencing token: the revision of the claim.
 fn lock_holder(state: &Snapshot) -> Option<(i64, i64)> {
-    let all = RangeRequest { key: "lock/".into(), range_end: "lock0".into(), ..RangeRequest::default() };
+    let all =
+        RangeRequest { key: "lock/".into(), range_end: "lock0".into(), ..RangeRequest::default() };
     let claims = state.range(&all).ok()?.kvs;
     let oldest = claims.iter().min_by_key(|claim| claim.create_revision)?;
     Some((oldest.lease, oldest.create_revision))
@@ -73,7 +81,8 @@ fn lock_holder(state: &Snapshot) -> Option<(i64, i64)> {
 
 /// `key-00` is shown as `a`.
 fn key_name(key: &Bytes) -> String {
-    let number = std::str::from_utf8(key).ok().and_then(|key| key.strip_prefix("key-")?.parse().ok());
+    let number =
+        std::str::from_utf8(key).ok().and_then(|key| key.strip_prefix("key-")?.parse().ok());
     number.map_or_else(|| key.escape_ascii().to_string(), letter)
 }
 
@@ -132,7 +141,8 @@ impl Names {
     /// The steps of a lock are transactions, too.
     fn of_transaction(&self, txn: &TxnRequest) -> String {
         let pair = |put: &PutRequest| format!("{}={}", key_name(&put.key), self.number(&put.value));
-        let is_named = |put: &PutRequest| writer_of(&put.value).is_some_and(|id| self.0.contains_key(&id));
+        let is_named =
+            |put: &PutRequest| writer_of(&put.value).is_some_and(|id| self.0.contains_key(&id));
         match (&txn.compare[..], &txn.success[..]) {
             (_, [RequestOp::Put(put), ..]) if put.lease > 0 => format!("claim {}", put.lease),
             (_, [RequestOp::Put(put), ..]) if put.key == "protected" => {
@@ -142,7 +152,9 @@ impl Names {
             ([Compare { operand: Operand::Version(count), .. }], [RequestOp::Put(put), ..]) => {
                 format!("{}:{count}→{}", key_name(&put.key), count + 1)
             }
-            ([], [RequestOp::Put(one), RequestOp::Put(other)]) => format!("{},{}", pair(one), pair(other)),
+            ([], [RequestOp::Put(one), RequestOp::Put(other)]) => {
+                format!("{},{}", pair(one), pair(other))
+            }
             _ => "transaction".to_owned(),
         }
     }
@@ -164,9 +176,10 @@ impl Names {
             Action::Get { key } => format!("get {}", letter(key)),
             Action::GetStale { key } => format!("peek {}", letter(key)),
             Action::Delete { key } => format!("delete {}", letter(key)),
-            Action::CompareAndSwap { key, expected: Expected { side: Side::Version(count), .. } }
-                if !self.0.contains_key(&id) =>
-            {
+            Action::CompareAndSwap {
+                key,
+                expected: Expected { side: Side::Version(count), .. },
+            } if !self.0.contains_key(&id) => {
                 format!("raise {} from {count}", letter(key))
             }
             Action::CompareAndSwap { key, .. } => format!("swap {}", letter(key)),
@@ -186,16 +199,20 @@ impl Names {
 
     /// What a read of all keys shows.
     pub(crate) fn pairs(&self, range: &RangeResponse) -> String {
-        let pairs = range
-            .kvs
-            .iter()
-            .map(|kv| format!("{}={}", key_name(&kv.key), self.number(&kv.value.clone().into_bytes())));
+        let pairs = range.kvs.iter().map(|kv| {
+            format!("{}={}", key_name(&kv.key), self.number(&kv.value.clone().into_bytes()))
+        });
         let pairs: Vec<String> = pairs.collect();
         if pairs.is_empty() { "nothing".to_owned() } else { pairs.join(" ") }
     }
 
     /// What a client learns.
-    pub(crate) fn respond(&self, id: OperationId, action: Action, response: ClientResponse) -> String {
+    pub(crate) fn respond(
+        &self,
+        id: OperationId,
+        action: Action,
+        response: ClientResponse,
+    ) -> String {
         let text = match (response, action) {
             (ClientResponse::Done { pair, .. }, Action::Get { key } | Action::GetStale { key }) => {
                 return match pair {

@@ -20,7 +20,11 @@ pub(crate) fn of(message: &PeerMessage, names: &Names) -> Option<(&'static str, 
             let count = forward.commands.len();
             (
                 "Forward",
-                if count == 1 { "a write for the leader".to_owned() } else { format!("{count} writes") },
+                if count == 1 {
+                    "a write for the leader".to_owned()
+                } else {
+                    format!("{count} writes")
+                },
             )
         }
         PeerMessage::ForwardRefused(_) => ("Forward no", "it is not executed".to_owned()),
@@ -45,7 +49,8 @@ pub(crate) fn of(message: &PeerMessage, names: &Names) -> Option<(&'static str, 
 
 /// The fields have the names of the paper's figures 2 and 13.
 fn of_raft(message: &Message, names: &Names) -> (&'static str, String) {
-    let last_log = |last: &EntryId| format!("lastLogIndex={} lastLogTerm={}", last.index, last.term);
+    let last_log =
+        |last: &EntryId| format!("lastLogIndex={} lastLogTerm={}", last.index, last.term);
     match message {
         Message::PreVote { proposed_term, last } => {
             ("PreVote", format!("term={proposed_term} {}", last_log(last)))
@@ -54,9 +59,10 @@ fn of_raft(message: &Message, names: &Names) -> (&'static str, String) {
             (if *granted { "PreVote yes" } else { "PreVote no" }, format!("voteGranted={granted}"))
         }
         Message::RequestVote { last, .. } => ("RequestVote", last_log(last)),
-        Message::RequestVoteReply { granted } => {
-            (if *granted { "RequestVote yes" } else { "RequestVote no" }, format!("voteGranted={granted}"))
-        }
+        Message::RequestVoteReply { granted } => (
+            if *granted { "RequestVote yes" } else { "RequestVote no" },
+            format!("voteGranted={granted}"),
+        ),
         Message::AppendEntries { slice, leader_commit } => {
             ("AppendEntries", format!("{} leaderCommit={leader_commit}", of_slice(slice, names)))
         }
@@ -70,16 +76,22 @@ fn of_raft(message: &Message, names: &Names) -> (&'static str, String) {
                 prev.index, hint.index, hint.term
             ),
         ),
-        Message::Heartbeat { commit_index, .. } => ("Heartbeat", format!("leaderCommit={commit_index}")),
+        Message::Heartbeat { commit_index, .. } => {
+            ("Heartbeat", format!("leaderCommit={commit_index}"))
+        }
         Message::HeartbeatReply { .. } => ("Heartbeat yes", "success=true".to_owned()),
-        Message::CommitNotice { commit_index } => ("Commit", format!("leaderCommit={commit_index}")),
+        Message::CommitNotice { commit_index } => {
+            ("Commit", format!("leaderCommit={commit_index}"))
+        }
         Message::InstallSnapshot { snapshot, .. } => {
             let EntryId { term, index } = snapshot.last_included;
             ("InstallSnapshot", format!("lastIncludedIndex={index} lastIncludedTerm={term}"))
         }
         Message::InstallSnapshotReply { reply, .. } => match reply {
             SnapshotReply::Received { .. } => ("InstallSnapshot yes", "chunk received".to_owned()),
-            SnapshotReply::Missing { .. } => ("InstallSnapshot no", "a chunk is missing".to_owned()),
+            SnapshotReply::Missing { .. } => {
+                ("InstallSnapshot no", "a chunk is missing".to_owned())
+            }
             SnapshotReply::Installed { match_index } => {
                 ("InstallSnapshot yes", format!("done=true matchIndex={match_index}"))
             }
@@ -87,8 +99,12 @@ fn of_raft(message: &Message, names: &Names) -> (&'static str, String) {
         Message::NewerTerm => ("NewerTerm no", "the request has a stale term".to_owned()),
         Message::TimeoutNow => ("TimeoutNow", "start an election now".to_owned()),
         Message::ReadIndex { .. } => ("ReadIndex", "requests the read index".to_owned()),
-        Message::ReadIndexReply { index: Some(index), .. } => ("ReadIndex yes", format!("readIndex={index}")),
-        Message::ReadIndexReply { index: None, .. } => ("ReadIndex no", "not the leader".to_owned()),
+        Message::ReadIndexReply { index: Some(index), .. } => {
+            ("ReadIndex yes", format!("readIndex={index}"))
+        }
+        Message::ReadIndexReply { index: None, .. } => {
+            ("ReadIndex no", "not the leader".to_owned())
+        }
     }
 }
 
@@ -99,7 +115,9 @@ fn of_slice(slice: &LogSlice, names: &Names) -> String {
             format!("{}…{}", first.id.index, last.id.index)
         }
         few => {
-            let each = few.iter().map(|entry| format!("{}: {}", entry.id.index, names.entry(&entry.payload)));
+            let each = few
+                .iter()
+                .map(|entry| format!("{}: {}", entry.id.index, names.entry(&entry.payload)));
             each.collect::<Vec<_>>().join(", ")
         }
     };

@@ -55,7 +55,9 @@ pub enum OrderError {
 impl Order {
     /// Parses the fields of an address: `scene` or `seed`, `set` (`members:5,spread:0`) and `do` (interventions). Others are
     /// ignored: they are the page's.
-    pub fn parse<'a>(fields: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Order, OrderError> {
+    pub fn parse<'a>(
+        fields: impl IntoIterator<Item = (&'a str, &'a str)>,
+    ) -> Result<Order, OrderError> {
         let (mut source, mut set, mut added) = (None, "", "");
         for (name, value) in fields {
             match name {

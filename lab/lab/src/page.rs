@@ -49,9 +49,11 @@ const MODULES: [PageFile; 27] = files!(
 pub fn page_file(name: &str) -> Option<PageFile> {
     match name {
         "" => Some(PageFile { name: "", content_type: "text/html; charset=utf-8", content: INDEX }),
-        "lab.css" => {
-            Some(PageFile { name: "lab.css", content_type: "text/css; charset=utf-8", content: STYLE })
-        }
+        "lab.css" => Some(PageFile {
+            name: "lab.css",
+            content_type: "text/css; charset=utf-8",
+            content: STYLE,
+        }),
         _ => MODULES.into_iter().find(|file| file.name == name),
     }
 }
@@ -74,7 +76,9 @@ struct Listed {
 
 /// The list of all scenes, as JSON. To draw each in small, it plays them all.
 pub fn catalogue() -> String {
-    let scenes = CHAPTERS.iter().flat_map(|chapter| chapter.scenes.iter().map(move |scene| (chapter, scene)));
+    let scenes = CHAPTERS
+        .iter()
+        .flat_map(|chapter| chapter.scenes.iter().map(move |scene| (chapter, scene)));
     let listed = scenes.map(|(chapter, scene)| {
         let order = Order::parse([("scene", scene.name)]).expect("a test parses all scenes");
         let run = play(&order);
@@ -104,17 +108,25 @@ pub fn page_with(order: &Order) -> String {
 /// With an `engine` (`lab/lab/wasm`) the page plays the runs itself, so the reader can intervene; otherwise they are recorded.
 pub fn exported(engine: Option<&[u8]>) -> Vec<(String, String)> {
     let data = |name: &str, json: &str| {
-        (format!("data/{name}.js"), format!("(globalThis.tenureLab ??= {{}})[\"{name}\"] = {json};\n"))
+        (
+            format!("data/{name}.js"),
+            format!("(globalThis.tenureLab ??= {{}})[\"{name}\"] = {json};\n"),
+        )
     };
     let scene = |scene: &Scene| {
         let order = Order::parse([("scene", scene.name)]).expect("a test parses all scenes");
         data(scene.name, &shown(&order))
     };
     let (kind, runs) = match engine {
-        Some(engine) => ("engine", vec![data("engine", &format!("\"{}\"", BASE64_STANDARD.encode(engine)))]),
+        Some(engine) => {
+            ("engine", vec![data("engine", &format!("\"{}\"", BASE64_STANDARD.encode(engine)))])
+        }
         None => ("recordings", scenes().map(scene).collect()),
     };
-    let page = ("index.html".to_owned(), one_file(&format!("<meta name=\"exported\" content=\"{kind}\">")));
+    let page = (
+        "index.html".to_owned(),
+        one_file(&format!("<meta name=\"exported\" content=\"{kind}\">")),
+    );
     [page, data("scenes", &catalogue())].into_iter().chain(runs).collect()
 }
 
@@ -198,13 +210,16 @@ pub enum Question {
 impl Question {
     /// The response as JSON, for the run that these fields of an address describe.
     pub fn respond(self, fields: &[(String, String)]) -> Result<String, OrderError> {
-        let order = Order::parse(fields.iter().map(|(name, value)| (name.as_str(), value.as_str())))?;
-        let round = fields.iter().find(|(name, _)| name == "round").and_then(|(_, value)| value.parse().ok());
+        let order =
+            Order::parse(fields.iter().map(|(name, value)| (name.as_str(), value.as_str())))?;
+        let round = fields
+            .iter()
+            .find(|(name, _)| name == "round")
+            .and_then(|(_, value)| value.parse().ok());
         Ok(match self {
             Question::Run => shown(&order),
-            Question::Decide => {
-                serde_json::to_string(&decide(&order, round.unwrap_or(0))).expect("numbers are JSON")
-            }
+            Question::Decide => serde_json::to_string(&decide(&order, round.unwrap_or(0)))
+                .expect("numbers are JSON"),
         })
     }
 }

@@ -7,8 +7,8 @@ use tenure_kv::zookeeper::Output;
 use tenure_raft::{Entry, EntryId, NodeId, Payload, Time};
 use tenure_replica::{CheckpointDone, LogJob, PeerMessage, RequestId};
 use tenure_sim::{
-    Action, ClientResponse, Fault, LeaseAction, MemberView, Observation, OperationId, Plan, Response,
-    Traffic, machine_of,
+    Action, ClientResponse, Fault, LeaseAction, MemberView, Observation, OperationId, Plan,
+    Response, Traffic, machine_of,
 };
 
 use crate::labels::Names;
@@ -100,7 +100,12 @@ impl Recorder {
                 self.set_health(at_us, member.id(), Health::Up);
                 self.see(at_us, &member);
                 if at_us > 0 {
-                    self.tell(at_us, Some(member.id()), "healed", format!("{} starts", member.id()));
+                    self.tell(
+                        at_us,
+                        Some(member.id()),
+                        "healed",
+                        format!("{} starts", member.id()),
+                    );
                 }
             }
             Observation::Settled { member, .. } => self.see(at_us, &member),
@@ -110,7 +115,9 @@ impl Recorder {
                 self.tell(at_us, Some(member), "fault", format!("{member} {what}"));
             }
             Observation::Fault { member, fault } => self.on_fault(at_us, member, fault),
-            Observation::LogJobBegun { job: LogJob::Write { entries, .. }, .. } => self.note_entries(entries),
+            Observation::LogJobBegun { job: LogJob::Write { entries, .. }, .. } => {
+                self.note_entries(entries)
+            }
             Observation::Raft { member, event } => {
                 if let Some((kind, text)) = story::of_event(member.id(), event)
                     && self.is_news(kind, &text)
@@ -141,17 +148,25 @@ impl Recorder {
                 self.tell(at_us, None, "healed", story::of_healed(links, self.latest.len()));
             }
             Observation::MachinesHealed { machines, .. } => {
-                let pairs = machines.iter().flat_map(|&from| machines.iter().map(move |&to| (from, to)));
+                let pairs =
+                    machines.iter().flat_map(|&from| machines.iter().map(move |&to| (from, to)));
                 self.heal(at_us, &pairs.collect::<Vec<_>>(), true);
                 self.tell(at_us, None, "healed", observation.to_string());
             }
             Observation::Stopped { member, .. }
             | Observation::RecoveryInterrupted { member }
             | Observation::DamageFound { member, .. } => {
-                self.tell(at_us, Some(member), "fault", story::of_disk_error(&observation.to_string()));
+                self.tell(
+                    at_us,
+                    Some(member),
+                    "fault",
+                    story::of_disk_error(&observation.to_string()),
+                );
             }
             Observation::CheckpointJobDone {
-                member, done: CheckpointDone::Taken { snapshot, .. }, ..
+                member,
+                done: CheckpointDone::Taken { snapshot, .. },
+                ..
             } if self.tells_all => {
                 let text = format!(
                     "{member} takes a snapshot of the entries up to {}",
@@ -234,7 +249,8 @@ impl Recorder {
                 // While there are leases, a leader also writes empty entries that only carry its time.
                 let before = EntryId { index: entry.id.index.previous(), ..entry.id };
                 let is_time = entry.payload == Payload::Empty && self.entries.contains(&before);
-                let content = if is_time { "time".to_owned() } else { self.names.entry(&entry.payload) };
+                let content =
+                    if is_time { "time".to_owned() } else { self.names.entry(&entry.payload) };
                 self.recording.entries.push((entry.id.index.0, entry.id.term.0, content));
             }
         }
@@ -242,7 +258,13 @@ impl Recorder {
 
     // ---- The network --------------------------------------------------------------------------------
 
-    fn fly(&mut self, left_us: u64, arrives_us: u64, (from, to): (NodeId, NodeId), message: &PeerMessage) {
+    fn fly(
+        &mut self,
+        left_us: u64,
+        arrives_us: u64,
+        (from, to): (NodeId, NodeId),
+        message: &PeerMessage,
+    ) {
         let Some((kind, term, text)) = messages::of(message, &self.names) else { return };
         let (from, to) = (machine_of(from), machine_of(to));
         self.recording.flights.push(Flight { left_us, arrives_us, from, to, kind, term, text });
@@ -281,7 +303,9 @@ impl Recorder {
             }
             Observation::Answered { operation, action, response, .. } => {
                 let seen = match (action, response) {
-                    (Action::GetAll, Response::Read { result: Ok(range), .. }) => self.names.pairs(range),
+                    (Action::GetAll, Response::Read { result: Ok(range), .. }) => {
+                        self.names.pairs(range)
+                    }
                     _ => String::new(),
                 };
                 self.change_request(operation, |request| {
@@ -305,17 +329,30 @@ impl Recorder {
                 }
                 let id = self.recording.requests.len() as u32;
                 let times = Request { asked_us: at_us, received_us: at_us, ..Request::default() };
-                self.lease_requests.insert((member, request), (self.recording.requests.len(), action));
-                self.recording.requests.push(Request { id, text, machine: machine_of(member), ..times });
+                self.lease_requests
+                    .insert((member, request), (self.recording.requests.len(), action));
+                self.recording.requests.push(Request {
+                    id,
+                    text,
+                    machine: machine_of(member),
+                    ..times
+                });
             }
             Observation::LeaseCompleted { member, request, reply } => {
-                let Some((at, action)) = self.lease_requests.remove(&(member, request)) else { return };
+                let Some((at, action)) = self.lease_requests.remove(&(member, request)) else {
+                    return;
+                };
                 let text = labels::lease_response(action, reply);
                 let request = &mut self.recording.requests[at];
                 (request.answered_us, request.known_us) = (at_us, at_us);
                 request.response.clone_from(&text);
                 if self.tells_all {
-                    self.tell(at_us, None, "client", format!("{} → {text}", labels::lease_request(action)));
+                    self.tell(
+                        at_us,
+                        None,
+                        "client",
+                        format!("{} → {text}", labels::lease_request(action)),
+                    );
                 }
             }
             _ => {}
@@ -350,7 +387,10 @@ impl Recorder {
                 format!("client {client}: {}", znodes::response(output))
             }
             Traffic::Received(output) => {
-                let Some(request) = waiting.pop_front().flatten().map(|at| &mut requests[at]) else { return };
+                let Some(request) = waiting.pop_front().flatten().map(|at| &mut requests[at])
+                else {
+                    return;
+                };
                 (request.answered_us, request.known_us, request.response) =
                     (at_us, at_us, znodes::response(output));
                 format!("{} → {}", request.text, request.response)
@@ -380,13 +420,20 @@ impl Recorder {
             self.tell(at_us, Some(member), "client", text);
         }
         let machine = machine_of(member);
-        let request = Request { id: operation.0, text, machine, asked_us: at_us, ..Request::default() };
+        let request =
+            Request { id: operation.0, text, machine, asked_us: at_us, ..Request::default() };
         self.requests.insert(operation, self.recording.requests.len());
         self.recording.requests.push(request);
     }
 
     /// A client knows what has become of its request, or gives up.
-    fn on_completed(&mut self, at_us: u64, operation: OperationId, action: Action, response: ClientResponse) {
+    fn on_completed(
+        &mut self,
+        at_us: u64,
+        operation: OperationId,
+        action: Action,
+        response: ClientResponse,
+    ) {
         let mut text = self.names.respond(operation, action, response);
         self.change_request(operation, |request| {
             request.known_us = at_us;
@@ -417,7 +464,9 @@ impl Recorder {
     fn is_news(&mut self, kind: &str, text: &str) -> bool {
         match kind {
             "vote" => self.told.insert(text.to_owned()),
-            "members" => self.told.insert(text.split_once(' ').map_or(text, |(_, rest)| rest).to_owned()),
+            "members" => {
+                self.told.insert(text.split_once(' ').map_or(text, |(_, rest)| rest).to_owned())
+            }
             _ => true,
         }
     }

@@ -38,7 +38,8 @@ use tenure_disk::Crash;
 use tenure_raft::{Learner, NodeId};
 use tenure_replica::MemberChange;
 use tenure_sim::{
-    Action, Disturbance, Expected, Intervention, LeaseAction, LockStep, OperationId, Side, ZooKeeperAction,
+    Action, Disturbance, Expected, Intervention, LeaseAction, LockStep, OperationId, Side,
+    ZooKeeperAction,
 };
 use tenure_store::Relation;
 
@@ -87,7 +88,8 @@ pub(crate) fn parse(text: &str, machines: usize, length_us: u64) -> Result<Vec<S
         return Err(ScriptError::TooLong);
     }
     let step = |line: &str| {
-        parse_step(line, machines, length_us).map_err(|why| ScriptError::Step { step: line.to_owned(), why })
+        parse_step(line, machines, length_us)
+            .map_err(|why| ScriptError::Step { step: line.to_owned(), why })
     };
     lines.map(step).collect()
 }
@@ -109,7 +111,10 @@ fn parse_step(line: &str, machines: usize, length_us: u64) -> Result<Step, Strin
 }
 
 /// What is written may have a name, as the last word.
-fn split_name<'a>(verb: &str, words: &'a [&'a str]) -> Result<(&'a [&'a str], Option<String>), String> {
+fn split_name<'a>(
+    verb: &str,
+    words: &'a [&'a str],
+) -> Result<(&'a [&'a str], Option<String>), String> {
     let usual = match verb {
         "put" => 2,
         "swap" => 3,
@@ -130,7 +135,12 @@ fn split_name<'a>(verb: &str, words: &'a [&'a str]) -> Result<(&'a [&'a str], Op
 fn parse_ms(word: &str) -> Option<u64> {
     let (whole, part) = word.split_once('.').unwrap_or((word, ""));
     let is_number = |digits: &str| digits.bytes().all(|byte| byte.is_ascii_digit());
-    if whole.is_empty() || whole.len() > 9 || part.len() > 3 || !is_number(whole) || !is_number(part) {
+    if whole.is_empty()
+        || whole.len() > 9
+        || part.len() > 3
+        || !is_number(whole)
+        || !is_number(part)
+    {
         return None;
     }
     let thousandths: u64 = format!("{part:0<3}").parse().ok()?;
@@ -154,7 +164,9 @@ impl Words<'_> {
             "resume" => Intervention::Resume { machine: self.only()? },
             "timeout" => Intervention::EndTimer { machine: self.only()? },
             "cut" => Intervention::Cut { links: self.links()? },
-            "heal" if self.words.is_empty() => Intervention::Heal { links: self.between(&self.all()) },
+            "heal" if self.words.is_empty() => {
+                Intervention::Heal { links: self.between(&self.all()) }
+            }
             "heal" => Intervention::Heal { links: self.links()? },
             "mute" => self.ways(|machine, (from, _)| from == machine)?,
             "deafen" => self.ways(|machine, (_, to)| to == machine)?,
@@ -167,8 +179,12 @@ impl Words<'_> {
             "delay" => disturb(Disturbance::Delays)?,
             "double" => disturb(Disturbance::Doubles)?,
             "reorder" => disturb(Disturbance::Reorders)?,
-            "stall" => Intervention::StallDisk { lasts_us: self.lasts_us()?, machine: self.machine(0)? },
-            "fill" => Intervention::FillDisk { lasts_us: self.lasts_us()?, machine: self.machine(0)? },
+            "stall" => {
+                Intervention::StallDisk { lasts_us: self.lasts_us()?, machine: self.machine(0)? }
+            }
+            "fill" => {
+                Intervention::FillDisk { lasts_us: self.lasts_us()?, machine: self.machine(0)? }
+            }
             "rot" => Intervention::RotDisk { machine: self.only()? },
             "snapshot" => Intervention::Checkpoint { machine: self.only()? },
             "drift" => {
@@ -210,17 +226,22 @@ impl Words<'_> {
             }
             "again" => {
                 self.expect(2)?;
-                Intervention::SendAgain { machine: self.machine(0)?, client: self.number(1)? as u16 }
+                Intervention::SendAgain {
+                    machine: self.machine(0)?,
+                    client: self.number(1)? as u16,
+                }
             }
             "lease" => self.lease(3, |id, ttl_s| LeaseAction::Grant { id, ttl_s })?,
             "renew" => self.lease(2, |id, _| LeaseAction::Renew { id })?,
             "revoke" => self.lease(2, |id, _| LeaseAction::Revoke { id })?,
             "claim" => self.lease(2, |id, _| LeaseAction::Lock { id, step: LockStep::Claim })?,
             "look" => self.lease(2, |id, _| LeaseAction::Lock { id, step: LockStep::Look })?,
-            "use" => self.lease(3, |id, token| LeaseAction::Lock { id, step: LockStep::Write { token } })?,
-            "release" => {
-                self.lease(3, |id, token| LeaseAction::Lock { id, step: LockStep::Release { token } })?
-            }
+            "use" => self
+                .lease(3, |id, token| LeaseAction::Lock { id, step: LockStep::Write { token } })?,
+            "release" => self.lease(3, |id, token| LeaseAction::Lock {
+                id,
+                step: LockStep::Release { token },
+            })?,
             "zk" => self.zookeeper()?,
             "transfer" => {
                 self.expect(2)?;
@@ -233,7 +254,9 @@ impl Words<'_> {
             }
             "add" => self.add(Learner::Joins { votes: 1 })?,
             "learner" => self.add(Learner::Waits)?,
-            "promote" => self.change(2, |id| MemberChange::Promote { id, votes: None, replaces: None })?,
+            "promote" => {
+                self.change(2, |id| MemberChange::Promote { id, votes: None, replaces: None })?
+            }
             "replace" => {
                 let replaces = Some(self.member(2)?);
                 self.change(3, |id| MemberChange::Promote { id, votes: None, replaces })?
@@ -248,7 +271,9 @@ impl Words<'_> {
             .strip_prefix('/')
             .filter(|name| !name.is_empty() && name.len() <= MAX_NAME)
         {
-            Some(name) if name != "zookeeper" && name.bytes().all(|byte| byte.is_ascii_lowercase()) => {
+            Some(name)
+                if name != "zookeeper" && name.bytes().all(|byte| byte.is_ascii_lowercase()) =>
+            {
                 Ok(word.to_owned())
             }
             _ => Err(format!("a path is a slash and up to {MAX_NAME} small letters")),
@@ -282,7 +307,11 @@ impl Words<'_> {
 
     fn expect(&self, count: usize) -> Result<(), String> {
         let words = if count == 1 { "one word" } else { &format!("{count} words") };
-        if self.words.len() == count { Ok(()) } else { Err(format!("{words} must follow the verb")) }
+        if self.words.len() == count {
+            Ok(())
+        } else {
+            Err(format!("{words} must follow the verb"))
+        }
     }
 
     fn all(&self) -> Vec<usize> {
@@ -317,14 +346,21 @@ impl Words<'_> {
     /// All links between these and the others, both ways; if these are all, all links.
     fn between(&self, side: &[usize]) -> Vec<(usize, usize)> {
         let is_all = side.len() == self.machines;
-        let pairs = self.all().into_iter().flat_map(|from| self.all().into_iter().map(move |to| (from, to)));
-        let crosses =
-            |(from, to): &(usize, usize)| from != to && (is_all || side.contains(from) != side.contains(to));
+        let pairs = self
+            .all()
+            .into_iter()
+            .flat_map(|from| self.all().into_iter().map(move |to| (from, to)));
+        let crosses = |(from, to): &(usize, usize)| {
+            from != to && (is_all || side.contains(from) != side.contains(to))
+        };
         pairs.filter(crosses).collect()
     }
 
     /// Cuts those links of a machine that lead in the wanted direction.
-    fn ways(&self, is_wanted: impl Fn(usize, (usize, usize)) -> bool) -> Result<Intervention, String> {
+    fn ways(
+        &self,
+        is_wanted: impl Fn(usize, (usize, usize)) -> bool,
+    ) -> Result<Intervention, String> {
         self.expect(1)?;
         let machine = self.machine(0)?;
         let links = self.between(&[machine]).into_iter().filter(|&link| is_wanted(machine, link));
@@ -347,7 +383,8 @@ impl Words<'_> {
     fn swap(&self) -> Result<Intervention, String> {
         self.expect(3)?;
         let condition = self.words[2];
-        let at = condition.find(['=', '<', '>', '!']).ok_or("on which condition? For example ver=0")?;
+        let at =
+            condition.find(['=', '<', '>', '!']).ok_or("on which condition? For example ver=0")?;
         let number = condition[at..].trim_start_matches(['=', '<', '>', '!']);
         let relation = match &condition[at..condition.len() - number.len()] {
             "=" => Relation::Equal,
@@ -365,7 +402,8 @@ impl Words<'_> {
             "val" => Side::Writer(OperationId(number.checked_sub(1).ok_or("values count from 1")?)),
             other => return Err(format!("a key has no {other}")),
         };
-        let action = Action::CompareAndSwap { key: self.key(1)?, expected: Expected { relation, side } };
+        let action =
+            Action::CompareAndSwap { key: self.key(1)?, expected: Expected { relation, side } };
         Ok(Intervention::Request { machine: self.machine(0)?, action })
     }
 
@@ -377,7 +415,11 @@ impl Words<'_> {
     }
 
     /// A member, the number of a client, and perhaps another number.
-    fn lease(&self, words: usize, action: impl Fn(i64, i64) -> LeaseAction) -> Result<Intervention, String> {
+    fn lease(
+        &self,
+        words: usize,
+        action: impl Fn(i64, i64) -> LeaseAction,
+    ) -> Result<Intervention, String> {
         self.expect(words)?;
         let number = |at: usize| if at < words { self.number(at) } else { Ok(1) };
         let (client, other) = (number(1)?, number(2)?);
@@ -399,7 +441,11 @@ impl Words<'_> {
         })
     }
 
-    fn change(&self, words: usize, change: impl Fn(NodeId) -> MemberChange) -> Result<Intervention, String> {
+    fn change(
+        &self,
+        words: usize,
+        change: impl Fn(NodeId) -> MemberChange,
+    ) -> Result<Intervention, String> {
         self.expect(words)?;
         Ok(Intervention::Change { machine: self.machine(0)?, change: change(self.member(1)?) })
     }
@@ -415,19 +461,26 @@ mod tests {
 
     #[test]
     fn steps_have_a_time_a_verb_and_members() {
-        let steps = parse("400 crash n1, 500.25 cut n1>n2\n 600 split n3", 3, 1_000_000).expect("a script");
+        let steps =
+            parse("400 crash n1, 500.25 cut n1>n2\n 600 split n3", 3, 1_000_000).expect("a script");
         let times: Vec<u64> = steps.iter().map(|step| step.at_us).collect();
         assert_eq!(times, [400_000, 500_250, 600_000]);
-        assert_eq!(steps[0].intervention, Intervention::Crash { machine: 0, crash: Crash::Process });
+        assert_eq!(
+            steps[0].intervention,
+            Intervention::Crash { machine: 0, crash: Crash::Process }
+        );
         assert_eq!(steps[1].intervention, Intervention::Cut { links: vec![(0, 1)] });
-        assert_eq!(steps[2].intervention, Intervention::Cut { links: vec![(0, 2), (1, 2), (2, 0), (2, 1)] });
+        assert_eq!(
+            steps[2].intervention,
+            Intervention::Cut { links: vec![(0, 2), (1, 2), (2, 0), (2, 1)] }
+        );
         assert_eq!(steps[1].text, "cut n1>n2");
     }
 
     #[test]
     fn a_value_may_have_a_name() {
-        let steps =
-            parse("1 put n2 a red, 2 swap n1 b ver!=3 blue, 3 put n1 a", 3, 1_000_000).expect("a script");
+        let steps = parse("1 put n2 a red, 2 swap n1 b ver!=3 blue, 3 put n1 a", 3, 1_000_000)
+            .expect("a script");
         let named = |machine: usize, name: &str| Some((machine, name.to_owned()));
         assert_eq!(steps[0].named, named(1, "red"));
         assert_eq!(steps[1].named, named(0, "blue"));

@@ -110,11 +110,16 @@ const SETTINGS: [Setting; 14] = [
 ];
 
 /// What other protocols have, too.
-const COMMON: [&str; 8] = ["seed", "length", "election", "spread", "heartbeat", "delay", "sync", "loss"];
+const COMMON: [&str; 8] =
+    ["seed", "length", "election", "spread", "heartbeat", "delay", "sync", "loss"];
 /// A protocol has so many mistakes at most.
 pub(crate) const MAX_MISTAKES: usize = 4;
-const MISTAKES: [fn(&mut Settings) -> &mut u64; MAX_MISTAKES] =
-    [|it| &mut it.mistakes[0], |it| &mut it.mistakes[1], |it| &mut it.mistakes[2], |it| &mut it.mistakes[3]];
+const MISTAKES: [fn(&mut Settings) -> &mut u64; MAX_MISTAKES] = [
+    |it| &mut it.mistakes[0],
+    |it| &mut it.mistakes[1],
+    |it| &mut it.mistakes[2],
+    |it| &mut it.mistakes[3],
+];
 
 /// What can be set for Raft, or for a protocol beside it.
 pub(crate) fn settings_of(protocol: Option<Protocol>) -> Vec<Setting> {

@@ -100,7 +100,11 @@ impl State {
             durable: status.persisted_index.0,
             commit: status.commit_index.0,
             applied: status.last_applied.0,
-            members: if *before.members == *members { Rc::clone(&before.members) } else { members.into() },
+            members: if *before.members == *members {
+                Rc::clone(&before.members)
+            } else {
+                members.into()
+            },
             texts: Rc::default(),
         }
     }
@@ -193,7 +197,10 @@ struct Change<'a> {
 }
 
 /// Writes states as changes: each has only what differs from the one before it.
-pub(crate) fn write_changes<S: Serializer>(states: &[Seen], serializer: S) -> Result<S::Ok, S::Error> {
+pub(crate) fn write_changes<S: Serializer>(
+    states: &[Seen],
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
     let nothing = State::default();
     let mut latest: Vec<&State> = Vec::new();
     serializer.collect_seq(states.iter().map(|seen| {

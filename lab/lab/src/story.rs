@@ -12,9 +12,10 @@ const MAX_SENDERS: usize = 2;
 /// What kind of event it is, and what happened, if it is worth telling.
 pub(crate) fn of_event(member: NodeId, event: &Event) -> Option<(&'static str, String)> {
     Some(match event {
-        Event::BecamePreCandidate { proposed_term } => {
-            ("vote", format!("{member} hears no leader, and asks whether it would win term {proposed_term}"))
-        }
+        Event::BecamePreCandidate { proposed_term } => (
+            "vote",
+            format!("{member} hears no leader, and asks whether it would win term {proposed_term}"),
+        ),
         Event::BecameCandidate { term } => {
             ("vote", format!("{member} begins term {term}, votes for itself and asks the others"))
         }
@@ -40,15 +41,20 @@ pub(crate) fn of_event(member: NodeId, event: &Event) -> Option<(&'static str, S
             };
             ("vote", format!("{member} refuses {candidate} its vote: {why}"))
         }
-        Event::AppendRejected { prev } => {
-            ("log", format!("{member} refuses entries: it lacks entry {} of term {}", prev.index, prev.term))
-        }
+        Event::AppendRejected { prev } => (
+            "log",
+            format!(
+                "{member} refuses entries: it lacks entry {} of term {}",
+                prev.index, prev.term
+            ),
+        ),
         Event::Truncated { first, .. } => {
             ("log", format!("{member} drops its entries from {first} on: the leader has others"))
         }
-        Event::SnapshotInstalled { last_included } => {
-            ("log", format!("{member} has a snapshot instead of the entries up to {}", last_included.index))
-        }
+        Event::SnapshotInstalled { last_included } => (
+            "log",
+            format!("{member} has a snapshot instead of the entries up to {}", last_included.index),
+        ),
         Event::SnapshotDamaged { .. } => ("log", format!("{member} finds a snapshot damaged")),
         Event::TransferStarted { target } => {
             ("leader", format!("{member} is handing its leadership to {target}"))
@@ -67,7 +73,8 @@ pub(crate) fn of_event(member: NodeId, event: &Event) -> Option<(&'static str, S
 
 /// Replaces the system's words for the errors of a simulated disk: they differ between systems, and a browser has none.
 pub(crate) fn of_disk_error(text: &str) -> String {
-    let errors = [(5, "the disk has failed"), (24, "too many files are open"), (28, "the disk is full")];
+    let errors =
+        [(5, "the disk has failed"), (24, "too many files are open"), (28, "the disk is full")];
     errors.into_iter().fold(text.to_owned(), |text, (code, ours)| {
         text.replace(&std::io::Error::from_raw_os_error(code).to_string(), ours)
     })
@@ -82,12 +89,15 @@ pub(crate) fn of_cut(
     let all = || 0..machines;
     // The first machine, and all that it still talks with.
     let first = links.first().map_or(0, |link| link.0);
-    let side: Vec<usize> =
-        all().filter(|&other| other == first || !is_cut((first, other)) && !is_cut((other, first))).collect();
+    let side: Vec<usize> = all()
+        .filter(|&other| other == first || !is_cut((first, other)) && !is_cut((other, first)))
+        .collect();
     let others: Vec<usize> = all().filter(|other| !side.contains(other)).collect();
     let is_split = !others.is_empty()
         && all().all(|from| {
-            all().all(|to| from == to || is_cut((from, to)) == (side.contains(&from) != side.contains(&to)))
+            all().all(|to| {
+                from == to || is_cut((from, to)) == (side.contains(&from) != side.contains(&to))
+            })
         });
     if is_split {
         return format!(

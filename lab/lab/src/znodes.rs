@@ -19,7 +19,9 @@ pub(crate) fn entry(command: &TreeCommand) -> String {
 
 fn op(op: &Op) -> String {
     match op {
-        Op::Create { path, kind: Kind::Ephemeral(_), .. } => format!("ephemeral {}", path.escape_ascii()),
+        Op::Create { path, kind: Kind::Ephemeral(_), .. } => {
+            format!("ephemeral {}", path.escape_ascii())
+        }
         Op::Create { path, .. } => format!("create {}", path.escape_ascii()),
         Op::Delete { path, .. } => format!("delete {}", path.escape_ascii()),
         Op::SetData { path, data, .. } => {

@@ -66,7 +66,12 @@ pub(crate) struct FaultyBucket {
 
 impl FaultyBucket {
     pub(crate) fn new(seed: u64) -> FaultyBucket {
-        let state = State { objects: BTreeMap::new(), health: Health::Good, seed, uploads: BTreeMap::new() };
+        let state = State {
+            objects: BTreeMap::new(),
+            health: Health::Good,
+            seed,
+            uploads: BTreeMap::new(),
+        };
         FaultyBucket { state: Arc::new(Mutex::new(state)), user: 0 }
     }
 
@@ -97,8 +102,12 @@ impl FaultyBucket {
     /// A healthy copy of what exists now, for a checker.
     pub(crate) fn frozen(&self) -> FaultyBucket {
         let (copy, now) = (FaultyBucket::new(self.random().below(u64::MAX)), Instant::now());
-        let objects =
-            self.state().objects.clone().into_iter().filter(|(_, stored)| stored.exists_from <= now);
+        let objects = self
+            .state()
+            .objects
+            .clone()
+            .into_iter()
+            .filter(|(_, stored)| stored.exists_from <= now);
         copy.state().objects =
             objects.map(|(name, stored)| (name, Stored { listed_from: now, ..stored })).collect();
         copy
@@ -168,7 +177,11 @@ impl Bucket for FaultyBucket {
             let mut random = self.random();
             let is_lost = is_flaky && random.percent(15);
             let mut delay = |is_late: bool| {
-                Duration::from_millis(if is_late && random.percent(40) { random.below(15_000) } else { 0 })
+                Duration::from_millis(if is_late && random.percent(40) {
+                    random.below(15_000)
+                } else {
+                    0
+                })
             };
             let exists_from = Instant::now() + delay(is_lost);
             let listed_from = exists_from + delay(is_flaky) / 4;
@@ -181,8 +194,13 @@ impl Bucket for FaultyBucket {
             tracing::info!("bucket: stores {name}");
             state.uploads.insert(self.user, Instant::now());
             // A repeated upload does not harm an object that has arrived.
-            if state.objects.get(name).is_none_or(|old| old.is_torn || old.exists_from > exists_from) {
-                let stored = Stored { object, exists_from, listed_from, uploader: self.user, is_torn };
+            if state
+                .objects
+                .get(name)
+                .is_none_or(|old| old.is_torn || old.exists_from > exists_from)
+            {
+                let stored =
+                    Stored { object, exists_from, listed_from, uploader: self.user, is_torn };
                 state.objects.insert(name.to_owned(), stored);
             }
             if is_lost { Err(io::ErrorKind::ConnectionReset.into()) } else { Ok(()) }
@@ -192,8 +210,12 @@ impl Bucket for FaultyBucket {
     fn get<'a>(&'a self, name: &'a str) -> Pending<'a, Bytes> {
         Box::pin(async move {
             self.arrive(Request::Get).await?;
-            let stored =
-                self.state().objects.get(name).cloned().filter(|stored| stored.exists_from <= Instant::now());
+            let stored = self
+                .state()
+                .objects
+                .get(name)
+                .cloned()
+                .filter(|stored| stored.exists_from <= Instant::now());
             Ok(stored.ok_or(io::ErrorKind::NotFound)?.object)
         })
     }
@@ -205,7 +227,10 @@ impl Bucket for FaultyBucket {
             let listed = state.objects.iter().filter(|(name, stored)| {
                 stored.listed_from <= now && name.starts_with(directory.unwrap_or(""))
             });
-            Ok(listed.rev().map(|(name, stored)| (name.clone(), stored.object.len() as u64)).collect())
+            Ok(listed
+                .rev()
+                .map(|(name, stored)| (name.clone(), stored.object.len() as u64))
+                .collect())
         })
     }
 

@@ -77,7 +77,11 @@ pub(crate) struct Dialer {
 
 impl Dialer {
     pub(crate) fn new(machine: &Machine, plan: &Plan) -> Dialer {
-        Dialer { host: Host::simulated(machine), has_auth: plan.has(Feature::Auth), token: Arc::default() }
+        Dialer {
+            host: Host::simulated(machine),
+            has_auth: plan.has(Feature::Auth),
+            token: Arc::default(),
+        }
     }
 
     pub(crate) async fn socket(&self, member: usize, port: u16) -> Option<Socket> {
@@ -100,7 +104,9 @@ impl Dialer {
             return Some(client.with_token(Some(&token)));
         }
         match log_in(&client, ROOT, ROOT).await {
-            Ok(token) => Some(client.with_token(Some(&self.token.lock().ok()?.insert((token, now)).0))),
+            Ok(token) => {
+                Some(client.with_token(Some(&self.token.lock().ok()?.insert((token, now)).0)))
+            }
             Err(status) => (error_of(&status) == Some(ApiError::AuthNotEnabled)).then_some(client),
         }
     }
@@ -118,7 +124,11 @@ pub(crate) fn error_of(status: &Status) -> Option<ApiError> {
 }
 
 pub(crate) fn put(key: &str, value: &str) -> PutRequest {
-    PutRequest { key: key.to_owned().into(), value: value.to_owned().into(), ..PutRequest::default() }
+    PutRequest {
+        key: key.to_owned().into(),
+        value: value.to_owned().into(),
+        ..PutRequest::default()
+    }
 }
 
 pub(crate) fn get(key: &str) -> RangeRequest {
@@ -258,7 +268,8 @@ impl Cluster {
     pub(crate) async fn settle(&self) {
         // A server that has just been told to stop still serves.
         for _ in 0..2 {
-            for server in self.servers.iter().filter(|server| server.is_healthy.get() && server.is_started())
+            for server in
+                self.servers.iter().filter(|server| server.is_healthy.get() && server.is_started())
             {
                 let serves = async {
                     while !self.serves(server).await {
@@ -266,7 +277,12 @@ impl Cluster {
                     }
                 };
                 self.report
-                    .within(LIVENESS_BOUND, "service-resumes", &format!("{} serves", server.name()), serves)
+                    .within(
+                        LIVENESS_BOUND,
+                        "service-resumes",
+                        &format!("{} serves", server.name()),
+                        serves,
+                    )
                     .await;
             }
             sleep(RETRY).await;

@@ -64,7 +64,8 @@ fn reason(pair: (Event, Event)) -> Option<&'static str> {
     if pair.0 == Event::SingleMember && !fits_single_member {
         return Some("it needs several members");
     }
-    matches!(pair, (Event::Bootstrap(_), Event::Bootstrap(_))).then_some("a cluster begins only once")
+    matches!(pair, (Event::Bootstrap(_), Event::Bootstrap(_)))
+        .then_some("a cluster begins only once")
 }
 
 impl fmt::Display for MissingPair {

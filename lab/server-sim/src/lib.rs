@@ -6,7 +6,10 @@
 //! The modules, from the bottom up: `plan` (what a seed chooses), `server` (a supervised process), `cluster`, `faults`, `clients`,
 //! `backup` and `operator`, and `script`, which puts them in order.
 #![forbid(unsafe_code)]
-#![expect(clippy::same_functions_in_if_condition, reason = "each call of `percent` is a new random draw")]
+#![expect(
+    clippy::same_functions_in_if_condition,
+    reason = "each call of `percent` is a new random draw"
+)]
 #![warn(missing_docs)]
 
 mod backup;

@@ -53,7 +53,8 @@ fn main() -> ExitCode {
     }
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let jobs = if arguments.log { 1 } else { arguments.jobs.unwrap_or(cores) };
-    let (began, [taken, played, failed, simulated_ms]) = (Instant::now(), [0; 4].map(AtomicU64::new));
+    let (began, [taken, played, failed, simulated_ms]) =
+        (Instant::now(), [0; 4].map(AtomicU64::new));
     let coverage = Mutex::new(Coverage::default());
     let work = || {
         while arguments.keep_going || failed.load(Relaxed) == 0 {
@@ -102,7 +103,11 @@ fn check(plan: &Plan, arguments: &Arguments) -> (Outcome, bool) {
         None => None,
     };
     if let Some(failure) = &failure {
-        println!("seed {} fails after {:.3} s: {failure}", plan.seed, outcome.duration.as_secs_f64());
+        println!(
+            "seed {} fails after {:.3} s: {failure}",
+            plan.seed,
+            outcome.duration.as_secs_f64()
+        );
     }
     (outcome, failure.is_none())
 }

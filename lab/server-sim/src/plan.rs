@@ -188,8 +188,13 @@ impl Feature {
             | Self::BusyDisasters
             | Self::FaultyRecoveries => 50,
             Self::Auth | Self::Leases | Self::ZooKeeper | Self::LinearizableZnodeReads => 35,
-            Self::WrongClocks | Self::BucketFlaky | Self::BucketDenying | Self::DifferingSnapshots => 30,
-            Self::Upgrade | Self::DamagedValues | Self::ShortLogHold | Self::DifferingRetention => 20,
+            Self::WrongClocks
+            | Self::BucketFlaky
+            | Self::BucketDenying
+            | Self::DifferingSnapshots => 30,
+            Self::Upgrade | Self::DamagedValues | Self::ShortLogHold | Self::DifferingRetention => {
+                20
+            }
             Self::GreedyClients | Self::BucketTearing | Self::SharedBucket => 15,
             Self::DeletedObjects | Self::DifferingKey | Self::DifferingBucket => 12,
         }
@@ -204,8 +209,12 @@ impl Feature {
     }
 
     pub(crate) fn fits(self, members: usize) -> bool {
-        let needs_peers =
-            [Self::DifferingSnapshots, Self::DifferingKey, Self::DifferingRetention, Self::DifferingBucket];
+        let needs_peers = [
+            Self::DifferingSnapshots,
+            Self::DifferingKey,
+            Self::DifferingRetention,
+            Self::DifferingBucket,
+        ];
         members > 1 || !needs_peers.contains(&self)
     }
 }
@@ -226,7 +235,9 @@ impl Disaster {
     pub(crate) fn fits(self, members: usize) -> bool {
         match self {
             Self::RestoredFromBucket | Self::AllRolledBack | Self::AllForced => true,
-            Self::MajorityWiped | Self::Forced | Self::Restored | Self::RestoredDifferently => members > 1,
+            Self::MajorityWiped | Self::Forced | Self::Restored | Self::RestoredDifferently => {
+                members > 1
+            }
             Self::Split => members == 3,
         }
     }
@@ -256,7 +267,8 @@ impl Plan {
 
         let paces_ms = if steps.is_empty() { [50, 150, 300] } else { [200, 400, 800] };
         // A value gets into a file with a checkpoint.
-        let max_snapshot_count = if features.contains(&Feature::DamagedValues) { 30 } else { 10_000 };
+        let max_snapshot_count =
+            if features.contains(&Feature::DamagedValues) { 30 } else { 10_000 };
         Plan {
             seed,
             members,
@@ -294,7 +306,8 @@ fn draw_features(members: usize, random: &mut Random) -> Vec<Feature> {
 fn draw_steps(members: usize, features: &[Feature], random: &mut Random) -> Vec<Step> {
     let mut possible = Vec::new();
     possible.extend(Mistake::ALL.iter().filter(|it| it.fits(members)).copied().map(Step::Mistake));
-    possible.extend(Disaster::ALL.iter().filter(|it| it.fits(members)).copied().map(Step::Disaster));
+    possible
+        .extend(Disaster::ALL.iter().filter(|it| it.fits(members)).copied().map(Step::Disaster));
     let from_bucket = Step::Disaster(Disaster::RestoredFromBucket);
     if features.contains(&Feature::Backup) {
         // Only some seeds have a backup, so they draw this twice as often.

@@ -15,7 +15,12 @@ impl Report {
     }
 
     /// Reports a violation unless a rule holds.
-    pub(crate) fn require(&self, holds: bool, checker: &'static str, what: impl FnOnce() -> String) {
+    pub(crate) fn require(
+        &self,
+        holds: bool,
+        checker: &'static str,
+        what: impl FnOnce() -> String,
+    ) {
         if !holds {
             self.fail(checker, what());
         }

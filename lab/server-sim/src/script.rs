@@ -38,7 +38,8 @@ pub(crate) async fn run(cluster: Rc<Cluster>) {
             }
         }
     }
-    faults::inject(&cluster, cluster.time_up_to(if plan.steps.is_empty() { 25_000 } else { 8000 })).await;
+    faults::inject(&cluster, cluster.time_up_to(if plan.steps.is_empty() { 25_000 } else { 8000 }))
+        .await;
     epoch.finish(&cluster).await;
 
     cluster.is_over.set(true);
@@ -95,8 +96,9 @@ async fn bootstrap(cluster: &Rc<Cluster>, recovery: &Rc<Recovery>) -> Epoch {
 /// Plays a disaster, with the workload if the plan says so. Writes may be lost, so each response
 /// is checked by itself, and the history is not.
 async fn during_disaster(cluster: &Cluster, disaster: impl Future<Output = ()>) {
-    let load =
-        cluster.uses(Feature::BusyDisasters).then(|| start_load(cluster, &Arc::new(Recorder::start())));
+    let load = cluster
+        .uses(Feature::BusyDisasters)
+        .then(|| start_load(cluster, &Arc::new(Recorder::start())));
     Box::pin(disaster).await;
     if let Some(load) = load {
         finish_load(cluster, load).await;
@@ -105,13 +107,21 @@ async fn during_disaster(cluster: &Cluster, disaster: impl Future<Output = ()>) 
 
 fn start_load(cluster: &Cluster, recorder: &Arc<Recorder>) -> Load {
     let mut random = cluster.split_random();
-    Load::start(recorder, &cluster.members(), cluster.plan.intensity, &mut random, &cluster.report.0)
+    Load::start(
+        recorder,
+        &cluster.members(),
+        cluster.plan.intensity,
+        &mut random,
+        &cluster.report.0,
+    )
 }
 
 async fn finish_load(cluster: &Cluster, load: Load) {
     // A panic was reported where it happened.
-    let _ =
-        cluster.report.within(LIVENESS_BOUND, "service-resumes", "the workload ends", load.finish()).await;
+    let _ = cluster
+        .report
+        .within(LIVENESS_BOUND, "service-resumes", "the workload ends", load.finish())
+        .await;
 }
 
 /// The clients of one epoch.
@@ -133,7 +143,8 @@ impl Epoch {
     /// Deletes the keys of earlier workloads, which begin with a digit.
     async fn after_disaster(cluster: &Rc<Cluster>) -> Epoch {
         let delete = async |client: Client| {
-            let request = DeleteRangeRequest { key: "0".into(), range_end: ":".into(), prev_kv: false };
+            let request =
+                DeleteRangeRequest { key: "0".into(), range_end: ":".into(), prev_kv: false };
             client.in_time(client.kv().delete_range(request)).await.ok()?.header
         };
         let header = cluster

@@ -10,8 +10,8 @@ use std::time::Duration;
 use tenure_net::Url;
 use tenure_runtime::simulation::{Crash, DirectoryCopy, Machine, MemoryDisk, Simulation};
 use tenure_server::{
-    AutoCompaction, BackupConfig, Config, Host, ServeError, StartError, StopError, TlsProtocol, TlsSettings,
-    serve,
+    AutoCompaction, BackupConfig, Config, Host, ServeError, StartError, StopError, TlsProtocol,
+    TlsSettings, serve,
 };
 use tenure_workload::Random;
 use tokio::sync::{mpsc, oneshot};
@@ -182,7 +182,10 @@ impl Server {
     }
 
     /// Runs one process. Returns the time until the next one.
-    async fn run_process(&self, interrupts: &mut mpsc::UnboundedReceiver<Interrupt>) -> Option<Duration> {
+    async fn run_process(
+        &self,
+        interrupts: &mut mpsc::UnboundedReceiver<Interrupt>,
+    ) -> Option<Duration> {
         tracing::info!("supervisor: starts {}", self.name());
         let (terminate, terminated) = oneshot::channel::<()>();
         let shutdown = Box::pin(async { _ = terminated.await });
@@ -216,7 +219,8 @@ impl Server {
                 (self.report.within(Duration::from_mins(1), "member-stops", "SIGTERM ends a server", process).await, downtime)
             }
         };
-        let has_power_failed = self.machine.directories().values().any(MemoryDisk::has_power_failed);
+        let has_power_failed =
+            self.machine.directories().values().any(MemoryDisk::has_power_failed);
         if let Err(error) = result {
             self.check_exit(&error, has_power_failed || self.has_disk_fault.get());
         }
@@ -247,10 +251,15 @@ impl Server {
             _ if is_split && !self.is_healthy.get() && what().contains(SPLIT_SYMPTOM) => {}
             // It could not reach the cluster, or only members that have another one at its address. They may be behind.
             Start(StartError::Join(why)) => {
-                self.was_rejected
-                    .update(|was| was || !self.is_healthy.get() && why.contains("already been bootstrapped"));
+                self.was_rejected.update(|was| {
+                    was || !self.is_healthy.get() && why.contains("already been bootstrapped")
+                });
             }
-            _ => self.report.require(has_disk_fault && !what().contains("a bug"), "member-runs", what),
+            _ => self.report.require(
+                has_disk_fault && !what().contains("a bug"),
+                "member-runs",
+                what,
+            ),
         }
     }
 
@@ -259,10 +268,12 @@ impl Server {
         let own = |port| vec![url(self.index, port)];
         let is_neighbour = self.index > self.plan.members;
         let founders = if is_neighbour { self.index..self.index + 1 } else { 0..self.plan.members };
-        let scale = if self.plan.has(Feature::DifferingSnapshots) { 1 + 2 * self.index as u64 } else { 1 };
+        let scale =
+            if self.plan.has(Feature::DifferingSnapshots) { 1 + 2 * self.index as u64 } else { 1 };
         let founders: Vec<String> =
             founders.map(|at| format!("n{}={}", at + 1, url(at, PEER_PORT))).collect();
-        let zookeeper = format!("{}:{ZOOKEEPER_PORT}", address(self.index)).parse().expect("an address");
+        let zookeeper =
+            format!("{}:{ZOOKEEPER_PORT}", address(self.index)).parse().expect("an address");
         Config {
             listen_client_urls: own(CLIENT_PORT),
             listen_peer_urls: own(PEER_PORT),

@@ -7,7 +7,8 @@ use tenure_disk::Crash;
 use tenure_kv::zookeeper::Output;
 use tenure_raft::{ChangeError, Event, Message, StepDownReason};
 use tenure_replica::{
-    ChangeFailure, ChangeRefusal, CheckpointDone, CheckpointJob, Failure, LogJob, PeerMessage, Repair,
+    ChangeFailure, ChangeRefusal, CheckpointDone, CheckpointJob, Failure, LogJob, PeerMessage,
+    Repair,
 };
 use tenure_store::watch::WatchBody;
 
@@ -244,7 +245,9 @@ impl Coverage {
             Event::SnapshotInstalled { .. } => Mark::SnapshotInstalled,
             Event::SnapshotDamaged { .. } => Mark::SnapshotDamaged,
             Event::TransferStarted { .. } => Mark::TransferStarted,
-            Event::ConfigurationChanged { configuration } if configuration.is_joint() => Mark::Joint,
+            Event::ConfigurationChanged { configuration } if configuration.is_joint() => {
+                Mark::Joint
+            }
             Event::ConfigurationChanged { .. }
             | Event::SteppedDown { reason: StepDownReason::HigherTerm, .. }
             | Event::BecameFollower { .. }
@@ -306,7 +309,9 @@ fn mark_of(observation: &Observation<'_>) -> Option<Mark> {
         Observation::LogJobBegun { job: LogJob::Read { .. }, .. } => Mark::EntriesLoaded,
         Observation::LogJobWaits { .. } => Mark::LogWaited,
         Observation::ApplyBegun { .. } => Mark::AppliedBeside,
-        Observation::CheckpointJobBegun { job: CheckpointJob::Take { .. }, .. } => Mark::CheckpointTaken,
+        Observation::CheckpointJobBegun { job: CheckpointJob::Take { .. }, .. } => {
+            Mark::CheckpointTaken
+        }
         Observation::CheckpointJobDone { is_misread: true, .. } => Mark::Misread,
         Observation::CheckpointJobDone { done, .. } => match done {
             CheckpointDone::Taken { holds_obsolete_files: true, .. } => Mark::ValueFileDropped,
@@ -315,10 +320,14 @@ fn mark_of(observation: &Observation<'_>) -> Option<Mark> {
             CheckpointDone::NotTaken { .. } | CheckpointDone::NotKept { .. } => Mark::NoCheckpoint,
             _ => return None,
         },
-        Observation::Answered { response: Response::Read { .. }, action, .. } if action.is_linearizable() => {
+        Observation::Answered { response: Response::Read { .. }, action, .. }
+            if action.is_linearizable() =>
+        {
             Mark::ReadCompleted
         }
-        Observation::Answered { response: Response::Failed(Failure::NoSpace), .. } => Mark::PutRefused,
+        Observation::Answered { response: Response::Failed(Failure::NoSpace), .. } => {
+            Mark::PutRefused
+        }
         Observation::Completed { response: ClientResponse::Refused, .. } => Mark::PermissionDenied,
         Observation::Committed { caller: Some(_), content: Content::Operation(..), .. } => {
             Mark::PermissionUsed
@@ -330,9 +339,9 @@ fn mark_of(observation: &Observation<'_>) -> Option<Mark> {
             outcome: Err(ChangeFailure::Refused(ChangeRefusal::WouldLoseQuorum { .. })),
             ..
         }
-        | Observation::MembersProposed { result: Err(ChangeError::WouldLoseQuorum { .. }), .. } => {
-            Mark::QuorumKept
-        }
+        | Observation::MembersProposed {
+            result: Err(ChangeError::WouldLoseQuorum { .. }), ..
+        } => Mark::QuorumKept,
         Observation::ZooKeeper { traffic: Traffic::Received(output), .. } => match output {
             Output::Event { zxid: -1, .. } => Mark::ZnodeEventMissed,
             Output::Event { .. } => Mark::ZnodeEvent,
@@ -345,14 +354,11 @@ fn mark_of(observation: &Observation<'_>) -> Option<Mark> {
             _ => return None,
         },
         Observation::LeaseAsked {
-            action: LeaseAction::Lock { step: LockStep::Write { .. }, .. }, ..
+            action: LeaseAction::Lock { step: LockStep::Write { .. }, .. },
+            ..
         } => Mark::LockUsed,
         Observation::LeaseCompleted { reply: Reply::KeepAlive(Ok(renewed)), .. } => {
-            if renewed.ttl_s > 0 {
-                Mark::LeaseRenewed
-            } else {
-                Mark::LeaseEnded
-            }
+            if renewed.ttl_s > 0 { Mark::LeaseRenewed } else { Mark::LeaseEnded }
         }
         Observation::Started { is_torn: true, .. } => Mark::TornTail,
         Observation::Stopped { is_starting: false, .. } => Mark::DiskFailed,

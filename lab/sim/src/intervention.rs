@@ -166,7 +166,9 @@ impl Intervention {
             Intervention::Transfer { machine, target } => vec![*machine, *target],
             Intervention::Cut { links }
             | Intervention::Disturb { links, .. }
-            | Intervention::Heal { links } => links.iter().flat_map(|&(from, to)| [from, to]).collect(),
+            | Intervention::Heal { links } => {
+                links.iter().flat_map(|&(from, to)| [from, to]).collect()
+            }
         }
     }
 }

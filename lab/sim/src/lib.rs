@@ -45,14 +45,15 @@ pub use checkers::{Violation, rules};
 pub use coverage::{Coverage, Mark};
 pub use intervention::Intervention;
 pub use observation::{
-    Detail, DiskPart, Fault, Goal, MemberError, MemberView, Observation, Recovered, Reply, Sending, Traffic,
+    Detail, DiskPart, Fault, Goal, MemberError, MemberView, Observation, Recovered, Reply, Sending,
+    Traffic,
 };
 pub use observers::Listener;
 pub use plan::{ClientPlan, DiskPlan, Disturbance, FaultPlan, NetworkPlan, Plan, Weights};
 pub use run::{Failure, Report, Run, Sink, run, run_traced};
 pub use shrink::{Setting, Shrunk, UnknownSetting, shrink};
 pub use workload::{
-    Action, ClientResponse, Content, Expected, Filter, Frame, KeyState, LeaseAction, LockStep, OperationId,
-    Response, Selection, Side, ZooKeeperAction,
+    Action, ClientResponse, Content, Expected, Filter, Frame, KeyState, LeaseAction, LockStep,
+    OperationId, Response, Selection, Side, ZooKeeperAction,
 };
 pub use world::machine_of;

@@ -24,5 +24,7 @@ pub(crate) fn is_quorum(
 
 /// Whether the members for which `is_there` holds can both elect a leader and commit.
 pub(crate) fn can_decide(configuration: &Configuration, is_there: impl Fn(NodeId) -> bool) -> bool {
-    [Quorum::Election, Quorum::Commit].into_iter().all(|quorum| is_quorum(configuration, quorum, &is_there))
+    [Quorum::Election, Quorum::Commit]
+        .into_iter()
+        .all(|quorum| is_quorum(configuration, quorum, &is_there))
 }

@@ -298,8 +298,8 @@ impl Run {
             // An earlier request may still remove the member.
             Phase::Changing => self.moved.is_none_or(|(id, before)| {
                 // It responds when it has applied the change, which may reach it in a checkpoint.
-                let may_be_late =
-                    LONGEST_TRANSFER * world.checkpoint_us() > world.plan().replica.request_timeout_us;
+                let may_be_late = LONGEST_TRANSFER * world.checkpoint_us()
+                    > world.plan().replica.request_timeout_us;
                 world.changes_made() != before
                     || may_be_late && world.has_moved(id)
                     || !world.observers().history.configuration().is_member(id)
@@ -375,8 +375,8 @@ impl Run {
         }
         let idle_us = now_us - time_limit.since_us;
         let is_storm = events - time_limit.since_events > MAX_IDLE_EVENTS;
-        let is_lost =
-            is_storm || now_us >= time_limit.last_deadline_us.min(time_limit.since_us + time_limit.for_us);
+        let is_lost = is_storm
+            || now_us >= time_limit.last_deadline_us.min(time_limit.since_us + time_limit.for_us);
         if is_lost {
             let goal = match self.phase {
                 Phase::Progress => Goal::Progress,

@@ -154,7 +154,8 @@ fn candidates(plan: &Plan, failure: &Failure) -> Vec<Setting> {
     if failure.at_us < plan.faults_us {
         add("faults-ms", failure.at_us / 1_000 + 1);
     }
-    let happening = what_happens(&plan.faults).into_iter().filter(|(_, interval_us)| interval_us.is_some());
+    let happening =
+        what_happens(&plan.faults).into_iter().filter(|(_, interval_us)| interval_us.is_some());
     happening.for_each(|(name, _)| add(name, 0));
     let present = amounts(plan).into_iter().filter(|&(_, amount)| amount > 0);
     present.for_each(|(name, _)| add(name, 0));

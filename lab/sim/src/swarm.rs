@@ -48,7 +48,8 @@ impl Plan {
         let mut faults = fault_plan(&mut random, election_timeout_us);
         faults.unknown_peer_us = unknown_peer_rate(seed, election_timeout_us);
         let faults_us = random.between(10, 60) * SECOND_US;
-        let spares = if faults.member_change_us.is_some() { random.between(0, 3) as usize } else { 0 };
+        let spares =
+            if faults.member_change_us.is_some() { random.between(0, 3) as usize } else { 0 };
         let clients = client_plan(&mut random, replica.request_timeout_us, faults_us);
         if replica.raft.max_append_bytes <= clients.value_bytes {
             // A member that replicates one entry at a time must not accept more of them than clients wait for: it would
@@ -57,7 +58,8 @@ impl Plan {
         }
         // The same holds for a slow link: what waits to be committed must have been sent before its clients time out.
         let timeout_us = clients.timeout_us.min(replica.request_timeout_us);
-        let sendable_bytes = network.bandwidth_bytes_per_s.saturating_mul(timeout_us) / SECOND_US / 4;
+        let sendable_bytes =
+            network.bandwidth_bytes_per_s.saturating_mul(timeout_us) / SECOND_US / 4;
         replica.raft.max_uncommitted_bytes =
             replica.raft.max_uncommitted_bytes.min(sendable_bytes.max(1_000) as usize);
         // Operators that ask for one change at a time do not configure quorums, but may find configured ones.
@@ -86,7 +88,12 @@ impl Plan {
             max_inline_keys,
             // See `values_on_disk`.
             has_value_files: false,
-            mean_apply_us: random.pick(&[0, 1_000, election_timeout_us / 4, 2 * election_timeout_us]),
+            mean_apply_us: random.pick(&[
+                0,
+                1_000,
+                election_timeout_us / 4,
+                2 * election_timeout_us,
+            ]),
             max_batching_us: random.pick(&[0, 0, 0, 50, 500]),
             max_clock_drift_ppm: random.pick(&[0, 200, 50_000]),
             other_catch_up_entries: random.pick(&[replica.catch_up_entries, 1_000]),
@@ -178,7 +185,8 @@ impl Plan {
             plan.clients.timeout_us = TIME_LIMIT_US;
             plan.progress_within_us = 3 * TIME_LIMIT_US;
         }
-        plan.faults = FaultPlan { transfer_us: random.pick(&[None, Some(RARE_US)]), ..FaultPlan::default() };
+        plan.faults =
+            FaultPlan { transfer_us: random.pick(&[None, Some(RARE_US)]), ..FaultPlan::default() };
         plan.max_clock_drift_ppm = 0;
         plan
     }
@@ -225,7 +233,10 @@ impl FaultPlan {
             self.unknown_peer_us,
         ];
         let is_rare = self.transfer_us.is_none_or(|interval_us| interval_us >= RARE_US);
-        kinds.iter().all(Option::is_none) && is_rare && self.targeted_ppm == 0 && self.bad_sectors_ppm == 0
+        kinds.iter().all(Option::is_none)
+            && is_rare
+            && self.targeted_ppm == 0
+            && self.bad_sectors_ppm == 0
     }
 }
 
@@ -274,9 +285,12 @@ fn draw_apart(plan: &mut Plan) {
     }
     (plan.watchers, plan.lease_clients, plan.sessions) = waiting_clients(plan.seed);
     let raft = &mut plan.replica.raft;
-    raft.first_election_timeout_us = campaigns_at_start(plan.seed).then_some(raft.heartbeat_interval_us);
-    raft.read_overlap_us = Random::new(plan.seed.rotate_left(27)).split().pick(&[0, 1_000, u64::MAX]);
-    plan.replica.suspects_silent_leader = Random::new(plan.seed.rotate_left(12)).split().pick(&[false, true]);
+    raft.first_election_timeout_us =
+        campaigns_at_start(plan.seed).then_some(raft.heartbeat_interval_us);
+    raft.read_overlap_us =
+        Random::new(plan.seed.rotate_left(27)).split().pick(&[0, 1_000, u64::MAX]);
+    plan.replica.suspects_silent_leader =
+        Random::new(plan.seed.rotate_left(12)).split().pick(&[false, true]);
     plan.replica.quota_bytes = quota(plan.seed);
     if plan.replica.quota_bytes.is_some() {
         // The responses that sessions keep count, too, and no delete removes them.
@@ -284,14 +298,17 @@ fn draw_apart(plan: &mut Plan) {
     }
     // Nobody deletes their znodes to get below a quota.
     if plan.replica.quota_bytes.is_none() {
-        plan.zookeeper_clients = Random::new(plan.seed.rotate_left(41)).split().pick(&[0, 0, 0, 0, 4, 8]);
+        plan.zookeeper_clients =
+            Random::new(plan.seed.rotate_left(41)).split().pick(&[0, 0, 0, 0, 4, 8]);
     }
     if has_slow_links {
         // Each part of a checkpoint contains the responses to all sessions. While many of them are sent over a slow link,
         // clients write more than that.
         plan.sessions = plan.sessions.min(1);
     }
-    if plan.zookeeper_clients > 0 && Random::new(plan.seed.rotate_left(19)).split().chance(CERTAIN_PPM / 4) {
+    if plan.zookeeper_clients > 0
+        && Random::new(plan.seed.rotate_left(19)).split().chance(CERTAIN_PPM / 4)
+    {
         reconfigure_without_restarts(plan);
     }
 }
@@ -387,7 +404,12 @@ fn network_plan(random: &mut Random, heartbeat_interval_us: u64) -> NetworkPlan 
         duplication_ppm: random.pick(&[0, 0, 1_000, 50_000, 200_000]),
         in_order: random.chance(500_000),
         bandwidth_bytes_per_s: random.pick(&[100_000, 2_000_000, 10_000_000, 100_000_000]),
-        lane_bytes: random.pick(&[2_000, 30_000, LaneBounds::BULK.max_bytes, LaneBounds::BULK.max_bytes]),
+        lane_bytes: random.pick(&[
+            2_000,
+            30_000,
+            LaneBounds::BULK.max_bytes,
+            LaneBounds::BULK.max_bytes,
+        ]),
         notice_ppm: random.pick(&[0, 500_000, 1_000_000]),
     }
 }
@@ -457,8 +479,9 @@ fn unknown_peer_rate(seed: u64, election_timeout_us: u64) -> Option<u64> {
 }
 
 fn client_plan(random: &mut Random, request_timeout_us: u64, faults_us: u64) -> ClientPlan {
-    let some =
-        |random: &mut Random, most: u64| if random.chance(300_000) { 0 } else { random.between(1, most) };
+    let some = |random: &mut Random, most: u64| {
+        if random.chance(300_000) { 0 } else { random.between(1, most) }
+    };
     let count = random.between(1, 12);
     let think_us = random.pick(&[1_000, 20_000, 100_000, 400_000, 2_000_000]);
     ClientPlan {
@@ -553,7 +576,11 @@ fn raft_options(
         // See `campaigns_at_start`.
         first_election_timeout_us: None,
         heartbeat_interval_us,
-        broken_connection_spread_us: random.pick(&[0, election_timeout_us / 50, election_timeout_us / 10]),
+        broken_connection_spread_us: random.pick(&[
+            0,
+            election_timeout_us / 50,
+            election_timeout_us / 10,
+        ]),
         disk_stall_timeout_us: 2 * election_timeout_us,
         max_append_bytes: random.pick(&[1, 500, 1 << 20]),
         max_inflight_messages: random.pick(&[1, 3, 256]),

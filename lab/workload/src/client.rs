@@ -93,7 +93,8 @@ impl Client {
         let connector = tower::service_fn(move |_: Uri| {
             std::future::ready(stream.take().ok_or(io::Error::from(io::ErrorKind::ConnectionReset)))
         });
-        let endpoint = Endpoint::from_static("http://member").initial_stream_window_size(window_bytes);
+        let endpoint =
+            Endpoint::from_static("http://member").initial_stream_window_size(window_bytes);
         Some(Client {
             channel: endpoint.connect_with_connector(connector).await.ok()?,
             token: Token(None),
@@ -104,7 +105,10 @@ impl Client {
     /// The same connection, with a token in each call.
     #[must_use]
     pub fn with_token(&self, token: Option<&str>) -> Client {
-        Client { token: Token(token.map(|token| token.parse().expect("a token is text"))), ..self.clone() }
+        Client {
+            token: Token(token.map(|token| token.parse().expect("a token is text"))),
+            ..self.clone()
+        }
     }
 
     /// The connection, for other calls than those below.
@@ -129,13 +133,16 @@ impl Client {
         let work = async {
             match ask {
                 Ask::Get(scope) => {
-                    let request = RangeRequest { serializable: !is_linearizable, ..range(group, scope) };
-                    let response = kv.range(request).await.map_err(|status| failure(&status))?.into_inner();
+                    let request =
+                        RangeRequest { serializable: !is_linearizable, ..range(group, scope) };
+                    let response =
+                        kv.range(request).await.map_err(|status| failure(&status))?.into_inner();
                     let seen = pairs_of(group, scope, &response.kvs)?;
                     Ok(ClientResponse { revision: revision(response.header)?, wrote: false, seen })
                 }
                 Ask::Put(key) => {
-                    let response = kv.put(put(group, key, id)).await.map_err(|status| failure(&status))?;
+                    let response =
+                        kv.put(put(group, key, id)).await.map_err(|status| failure(&status))?;
                     let response = response.into_inner();
                     let seen = pairs_of(group, Scope::One(key), response.prev_kv.as_slice())?;
                     Ok(ClientResponse { revision: revision(response.header)?, wrote: true, seen })
@@ -152,7 +159,12 @@ impl Client {
                 }
                 Ask::Swap { key, guard, also } => {
                     let response = kv.txn(swap(group, key, guard, also, id)).await;
-                    swapped(group, key, also, response.map_err(|status| failure(&status))?.into_inner())
+                    swapped(
+                        group,
+                        key,
+                        also,
+                        response.map_err(|status| failure(&status))?.into_inner(),
+                    )
                 }
             }
         };
@@ -161,8 +173,11 @@ impl Client {
 
     /// Writes a large value to a key that no client reads, so that the log grows.
     pub async fn weigh_down(&self, bytes: usize) -> Result<(), Status> {
-        let request =
-            PutRequest { key: "weight".into(), value: vec![b'w'; bytes].into(), ..PutRequest::default() };
+        let request = PutRequest {
+            key: "weight".into(),
+            value: vec![b'w'; bytes].into(),
+            ..PutRequest::default()
+        };
         self.in_time(self.kv().put(request)).await.map(drop)
     }
 
@@ -218,13 +233,18 @@ impl Client {
         call: impl Future<Output = Result<tonic::Response<T>, Status>>,
     ) -> Result<T, Status> {
         let too_late = |_| Status::deadline_exceeded("no response in time");
-        tokio::time::timeout(self.timeout, call).await.map_err(too_late)?.map(tonic::Response::into_inner)
+        tokio::time::timeout(self.timeout, call)
+            .await
+            .map_err(too_late)?
+            .map(tonic::Response::into_inner)
     }
 }
 
 /// The revision, key and value of each pair that an operation is known to have put.
 pub fn written_pairs(operation: &Operation) -> Vec<(i64, Vec<u8>, Vec<u8>)> {
-    let Some(response) = operation.response().filter(|response| response.wrote) else { return Vec::new() };
+    let Some(response) = operation.response().filter(|response| response.wrote) else {
+        return Vec::new();
+    };
     let keys = (0..KEYS).filter(|&key| operation.ask.puts(key));
     keys.map(|key| (response.revision, name(operation.group, key), value(operation.id))).collect()
 }
@@ -255,7 +275,10 @@ fn nonsense(expected: &str) -> Failure {
 }
 
 fn revision(header: Option<ResponseHeader>) -> Result<i64, Failure> {
-    header.map(|header| header.revision).filter(|&revision| revision > 0).ok_or(nonsense("a revision"))
+    header
+        .map(|header| header.revision)
+        .filter(|&revision| revision > 0)
+        .ok_or(nonsense("a revision"))
 }
 
 /// A key's name.
@@ -273,7 +296,8 @@ fn bounds(group: u32, scope: Scope) -> (Vec<u8>, Vec<u8>) {
 
 /// The value that an operation writes: its name, and padding of a length that follows from the name.
 fn value(id: u64) -> Vec<u8> {
-    let length = if id.is_multiple_of(LONG_VALUE_EVERY) { id * 7919 % LONG_VALUE_BYTES } else { id % 64 };
+    let length =
+        if id.is_multiple_of(LONG_VALUE_EVERY) { id * 7919 % LONG_VALUE_BYTES } else { id % 64 };
     let mut value = format!("{id}:").into_bytes();
     value.resize(value.len() + length as usize, b'a' + (id % 26) as u8);
     value
@@ -321,9 +345,15 @@ fn swap(group: u32, key: u8, guard: Guard, also: u8, id: u64) -> TxnRequest {
     }
 }
 
-fn swapped(group: u32, key: u8, also: u8, response: TxnResponse) -> Result<ClientResponse, Failure> {
+fn swapped(
+    group: u32,
+    key: u8,
+    also: u8,
+    response: TxnResponse,
+) -> Result<ClientResponse, Failure> {
     let revision = revision(response.header)?;
-    let responses: Vec<Response> = response.responses.into_iter().filter_map(|op| op.response).collect();
+    let responses: Vec<Response> =
+        response.responses.into_iter().filter_map(|op| op.response).collect();
     let seen = match (response.succeeded, responses.as_slice()) {
         (true, [Response::ResponsePut(first), Response::ResponsePut(second)]) => {
             let mut seen = pairs_of(group, Scope::One(key), first.prev_kv.as_slice())?;
@@ -379,7 +409,10 @@ mod tests {
             ..KeyValue::default()
         };
         let seen = pairs_of(7, Scope::All, &[pair(0, 1), pair(2, 3)]).expect("pairs");
-        assert_eq!(seen.iter().map(|seen| seen.pair.is_some()).collect::<Vec<_>>(), [true, false, true]);
+        assert_eq!(
+            seen.iter().map(|seen| seen.pair.is_some()).collect::<Vec<_>>(),
+            [true, false, true]
+        );
         assert!(pairs_of(7, Scope::One(0), &[pair(0, 1), pair(2, 3)]).is_err());
         assert!(pairs_of(7, Scope::All, &[pair(2, 3), pair(0, 1)]).is_err(), "not in order");
     }

@@ -33,8 +33,10 @@ pub async fn read_everything(recorder: &Arc<Recorder>, members: &Members) -> Res
             for group in groups {
                 let ask = Ask::Get(Scope::All);
                 let id = recorder.invoke(asker, group, ask, true);
-                let response =
-                    client.ask(group, ask, id, true).await.map_err(|failure| format!("{failure:?}"))?;
+                let response = client
+                    .ask(group, ask, id, true)
+                    .await
+                    .map_err(|failure| format!("{failure:?}"))?;
                 recorder.complete(id, response);
             }
             Ok::<(), String>(())
@@ -81,5 +83,6 @@ async fn state(members: &Members, member: usize) -> Option<State> {
     let before = client.status().await.ok()?.raft_applied_index;
     let (keys, all) = (client.hash_kv(0).await.ok()?, client.hash().await.ok()?);
     let status = client.status().await.ok()?;
-    (status.raft_applied_index == before && status.raft_index == before).then_some((before, keys, all))
+    (status.raft_applied_index == before && status.raft_index == before)
+        .then_some((before, keys, all))
 }

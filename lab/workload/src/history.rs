@@ -239,7 +239,16 @@ impl Recorder {
         let id = operations.len() as u64;
         let (called_us, floor) = (self.now_us(), self.floor());
         let outcome = Outcome::Unknown;
-        operations.push(Operation { id, asker, group, ask, is_linearizable, called_us, floor, outcome });
+        operations.push(Operation {
+            id,
+            asker,
+            group,
+            ask,
+            is_linearizable,
+            called_us,
+            floor,
+            outcome,
+        });
         id
     }
 

@@ -80,8 +80,15 @@ impl Load {
             let timeout = TIMEOUTS[number as usize / members.count % TIMEOUTS.len()];
             let member = number as usize % members.count;
             let (common, random) = (common.clone(), random.split());
-            let worker =
-                Worker { common, random, number, member, timeout, connections: 0, seen: BTreeMap::new() };
+            let worker = Worker {
+                common,
+                random,
+                number,
+                member,
+                timeout,
+                connections: 0,
+                seen: BTreeMap::new(),
+            };
             clients.spawn(worker.run());
         }
         clients.spawn(compact(common, random.split()));
@@ -115,7 +122,8 @@ impl Worker {
         let mut pace = interval(self.common.intensity.pace);
         while !*self.common.is_over.borrow() {
             pace.tick().await;
-            let Some(client) = (self.common.members.connect)(self.member, self.timeout).await else {
+            let Some(client) = (self.common.members.connect)(self.member, self.timeout).await
+            else {
                 self.member = self.random.below(self.common.members.count as u64) as usize;
                 continue;
             };
@@ -132,7 +140,8 @@ impl Worker {
         while !*self.common.is_over.borrow() {
             pace.tick().await;
             let recorder = self.common.recorder.clone();
-            let group = self.random.pick(&groups_of(generation_at(recorder.now_us())).collect::<Vec<_>>());
+            let group =
+                self.random.pick(&groups_of(generation_at(recorder.now_us())).collect::<Vec<_>>());
             self.seen.retain(|(seen, _), _| *seen + 2 * GROUPS > group);
             let ask = self.draw(group);
             let is_linearizable = ask.is_write() || self.random.percent(70);

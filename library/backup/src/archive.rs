@@ -47,13 +47,17 @@ impl Archive {
     }
 
     /// The names and sizes of the objects in one directory, or in all.
-    pub(crate) async fn list(&self, directory: Option<Directory>) -> io::Result<Vec<(String, u64)>> {
+    pub(crate) async fn list(
+        &self,
+        directory: Option<Directory>,
+    ) -> io::Result<Vec<(String, u64)>> {
         let directory = directory.map(|directory| directory.to_string());
         within(LIST_TIMEOUT, self.bucket.list(directory.as_deref())).await
     }
 
     pub(crate) async fn put(&self, name: &str, object: Bytes) -> io::Result<()> {
-        let limit = REQUEST_TIMEOUT + Duration::from_secs(object.len() as u64 / MIN_BYTES_PER_SECOND);
+        let limit =
+            REQUEST_TIMEOUT + Duration::from_secs(object.len() as u64 / MIN_BYTES_PER_SECOND);
         within(limit, self.bucket.put(name, object)).await
     }
 
@@ -76,8 +80,13 @@ impl Archive {
         })
     }
 
-    pub(crate) async fn get_log(&self, directory: Directory, log: LogName) -> Result<Log, ObjectError> {
-        Log::decode(&log, self.get(Name(directory, Object::Log(log))).await?.0).ok_or(ObjectError::Damaged)
+    pub(crate) async fn get_log(
+        &self,
+        directory: Directory,
+        log: LogName,
+    ) -> Result<Log, ObjectError> {
+        Log::decode(&log, self.get(Name(directory, Object::Log(log))).await?.0)
+            .ok_or(ObjectError::Damaged)
     }
 
     pub(crate) async fn get_manifest(
@@ -94,6 +103,7 @@ pub(crate) async fn within<T, E: From<io::Error>>(
     limit: Duration,
     request: impl Future<Output = Result<T, E>>,
 ) -> Result<T, E> {
-    let late = || io::Error::new(io::ErrorKind::TimedOut, format!("no response within {limit:.0?}"));
+    let late =
+        || io::Error::new(io::ErrorKind::TimedOut, format!("no response within {limit:.0?}"));
     timeout(limit, request).await.unwrap_or_else(|_| Err(late().into()))
 }

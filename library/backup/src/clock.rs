@@ -58,7 +58,12 @@ impl Span {
     }
 
     /// The time of an entry that was committed between two samples.
-    pub(crate) fn between(before: &ClockSample, after: &ClockSample, term: Term, time: ClusterTime) -> Span {
+    pub(crate) fn between(
+        before: &ClockSample,
+        after: &ClockSample,
+        term: Term,
+        time: ClusterTime,
+    ) -> Span {
         let by_before = before.time_of(time).max(before.time);
         let by_after = after.time_of(time);
         if term == before.term && (term != after.term || before.agrees_with(after)) {
@@ -86,7 +91,8 @@ mod tests {
             time: Timestamp(wall_s * SECOND),
         };
         let span_s = |term, after| {
-            let span = Span::between(&sample(1, 10, 110), &after, Term(term), ClusterTime(12 * SECOND));
+            let span =
+                Span::between(&sample(1, 10, 110), &after, Term(term), ClusterTime(12 * SECOND));
             [span.earliest.0 / SECOND, span.latest.0 / SECOND]
         };
         assert_eq!(span_s(1, sample(1, 15, 115)), [112, 112]);
@@ -94,6 +100,10 @@ mod tests {
         assert_eq!(span_s(1, sample(2, 15, 117)), [112, 112], "the entry precedes the election");
         assert_eq!(span_s(2, sample(2, 15, 117)), [114, 114], "the entry follows the election");
         assert_eq!(span_s(2, sample(3, 15, 117)), [112, 114], "its leader has left no sample");
-        assert_eq!(span_s(2, sample(2, 15, 3715)), [112, 3712], "an outage, or a clock that is ahead");
+        assert_eq!(
+            span_s(2, sample(2, 15, 3715)),
+            [112, 3712],
+            "an outage, or a clock that is ahead"
+        );
     }
 }

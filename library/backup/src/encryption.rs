@@ -41,7 +41,9 @@ impl Encryption {
     /// the crate was built without its feature `encryption`.
     pub fn from_key_file(content: &[u8]) -> Result<Encryption, SettingError> {
         let mut keys = Vec::new();
-        for (number, line) in (1..).zip(content.split(|&byte| byte == b'\n').map(<[u8]>::trim_ascii)) {
+        for (number, line) in
+            (1..).zip(content.split(|&byte| byte == b'\n').map(<[u8]>::trim_ascii))
+        {
             if line.is_empty() || line.starts_with(b"#") {
                 continue;
             }
@@ -90,10 +92,15 @@ impl Encryption {
         let (id, salt) = rest.split_first_chunk().ok_or(ObjectError::Damaged)?;
         let (id, associated) = (u64::from_le_bytes(*id), [&header, name.as_bytes()].concat());
         if version != VERSION {
-            return Err(if version > VERSION { ObjectError::NewerFormat } else { ObjectError::Damaged });
+            return Err(if version > VERSION {
+                ObjectError::NewerFormat
+            } else {
+                ObjectError::Damaged
+            });
         }
         if id == 0 {
-            let (content, tag) = object[HEADER_BYTES..].split_last_chunk().ok_or(ObjectError::Damaged)?;
+            let (content, tag) =
+                object[HEADER_BYTES..].split_last_chunk().ok_or(ObjectError::Damaged)?;
             return match checksum(&associated, content) == *tag {
                 false => Err(ObjectError::Damaged),
                 true if self.0.is_empty() => Ok((object.slice_ref(content), id)),
@@ -102,7 +109,8 @@ impl Encryption {
         }
         let key = self.0.iter().find(|key| key.id() == id).ok_or(ObjectError::WrongKey(id))?;
         let mut object = Vec::from(object);
-        let len = key.open(salt, &associated, &mut object[HEADER_BYTES..]).ok_or(ObjectError::Damaged)?;
+        let len =
+            key.open(salt, &associated, &mut object[HEADER_BYTES..]).ok_or(ObjectError::Damaged)?;
         Ok((Bytes::from(object).slice(HEADER_BYTES..HEADER_BYTES + len), id))
     }
 }
@@ -131,7 +139,8 @@ mod tests {
     use super::*;
 
     fn keys(letters: &str) -> Encryption {
-        let file: String = letters.chars().map(|letter| letter.to_string().repeat(32) + "\r\n").collect();
+        let file: String =
+            letters.chars().map(|letter| letter.to_string().repeat(32) + "\r\n").collect();
         Encryption::from_key_file(file.as_bytes()).expect("long enough")
     }
 
@@ -139,8 +148,14 @@ mod tests {
     fn tampering_with_an_object_or_its_name_is_detected() {
         for encryption in [keys("a"), Encryption::none()] {
             let object = encryption.seal("name", [7; _], b"a secret");
-            assert_eq!(encryption.open("name", object.clone()).expect("it is intact").0, "a secret");
-            assert_eq!(object.windows(6).any(|window| window == b"secret"), encryption.key_id() == 0);
+            assert_eq!(
+                encryption.open("name", object.clone()).expect("it is intact").0,
+                "a secret"
+            );
+            assert_eq!(
+                object.windows(6).any(|window| window == b"secret"),
+                encryption.key_id() == 0
+            );
             assert!(encryption.open("other", object.clone()).is_err());
             for at in 0..object.len() {
                 let mut changed = object.to_vec();
@@ -158,7 +173,8 @@ mod tests {
         let parse = |first_line: &str| {
             Encryption::from_key_file(format!("{first_line}\n{}", "a".repeat(32)).as_bytes())
         };
-        let commented = parse("# rotated in December by the platform team").expect("a comment and a key");
+        let commented =
+            parse("# rotated in December by the platform team").expect("a comment and a key");
         assert_eq!(commented.key_id(), keys("a").key_id());
         for text in ["rotated in December by the platform team", &"-".repeat(40), &"=".repeat(40)] {
             assert!(parse(text).expect_err(text).to_string().starts_with("line 1 "));
@@ -168,14 +184,16 @@ mod tests {
 
     #[test]
     fn the_first_key_encrypts_and_all_decrypt() {
-        let open =
-            |writer: Encryption, reader: Encryption| reader.open("name", writer.seal("name", [7; _], b""));
+        let open = |writer: Encryption, reader: Encryption| {
+            reader.open("name", writer.seal("name", [7; _], b""))
+        };
         assert!(open(keys("a"), keys("ba")).is_ok());
         assert!(matches!(open(keys("ba"), keys("a")), Err(ObjectError::WrongKey(_))));
         assert!(matches!(open(keys("a"), Encryption::none()), Err(ObjectError::WrongKey(_))));
         assert!(matches!(open(Encryption::none(), keys("a")), Err(ObjectError::NotEncrypted)));
         assert!(
-            Encryption::from_key_file(b"password\n").is_err() && Encryption::from_key_file(b"\n").is_err()
+            Encryption::from_key_file(b"password\n").is_err()
+                && Encryption::from_key_file(b"\n").is_err()
         );
     }
 }

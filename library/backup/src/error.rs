@@ -30,7 +30,9 @@ pub enum ObjectError {
     #[error("it is not encrypted, although a key was given")]
     NotEncrypted,
     /// It does not continue the log before it.
-    #[error("it belongs to another history: two clusters wrote to this timeline (was a machine cloned?)")]
+    #[error(
+        "it belongs to another history: two clusters wrote to this timeline (was a machine cloned?)"
+    )]
     Forked,
     /// The hash of the replayed state differs from the cluster's.
     #[error(

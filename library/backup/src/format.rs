@@ -66,7 +66,8 @@ impl Log {
             let span = Span { earliest: time, latest: Timestamp(input.try_get_u64_le().ok()?) };
             let kind = input.try_get_u8().ok()?;
             let payload = take_bytes(&mut input)?;
-            log.entries.push((from_parts(index, term.0, cluster_time.0, kind, payload).ok()?, span));
+            log.entries
+                .push((from_parts(index, term.0, cluster_time.0, kind, payload).ok()?, span));
         }
         (input.is_empty() && log.hash_at(name, name.last) == name.log_hash).then_some(log)
     }
@@ -98,8 +99,8 @@ impl Manifest {
         let has_state_hash = input.try_get_u8().ok()? == 1;
         let state_hash = has_state_hash.then_some(input.try_get_u64_le().ok()?);
         let term = Some(Term(input.try_get_u64_le().ok()?)).filter(|&term| term <= Term::LIMIT)?;
-        let time =
-            Some(ClusterTime(input.try_get_u64_le().ok()?)).filter(|&time| time <= ClusterTime::LIMIT)?;
+        let time = Some(ClusterTime(input.try_get_u64_le().ok()?))
+            .filter(|&time| time <= ClusterTime::LIMIT)?;
         let state_machine = String::from_utf8(take_bytes(&mut input)?.into()).ok()?;
         let (last_included, configuration) =
             (EntryId::new(Index(name.index), term), decode_configuration(&input).ok()?);

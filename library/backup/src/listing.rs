@@ -30,13 +30,17 @@ impl Listing {
 
     /// The log objects, ordered by their last entries.
     pub(crate) fn log(&self) -> impl DoubleEndedIterator<Item = &LogName> {
-        self.objects.keys().filter_map(|object| if let Object::Log(log) = object { Some(log) } else { None })
+        self.objects
+            .keys()
+            .filter_map(|object| if let Object::Log(log) = object { Some(log) } else { None })
     }
 
     /// The bases that have all their parts, oldest first.
     pub(crate) fn bases(&self) -> impl DoubleEndedIterator<Item = &BaseName> {
-        let all =
-            self.objects.keys().filter_map(|it| if let Object::Base(base) = it { Some(base) } else { None });
+        let all = self
+            .objects
+            .keys()
+            .filter_map(|it| if let Object::Base(base) = it { Some(base) } else { None });
         all.filter(|base| self.base_bytes(base).is_some())
     }
 
@@ -56,7 +60,11 @@ impl Listing {
     }
 
     pub(crate) fn last_replay(&self) -> Option<ReplayRecord> {
-        if let Object::Replay(record) = self.objects.keys().next_back()? { Some(*record) } else { None }
+        if let Object::Replay(record) = self.objects.keys().next_back()? {
+            Some(*record)
+        } else {
+            None
+        }
     }
 
     /// The objects that no state in the window of retention needs, in the order in which they can
@@ -65,8 +73,9 @@ impl Listing {
     /// The last base before the window stays, and one more for a restore that is reading it.
     pub(crate) fn expired(&self, now: Lifetime, abandoned: Option<BaseId>) -> Vec<Object> {
         let needed = self.log().filter(|log| !log.lifetime.is_over(now)).map(|log| log.after).min();
-        let is_old =
-            |base: &&BaseName| base.lifetime.is_over(now) && needed.is_none_or(|it| base.index <= it);
+        let is_old = |base: &&BaseName| {
+            base.lifetime.is_over(now) && needed.is_none_or(|it| base.index <= it)
+        };
         let old_count = self.bases().take_while(is_old).count();
         let kept: BTreeSet<BaseId> =
             self.bases().skip(old_count.saturating_sub(2)).map(BaseName::id).collect();
@@ -74,13 +83,16 @@ impl Listing {
         let oldest = if old_count > 0 { kept.first().copied() } else { None }.unwrap_or_default();
 
         let is_unused = |base: BaseId| {
-            let is_orphan = !kept.contains(&base) && base.uptime_ms + ORPHAN_GRACE_MS <= now.uptime_ms;
+            let is_orphan =
+                !kept.contains(&base) && base.uptime_ms + ORPHAN_GRACE_MS <= now.uptime_ms;
             base < oldest || is_orphan || Some(base) == abandoned
         };
         let is_expired = |object: &Object| match *object {
             Object::Base(base) => is_unused(base.id()),
             Object::Part { base, .. } => is_unused(base),
-            Object::Log(log) => (log.last, log.lifetime.uptime_ms) < (oldest.index, oldest.uptime_ms),
+            Object::Log(log) => {
+                (log.last, log.lifetime.uptime_ms) < (oldest.index, oldest.uptime_ms)
+            }
             Object::Replay(record) => Some(record) != self.last_replay(),
         };
         let mut expired: Vec<Object> = self.objects.keys().copied().filter(is_expired).collect();

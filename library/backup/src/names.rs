@@ -126,7 +126,11 @@ impl Lifetime {
 
 impl LogName {
     pub(crate) fn moment(&self, timeline: Timeline) -> Moment {
-        Moment { point: Point::new(timeline, self.last, self.log_hash), time: self.time, cursor: self.cursor }
+        Moment {
+            point: Point::new(timeline, self.last, self.log_hash),
+            time: self.time,
+            cursor: self.cursor,
+        }
     }
 }
 
@@ -165,16 +169,32 @@ impl fmt::Display for Name {
         write!(f, "{}/", self.0)?;
         match self.1 {
             Object::Log(log) => {
-                write!(f, "log-{:019}-{:019}-{}-{:032x}-", log.after, log.last, log.time.0, log.cursor)?;
-                write!(f, "{:x}-{:x}-{}-{}-", log.hash_before, log.log_hash, log.earliest.0, log.latest.0)?;
+                write!(
+                    f,
+                    "log-{:019}-{:019}-{}-{:032x}-",
+                    log.after, log.last, log.time.0, log.cursor
+                )?;
+                write!(
+                    f,
+                    "{:x}-{:x}-{}-{}-",
+                    log.hash_before, log.log_hash, log.earliest.0, log.latest.0
+                )?;
                 write!(f, "{}-{}-{:08x}", log.lifetime, u8::from(log.has_base), log.nonce)
             }
             Object::Part { base, number } => {
-                write!(f, "part-{:019}-{}-{:08x}-{number:08}", base.index, base.uptime_ms, base.nonce)
+                write!(
+                    f,
+                    "part-{:019}-{}-{:08x}-{number:08}",
+                    base.index, base.uptime_ms, base.nonce
+                )
             }
             Object::Base(base) => {
                 write!(f, "base-{:019}-{}-{:032x}-", base.index, base.time.0, base.cursor)?;
-                write!(f, "{:x}-{}-{:08x}-{:08}", base.log_hash, base.lifetime, base.nonce, base.parts)
+                write!(
+                    f,
+                    "{:x}-{}-{:08x}-{:08}",
+                    base.log_hash, base.lifetime, base.nonce, base.parts
+                )
             }
             Object::Replay(ReplayRecord { index, time, is_ok }) => {
                 write!(f, "replay-{index:019}-{}-{}", time.0, u8::from(is_ok))
@@ -187,7 +207,8 @@ impl Name {
     /// Returns `None` for anything else that is in the bucket.
     pub(crate) fn parse(text: &str) -> Option<Name> {
         let (directory, object) = text.split_once('/')?;
-        let name = Name(Fields(directory.split('-')).directory()?, Fields(object.split('-')).object()?);
+        let name =
+            Name(Fields(directory.split('-')).directory()?, Fields(object.split('-')).object()?);
         (name.to_string() == text).then_some(name)
     }
 }
@@ -197,14 +218,22 @@ struct Fields<'a>(Split<'a, char>);
 
 impl Fields<'_> {
     fn directory(&mut self) -> Option<Directory> {
-        Some(Directory { timeline: Timeline(self.hex()?), cluster_id: self.hex()?, history_id: self.hex()? })
+        Some(Directory {
+            timeline: Timeline(self.hex()?),
+            cluster_id: self.hex()?,
+            history_id: self.hex()?,
+        })
     }
 
     fn object(&mut self) -> Option<Object> {
         Some(match self.0.next()? {
             "log" => Object::Log(self.log().filter(|log| log.after <= log.last)?),
             "part" => Object::Part {
-                base: BaseId { index: self.number()?, uptime_ms: self.number()?, nonce: self.hex()? },
+                base: BaseId {
+                    index: self.number()?,
+                    uptime_ms: self.number()?,
+                    nonce: self.hex()?,
+                },
                 number: self.number()?,
             },
             "base" => Object::Base(BaseName {

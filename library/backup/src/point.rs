@@ -77,7 +77,8 @@ impl Point {
 
     /// Whether the two points have the same index, and are known to be on different branches.
     pub(crate) fn contradicts(self, other: Point) -> bool {
-        self.index == other.index && self.hash.zip(other.hash).is_some_and(|(own, other)| own != other)
+        self.index == other.index
+            && self.hash.zip(other.hash).is_some_and(|(own, other)| own != other)
     }
 }
 
@@ -133,9 +134,9 @@ impl FromStr for Timestamp {
     fn from_str(text: &str) -> Result<Timestamp, SettingError> {
         let time = OffsetDateTime::parse(text, &Rfc3339).ok();
         let micros = time.and_then(|time| u64::try_from(time.unix_timestamp_nanos() / 1000).ok());
-        micros
-            .map(Timestamp)
-            .ok_or(SettingError::new("expected e.g. 2026-12-28T14:05:00Z or 2026-12-28T15:05:00+01:00"))
+        micros.map(Timestamp).ok_or(SettingError::new(
+            "expected e.g. 2026-12-28T14:05:00Z or 2026-12-28T15:05:00+01:00",
+        ))
     }
 }
 
@@ -145,13 +146,17 @@ impl FromStr for Target {
     fn from_str(text: &str) -> Result<Target, SettingError> {
         match text.split_once('@') {
             Some((timeline, rest)) => {
-                let invalid = |_| SettingError::new("expected TIMELINE@INDEX or TIMELINE@INDEX-HASH");
+                let invalid =
+                    |_| SettingError::new("expected TIMELINE@INDEX or TIMELINE@INDEX-HASH");
                 let (index, hash) =
                     rest.split_once('-').map_or((rest, None), |(index, hash)| (index, Some(hash)));
                 Ok(Target::Point(Point {
                     timeline: timeline.parse()?,
                     index: index.parse().map_err(invalid)?,
-                    hash: hash.map(|hash| u32::from_str_radix(hash, 16)).transpose().map_err(invalid)?,
+                    hash: hash
+                        .map(|hash| u32::from_str_radix(hash, 16))
+                        .transpose()
+                        .map_err(invalid)?,
                 }))
             }
             None if text == "latest" => Ok(Target::Latest),
@@ -172,6 +177,9 @@ mod tests {
         assert_eq!(time.to_string().parse(), Ok(Target::Time(time)));
         assert_eq!(point.to_string().parse(), Ok(Target::Point(point)));
         assert_eq!("ab@7".parse(), Ok(Target::Point(Point { hash: None, ..point })));
-        assert!("2026-12-28T14:05:00".parse::<Target>().is_err(), "a time without a zone could be hours off");
+        assert!(
+            "2026-12-28T14:05:00".parse::<Target>().is_err(),
+            "a time without a zone could be hours off"
+        );
     }
 }

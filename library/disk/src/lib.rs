@@ -19,7 +19,8 @@ mod space;
 #[cfg(all(unix, feature = "simulated"))]
 pub use any_disk::{AnyDisk, AnyFile};
 pub use disk::{
-    Disk, DiskFile, ForkedDisk, SharedFile, exists, is_full, lacks_space, read_exact_at, remove_if_there,
+    Disk, DiskFile, ForkedDisk, SharedFile, exists, is_full, lacks_space, read_exact_at,
+    remove_if_there,
 };
 pub use error::DiskError;
 #[cfg(any(test, feature = "simulated"))]

@@ -236,8 +236,10 @@ impl MemoryDisk {
     /// changes were lost.
     pub fn unsynced_names(&self) -> Vec<String> {
         let state = self.state.lock();
-        let unsynced =
-            state.names.iter().filter(|(name, inode)| state.durable_names.get(*name) != Some(inode));
+        let unsynced = state
+            .names
+            .iter()
+            .filter(|(name, inode)| state.durable_names.get(*name) != Some(inode));
         unsynced.map(|(name, _)| name.clone()).collect()
     }
 
@@ -371,7 +373,9 @@ impl State {
         match self.capacity_bytes {
             // After a crash the files may exceed the capacity, because removed ones are there again. Writes that need
             // no more space still succeed.
-            Some(capacity) if more_bytes > 0 && (self.used_bytes() + more_bytes) as u64 > capacity => {
+            Some(capacity)
+                if more_bytes > 0 && (self.used_bytes() + more_bytes) as u64 > capacity =>
+            {
                 Err(Failure::Fault(FaultKind::NoSpace))
             }
             Some(_) | None => Ok(()),
@@ -434,7 +438,11 @@ impl Disk for MemoryDisk {
         let mut state = self.state.lock();
         state.enter(Operation::Read)?;
         let inode = *state.names.get(name).ok_or(io::ErrorKind::NotFound)?;
-        Ok(Arc::new(Frozen::new(state.inodes[&inode].content.clone(), inode, state.bad_sectors_ppm)))
+        Ok(Arc::new(Frozen::new(
+            state.inodes[&inode].content.clone(),
+            inode,
+            state.bad_sectors_ppm,
+        )))
     }
 
     fn create(&self, name: &str) -> io::Result<MemoryFile> {
@@ -444,7 +452,10 @@ impl Disk for MemoryDisk {
                 return Err(io::ErrorKind::AlreadyExists.into());
             }
             let inode = state.add_inode();
-            state.change_names(Operation::Create, NameChange::Create { name: name.to_owned(), inode })?;
+            state.change_names(
+                Operation::Create,
+                NameChange::Create { name: name.to_owned(), inode },
+            )?;
             inode
         };
         Ok(self.file(inode))

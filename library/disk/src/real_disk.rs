@@ -105,7 +105,9 @@ fn create_directory(path: &Path) -> Result<(), DiskError> {
     }
     create_directory(parent)?;
     match fs::DirBuilder::new().mode(0o700).create(path) {
-        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(io("create", path)(error)),
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
+            return Err(io("create", path)(error));
+        }
         Ok(()) | Err(_) => {}
     }
     sync_parent().map_err(io("sync the directory", parent))
@@ -146,7 +148,10 @@ impl Disk for RealDisk {
     fn create(&self, name: &str) -> io::Result<RealFile> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create_new(true).mode(0o600);
-        Ok(RealFile { file: options.open(self.path.join(name))?, direct: DirectIo::new(self.uses_direct_io) })
+        Ok(RealFile {
+            file: options.open(self.path.join(name))?,
+            direct: DirectIo::new(self.uses_direct_io),
+        })
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -194,7 +199,8 @@ impl SharedFile for ReadOnlyFile {
     #[cfg(target_os = "linux")]
     fn try_read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> bool {
         let (len, flags) = (buffer.len(), rustix::io::ReadWriteFlags::NOWAIT);
-        rustix::io::preadv2(&self.file, &mut [io::IoSliceMut::new(buffer)], offset, flags) == Ok(len)
+        rustix::io::preadv2(&self.file, &mut [io::IoSliceMut::new(buffer)], offset, flags)
+            == Ok(len)
     }
 
     #[cfg(not(target_os = "linux"))]
@@ -231,7 +237,8 @@ impl DiskFile for RealFile {
             return Ok(());
         }
         let missing_bytes = len_bytes - filled_bytes;
-        let reserve = || fallocate(&self.file, FallocateFlags::empty(), filled_bytes, missing_bytes);
+        let reserve =
+            || fallocate(&self.file, FallocateFlags::empty(), filled_bytes, missing_bytes);
         // A signal to the process is not a disk error.
         match retry_on_intr(reserve) {
             // If a file system cannot reserve space, writing zeros below allocates it.

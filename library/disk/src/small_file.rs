@@ -82,7 +82,10 @@ impl SmallFile {
     ///
     /// If the body is longer than [`SmallFile::MAX_BODY_BYTES`].
     pub fn encode(&self, body: &[u8]) -> Vec<u8> {
-        assert!(body.len() <= Self::MAX_BODY_BYTES, "no small file is longer than can be read again");
+        assert!(
+            body.len() <= Self::MAX_BODY_BYTES,
+            "no small file is longer than can be read again"
+        );
         let mut bytes = [self.magic, &self.version.to_le_bytes()[..], body].concat();
         bytes.extend_from_slice(&crc32c::crc32c(&bytes).to_le_bytes());
         bytes
@@ -151,7 +154,11 @@ mod tests {
             for bit in 0..8 {
                 let mut flipped = bytes.clone();
                 flipped[offset] ^= 1 << bit;
-                assert_eq!(KIND.decode(&flipped), Err(FrameError::Damaged), "byte {offset}, bit {bit}");
+                assert_eq!(
+                    KIND.decode(&flipped),
+                    Err(FrameError::Damaged),
+                    "byte {offset}, bit {bit}"
+                );
             }
             let disk = MemoryDisk::new();
             disk.place(NAME, &bytes[..offset]);

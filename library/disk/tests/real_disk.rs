@@ -25,7 +25,10 @@ fn directory_has_owner_only_permissions() {
     let disk = RealDisk::open(&path).expect("the directory is free");
     disk.create("file").expect("nothing fails");
     let mode = |path: &Path| std::fs::metadata(path).expect("there").permissions().mode() & 0o777;
-    assert_eq!((mode(&path), mode(&path.join("file")), mode(&path.join("lock"))), (0o700, 0o600, 0o600));
+    assert_eq!(
+        (mode(&path), mode(&path.join("file")), mode(&path.join("lock"))),
+        (0o700, 0o600, 0o600)
+    );
     assert_eq!(disk.list().expect("nothing fails"), ["file"], "the lock is none of the files");
 }
 
@@ -33,8 +36,8 @@ fn directory_has_owner_only_permissions() {
 fn failure_to_create_the_directory_names_its_path() {
     let directory = tempfile::tempdir().expect("a directory");
     std::fs::write(directory.path().join("file"), b"").expect("nothing fails");
-    let error =
-        RealDisk::open(directory.path().join("file").join("log")).expect_err("a file is no directory");
+    let error = RealDisk::open(directory.path().join("file").join("log"))
+        .expect_err("a file is no directory");
     assert!(error.to_string().contains("file/log"), "{error}");
 }
 

@@ -32,7 +32,8 @@ impl BitSet {
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.full_words * 64 + self.words.iter().map(|word| word.count_ones() as usize).sum::<usize>()
+        self.full_words * 64
+            + self.words.iter().map(|word| word.count_ones() as usize).sum::<usize>()
     }
 
     /// The smallest number that is not in the set.
@@ -42,7 +43,8 @@ impl BitSet {
 
     pub(crate) fn is_subset(&self, other: &Self) -> bool {
         // Below its own full words the other set is complete.
-        (other.full_words..self.full_words + self.words.len()).all(|at| self.word(at) & !other.word(at) == 0)
+        (other.full_words..self.full_words + self.words.len())
+            .all(|at| self.word(at) & !other.word(at) == 0)
     }
 
     fn word(&self, at: usize) -> u64 {

@@ -39,7 +39,11 @@ impl fmt::Display for Verdict {
         match self {
             Verdict::Linearizable { .. } => write!(f, "linearizable"),
             Verdict::Violation(Violation { longest, stuck, .. }) => {
-                write!(f, "not linearizable: {stuck} cannot be linearized after {} operations", longest.len())
+                write!(
+                    f,
+                    "not linearizable: {stuck} cannot be linearized after {} operations",
+                    longest.len()
+                )
             }
             Verdict::BudgetSpent { partitions, max_steps } => {
                 write!(f, "unknown: {partitions} partitions were given up after {max_steps} steps")

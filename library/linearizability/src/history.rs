@@ -88,13 +88,18 @@ impl<I, O> History<I, O> {
         let operation =
             self.operations.get_mut(&id).expect("only an operation that was invoked is completed");
         assert!(operation.response.is_none(), "{id} is completed once");
-        assert!(operation.called <= at, "{id} is completed at {at}, before its call at {}", operation.called);
+        assert!(
+            operation.called <= at,
+            "{id} is completed at {at}, before its call at {}",
+            operation.called
+        );
         operation.response = Some(Response { output, at });
     }
 
     /// `id` has certainly not taken effect, and never will: it is removed from the history.
     pub fn withdraw(&mut self, id: OpId) {
-        let operation = self.operations.remove(&id).expect("only an operation that was invoked is withdrawn");
+        let operation =
+            self.operations.remove(&id).expect("only an operation that was invoked is withdrawn");
         assert!(operation.response.is_none(), "{id} was completed, so it has happened");
     }
 

@@ -86,8 +86,11 @@ impl<'h, M: Model> Search<'h, M> {
     pub(crate) fn new(model: &'h M, history: &'h HistoryOf<M>, ids: &[OpId]) -> Self {
         let entry = |&id| Entry { id, operation: history.operation(id), follows: None, twin: None };
         let mut entries: Vec<Entry<'h, M>> = ids.iter().map(entry).collect();
-        entries.sort_by_key(|entry| (entry.operation.response.is_none(), entry.operation.called, entry.id));
-        let completed_count = entries.iter().filter(|entry| entry.operation.response.is_some()).count();
+        entries.sort_by_key(|entry| {
+            (entry.operation.response.is_none(), entry.operation.called, entry.id)
+        });
+        let completed_count =
+            entries.iter().filter(|entry| entry.operation.response.is_some()).count();
         link_clients(&mut entries);
         link_twins(&mut entries[completed_count..]);
         Self { model, entries, completed_count, visited: BTreeMap::new(), steps: 0, longest: None }
@@ -122,15 +125,21 @@ impl<'h, M: Model> Search<'h, M> {
         Outcome::Exhausted { longest, stuck }
     }
 
-    fn frame(&self, placed: Option<usize>, completed: BitSet, choice: Choice<M::State>) -> Frame<M::State> {
+    fn frame(
+        &self,
+        placed: Option<usize>,
+        completed: BitSet,
+        choice: Choice<M::State>,
+    ) -> Frame<M::State> {
         let (cursor, deadline) = (completed.first_absent(), self.deadline(&completed));
         Frame { placed, completed, deadline, choices: VecDeque::from([choice]), cursor }
     }
 
     /// The placed operations at the end of `path`.
     fn order(&self, path: &[Frame<M::State>]) -> Vec<OpId> {
-        let run =
-            |frame: &Frame<M::State>| frame.choices.front().map_or(Vec::new(), |choice| choice.run.clone());
+        let run = |frame: &Frame<M::State>| {
+            frame.choices.front().map_or(Vec::new(), |choice| choice.run.clone())
+        };
         let positions = path.iter().flat_map(|frame| frame.placed.into_iter().chain(run(frame)));
         positions.map(|position| self.entries[position].id).collect()
     }
@@ -183,7 +192,8 @@ impl<'h, M: Model> Search<'h, M> {
         let operation = self.entries[position].operation;
         let (input, output) = (&operation.input, operation.output());
         let next_state = self.model.step(state, input, output)?;
-        let (is_read, changes_nothing) = (self.model.is_read_only(input, output), next_state == **state);
+        let (is_read, changes_nothing) =
+            (self.model.is_read_only(input, output), next_state == **state);
         assert!(changes_nothing || !is_read, "what the model calls read-only changes no state");
         let state = if changes_nothing { Rc::clone(state) } else { Rc::new(next_state) };
         let mut pending = pending.clone();
@@ -244,8 +254,9 @@ fn link_clients<M: Model>(entries: &mut [Entry<'_, M>]) {
 fn link_twins<M: Model>(pending: &mut [Entry<'_, M>]) {
     for position in 0..pending.len() {
         let Operation { called, ref input, .. } = *pending[position].operation;
-        let is_twin =
-            |entry: &Entry<'_, M>| entry.operation.called < called && entry.operation.input == *input;
+        let is_twin = |entry: &Entry<'_, M>| {
+            entry.operation.called < called && entry.operation.input == *input
+        };
         pending[position].twin = pending[..position].iter().rposition(is_twin);
     }
 }

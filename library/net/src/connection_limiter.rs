@@ -69,7 +69,12 @@ impl ConnectionLimiter {
             }
         };
         (
-            Arc::new(ConnectionSlot { limiter: self.clone(), host, number, is_established: false.into() }),
+            Arc::new(ConnectionSlot {
+                limiter: self.clone(),
+                host,
+                number,
+                is_established: false.into(),
+            }),
             evicted,
         )
     }
@@ -210,7 +215,9 @@ mod tests {
         let mut greedy = connect(&limiter, 1, 20, true);
         greedy.extend(connect(&limiter, 1, 2, false));
         let mut honest = connect(&limiter, 2, 3, true);
-        for (newcomer, goes) in [(1, Some(20)), (3, Some(20)), (1, None), (3, Some(19)), (2, Some(18))] {
+        for (newcomer, goes) in
+            [(1, Some(20)), (3, Some(20)), (1, None), (3, Some(19)), (2, Some(18))]
+        {
             assert_eq!(limiter.evict_for(Some(host(newcomer))), goes.is_some(), "{newcomer}");
             assert_eq!(gone(&mut greedy), Vec::from_iter(goes), "{newcomer}");
             goes.map(|at| greedy.remove(at));
@@ -235,17 +242,22 @@ mod tests {
     #[test]
     fn active_connections_are_not_evicted_when_hosts_have_equal_shares() {
         let limiter = Arc::new(ConnectionLimiter::default());
-        let mut connections: Vec<_> = (1..=10).flat_map(|from| connect(&limiter, from, 8, true)).collect();
+        let mut connections: Vec<_> =
+            (1..=10).flat_map(|from| connect(&limiter, from, 8, true)).collect();
         assert!(!limiter.evict_for(Some(host(11))));
         connections.extend(connect(&limiter, 11, 1, false));
-        assert!(limiter.evict_for(Some(host(12))), "one that says nothing is no more than a new one");
+        assert!(
+            limiter.evict_for(Some(host(12))),
+            "one that says nothing is no more than a new one"
+        );
         assert_eq!(gone(&mut connections), [80]);
     }
 
     #[test]
     fn least_recently_used_probe_connection_is_evicted() {
         let limiter = Arc::new(ConnectionLimiter::for_probes());
-        let mut probes: Vec<_> = (1..=3).flat_map(|from| connect(&limiter, from, 1, true)).collect();
+        let mut probes: Vec<_> =
+            (1..=3).flat_map(|from| connect(&limiter, from, 1, true)).collect();
         probes[0].slot.on_request();
         assert!(limiter.evict_for(Some(host(4))));
         assert_eq!(gone(&mut probes), [1]);

@@ -19,7 +19,11 @@ pub struct Listener {
 
 impl Listener {
     /// Listens at `url`, with `tls` if its scheme asks for that. `reuses_port` sets `SO_REUSEPORT`.
-    pub async fn bind(url: &Url, tls: Option<&Arc<Tls>>, reuses_port: bool) -> io::Result<Listener> {
+    pub async fn bind(
+        url: &Url,
+        tls: Option<&Arc<Tls>>,
+        reuses_port: bool,
+    ) -> io::Result<Listener> {
         Ok(Listener::new(SocketListener::open(url, reuses_port).await?, url, tls))
     }
 

@@ -72,8 +72,12 @@ mod tests {
     async fn each_reason_is_logged_and_the_number_of_lines_is_bounded() {
         let mut throttle = ReasonThrottle::default();
         for minute in 0..2 {
-            let reasons = (0..1000).flat_map(|number| [format!("{minute} {number}"), "frequent".to_owned()]);
-            assert_eq!(reasons.filter_map(|reason| throttle.again(reason)).count(), MAX_REASONS + 1);
+            let reasons =
+                (0..1000).flat_map(|number| [format!("{minute} {number}"), "frequent".to_owned()]);
+            assert_eq!(
+                reasons.filter_map(|reason| throttle.again(reason)).count(),
+                MAX_REASONS + 1
+            );
             tokio::time::advance(SILENCE).await;
         }
     }

@@ -19,7 +19,11 @@ pub struct Tls;
 #[expect(clippy::unused_async, reason = "it has the signatures of the real one")]
 impl Tls {
     /// Fails if there is a certificate or an encrypted URL.
-    pub fn for_urls(settings: &TlsSettings, _: &TlsProtocol, urls: &[Url]) -> Result<Arc<Tls>, TlsError> {
+    pub fn for_urls(
+        settings: &TlsSettings,
+        _: &TlsProtocol,
+        urls: &[Url],
+    ) -> Result<Arc<Tls>, TlsError> {
         if settings.is_empty() && !urls.iter().any(Url::is_encrypted) {
             Ok(Arc::new(Tls))
         } else {

@@ -71,7 +71,9 @@ impl fmt::Display for RemoteAddr {
 /// Connects to the address of a URL.
 pub async fn connect(url: &Url) -> io::Result<Socket> {
     match url.socket() {
-        Some(path) => UnixStream::connect(path).await.map(|stream| Either::Right(Either::Left(stream))),
+        Some(path) => {
+            UnixStream::connect(path).await.map(|stream| Either::Right(Either::Left(stream)))
+        }
         None => TcpStream::connect(url.address()).await.map(Either::Left),
     }
 }

@@ -55,7 +55,12 @@ pub struct TlsProtocol {
 
 impl Default for TlsProtocol {
     fn default() -> Self {
-        Self { speaks_tls12: true, speaks_tls13: true, cipher_suites: Vec::new(), strict_certificates: false }
+        Self {
+            speaks_tls12: true,
+            speaks_tls13: true,
+            cipher_suites: Vec::new(),
+            strict_certificates: false,
+        }
     }
 }
 

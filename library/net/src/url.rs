@@ -32,7 +32,9 @@ pub enum UrlError {
     #[error("{0:?}: a URL must not contain a path")]
     Path(String),
     /// The path of a Unix socket is missing or invalid.
-    #[error("{0:?}: expected unix:///path/of/socket, or unix://name for one in the working directory")]
+    #[error(
+        "{0:?}: expected unix:///path/of/socket, or unix://name for one in the working directory"
+    )]
     Socket(String),
 }
 
@@ -86,8 +88,9 @@ impl Url {
         let user = host.rfind('@').map_or(0, |at| at + 1);
         let port = host[user..].rsplit_once(':').map_or("", |(_, port)| port);
         // With other characters, URL and path are written differently, and clients take the one for the other.
-        let is_plain =
-            path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.~+=:@/$&;".contains(&byte));
+        let is_plain = path
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"-_.~+=:@/$&;".contains(&byte));
         let is_rooted = path.starts_with('/');
         if path.len() == user || !port.bytes().all(|byte| byte.is_ascii_digit()) || !is_plain {
             return None;
@@ -145,7 +148,9 @@ fn port_of(authority: &str) -> Option<u16> {
     let in_brackets = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
     let is_host = match in_brackets {
         Some(address) => !address.is_empty(),
-        None => !host.is_empty() && !host.contains([':', '[', ']', '%', '\\', '^', '`', '{', '|', '}']),
+        None => {
+            !host.is_empty() && !host.contains([':', '[', ']', '%', '\\', '^', '`', '{', '|', '}'])
+        }
     };
     (is_host && port.bytes().all(|byte| byte.is_ascii_digit())).then(|| port.parse().ok())?
 }
@@ -173,7 +178,10 @@ mod tests {
             ("https://a:1", "a", 1),
         ] {
             let url: Url = good.parse().unwrap_or_else(|error| panic!("{good}: {error}"));
-            assert_eq!((url.to_string().as_str(), url.host(), url.port()), (good, host, Some(port)));
+            assert_eq!(
+                (url.to_string().as_str(), url.host(), url.port()),
+                (good, host, Some(port))
+            );
         }
         for bad in [
             "a:1",
@@ -225,9 +233,11 @@ mod tests {
 
     #[test]
     fn urls_are_normalized() {
-        for (text, written) in
-            [(" http://a:1\t", "http://a:1"), ("HTTP://A:1", "http://A:1"), ("http://a:1#", "http://a:1")]
-        {
+        for (text, written) in [
+            (" http://a:1\t", "http://a:1"),
+            ("HTTP://A:1", "http://A:1"),
+            ("http://a:1#", "http://a:1"),
+        ] {
             assert_eq!(text.parse::<Url>().expect(text).to_string(), written);
         }
     }

@@ -4,7 +4,9 @@ use bytes::{Bytes, BytesMut};
 use divan::counter::ItemsCount;
 use divan::{Bencher, black_box};
 use tenure_peer::{FrameDecoder, decode_frame, encode_frame};
-use tenure_raft::{ClusterTime, Entry, EntryId, Envelope, Index, LogSlice, Message, NodeId, Payload, Term};
+use tenure_raft::{
+    ClusterTime, Entry, EntryId, Envelope, Index, LogSlice, Message, NodeId, Payload, Term,
+};
 use tenure_replica::PeerMessage;
 
 /// How many entries are in a message.
@@ -23,8 +25,8 @@ fn message(count: u64) -> PeerMessage {
         time: ClusterTime(index),
         payload: Payload::Command(Bytes::from_static(&[7; ENTRY_BYTES])),
     };
-    let slice =
-        LogSlice::parse(EntryId::ZERO, (1..=count).map(entry).collect()).expect("they are contiguous");
+    let slice = LogSlice::parse(EntryId::ZERO, (1..=count).map(entry).collect())
+        .expect("they are contiguous");
     let message = Message::AppendEntries { slice, leader_commit: Index(0) };
     let [from, to] = [1, 2].map(|id| NodeId::new(id).expect("not zero"));
     PeerMessage::Raft(Envelope { from, to, term: Term(7), message })

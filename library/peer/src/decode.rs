@@ -7,13 +7,14 @@ mod members;
 use bytes::Bytes;
 use prost::Message as _;
 use tenure_raft::{
-    AppendReply, ClusterTime, Entry, EntryId, Envelope, Index, LogSlice, Message, NodeId, ReadId, Round,
-    SliceError, Snapshot, SnapshotChunk, SnapshotReply, Term,
+    AppendReply, ClusterTime, Entry, EntryId, Envelope, Index, LogSlice, Message, NodeId, ReadId,
+    Round, SliceError, Snapshot, SnapshotChunk, SnapshotReply, Term,
 };
 use tenure_replica::record::{self, RecordError};
 use tenure_replica::{
-    Acknowledged, Archived, Digest, ExtendTimers, ExtendTimersReply, Forward, ForwardMissing, ForwardProbe,
-    ForwardRefusal, ForwardRefused, LogHash, PeerMessage, Repair, RequestId, StateQuery, StateReport,
+    Acknowledged, Archived, Digest, ExtendTimers, ExtendTimersReply, Forward, ForwardMissing,
+    ForwardProbe, ForwardRefusal, ForwardRefused, LogHash, PeerMessage, Repair, RequestId,
+    StateQuery, StateReport,
 };
 
 use self::handshake::{parse_handshake, parse_handshake_reply};
@@ -76,9 +77,13 @@ pub fn decode_frame(frame: Bytes) -> Result<Frame, DecodeError> {
     let body = pb::Frame::decode(frame)?.body.ok_or(DecodeError::Missing("the body"))?;
     Ok(match body {
         pb::frame::Body::Handshake(handshake) => Frame::Handshake(parse_handshake(handshake)?),
-        pb::frame::Body::HandshakeReply(reply) => Frame::HandshakeReply(parse_handshake_reply(reply)?),
+        pb::frame::Body::HandshakeReply(reply) => {
+            Frame::HandshakeReply(parse_handshake_reply(reply)?)
+        }
         pb::frame::Body::Raft(raft) => Frame::Message(PeerMessage::Raft(parse_raft(raft)?)),
-        pb::frame::Body::Forward(forward) => Frame::Message(PeerMessage::Forward(parse_forward(forward)?)),
+        pb::frame::Body::Forward(forward) => {
+            Frame::Message(PeerMessage::Forward(parse_forward(forward)?))
+        }
         pb::frame::Body::ForwardRefused(refused) => {
             Frame::Message(PeerMessage::ForwardRefused(parse_forward_refused(refused)?))
         }
@@ -89,7 +94,9 @@ pub fn decode_frame(frame: Bytes) -> Result<Frame, DecodeError> {
             Frame::Message(PeerMessage::ForwardMissing(parse_forward_lacked(lacked)?))
         }
         pb::frame::Body::MembersRequest(pb::MembersRequest { oldest_version, newest_version }) => {
-            Frame::MembersRequest { versions: Versions { oldest: oldest_version, newest: newest_version } }
+            Frame::MembersRequest {
+                versions: Versions { oldest: oldest_version, newest: newest_version },
+            }
         }
         pb::frame::Body::Members(members) => Frame::Members(parse_members(members)?),
         pb::frame::Body::ChangeMembers(asked) => {
@@ -120,11 +127,22 @@ pub fn decode_frame(frame: Bytes) -> Result<Frame, DecodeError> {
                 NodeId::new(origin).map(|origin| StateReport { origin, digest }),
             ))
         }
-        pb::frame::Body::StateQuery(pb::StateQuery { term: own, last_term, last_index, data_hash }) => {
+        pb::frame::Body::StateQuery(pb::StateQuery {
+            term: own,
+            last_term,
+            last_index,
+            data_hash,
+        }) => {
             let last = EntryId::new(index(last_index)?, term(last_term)?);
-            Frame::Message(PeerMessage::StateQuery(StateQuery { term: term(own)?, last, data_hash }))
+            Frame::Message(PeerMessage::StateQuery(StateQuery {
+                term: term(own)?,
+                last,
+                data_hash,
+            }))
         }
-        pb::frame::Body::Repair(repair) => Frame::Message(PeerMessage::Repair(parse_repair(repair)?)),
+        pb::frame::Body::Repair(repair) => {
+            Frame::Message(PeerMessage::Repair(parse_repair(repair)?))
+        }
         pb::frame::Body::ExtendTimers(pb::ExtendTimers { boot, number, command }) => {
             Frame::Message(PeerMessage::ExtendTimers(ExtendTimers {
                 boot,
@@ -166,26 +184,32 @@ fn parse_raft(raft: pb::Raft) -> Result<Envelope, DecodeError> {
 fn parse_message(message: pb::raft::Message) -> Result<Message, DecodeError> {
     use pb::raft::Message as Pb;
     Ok(match message {
-        Pb::PreVote(message) => {
-            Message::PreVote { proposed_term: term(message.proposed_term)?, last: entry_id(message.last)? }
-        }
-        Pb::PreVoteReply(message) => {
-            Message::PreVoteReply { proposed_term: term(message.proposed_term)?, granted: message.granted }
-        }
+        Pb::PreVote(message) => Message::PreVote {
+            proposed_term: term(message.proposed_term)?,
+            last: entry_id(message.last)?,
+        },
+        Pb::PreVoteReply(message) => Message::PreVoteReply {
+            proposed_term: term(message.proposed_term)?,
+            granted: message.granted,
+        },
         Pb::RequestVote(message) => Message::RequestVote {
             last: entry_id(message.last)?,
             leadership_transfer: message.leadership_transfer,
         },
         Pb::RequestVoteReply(message) => Message::RequestVoteReply { granted: message.granted },
         Pb::AppendEntries(message) => parse_append_entries(message)?,
-        Pb::AppendEntriesReply(message) => Message::AppendEntriesReply(parse_append_entries_reply(message)?),
+        Pb::AppendEntriesReply(message) => {
+            Message::AppendEntriesReply(parse_append_entries_reply(message)?)
+        }
         Pb::Heartbeat(message) => Message::Heartbeat {
             commit_index: index(message.commit_index)?,
             round: Round(message.round),
             time: cluster_time(message.time)?,
         },
         Pb::HeartbeatReply(message) => Message::HeartbeatReply { round: Round(message.round) },
-        Pb::CommitNotice(message) => Message::CommitNotice { commit_index: index(message.commit_index)? },
+        Pb::CommitNotice(message) => {
+            Message::CommitNotice { commit_index: index(message.commit_index)? }
+        }
         Pb::InstallSnapshot(message) => parse_install_snapshot(message)?,
         Pb::InstallSnapshotReply(message) => parse_install_snapshot_reply(message)?,
         Pb::NewerTerm(pb::NewerTerm {}) => Message::NewerTerm,
@@ -208,7 +232,8 @@ fn parse_append_entries(message: pb::AppendEntries) -> Result<Message, DecodeErr
 }
 
 fn parse_entry(index: u64, entry: pb::Entry) -> Result<Entry, DecodeError> {
-    let kind = u8::try_from(entry.kind).map_err(|_| DecodeError::OutOfRange("the kind of an entry"))?;
+    let kind =
+        u8::try_from(entry.kind).map_err(|_| DecodeError::OutOfRange("the kind of an entry"))?;
     Ok(record::from_parts(index, entry.term, entry.time, kind, entry.data)?)
 }
 
@@ -218,9 +243,10 @@ fn parse_append_entries_reply(message: pb::AppendEntriesReply) -> Result<AppendR
         Outcome::Accepted(accepted) => {
             Ok(AppendReply::Accepted { match_index: index(accepted.match_index)? })
         }
-        Outcome::Rejected(rejected) => {
-            Ok(AppendReply::Rejected { prev: entry_id(rejected.prev)?, hint: entry_id(rejected.hint)? })
-        }
+        Outcome::Rejected(rejected) => Ok(AppendReply::Rejected {
+            prev: entry_id(rejected.prev)?,
+            hint: entry_id(rejected.hint)?,
+        }),
     }
 }
 
@@ -235,19 +261,20 @@ fn parse_install_snapshot(message: pb::InstallSnapshot) -> Result<Message, Decod
 
 fn parse_install_snapshot_reply(message: pb::InstallSnapshotReply) -> Result<Message, DecodeError> {
     use pb::install_snapshot_reply::Outcome;
-    let reply = match message.outcome.ok_or(DecodeError::Missing("the outcome of a snapshot's chunk"))? {
-        Outcome::Received(received) => {
-            let (next_offset, above) = (offset(received.next_offset)?, index(received.above)?);
-            SnapshotReply::Received { next_offset, above }
-        }
-        Outcome::Missing(missing) => {
-            let (next_offset, above) = (offset(missing.next_offset)?, index(missing.above)?);
-            SnapshotReply::Missing { next_offset, above }
-        }
-        Outcome::Installed(installed) => {
-            SnapshotReply::Installed { match_index: index(installed.match_index)? }
-        }
-    };
+    let reply =
+        match message.outcome.ok_or(DecodeError::Missing("the outcome of a snapshot's chunk"))? {
+            Outcome::Received(received) => {
+                let (next_offset, above) = (offset(received.next_offset)?, index(received.above)?);
+                SnapshotReply::Received { next_offset, above }
+            }
+            Outcome::Missing(missing) => {
+                let (next_offset, above) = (offset(missing.next_offset)?, index(missing.above)?);
+                SnapshotReply::Missing { next_offset, above }
+            }
+            Outcome::Installed(installed) => {
+                SnapshotReply::Installed { match_index: index(installed.match_index)? }
+            }
+        };
     Ok(Message::InstallSnapshotReply { last_included: entry_id(message.last_included)?, reply })
 }
 
@@ -269,7 +296,11 @@ fn parse_acknowledged(acknowledged: pb::Acknowledged) -> Result<Acknowledged, De
         replayed_us,
     });
     let members = members.into_iter().map(|member| Ok((node_id(member.id)?, index(member.index)?)));
-    Ok(Acknowledged { term: term(number)?, members: members.collect::<Result<_, DecodeError>>()?, archived })
+    Ok(Acknowledged {
+        term: term(number)?,
+        members: members.collect::<Result<_, DecodeError>>()?,
+        archived,
+    })
 }
 
 fn parse_forward(forward: pb::Forward) -> Result<Forward, DecodeError> {
@@ -293,7 +324,12 @@ fn parse_forward_refused(refused: pb::ForwardRefused) -> Result<ForwardRefused, 
 
 fn parse_forward_probe(probe: pb::ForwardProbe) -> Result<ForwardProbe, DecodeError> {
     let pb::ForwardProbe { term: number, boot, oldest_attempt, attempts } = probe;
-    Ok(ForwardProbe { term: term(number)?, boot, oldest_attempt, attempts: parse_attempts(attempts)? })
+    Ok(ForwardProbe {
+        term: term(number)?,
+        boot,
+        oldest_attempt,
+        attempts: parse_attempts(attempts)?,
+    })
 }
 
 fn parse_forward_lacked(lacked: pb::ForwardMissing) -> Result<ForwardMissing, DecodeError> {

@@ -6,12 +6,12 @@ mod members;
 use bytes::{BufMut, BytesMut};
 use prost::Message as _;
 use tenure_raft::{
-    AppendReply, Entry, EntryId, Envelope, Index, LogSlice, Message, NodeId, Snapshot, SnapshotChunk,
-    SnapshotReply,
+    AppendReply, Entry, EntryId, Envelope, Index, LogSlice, Message, NodeId, Snapshot,
+    SnapshotChunk, SnapshotReply,
 };
 use tenure_replica::{
-    Acknowledged, Digest, Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, LogHash,
-    PeerMessage, Repair, StateQuery, StateReport, record,
+    Acknowledged, Digest, Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused,
+    LogHash, PeerMessage, Repair, StateQuery, StateReport, record,
 };
 
 pub use self::handshake::{encode_handshake, encode_handshake_reply};
@@ -24,28 +24,49 @@ pub fn encode_frame(message: &PeerMessage, out: &mut BytesMut) -> Result<(), Fra
     let body = match message {
         PeerMessage::Raft(envelope) => pb::frame::Body::Raft(raft(envelope)),
         PeerMessage::Forward(message) => pb::frame::Body::Forward(forward(message)),
-        PeerMessage::ForwardRefused(message) => pb::frame::Body::ForwardRefused(forward_refused(message)),
+        PeerMessage::ForwardRefused(message) => {
+            pb::frame::Body::ForwardRefused(forward_refused(message))
+        }
         PeerMessage::ForwardProbe(message) => pb::frame::Body::ForwardProbe(forward_probe(message)),
-        PeerMessage::ForwardMissing(message) => pb::frame::Body::ForwardMissing(forward_missing(message)),
+        PeerMessage::ForwardMissing(message) => {
+            pb::frame::Body::ForwardMissing(forward_missing(message))
+        }
         PeerMessage::ChangeMembers(asked) => pb::frame::Body::ChangeMembers(change_members(asked)),
-        PeerMessage::MembersChanged(changed) => pb::frame::Body::MembersChanged(members_changed(changed)),
+        PeerMessage::MembersChanged(changed) => {
+            pb::frame::Body::MembersChanged(members_changed(changed))
+        }
         PeerMessage::DiskSpace { is_short } => {
             pb::frame::Body::DiskSpace(pb::DiskSpace { is_short: *is_short })
         }
         PeerMessage::Acknowledged(message) => pb::frame::Body::Acknowledged(acknowledged(message)),
         PeerMessage::LogHash(LogHash { term, applied, hash }) => {
-            pb::frame::Body::LogHash(pb::LogHash { term: term.0, applied: entry_id(*applied), hash: *hash })
+            pb::frame::Body::LogHash(pb::LogHash {
+                term: term.0,
+                applied: entry_id(*applied),
+                hash: *hash,
+            })
         }
         PeerMessage::StateHash { index, hash } => {
             pb::frame::Body::StateHash(pb::StateHash { index: *index, hash: *hash })
         }
         PeerMessage::StateReport(None) => pb::frame::Body::StateReport(pb::StateReport::default()),
-        &PeerMessage::StateReport(Some(StateReport { origin, digest: Digest { hash, data_hash, rank } })) => {
-            pb::frame::Body::StateReport(pb::StateReport { origin: origin.as_u64(), hash, data_hash, rank })
-        }
+        &PeerMessage::StateReport(Some(StateReport {
+            origin,
+            digest: Digest { hash, data_hash, rank },
+        })) => pb::frame::Body::StateReport(pb::StateReport {
+            origin: origin.as_u64(),
+            hash,
+            data_hash,
+            rank,
+        }),
         &PeerMessage::StateQuery(StateQuery { term, last, data_hash }) => {
             let (last_term, last_index) = (last.term.0, last.index.0);
-            pb::frame::Body::StateQuery(pb::StateQuery { term: term.0, last_term, last_index, data_hash })
+            pb::frame::Body::StateQuery(pb::StateQuery {
+                term: term.0,
+                last_term,
+                last_index,
+                data_hash,
+            })
         }
         PeerMessage::Repair(message) => pb::frame::Body::Repair(repair(message)),
         PeerMessage::ExtendTimers(message) => pb::frame::Body::ExtendTimers(pb::ExtendTimers {
@@ -53,14 +74,16 @@ pub fn encode_frame(message: &PeerMessage, out: &mut BytesMut) -> Result<(), Fra
             number: message.number.0,
             command: message.command.clone(),
         }),
-        PeerMessage::ExtendTimersReply(reply) => pb::frame::Body::ExtendTimersReply(pb::ExtendTimersReply {
-            boot: reply.boot,
-            number: reply.number.0,
-            voted_term: reply.voted_term.0,
-            led_term: reply.led_term.0,
-            applied_time_us: reply.applied_time.0,
-            voters_hash: reply.voters_hash,
-        }),
+        PeerMessage::ExtendTimersReply(reply) => {
+            pb::frame::Body::ExtendTimersReply(pb::ExtendTimersReply {
+                boot: reply.boot,
+                number: reply.number.0,
+                voted_term: reply.voted_term.0,
+                led_term: reply.led_term.0,
+                applied_time_us: reply.applied_time.0,
+                voters_hash: reply.voters_hash,
+            })
+        }
     };
     put_frame(body, MAX_FRAME_BYTES, out)
 }
@@ -77,7 +100,8 @@ fn repair(message: &Repair) -> pb::Repair {
 
 /// Appends a request for the list of members.
 pub fn encode_members_request(versions: crate::Versions, out: &mut BytesMut) {
-    let request = pb::MembersRequest { oldest_version: versions.oldest, newest_version: versions.newest };
+    let request =
+        pb::MembersRequest { oldest_version: versions.oldest, newest_version: versions.newest };
     let result = put_frame(pb::frame::Body::MembersRequest(request), MAX_HANDSHAKE_BYTES, out);
     assert!(result.is_ok(), "two numbers are short");
 }
@@ -87,7 +111,11 @@ pub fn encode_members(response: &Members, out: &mut BytesMut) -> Result<(), Fram
     put_frame(pb::frame::Body::Members(members(response)), MAX_FRAME_BYTES, out)
 }
 
-fn put_frame(body: pb::frame::Body, limit_bytes: usize, out: &mut BytesMut) -> Result<(), FrameTooLarge> {
+fn put_frame(
+    body: pb::frame::Body,
+    limit_bytes: usize,
+    out: &mut BytesMut,
+) -> Result<(), FrameTooLarge> {
     let frame = pb::Frame { body: Some(body) };
     let found_bytes = frame.encoded_len();
     if found_bytes > limit_bytes {
@@ -128,10 +156,14 @@ fn message(message: &Message) -> pb::raft::Message {
             Pb::AppendEntries(append_entries(slice, leader_commit.0))
         }
         Message::AppendEntriesReply(reply) => Pb::AppendEntriesReply(append_entries_reply(*reply)),
-        Message::Heartbeat { commit_index, round, time } => {
-            Pb::Heartbeat(pb::Heartbeat { commit_index: commit_index.0, round: round.0, time: time.0 })
+        Message::Heartbeat { commit_index, round, time } => Pb::Heartbeat(pb::Heartbeat {
+            commit_index: commit_index.0,
+            round: round.0,
+            time: time.0,
+        }),
+        Message::HeartbeatReply { round } => {
+            Pb::HeartbeatReply(pb::HeartbeatReply { round: round.0 })
         }
-        Message::HeartbeatReply { round } => Pb::HeartbeatReply(pb::HeartbeatReply { round: round.0 }),
         Message::CommitNotice { commit_index } => {
             Pb::CommitNotice(pb::CommitNotice { commit_index: commit_index.0 })
         }
@@ -154,9 +186,10 @@ fn message(message: &Message) -> pb::raft::Message {
         Message::NewerTerm => Pb::NewerTerm(pb::NewerTerm {}),
         Message::TimeoutNow => Pb::TimeoutNow(pb::TimeoutNow {}),
         Message::ReadIndex { read } => Pb::ReadIndex(pb::ReadIndex { read: read.0 }),
-        Message::ReadIndexReply { read, index } => {
-            Pb::ReadIndexReply(pb::ReadIndexReply { read: read.0, index: index.map(|index| index.0) })
-        }
+        Message::ReadIndexReply { read, index } => Pb::ReadIndexReply(pb::ReadIndexReply {
+            read: read.0,
+            index: index.map(|index| index.0),
+        }),
     }
 }
 
@@ -178,7 +211,9 @@ fn entry(entry: &Entry) -> pb::Entry {
 fn append_entries_reply(reply: AppendReply) -> pb::AppendEntriesReply {
     let outcome = match reply {
         AppendReply::Accepted { match_index } => {
-            pb::append_entries_reply::Outcome::Accepted(pb::AppendAccepted { match_index: match_index.0 })
+            pb::append_entries_reply::Outcome::Accepted(pb::AppendAccepted {
+                match_index: match_index.0,
+            })
         }
         AppendReply::Rejected { prev, hint } => {
             let rejected = pb::AppendRejected { prev: entry_id(prev), hint: entry_id(hint) };
@@ -188,10 +223,16 @@ fn append_entries_reply(reply: AppendReply) -> pb::AppendEntriesReply {
     pb::AppendEntriesReply { outcome: Some(outcome) }
 }
 
-fn install_snapshot_reply(last_included: EntryId, reply: SnapshotReply) -> pb::InstallSnapshotReply {
+fn install_snapshot_reply(
+    last_included: EntryId,
+    reply: SnapshotReply,
+) -> pb::InstallSnapshotReply {
     let outcome = match reply {
         SnapshotReply::Received { next_offset, above: Index(above) } => {
-            pb::install_snapshot_reply::Outcome::Received(pb::SnapshotReceived { next_offset, above })
+            pb::install_snapshot_reply::Outcome::Received(pb::SnapshotReceived {
+                next_offset,
+                above,
+            })
         }
         SnapshotReply::Missing { next_offset, above: Index(above) } => {
             pb::install_snapshot_reply::Outcome::Missing(pb::SnapshotMissing { next_offset, above })
@@ -210,7 +251,10 @@ fn entry_id(id: EntryId) -> Option<pb::EntryId> {
 }
 
 fn forward(forward: &Forward) -> pb::Forward {
-    assert!(forward.commands.len() <= MAX_ITEMS, "a member forwards less at a time than a message holds");
+    assert!(
+        forward.commands.len() <= MAX_ITEMS,
+        "a member forwards less at a time than a message holds"
+    );
     pb::Forward {
         term: forward.term.0,
         boot: forward.boot,
@@ -220,8 +264,10 @@ fn forward(forward: &Forward) -> pb::Forward {
 }
 
 fn acknowledged(message: &Acknowledged) -> pb::Acknowledged {
-    let member =
-        |&(id, index): &(NodeId, Index)| pb::acknowledged::Member { id: id.as_u64(), index: index.0 };
+    let member = |&(id, index): &(NodeId, Index)| pb::acknowledged::Member {
+        id: id.as_u64(),
+        index: index.0,
+    };
     pb::Acknowledged {
         term: message.term.0,
         members: message.members.iter().map(member).collect(),
@@ -249,7 +295,10 @@ fn forward_refused(refused: &ForwardRefused) -> pb::ForwardRefused {
 }
 
 fn forward_probe(probe: &ForwardProbe) -> pb::ForwardProbe {
-    assert!(probe.attempts.len() <= MAX_ITEMS, "a member asks after less at a time than a message holds");
+    assert!(
+        probe.attempts.len() <= MAX_ITEMS,
+        "a member asks after less at a time than a message holds"
+    );
     pb::ForwardProbe {
         term: probe.term.0,
         boot: probe.boot,

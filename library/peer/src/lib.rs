@@ -33,7 +33,8 @@ pub const MAX_HANDSHAKE_BYTES: usize = 4 << 10;
 /// memory, so their number is limited in addition to the frame's size.
 pub const MAX_ITEMS: usize = 1 << 18;
 
-const _: () = assert!(MAX_HANDSHAKE_BYTES < MAX_FRAME_BYTES && MAX_FRAME_BYTES <= u32::MAX as usize);
+const _: () =
+    assert!(MAX_HANDSHAKE_BYTES < MAX_FRAME_BYTES && MAX_FRAME_BYTES <= u32::MAX as usize);
 
 /// A range of protocol versions (inclusive). Peers exchange their ranges in the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +48,8 @@ pub struct Versions {
 impl Versions {
     /// The version of a connection: the highest that both sides speak. If there is none, the connection is refused.
     pub fn common(self, other: Versions) -> Option<u32> {
-        Some(self.newest.min(other.newest)).filter(|&version| version >= self.oldest.max(other.oldest))
+        Some(self.newest.min(other.newest))
+            .filter(|&version| version >= self.oldest.max(other.oldest))
     }
 }
 

@@ -6,14 +6,14 @@ use proptest::prelude::*;
 use proptest::sample::Index as Choice;
 use prost::Message as _;
 use tenure_raft::{
-    AppendReply, ClusterTime, Configuration, Entry, EntryId, Envelope, Index, Learner, LogSlice, Message,
-    Payload, ReadId, Round, Snapshot, SnapshotChunk, SnapshotReply, Term, Voters,
+    AppendReply, ClusterTime, Configuration, Entry, EntryId, Envelope, Index, Learner, LogSlice,
+    Message, Payload, ReadId, Round, Snapshot, SnapshotChunk, SnapshotReply, Term, Voters,
 };
 use tenure_replica::identity::{Incarnation, Pin};
 use tenure_replica::{
-    Acknowledged, ChangeMembers, ChangeRefusal, ChangeResponse, Digest, ExtendTimers, ExtendTimersReply,
-    Forward, ForwardRefusal, ForwardRefused, LogHash, MemberChange, MemberInfo, MembersChanged, Repair,
-    RequestId, StateQuery, StateReport,
+    Acknowledged, ChangeMembers, ChangeRefusal, ChangeResponse, Digest, ExtendTimers,
+    ExtendTimersReply, Forward, ForwardRefusal, ForwardRefused, LogHash, MemberChange, MemberInfo,
+    MembersChanged, Repair, RequestId, StateQuery, StateReport,
 };
 
 use super::*;
@@ -71,7 +71,10 @@ fn any_cluster_time() -> impl Strategy<Value = ClusterTime> {
 
 fn any_entry_id() -> impl Strategy<Value = EntryId> {
     let place = (1_u64..1 << 40, 1_u64..1 << 40);
-    prop_oneof![Just(EntryId::ZERO), place.prop_map(|(term, index)| EntryId::new(Index(index), Term(term)))]
+    prop_oneof![
+        Just(EntryId::ZERO),
+        place.prop_map(|(term, index)| EntryId::new(Index(index), Term(term)))
+    ]
 }
 
 fn any_bytes(max: usize) -> impl Strategy<Value = Bytes> {
@@ -83,11 +86,17 @@ fn any_voters() -> impl Strategy<Value = Voters> {
 }
 
 fn any_configuration() -> impl Strategy<Value = Configuration> {
-    let learner = prop_oneof![Just(Learner::Waits), (1_u32..4).prop_map(|votes| Learner::Joins { votes })];
+    let learner =
+        prop_oneof![Just(Learner::Waits), (1_u32..4).prop_map(|votes| Learner::Joins { votes })];
     let learners = btree_map(any_node(), learner, 0..3);
     let context = btree_map(any_node(), any_bytes(20), 0..3);
     (any_voters(), proptest::option::of(any_voters()), learners, context).prop_map(
-        |(voters, old_voters, learners, context)| Configuration { voters, old_voters, learners, context },
+        |(voters, old_voters, learners, context)| Configuration {
+            voters,
+            old_voters,
+            learners,
+            context,
+        },
     )
 }
 
@@ -100,35 +109,41 @@ fn any_payload() -> impl Strategy<Value = Payload> {
 }
 
 fn any_slice() -> impl Strategy<Value = LogSlice> {
-    (any_entry_id(), vec((0_u64..3, 0_u64..1_000_000, any_payload()), 0..8)).prop_map(|(prev, steps)| {
-        let mut time = ClusterTime(0);
-        let mut last = EntryId::new(prev.index, prev.term.max(Term(1)));
-        let entries = steps.into_iter().map(|(later, later_us, payload)| {
-            time = time.after(later_us);
-            last = EntryId::new(last.index.next(), Term(last.term.0 + later));
-            Entry { id: last, time, payload }
-        });
-        LogSlice::parse(prev, entries.collect()).expect("contiguous by construction")
-    })
+    (any_entry_id(), vec((0_u64..3, 0_u64..1_000_000, any_payload()), 0..8)).prop_map(
+        |(prev, steps)| {
+            let mut time = ClusterTime(0);
+            let mut last = EntryId::new(prev.index, prev.term.max(Term(1)));
+            let entries = steps.into_iter().map(|(later, later_us, payload)| {
+                time = time.after(later_us);
+                last = EntryId::new(last.index.next(), Term(last.term.0 + later));
+                Entry { id: last, time, payload }
+            });
+            LogSlice::parse(prev, entries.collect()).expect("contiguous by construction")
+        },
+    )
 }
 
 fn any_raft_message() -> impl Strategy<Value = Message> {
-    let snapshot = (any_entry_id(), any_cluster_time(), any_configuration())
-        .prop_map(|(last_included, time, configuration)| Snapshot { last_included, time, configuration });
+    let snapshot = (any_entry_id(), any_cluster_time(), any_configuration()).prop_map(
+        |(last_included, time, configuration)| Snapshot { last_included, time, configuration },
+    );
     prop_oneof![
         (any_term(), any_entry_id())
             .prop_map(|(proposed_term, last)| Message::PreVote { proposed_term, last }),
         (any_term(), any::<bool>())
             .prop_map(|(proposed_term, granted)| Message::PreVoteReply { proposed_term, granted }),
-        (any_entry_id(), any::<bool>())
-            .prop_map(|(last, leadership_transfer)| Message::RequestVote { last, leadership_transfer }),
+        (any_entry_id(), any::<bool>()).prop_map(|(last, leadership_transfer)| {
+            Message::RequestVote { last, leadership_transfer }
+        }),
         any::<bool>().prop_map(|granted| Message::RequestVoteReply { granted }),
         (any_slice(), any_index())
             .prop_map(|(slice, leader_commit)| Message::AppendEntries { slice, leader_commit }),
-        any_index()
-            .prop_map(|match_index| Message::AppendEntriesReply(AppendReply::Accepted { match_index })),
-        (any_entry_id(), any_entry_id())
-            .prop_map(|(prev, hint)| Message::AppendEntriesReply(AppendReply::Rejected { prev, hint })),
+        any_index().prop_map(|match_index| Message::AppendEntriesReply(AppendReply::Accepted {
+            match_index
+        })),
+        (any_entry_id(), any_entry_id()).prop_map(|(prev, hint)| Message::AppendEntriesReply(
+            AppendReply::Rejected { prev, hint }
+        )),
         (any_index(), any::<u64>(), any_cluster_time()).prop_map(|(commit_index, round, time)| {
             Message::Heartbeat { commit_index, round: Round(round), time }
         }),
@@ -140,16 +155,23 @@ fn any_raft_message() -> impl Strategy<Value = Message> {
                 Message::InstallSnapshot { snapshot: Box::new(snapshot), chunk }
             }
         ),
-        (any_entry_id(), 0_u64..1 << 50, any_index()).prop_map(|(last_included, next_offset, above)| {
-            let reply = SnapshotReply::Received { next_offset, above };
-            Message::InstallSnapshotReply { last_included, reply }
-        }),
-        (any_entry_id(), 0_u64..1 << 50, any_index()).prop_map(|(last_included, next_offset, above)| {
-            let reply = SnapshotReply::Missing { next_offset, above };
-            Message::InstallSnapshotReply { last_included, reply }
-        }),
+        (any_entry_id(), 0_u64..1 << 50, any_index()).prop_map(
+            |(last_included, next_offset, above)| {
+                let reply = SnapshotReply::Received { next_offset, above };
+                Message::InstallSnapshotReply { last_included, reply }
+            }
+        ),
+        (any_entry_id(), 0_u64..1 << 50, any_index()).prop_map(
+            |(last_included, next_offset, above)| {
+                let reply = SnapshotReply::Missing { next_offset, above };
+                Message::InstallSnapshotReply { last_included, reply }
+            }
+        ),
         (any_entry_id(), any_index()).prop_map(|(last_included, match_index)| {
-            Message::InstallSnapshotReply { last_included, reply: SnapshotReply::Installed { match_index } }
+            Message::InstallSnapshotReply {
+                last_included,
+                reply: SnapshotReply::Installed { match_index },
+            }
         }),
         Just(Message::NewerTerm),
         Just(Message::TimeoutNow),
@@ -160,8 +182,9 @@ fn any_raft_message() -> impl Strategy<Value = Message> {
 }
 
 fn any_message() -> impl Strategy<Value = PeerMessage> {
-    let raft = (any_node(), any_node(), any_term(), any_raft_message())
-        .prop_map(|(from, to, term, message)| PeerMessage::Raft(Envelope { from, to, term, message }));
+    let raft = (any_node(), any_node(), any_term(), any_raft_message()).prop_map(
+        |(from, to, term, message)| PeerMessage::Raft(Envelope { from, to, term, message }),
+    );
     let forward = (any_term(), any::<u64>(), any::<u64>(), vec(any_bytes(100), 0..5)).prop_map(
         |(term, boot, oldest_attempt, commands)| {
             PeerMessage::Forward(Forward { term, boot, oldest_attempt, commands })
@@ -173,37 +196,48 @@ fn any_message() -> impl Strategy<Value = PeerMessage> {
         Just(ForwardRefusal::NoSpace),
         Just(ForwardRefusal::Unsupported)
     ];
-    let refused =
-        (any_term(), any::<u64>(), vec(any::<u64>(), 0..5), why).prop_map(|(term, boot, attempts, why)| {
+    let refused = (any_term(), any::<u64>(), vec(any::<u64>(), 0..5), why).prop_map(
+        |(term, boot, attempts, why)| {
             PeerMessage::ForwardRefused(ForwardRefused { term, boot, attempts, why })
-        });
+        },
+    );
     let space = any::<bool>().prop_map(|is_short| PeerMessage::DiskSpace { is_short });
-    let acknowledged = (any_term(), vec((any_node(), any_index()), 0..5), any_index(), any::<[u64; 3]>())
-        .prop_map(|(term, members, index, [uploaded_us, verified_us, replayed_us])| {
-            PeerMessage::Acknowledged(Acknowledged {
-                term,
-                members,
-                archived: Box::new(tenure_replica::Archived {
-                    index,
-                    object: index.to_string(),
-                    uploaded_us,
-                    verified_us,
-                    replayed_us,
-                }),
-            })
-        });
-    let state_hash =
-        (any::<u64>(), any::<u64>()).prop_map(|(index, hash)| PeerMessage::StateHash { index, hash });
+    let acknowledged =
+        (any_term(), vec((any_node(), any_index()), 0..5), any_index(), any::<[u64; 3]>())
+            .prop_map(|(term, members, index, [uploaded_us, verified_us, replayed_us])| {
+                PeerMessage::Acknowledged(Acknowledged {
+                    term,
+                    members,
+                    archived: Box::new(tenure_replica::Archived {
+                        index,
+                        object: index.to_string(),
+                        uploaded_us,
+                        verified_us,
+                        replayed_us,
+                    }),
+                })
+            });
+    let state_hash = (any::<u64>(), any::<u64>())
+        .prop_map(|(index, hash)| PeerMessage::StateHash { index, hash });
     let log_hash = (any_term(), any::<u64>()).prop_map(|(term, hash)| {
         PeerMessage::LogHash(LogHash { term, applied: EntryId::new(Index(7), Term(2)), hash })
     });
     let state_hash = prop_oneof![state_hash, log_hash];
-    let state_report = (any_node(), any::<[u64; 3]>()).prop_map(|(origin, [hash, data_hash, rank])| {
-        PeerMessage::StateReport(Some(StateReport { origin, digest: Digest { hash, data_hash, rank } }))
-    });
-    let state_query = (any_term(), any_index(), any::<u64>()).prop_map(|(term, index, data_hash)| {
-        PeerMessage::StateQuery(StateQuery { term, last: EntryId::new(index, Term(1)), data_hash })
-    });
+    let state_report =
+        (any_node(), any::<[u64; 3]>()).prop_map(|(origin, [hash, data_hash, rank])| {
+            PeerMessage::StateReport(Some(StateReport {
+                origin,
+                digest: Digest { hash, data_hash, rank },
+            }))
+        });
+    let state_query =
+        (any_term(), any_index(), any::<u64>()).prop_map(|(term, index, data_hash)| {
+            PeerMessage::StateQuery(StateQuery {
+                term,
+                last: EntryId::new(index, Term(1)),
+                data_hash,
+            })
+        });
     let state_report = prop_oneof![state_report, state_query, Just(PeerMessage::StateReport(None))];
     let members = prop_oneof![any_change_members(), any_members_changed()];
     let repair = prop_oneof![
@@ -247,7 +281,8 @@ fn any_urls() -> impl Strategy<Value = Vec<String>> {
 }
 
 fn any_change_members() -> impl Strategy<Value = PeerMessage> {
-    let learner = prop_oneof![Just(Learner::Waits), (1_u32..4).prop_map(|votes| Learner::Joins { votes })];
+    let learner =
+        prop_oneof![Just(Learner::Waits), (1_u32..4).prop_map(|votes| Learner::Joins { votes })];
     let votes = proptest::option::of(1_u32..9);
     let change = prop_oneof![
         (any_node(), any_urls(), learner).prop_map(|(id, peer_urls, learner)| MemberChange::Add {
@@ -264,18 +299,20 @@ fn any_change_members() -> impl Strategy<Value = PeerMessage> {
         (any_node(), votes, proptest::option::of(any_node()))
             .prop_map(|(id, votes, replaces)| MemberChange::Promote { id, votes, replaces }),
     ];
-    (any_term(), any::<(u64, u64, bool)>(), change).prop_map(|(term, (boot, number, force), change)| {
-        let user = Bytes::from_static(b"ann");
-        let caller = (number % 2 == 0).then_some(user);
-        PeerMessage::ChangeMembers(ChangeMembers {
-            term,
-            boot,
-            number: RequestId(number),
-            change,
-            force,
-            caller,
-        })
-    })
+    (any_term(), any::<(u64, u64, bool)>(), change).prop_map(
+        |(term, (boot, number, force), change)| {
+            let user = Bytes::from_static(b"ann");
+            let caller = (number % 2 == 0).then_some(user);
+            PeerMessage::ChangeMembers(ChangeMembers {
+                term,
+                boot,
+                number: RequestId(number),
+                change,
+                force,
+                caller,
+            })
+        },
+    )
 }
 
 fn any_members_changed() -> impl Strategy<Value = PeerMessage> {
@@ -288,22 +325,30 @@ fn any_members_changed() -> impl Strategy<Value = PeerMessage> {
         Just(ChangeRefusal::TooManyLearners),
         Just(ChangeRefusal::NoVoters),
         Just(ChangeRefusal::PermissionDenied),
-        numbers.prop_map(|(needed, of, reachable)| ChangeRefusal::WouldLoseQuorum { needed, of, reachable }),
+        numbers.prop_map(|(needed, of, reachable)| ChangeRefusal::WouldLoseQuorum {
+            needed,
+            of,
+            reachable
+        }),
         ".{0,30}".prop_map(|why| ChangeRefusal::Unsafe { why }),
     ];
-    let response =
-        prop_oneof![any_index().prop_map(ChangeResponse::Done), refusal.prop_map(ChangeResponse::Refused)];
+    let response = prop_oneof![
+        any_index().prop_map(ChangeResponse::Done),
+        refusal.prop_map(ChangeResponse::Refused)
+    ];
     (any_term(), any::<(u64, u64)>(), response).prop_map(|(term, (boot, number), response)| {
-        PeerMessage::MembersChanged(MembersChanged { term, boot, number: RequestId(number), response })
+        PeerMessage::MembersChanged(MembersChanged {
+            term,
+            boot,
+            number: RequestId(number),
+            response,
+        })
     })
 }
 
 fn any_members() -> impl Strategy<Value = Members> {
-    let member = (any_node(), ".{0,9}", any_urls()).prop_map(|(id, name, peer_urls)| MemberAddress {
-        id,
-        name,
-        peer_urls,
-    });
+    let member = (any_node(), ".{0,9}", any_urls())
+        .prop_map(|(id, name, peer_urls)| MemberAddress { id, name, peer_urls });
     (any::<u64>(), vec(member, 0..5)).prop_map(|(cluster_id, members)| Members {
         cluster_id,
         members,
@@ -314,26 +359,34 @@ fn any_members() -> impl Strategy<Value = Members> {
 
 fn any_hello() -> impl Strategy<Value = Hello> {
     let incarnation = || any::<(u64, u64)>().prop_map(|(boot, id)| Incarnation { boot, id });
-    let pin = (any::<u64>(), proptest::option::of(incarnation()), any_term(), any_index()).prop_map(
-        |(directory_id, incarnation, term, index)| Pin {
+    let pin = (any::<u64>(), proptest::option::of(incarnation()), any_term(), any_index())
+        .prop_map(|(directory_id, incarnation, term, index)| Pin {
             directory_id,
             incarnation,
             acknowledged: EntryId { term, index },
-        },
-    );
-    (any::<(u64, u64, bool)>(), any_node(), any_node(), incarnation(), 0..3_u8, proptest::option::of(pin))
-        .prop_map(|((cluster_id, directory_id, is_removed), from, to, incarnation, kind, pin)| Hello {
-            cluster_id,
-            from,
-            directory_id,
-            incarnation,
-            state_machine: "tenure-kv".into(),
-            initial_state: InitialState::from_parts(kind, !cluster_id).expect("a kind"),
-            history_id: HistoryId::new(directory_id % 3),
-            to,
-            pin,
-            is_removed,
-        })
+        });
+    (
+        any::<(u64, u64, bool)>(),
+        any_node(),
+        any_node(),
+        incarnation(),
+        0..3_u8,
+        proptest::option::of(pin),
+    )
+        .prop_map(
+            |((cluster_id, directory_id, is_removed), from, to, incarnation, kind, pin)| Hello {
+                cluster_id,
+                from,
+                directory_id,
+                incarnation,
+                state_machine: "tenure-kv".into(),
+                initial_state: InitialState::from_parts(kind, !cluster_id).expect("a kind"),
+                history_id: HistoryId::new(directory_id % 3),
+                to,
+                pin,
+                is_removed,
+            },
+        )
 }
 
 fn any_versions() -> impl Strategy<Value = Versions> {
@@ -357,12 +410,9 @@ fn a_connection_has_the_highest_common_version() {
 
 fn any_handshake() -> impl Strategy<Value = Handshake> {
     let lane = prop_oneof![Just(Lane::Urgent), Just(Lane::Bulk)];
-    (any_versions(), any_hello(), lane, any_urls()).prop_map(|(versions, hello, lane, peer_urls)| Handshake {
-        versions,
-        hello,
-        lane,
-        peer_urls,
-    })
+    (any_versions(), any_hello(), lane, any_urls()).prop_map(
+        |(versions, hello, lane, peer_urls)| Handshake { versions, hello, lane, peer_urls },
+    )
 }
 
 fn any_handshake_reply() -> impl Strategy<Value = HandshakeReply> {
@@ -486,13 +536,17 @@ fn commands_arrive_as_slices_of_the_frame() {
     let id = EntryId::new(Index(1), Term(1));
     let entry = Entry { id, time: ClusterTime(0), payload: Payload::Command(vec![7; 1000].into()) };
     let slice = LogSlice::parse(EntryId::ZERO, vec![entry]).expect("a slice");
-    let frame = only_frame(&encoded(&envelope(Message::AppendEntries { slice, leader_commit: Index(0) })));
+    let frame =
+        only_frame(&encoded(&envelope(Message::AppendEntries { slice, leader_commit: Index(0) })));
     let within = frame.as_ptr_range();
-    let Ok(Frame::Message(PeerMessage::Raft(Envelope { message, .. }))) = decode_frame(frame) else {
+    let Ok(Frame::Message(PeerMessage::Raft(Envelope { message, .. }))) = decode_frame(frame)
+    else {
         panic!("not what was sent");
     };
     let Message::AppendEntries { slice, .. } = message else { panic!("not what was sent") };
-    let Payload::Command(command) = &slice.entries()[0].payload else { panic!("not what was sent") };
+    let Payload::Command(command) = &slice.entries()[0].payload else {
+        panic!("not what was sent")
+    };
     assert_eq!(command.len(), 1000);
     assert!(within.contains(&command.as_ptr()));
 }
@@ -528,7 +582,14 @@ proptest! {
 fn promotion_with_zero_votes_is_rejected() {
     let promote = pb::PromoteMember { id: 1, votes: Some(0), replaces: None };
     let change = Some(pb::change_members::Change::Promote(promote));
-    let asked = pb::ChangeMembers { term: 1, boot: 1, number: 1, force: false, change, caller: Bytes::new() };
+    let asked = pb::ChangeMembers {
+        term: 1,
+        boot: 1,
+        number: 1,
+        force: false,
+        change,
+        caller: Bytes::new(),
+    };
     let refused = decoded(pb::frame::Body::ChangeMembers(asked));
     assert_eq!(refused, Err(DecodeError::OutOfRange("a number of votes")));
 }
@@ -561,7 +622,10 @@ fn lists_are_counted_before_they_are_decoded() {
         assert_eq!(decode_frame(long.into()), Err(DecodeError::TooMany(what)));
         // Protobuf merges the parts of a field, so they are counted together.
         let half = nested(path, MAX_ITEMS / 2 + 1);
-        assert_eq!(decode_frame([half.clone(), half].concat().into()), Err(DecodeError::TooMany(what)));
+        assert_eq!(
+            decode_frame([half.clone(), half].concat().into()),
+            Err(DecodeError::TooMany(what))
+        );
         let short = nested(path, MAX_ITEMS);
         assert_ne!(decode_frame(short.into()), Err(DecodeError::TooMany(what)));
     }
@@ -577,7 +641,8 @@ fn messages_that_could_break_the_core_are_refused() {
 
     let missing = |what| Err(DecodeError::Missing(what));
     assert_eq!(decode_frame(Bytes::new()), missing("the body"));
-    let nameless = pb::Raft { from: 0, to: 2, term: 3, message: Some(Pb::TimeoutNow(pb::TimeoutNow {})) };
+    let nameless =
+        pb::Raft { from: 0, to: 2, term: 3, message: Some(Pb::TimeoutNow(pb::TimeoutNow {})) };
     assert_eq!(decoded(pb::frame::Body::Raft(nameless.clone())), Err(DecodeError::ZeroId));
     let late = pb::Raft { from: 1, term: Term::LIMIT.0 + 1, ..nameless.clone() };
     assert_eq!(decoded(pb::frame::Body::Raft(late)), Err(DecodeError::OutOfRange("a term")));
@@ -604,7 +669,11 @@ fn invalid_log_slices_are_rejected() {
     let append_at = |prev, entries: &[(u64, u64, u32)]| {
         let entry = |&(term, time, kind)| pb::Entry { term, time, kind, data: Bytes::new() };
         let entries = entries.iter().map(entry).collect();
-        decoded_raft(pb::raft::Message::AppendEntries(pb::AppendEntries { prev, entries, leader_commit: 0 }))
+        decoded_raft(pb::raft::Message::AppendEntries(pb::AppendEntries {
+            prev,
+            entries,
+            leader_commit: 0,
+        }))
     };
     let append = |prev, entries: &[(u64, u32)]| {
         let entries: Vec<_> = entries.iter().map(|&(term, kind)| (term, 0, kind)).collect();
@@ -633,7 +702,10 @@ fn protobuf_groups_are_rejected() {
 
 #[test]
 fn a_heartbeat_is_small() {
-    let message =
-        Message::Heartbeat { commit_index: Index(1 << 30), round: Round(1 << 20), time: ClusterTime(0) };
+    let message = Message::Heartbeat {
+        commit_index: Index(1 << 30),
+        round: Round(1 << 20),
+        time: ClusterTime(0),
+    };
     assert!(encoded(&envelope(message)).len() <= 48);
 }

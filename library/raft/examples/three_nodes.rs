@@ -5,7 +5,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use tenure_raft::{Configuration, Effect, Entry, Envelope, Node, NodeId, Options, Payload, Restored, Time};
+use tenure_raft::{
+    Configuration, Effect, Entry, Envelope, Node, NodeId, Options, Payload, Restored, Time,
+};
 
 struct Server {
     node: Node,
@@ -46,14 +48,16 @@ impl Server {
 
     fn apply(&mut self, entry: &Entry) {
         if let Payload::Command(number) = &entry.payload {
-            self.count += String::from_utf8_lossy(number).parse::<u64>().expect("only numbers are proposed");
+            self.count +=
+                String::from_utf8_lossy(number).parse::<u64>().expect("only numbers are proposed");
         }
     }
 }
 
 /// Advances the time to the next deadline of any server, then delivers all messages at once.
 fn step(servers: &mut BTreeMap<NodeId, Server>) -> Time {
-    let now = servers.values().map(|server| server.node.next_deadline()).min().expect("servers are up");
+    let now =
+        servers.values().map(|server| server.node.next_deadline()).min().expect("servers are up");
     let mut network = VecDeque::new();
     for server in servers.values_mut() {
         server.node.on_time(now);
@@ -78,12 +82,14 @@ pub(crate) fn main() {
     for number in 1..=10_u64 {
         // The leader takes the number; until there is one, time passes.
         let command = number.to_string();
-        while !servers.values_mut().any(|s| s.node.propose(Time(0), command.clone().into()).is_ok()) {
+        while !servers.values_mut().any(|s| s.node.propose(Time(0), command.clone().into()).is_ok())
+        {
             step(&mut servers);
         }
         let now = step(&mut servers);
         if number == 5 {
-            let leader = servers.values().find_map(|server| server.node.leader_id()).expect("one took it");
+            let leader =
+                servers.values().find_map(|server| server.node.leader_id()).expect("one took it");
             crashed = servers.remove(&leader).map(|server| (leader, server.disk));
         } else if number == 9
             && let Some((id, disk)) = crashed.take()
@@ -94,5 +100,8 @@ pub(crate) fn main() {
     for _ in 0..10 {
         step(&mut servers);
     }
-    assert!(servers.values().all(|server| server.count == 55), "1 + 2 + … + 10, on each of the three");
+    assert!(
+        servers.values().all(|server| server.count == 55),
+        "1 + 2 + … + 10, on each of the three"
+    );
 }

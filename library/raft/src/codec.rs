@@ -10,8 +10,8 @@ use bytes::Bytes;
 use serde::Deserialize;
 
 use crate::{
-    Configuration, Entry, EntryId, InvalidConfiguration, Learner, LogSlice, NodeId, Quorums, SliceError,
-    Voters,
+    Configuration, Entry, EntryId, InvalidConfiguration, Learner, LogSlice, NodeId, Quorums,
+    SliceError, Voters,
 };
 
 /// The fields of a [`LogSlice`].

@@ -50,7 +50,8 @@ impl Voters {
 
     /// Voters with the given numbers of votes; those with none are left out.
     pub fn weighted(votes: impl IntoIterator<Item = (NodeId, u32)>) -> Voters {
-        let votes: BTreeMap<NodeId, u32> = votes.into_iter().filter(|&(_, votes)| votes > 0).collect();
+        let votes: BTreeMap<NodeId, u32> =
+            votes.into_iter().filter(|&(_, votes)| votes > 0).collect();
         Voters { votes: votes.into_iter().collect(), quorums: None }
     }
 
@@ -64,9 +65,10 @@ impl Voters {
     /// quorum stays: so all quorums that had to overlap still do.
     #[must_use]
     pub fn with_voter(&self, id: NodeId, votes: u32) -> Voters {
-        let quorums = self
-            .quorums
-            .map(|quorums| Quorums { election_votes: quorums.election_votes + u64::from(votes), ..quorums });
+        let quorums = self.quorums.map(|quorums| Quorums {
+            election_votes: quorums.election_votes + u64::from(votes),
+            ..quorums
+        });
         Voters::weighted(self.iter().chain([(id, votes)])).with_quorums(quorums)
     }
 
@@ -135,7 +137,8 @@ impl Voters {
         // could be elected by a quorum that shares no voter with the commit quorum.
         let meet = |one: u64, other: u64| one.saturating_add(other) > total_votes;
         let is_safe = meet(election_votes, election_votes) && meet(election_votes, commit_votes);
-        let is_possible = election_votes <= total_votes && (1..=total_votes).contains(&commit_votes);
+        let is_possible =
+            election_votes <= total_votes && (1..=total_votes).contains(&commit_votes);
         if is_safe && is_possible {
             Ok(())
         } else {

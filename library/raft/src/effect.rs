@@ -9,7 +9,8 @@ use std::fmt;
 use crate::persistence::write::write_entries;
 use crate::snapshot::metadata::Above;
 use crate::{
-    Configuration, Entry, EntryId, Envelope, Index, NodeId, ReadId, Snapshot, SnapshotChunk, Term, Write,
+    Configuration, Entry, EntryId, Envelope, Index, NodeId, ReadId, Snapshot, SnapshotChunk, Term,
+    Write,
 };
 
 /// Something for the caller to do.
@@ -249,7 +250,9 @@ impl fmt::Display for Event {
                 };
                 write!(f, "steps down in term {term}: {why}")
             }
-            Event::VoteGranted { term, candidate } => write!(f, "votes for {candidate} in term {term}"),
+            Event::VoteGranted { term, candidate } => {
+                write!(f, "votes for {candidate} in term {term}")
+            }
             Event::VoteRefused { candidate, why } => {
                 let why = match why {
                     VoteRefusal::LeaderAlive => "a leader was heard recently",
@@ -263,7 +266,9 @@ impl fmt::Display for Event {
             Event::Truncated { first, last } => write!(f, "cuts off from {first}, last {last}"),
             Event::CommitAdvanced { commit } => write!(f, "commit {commit}"),
             Event::ConfigurationChanged { configuration } => write!(f, "goes by {configuration}"),
-            Event::SnapshotInstalled { last_included } => write!(f, "snapshot {last_included} installed"),
+            Event::SnapshotInstalled { last_included } => {
+                write!(f, "snapshot {last_included} installed")
+            }
             Event::SnapshotDamaged { last_included, leader } => {
                 write!(f, "snapshot {last_included} of {leader} is damaged")
             }

@@ -7,7 +7,8 @@ use crate::read::leader_reads::LeaderReads;
 use crate::replication::progress::Progress;
 use crate::role::{Campaign, Follower, Leader, Role};
 use crate::{
-    EntryId, Envelope, Event, Message, Node, NodeId, Payload, StepDownReason, Term, Time, VoteRefusal,
+    EntryId, Envelope, Event, Message, Node, NodeId, Payload, StepDownReason, Term, Time,
+    VoteRefusal,
 };
 
 impl Node {
@@ -105,7 +106,8 @@ impl Node {
         let timeout_us = self.timeout_us(0);
         let deadline = self.now.after(timeout_us);
         let votes = BTreeMap::from([(self.id, true)]);
-        self.role = Role::PreCandidate(Campaign { votes, began: self.now, timeout_us, deadline, failed });
+        self.role =
+            Role::PreCandidate(Campaign { votes, began: self.now, timeout_us, deadline, failed });
         self.event(Event::BecamePreCandidate { proposed_term });
         let last = self.log.last();
         self.ask_voters(&Message::PreVote { proposed_term, last });
@@ -126,7 +128,8 @@ impl Node {
         // Until then it waits for its own disk, unless that counts as stalled.
         let deadline = self.now.after(self.options.disk_stall_timeout_us);
         let votes = BTreeMap::new();
-        self.role = Role::Candidate(Campaign { votes, began: self.now, timeout_us, deadline, failed });
+        self.role =
+            Role::Candidate(Campaign { votes, began: self.now, timeout_us, deadline, failed });
         self.event(Event::BecameCandidate { term });
         let last = self.log.last();
         self.ask_voters(&Message::RequestVote { last, leadership_transfer });
@@ -134,8 +137,9 @@ impl Node {
 
     fn ask_voters(&mut self, request: &Message) {
         let electorate = || std::iter::once(self.configuration()).chain(self.former_voters());
-        let voters: BTreeSet<NodeId> =
-            electorate().flat_map(|known| known.members().filter(|&id| known.is_voter(id))).collect();
+        let voters: BTreeSet<NodeId> = electorate()
+            .flat_map(|known| known.members().filter(|&id| known.is_voter(id)))
+            .collect();
         for id in voters {
             if id != self.id {
                 self.send(id, request.clone());
@@ -169,12 +173,20 @@ impl Node {
         let wins = |configuration| vote_result(configuration, &campaign.votes) == VoteResult::Won;
         // A lost campaign still waits for a leader or for its deadline, like an undecided one.
         if wins(self.configuration()) && self.former_voters().is_none_or(wins) {
-            if let Role::PreCandidate(_) = self.role { self.campaign(false) } else { self.become_leader() }
+            if let Role::PreCandidate(_) = self.role {
+                self.campaign(false)
+            } else {
+                self.become_leader()
+            }
         }
     }
 
     fn become_leader(&mut self) {
-        assert_eq!(self.outbox.hard_state().voted_for, Some(self.id), "a leader has voted for itself");
+        assert_eq!(
+            self.outbox.hard_state().voted_for,
+            Some(self.id),
+            "a leader has voted for itself"
+        );
         assert!(self.outbox.is_hard_state_durable(), "a leader's own vote is durable");
         // A leader has all committed entries (paper §5.4.3): it does not need the snapshot that was arriving.
         self.incoming = None;
@@ -221,7 +233,9 @@ impl Node {
     pub(crate) fn refuse_disturbance(&mut self, envelope: &Envelope) -> bool {
         let candidate = envelope.from;
         let reply = match envelope.message {
-            Message::PreVote { proposed_term, .. } => Message::PreVoteReply { proposed_term, granted: false },
+            Message::PreVote { proposed_term, .. } => {
+                Message::PreVoteReply { proposed_term, granted: false }
+            }
             Message::RequestVote { leadership_transfer, .. }
                 if !leadership_transfer || !self.knows(candidate) =>
             {
@@ -351,8 +365,11 @@ impl Node {
     /// also steps down if its disk has stalled.
     pub(crate) fn check_leadership(&mut self) {
         let Role::Leader(leader) = &self.role else { return };
-        let quorum_until =
-            if self.now < leader.quorum_until { leader.quorum_until } else { self.quorum_deadline(leader) };
+        let quorum_until = if self.now < leader.quorum_until {
+            leader.quorum_until
+        } else {
+            self.quorum_deadline(leader)
+        };
         let is_disk_stalled = self.disk_deadline(leader) <= self.now;
         if let Role::Leader(leader) = &mut self.role {
             leader.quorum_until = quorum_until;
@@ -369,7 +386,8 @@ impl Node {
 
     /// The next deadline of a leader.
     pub(crate) fn leader_deadline(&self, leader: &Leader) -> Time {
-        let transfer_deadline = leader.transfer.as_ref().map_or(Time::NEVER, |transfer| transfer.deadline);
+        let transfer_deadline =
+            leader.transfer.as_ref().map_or(Time::NEVER, |transfer| transfer.deadline);
         let deadlines = [
             self.quorum_deadline(leader),
             self.disk_deadline(leader),
@@ -382,7 +400,9 @@ impl Node {
     /// When a leader will have had no quorum for an election timeout, if it receives nothing more.
     fn quorum_deadline(&self, leader: &Leader) -> Time {
         let heard_at =
-            leader.reached_by_quorum(self.configuration(), self.id, self.now, |follower| follower.last_heard);
+            leader.reached_by_quorum(self.configuration(), self.id, self.now, |follower| {
+                follower.last_heard
+            });
         heard_at.after(self.options.election_timeout_us)
     }
 

@@ -63,6 +63,9 @@ impl Node {
             return None;
         }
         let voters = &self.configuration().voters;
-        self.log.uncommitted_configurations().filter(|it| it.voters != *voters && !it.is_empty()).last()
+        self.log
+            .uncommitted_configurations()
+            .filter(|it| it.voters != *voters && !it.is_empty())
+            .last()
     }
 }

@@ -2,7 +2,9 @@
 
 use crate::replication::progress::{Progress, ProgressState};
 use crate::role::{Leader, Role, RoleKind};
-use crate::{ClusterTime, Configuration, EntryId, HardState, Index, Node, NodeId, RaftLog, Term, Time};
+use crate::{
+    ClusterTime, Configuration, EntryId, HardState, Index, Node, NodeId, RaftLog, Term, Time,
+};
 
 /// How much a message from a non-member may raise the term: more than ten elections a second for a day.
 const MAX_UNKNOWN_PEER_TERM_JUMP: u64 = 1 << 20;
@@ -90,7 +92,8 @@ impl Node {
     /// Whether `id` is a member in the newest configuration that is known to be committed or in one after it, or
     /// the leader that this server follows.
     pub fn knows(&self, id: NodeId) -> bool {
-        self.leader_id() == Some(id) || self.log.uncommitted_configurations().any(|known| known.is_member(id))
+        self.leader_id() == Some(id)
+            || self.log.uncommitted_configurations().any(|known| known.is_member(id))
     }
 
     /// The term to adopt from a message of `from` with `term`; none if the message is to be ignored.
@@ -140,7 +143,9 @@ impl Node {
     pub fn oldest_needed_index(&self) -> Option<Index> {
         let needed = self.responsive_followers().map(|progress| match &progress.state {
             ProgressState::Snapshot(stream) => stream.snapshot.last_included.index.next(),
-            ProgressState::Probe { .. } | ProgressState::Replicate { .. } => progress.match_index.next(),
+            ProgressState::Probe { .. } | ProgressState::Replicate { .. } => {
+                progress.match_index.next()
+            }
         });
         needed.min()
     }
@@ -166,7 +171,10 @@ impl Node {
     }
 
     fn followers(&self) -> impl Iterator<Item = (NodeId, &Progress)> + '_ {
-        self.leader().into_iter().flat_map(|leader| &leader.progress).map(|(&id, progress)| (id, progress))
+        self.leader()
+            .into_iter()
+            .flat_map(|leader| &leader.progress)
+            .map(|(&id, progress)| (id, progress))
     }
 
     /// Whether a follower of this leader lacks at most the entries that were added during the last election timeout

@@ -70,7 +70,10 @@ pub fn check(node: &Node) {
     );
     check_bounds(node);
     if let Role::Leader(leader) = &node.role {
-        assert!(node.cluster_time() >= log.last_time(), "the cluster's clock is not behind the log");
+        assert!(
+            node.cluster_time() >= log.last_time(),
+            "the cluster's clock is not behind the log"
+        );
         for id in node.configuration().members().filter(|&id| id != node.id) {
             assert!(leader.progress.contains_key(&id), "a leader replicates to every member");
         }
@@ -79,7 +82,10 @@ pub fn check(node: &Node) {
         assert_eq!(leader.uncommitted_bytes, expected, "uncommitted bytes are counted exactly");
         for progress in leader.progress.values() {
             assert!(progress.match_index < progress.next_index, "match is behind next");
-            assert!(progress.match_index <= log.last_index(), "nobody agrees with more than there is");
+            assert!(
+                progress.match_index <= log.last_index(),
+                "nobody agrees with more than there is"
+            );
             if let ProgressState::Snapshot(stream) = &progress.state {
                 assert!(
                     stream.snapshot.last_included.index <= snapshot,
@@ -99,16 +105,28 @@ pub fn check_drained(node: &Node) {
 /// Whatever arrives, and however slow disks and followers are: no queue grows without bound.
 fn check_bounds(node: &Node) {
     let options = &node.options;
-    assert!(node.outbox.waiting_messages() <= MAX_AFTER_DISK, "messages that wait for the disk are bounded");
+    assert!(
+        node.outbox.waiting_messages() <= MAX_AFTER_DISK,
+        "messages that wait for the disk are bounded"
+    );
     match &node.role {
         Role::Follower(follower) => {
             let kept = &follower.out_of_order;
-            assert!(kept.bytes() <= options.max_out_of_order_bytes, "out-of-order appends are bounded");
+            assert!(
+                kept.bytes() <= options.max_out_of_order_bytes,
+                "out-of-order appends are bounded"
+            );
             assert_eq!(kept.bytes(), kept.sum_bytes(), "out-of-order appends are counted exactly");
-            assert!(follower.reads.len() <= options.max_waiting_reads, "a follower's reads are bounded");
+            assert!(
+                follower.reads.len() <= options.max_waiting_reads,
+                "a follower's reads are bounded"
+            );
         }
         Role::Leader(leader) => {
-            assert!(leader.reads.len() <= options.max_waiting_reads, "a leader's reads are bounded");
+            assert!(
+                leader.reads.len() <= options.max_waiting_reads,
+                "a leader's reads are bounded"
+            );
             let window = (options.max_inflight_messages, options.max_inflight_bytes);
             let keeps_to = |progress: &Progress| progress.keeps_to(window.0, window.1);
             assert!(leader.progress.values().all(keeps_to), "appends keep to their window");
@@ -146,7 +164,8 @@ fn check_taken(before: &Summary, node: &Node) {
     let now = uncommitted_bytes(node);
     if now > limit + OWN_BYTES {
         let (first, last) = (node.log.commit_index.next(), node.log.last_index());
-        let sizes = (first.0..=last.0).map(|index| node.log.bytes_between(Index(index), Index(index)));
+        let sizes =
+            (first.0..=last.0).map(|index| node.log.bytes_between(Index(index), Index(index)));
         let largest = sizes.max().unwrap_or(0);
         assert!(
             now <= limit + OWN_BYTES + largest,

@@ -95,9 +95,12 @@ impl RaftLog {
         };
         if let Some(first) = unread.first() {
             assert_eq!(first.index, start.index.next(), "the log has no hole behind its start");
-            log.terms =
-                unread.iter().map(|&EntryId { term, index }| TermRun { first: index, term }).collect();
-            log.last_index = entries.first().map_or(snapshot_index, |entry| entry.id.index.previous());
+            log.terms = unread
+                .iter()
+                .map(|&EntryId { term, index }| TermRun { first: index, term })
+                .collect();
+            log.last_index =
+                entries.first().map_or(snapshot_index, |entry| entry.id.index.previous());
             let last_unread = unread.last().map_or(start.index, |last| last.index);
             assert!(last_unread <= log.last_index, "what is not read comes before what is");
             assert!(log.last_index <= snapshot_index, "all that is to be applied has been read");
@@ -105,7 +108,10 @@ impl RaftLog {
         for entry in entries {
             log.append(entry);
         }
-        assert!(log.matches(log.snapshot.last_included), "the log must contain the snapshot's last entry");
+        assert!(
+            log.matches(log.snapshot.last_included),
+            "the log must contain the snapshot's last entry"
+        );
         log.submitted_index = log.last_index;
         log.persisted_index = log.last_index;
         log
@@ -128,7 +134,10 @@ impl RaftLog {
 
     /// The last entry, or the one before the first when the log is empty.
     pub fn last(&self) -> EntryId {
-        EntryId { term: self.terms.last().map_or(self.start.term, |run| run.term), index: self.last_index }
+        EntryId {
+            term: self.terms.last().map_or(self.start.term, |run| run.term),
+            index: self.last_index,
+        }
     }
 
     /// The last index that is durable on this server.
@@ -210,7 +219,9 @@ impl RaftLog {
 
     /// The active configuration: the newest in the log, committed or not.
     pub fn configuration(&self) -> &Configuration {
-        self.configurations.last().map_or(&self.snapshot.configuration, |(_, configuration)| configuration)
+        self.configurations
+            .last()
+            .map_or(&self.snapshot.configuration, |(_, configuration)| configuration)
     }
 
     /// The index of the entry with the active configuration; for a configuration from a snapshot, the snapshot's last entry.
@@ -262,7 +273,8 @@ impl RaftLog {
     /// The time of the entry before `index`, which must not be applied.
     fn time_before(&self, index: Index) -> ClusterTime {
         let before = self.recent_from(index.previous()).next();
-        let known = before.filter(|entry| entry.id.index < index && entry.id.index > self.last_applied);
+        let known =
+            before.filter(|entry| entry.id.index < index && entry.id.index > self.last_applied);
         known.map_or(self.applied_time, |entry| entry.time)
     }
 
@@ -350,7 +362,8 @@ impl RaftLog {
     fn copy_recent(&self, first: Index, last: Index, max_bytes: usize) -> Vec<Entry> {
         /// Of a long backlog only a few entries may fit.
         const USUAL_BATCH: usize = 64;
-        let position = |index: Index| self.recent.len() - (self.last_index.next().0 - index.0) as usize;
+        let position =
+            |index: Index| self.recent.len() - (self.last_index.next().0 - index.0) as usize;
         if first > last {
             return Vec::new();
         }
@@ -369,7 +382,10 @@ impl RaftLog {
 
     /// The bytes of the entries in memory from `first` to `last`.
     pub(crate) fn bytes_between(&self, first: Index, last: Index) -> usize {
-        self.recent_from(first).take_while(|entry| entry.id.index <= last).map(Entry::size_bytes).sum()
+        self.recent_from(first)
+            .take_while(|entry| entry.id.index <= last)
+            .map(Entry::size_bytes)
+            .sum()
     }
 
     fn recent_from(&self, first: Index) -> impl Iterator<Item = &Entry> {
@@ -430,7 +446,10 @@ impl RaftLog {
 
     /// Discards the entries up to `through`, which the snapshot covers.
     pub(crate) fn compact(&mut self, through: Index) {
-        assert!(through <= self.snapshot.last_included.index, "only what a snapshot holds is compacted");
+        assert!(
+            through <= self.snapshot.last_included.index,
+            "only what a snapshot holds is compacted"
+        );
         if through <= self.start.index {
             return;
         }
@@ -441,7 +460,9 @@ impl RaftLog {
         let following = self.terms.partition_point(|run| run.first <= through);
         self.terms.drain(..following - 1);
         self.terms[0].first = through.next();
-        if through == self.last_index || self.terms.get(1).is_some_and(|run| run.first == through.next()) {
+        if through == self.last_index
+            || self.terms.get(1).is_some_and(|run| run.first == through.next())
+        {
             self.terms.remove(0);
         }
         self.start = start;
@@ -450,7 +471,10 @@ impl RaftLog {
     /// A snapshot replaces the entries that it covers, which are committed and durable.
     pub(crate) fn skip_to(&mut self, snapshot: Snapshot) {
         let last = snapshot.last_included.index;
-        assert!(last <= self.commit_index.min(self.persisted_index), "only what could be applied is skipped");
+        assert!(
+            last <= self.commit_index.min(self.persisted_index),
+            "only what could be applied is skipped"
+        );
         self.applying_index = last;
         self.applied(last);
         self.record_snapshot(snapshot);
@@ -460,7 +484,10 @@ impl RaftLog {
     /// A snapshot replaces the whole log.
     pub(crate) fn reset_to(&mut self, snapshot: Snapshot) {
         let start = snapshot.last_included;
-        assert!(start.index > self.commit_index, "an installed snapshot is ahead of what is committed here");
+        assert!(
+            start.index > self.commit_index,
+            "an installed snapshot is ahead of what is committed here"
+        );
         *self = RaftLog::restore(snapshot, start, &[], Vec::new());
     }
 }

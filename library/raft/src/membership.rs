@@ -17,8 +17,8 @@
 use crate::replication::leading::Leading;
 use crate::replication::progress::Progress;
 use crate::{
-    Configuration, EntryId, Event, InvalidConfiguration, Learner, LogSlice, Message, Node, NodeId, Payload,
-    Quorum, Time, Voters,
+    Configuration, EntryId, Event, InvalidConfiguration, Learner, LogSlice, Message, Node, NodeId,
+    Payload, Quorum, Time, Voters,
 };
 
 /// Why the members were not changed. No entry was created.
@@ -83,7 +83,11 @@ impl Node {
 }
 
 impl Leading<'_> {
-    fn begin_change(&mut self, target: &Configuration, force: bool) -> Result<EntryId, ChangeError> {
+    fn begin_change(
+        &mut self,
+        target: &Configuration,
+        force: bool,
+    ) -> Result<EntryId, ChangeError> {
         if let Some(transfer) = &self.leader.transfer {
             return Err(ChangeError::TransferInProgress { target: transfer.target });
         }
@@ -117,7 +121,8 @@ impl Leading<'_> {
         let responds = |id: NodeId| {
             let progress = self.leader.progress.get(&id);
             id == self.id
-                || progress.is_some_and(|progress| progress.has_responded_within(self.now, limit_us))
+                || progress
+                    .is_some_and(|progress| progress.has_responded_within(self.now, limit_us))
         };
         let reachable =
             voters.iter().filter(|&(id, _)| responds(id)).map(|(_, votes)| u64::from(votes)).sum();
@@ -153,7 +158,9 @@ impl Leading<'_> {
             self.append_configuration(next);
             return true;
         }
-        !self.configuration().learners.is_empty() && self.leader.transfer.is_none() && self.promote_learners()
+        !self.configuration().learners.is_empty()
+            && self.leader.transfer.is_none()
+            && self.promote_learners()
     }
 
     /// Promotes a learner that is to become a voter once it has caught up: earlier it could only delay the others
@@ -186,7 +193,8 @@ impl Leading<'_> {
         if self.configuration().is_voter(self.id) {
             return false;
         }
-        let successor = self.leader.best_successor(self.log.configuration(), self.now, self.options);
+        let successor =
+            self.leader.best_successor(self.log.configuration(), self.now, self.options);
         if let Some(successor) = successor {
             self.send(successor, Message::TimeoutNow);
         }

@@ -222,7 +222,9 @@ impl Message {
     pub fn is_bulk(&self) -> bool {
         matches!(
             self,
-            Message::AppendEntries { .. } | Message::CommitNotice { .. } | Message::InstallSnapshot { .. }
+            Message::AppendEntries { .. }
+                | Message::CommitNotice { .. }
+                | Message::InstallSnapshot { .. }
         )
     }
 }
@@ -246,7 +248,9 @@ impl fmt::Display for Message {
                 let transfer = if *leadership_transfer { " transfer" } else { "" };
                 write!(f, "RequestVote last {last}{transfer}")
             }
-            Message::RequestVoteReply { granted } => write!(f, "RequestVoteReply {}", verdict(*granted)),
+            Message::RequestVoteReply { granted } => {
+                write!(f, "RequestVoteReply {}", verdict(*granted))
+            }
             Message::AppendEntries { slice, leader_commit } => {
                 write!(f, "AppendEntries {slice} commit {leader_commit}")
             }

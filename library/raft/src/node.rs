@@ -19,8 +19,8 @@ use crate::replication::leading::Leading;
 use crate::role::{Follower, Role};
 use crate::snapshot::incoming::IncomingSnapshot;
 use crate::{
-    Configuration, Effect, Entry, EntryId, Envelope, Event, HardState, Index, Message, NodeId, Options,
-    Payload, RaftLog, Snapshot, StepDownReason, Time, WriteToken,
+    Configuration, Effect, Entry, EntryId, Envelope, Event, HardState, Index, Message, NodeId,
+    Options, Payload, RaftLog, Snapshot, StepDownReason, Time, WriteToken,
 };
 
 /// The persistent state that a server loads at startup.
@@ -52,7 +52,10 @@ impl Restored {
     /// If `configuration` does not pass [`Configuration::check`].
     pub fn bootstrap(configuration: Configuration) -> Restored {
         configuration.check().expect("the first configuration was checked");
-        Restored { snapshot: Snapshot { configuration, ..Snapshot::default() }, ..Restored::default() }
+        Restored {
+            snapshot: Snapshot { configuration, ..Snapshot::default() },
+            ..Restored::default()
+        }
     }
 }
 
@@ -126,7 +129,10 @@ impl Node {
         options.check().expect("the options were checked");
         let Restored { hard_state, snapshot, log_start, unread, entries } = restored;
         let log = RaftLog::restore(snapshot, log_start, &unread, entries);
-        assert!(hard_state.current_term >= log.last().term, "the term is never behind the log's last");
+        assert!(
+            hard_state.current_term >= log.last().term,
+            "the term is never behind the log's last"
+        );
         let mut random = Random::new(seed);
         let next_read = random.next_u64();
         let mut node = Node {
@@ -161,10 +167,14 @@ impl Node {
     pub fn on_time(&mut self, now: Time) {
         self.observe(now);
         match &self.role {
-            Role::Follower(Follower { election_deadline: deadline, .. }) if *deadline <= self.now => {
+            Role::Follower(Follower { election_deadline: deadline, .. })
+                if *deadline <= self.now =>
+            {
                 self.on_election_timeout();
             }
-            Role::PreCandidate(campaign) | Role::Candidate(campaign) if campaign.deadline <= self.now => {
+            Role::PreCandidate(campaign) | Role::Candidate(campaign)
+                if campaign.deadline <= self.now =>
+            {
                 self.on_election_timeout();
             }
             Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => {}
@@ -285,7 +295,9 @@ impl Node {
     /// Drops applied entries from memory, unless a follower is known to lack them. That saves a busy member 12 MiB.
     fn shrink_log(&mut self) {
         let lacked_after = match &self.role {
-            Role::Leader(leader) => leader.progress.values().map(|follower| follower.match_index).min(),
+            Role::Leader(leader) => {
+                leader.progress.values().map(|follower| follower.match_index).min()
+            }
             Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => None,
         };
         let applied = self.log.last_applied;
@@ -297,7 +309,9 @@ impl Node {
     pub fn on_unreachable(&mut self, now: Time, peer: NodeId) {
         self.observe(now);
         match &self.role {
-            Role::Follower(follower) if follower.leader_id == Some(peer) => self.on_leader_unreachable(),
+            Role::Follower(follower) if follower.leader_id == Some(peer) => {
+                self.on_leader_unreachable()
+            }
             Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => {}
             Role::Leader(_) => {
                 if let Some(mut replication) = self.replication_to(peer) {
@@ -377,7 +391,15 @@ impl Node {
         let time = self.cluster_time();
         let Role::Leader(leader) = &mut self.role else { return None };
         let (id, now, options) = (self.id, self.now, &self.options);
-        Some(Leading { id, now, time, options, log: &mut self.log, outbox: &mut self.outbox, leader })
+        Some(Leading {
+            id,
+            now,
+            time,
+            options,
+            log: &mut self.log,
+            outbox: &mut self.outbox,
+            leader,
+        })
     }
 
     /// The replication to a server, if this one leads and `id` is a follower.
@@ -388,13 +410,17 @@ impl Node {
     /// A message from the leader of our term makes this server its follower. None if the sender cannot be that leader.
     fn follow(&mut self, leader_id: NodeId) -> Option<Following<'_>> {
         match &mut self.role {
-            Role::Follower(Follower { leader_id: Some(known), heard_at, .. }) if *known == leader_id => {
+            Role::Follower(Follower { leader_id: Some(known), heard_at, .. })
+                if *known == leader_id =>
+            {
                 *heard_at = Some(self.now);
                 self.reset_election_deadline();
             }
             // At most one leader per term (paper §5.2): a second one means that the cluster is broken.
             Role::Leader(_) | Role::Follower(Follower { leader_id: Some(_), .. }) => return None,
-            Role::Follower(Follower { leader_id: None, .. }) | Role::PreCandidate(_) | Role::Candidate(_) => {
+            Role::Follower(Follower { leader_id: None, .. })
+            | Role::PreCandidate(_)
+            | Role::Candidate(_) => {
                 self.become_follower(self.current_term(), Some(leader_id));
             }
         }
@@ -424,7 +450,9 @@ impl Node {
                 self.follow(from)?.on_heartbeat(commit_index, round, time);
             }
             Message::HeartbeatReply { round } => self.leading()?.on_heartbeat_reply(from, round),
-            Message::CommitNotice { commit_index } => self.follow(from)?.on_commit_notice(commit_index),
+            Message::CommitNotice { commit_index } => {
+                self.follow(from)?.on_commit_notice(commit_index)
+            }
             Message::InstallSnapshot { snapshot, chunk } => {
                 self.follow(from)?;
                 self.on_install_snapshot(from, *snapshot, chunk);

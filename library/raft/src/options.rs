@@ -92,7 +92,9 @@ impl Default for Options {
 impl Options {
     /// Validates the options.
     pub fn check(&self) -> Result<(), OptionsError> {
-        if self.heartbeat_interval_us == 0 || self.heartbeat_interval_us * 2 > self.election_timeout_us {
+        if self.heartbeat_interval_us == 0
+            || self.heartbeat_interval_us * 2 > self.election_timeout_us
+        {
             return Err(OptionsError::HeartbeatTooSlow);
         }
         let bounds = [

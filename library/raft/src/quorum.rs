@@ -16,7 +16,11 @@ pub fn quorum_value<T: Ord + Copy + Default>(
     quorum: Quorum,
     value_of: impl Fn(NodeId) -> T,
 ) -> T {
-    configuration.halves().map(|voters| half_value(voters, quorum, &value_of)).min().unwrap_or_default()
+    configuration
+        .halves()
+        .map(|voters| half_value(voters, quorum, &value_of))
+        .min()
+        .unwrap_or_default()
 }
 
 fn half_value<T: Ord + Copy + Default>(
@@ -58,7 +62,8 @@ pub enum VoteResult {
 /// its reply arrived.
 pub fn vote_result(configuration: &Configuration, votes: &BTreeMap<NodeId, bool>) -> VoteResult {
     let granted = quorum_value(configuration, Quorum::Election, |id| votes.get(&id) == Some(&true));
-    let still_possible = quorum_value(configuration, Quorum::Election, |id| votes.get(&id) != Some(&false));
+    let still_possible =
+        quorum_value(configuration, Quorum::Election, |id| votes.get(&id) != Some(&false));
     match (granted, still_possible) {
         (true, _) => VoteResult::Won,
         (false, true) => VoteResult::Pending,

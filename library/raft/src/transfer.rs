@@ -69,7 +69,9 @@ impl Leading<'_> {
     /// Thesis §3.10: "If leadership transfer does not complete after about an election timeout, the prior
     /// leader aborts the transfer and resumes accepting client requests."
     pub(crate) fn abort_late_transfer(&mut self) {
-        if let Some(transfer) = self.leader.transfer.take_if(|transfer| transfer.deadline <= self.now) {
+        if let Some(transfer) =
+            self.leader.transfer.take_if(|transfer| transfer.deadline <= self.now)
+        {
             self.outbox.event(Event::TransferAborted { target: transfer.target });
         }
     }
@@ -80,7 +82,8 @@ impl Leading<'_> {
     pub(crate) fn name_successor(&mut self) {
         let configuration = self.log.configuration();
         let voters = self.leader.progress.iter().filter(|&(&id, _)| configuration.is_voter(id));
-        let furthest = voters.max_by_key(|(_, progress)| (progress.match_index, progress.last_heard));
+        let furthest =
+            voters.max_by_key(|(_, progress)| (progress.match_index, progress.last_heard));
         if let Some((&target, _)) = furthest {
             self.send(target, Message::TimeoutNow);
         }

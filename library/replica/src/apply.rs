@@ -61,11 +61,17 @@ pub(crate) fn decode<M: StateMachine>(
 /// Whether only the replica can tell if its state may get this entry: see [`settlement`](crate::settlement).
 fn needs_admission(entry: &Entry) -> bool {
     let Payload::Command(bytes) = &entry.payload else { return false };
-    matches!(command::of_cluster(bytes), Some(ClusterCommand::Settle { .. } | ClusterCommand::Unknown))
+    matches!(
+        command::of_cluster(bytes),
+        Some(ClusterCommand::Settle { .. } | ClusterCommand::Unknown)
+    )
 }
 
 /// The members that a configuration removes, which follows the one `before`. (A joint one removes only learners.)
-pub(crate) fn removed_between(before: &Configuration, configuration: &Configuration) -> Vec<NodeId> {
+pub(crate) fn removed_between(
+    before: &Configuration,
+    configuration: &Configuration,
+) -> Vec<NodeId> {
     before.members().filter(|&id| !configuration.is_member(id)).collect()
 }
 
@@ -117,11 +123,12 @@ impl<M: StateMachine> State<M> {
         let (id, index) = (entry.id, entry.id.index);
         assert_eq!(index, self.applied_index.next(), "entries are applied in order");
         let (proposal, body) = decoded.unzip();
-        let changes_cluster =
-            matches!(entry.payload, Payload::Configuration(_)) || matches!(body, Some(Body::Cluster(_)));
+        let changes_cluster = matches!(entry.payload, Payload::Configuration(_))
+            || matches!(body, Some(Body::Cluster(_)));
         let before_bytes = self.size_bytes();
         let (term, time, feature_level) = (id.term, entry.time, self.feature_level());
-        let mut context = Context { index, term, time, feature_level, is_awaited, is_replay, effects };
+        let mut context =
+            Context { index, term, time, feature_level, is_awaited, is_replay, effects };
         let output = catch_unwind(AssertUnwindSafe(|| match body {
             Some(Body::Machine(command)) => {
                 self.execute(&mut context, &command, Conditions::of(entry), apply)
@@ -132,8 +139,10 @@ impl<M: StateMachine> State<M> {
             }
         }))
         .unwrap_or_else(|panic| {
-            let text =
-                panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
+            let text = panic
+                .downcast_ref::<String>()
+                .map(String::as_str)
+                .or(panic.downcast_ref::<&str>().copied());
             resume_unwind(Box::new(format!(
                 "the state machine panicked at index {}: {}",
                 index.0,
@@ -148,8 +157,8 @@ impl<M: StateMachine> State<M> {
             *last = id;
         }
         // More often at the beginning: members may have begun with different states.
-        let is_due =
-            index.0.is_multiple_of(compare_entries) || index.0 < compare_entries && index.0.is_power_of_two();
+        let is_due = index.0.is_multiple_of(compare_entries)
+            || index.0 < compare_entries && index.0.is_power_of_two();
         // Inherited states are expected to differ until one is chosen, and a newer release may hash fields that the others lack.
         let is_compared = is_due && !self.is_unsettled() && !self.may_have_newer_fields();
         Ok(Outcome {
@@ -178,15 +187,18 @@ impl<M: StateMachine> State<M> {
         let earlier = match &session {
             _ if term.is_some_and(|term| term != context.term) => Some(Err(Failure::LeaderChanged)),
             None => None,
-            Some(((id, sequence), codec)) => match self.sessions.seen(*id, *sequence, context.index) {
-                Seen::New => None,
-                Seen::Applied(output) => {
-                    let output =
-                        output.filter(|_| context.is_awaited).and_then(|bytes| (codec.decode)(bytes).ok());
-                    Some(output.ok_or(Failure::OutputLost))
+            Some(((id, sequence), codec)) => {
+                match self.sessions.seen(*id, *sequence, context.index) {
+                    Seen::New => None,
+                    Seen::Applied(output) => {
+                        let output = output
+                            .filter(|_| context.is_awaited)
+                            .and_then(|bytes| (codec.decode)(bytes).ok());
+                        Some(output.ok_or(Failure::OutputLost))
+                    }
+                    Seen::Expired => Some(Err(Failure::SessionExpired)),
                 }
-                Seen::Expired => Some(Err(Failure::SessionExpired)),
-            },
+            }
         };
         if earlier.is_some() {
             self.change(context, None, &[]);
@@ -198,7 +210,8 @@ impl<M: StateMachine> State<M> {
         let output = is_new.then(|| apply(&mut self.machine, context, command)).transpose()?;
         if let Some(((id, sequence), codec)) = session {
             let mut bytes = Vec::new();
-            let is_encoded = output.as_ref().is_some_and(|output| (codec.encode)(output, &mut bytes).is_ok());
+            let is_encoded =
+                output.as_ref().is_some_and(|output| (codec.encode)(output, &mut bytes).is_ok());
             Arc::make_mut(&mut self.sessions).record(
                 id,
                 sequence,
@@ -210,7 +223,12 @@ impl<M: StateMachine> State<M> {
     }
 
     /// Applies an entry that has no command for the machine.
-    fn change(&mut self, context: &mut Context<'_>, command: Option<ClusterCommand>, removed: &[NodeId]) {
+    fn change(
+        &mut self,
+        context: &mut Context<'_>,
+        command: Option<ClusterCommand>,
+        removed: &[NodeId],
+    ) {
         let is_new = !self.has_stored(context.index);
         let event = match command {
             Some(ClusterCommand::RaiseLevel { level, history_id, schema }) => {
@@ -273,7 +291,8 @@ impl<M: StateMachine> State<M> {
             .is_some_and(|older| schema.state.is_known() && *older != *schema.state)
             && self.save_machine(None, &mut bytes).is_ok()
         {
-            let _ = self.machine.load(&mut SnapshotReader::new(&mut &bytes[..], context.feature_level));
+            let _ =
+                self.machine.load(&mut SnapshotReader::new(&mut &bytes[..], context.feature_level));
             context.notify(StateReplaced);
         }
         while context.feature_level < level {
@@ -317,7 +336,10 @@ impl<M: StateMachine> State<M> {
     ) -> Result<Outcome<M::Output>, ApplyError> {
         let decoded = decode::<M>(&committed.entry, level)?;
         self.apply_with(committed, decoded, compare_entries, effects, M::CAPABILITIES.try_apply)
-            .map_err(|error| ApplyError::Unreadable { id: committed.entry.id, why: error.to_string() })
+            .map_err(|error| ApplyError::Unreadable {
+                id: committed.entry.id,
+                why: error.to_string(),
+            })
     }
 }
 
@@ -366,8 +388,13 @@ impl<M: StateMachine> ApplyJob<M> {
     pub fn run(self) -> ApplyDone<M> {
         let ApplyJob { state, entries, level, compare_entries, max_unsaved_bytes } = self;
         let outcomes = Vec::with_capacity(entries.len());
-        let mut done =
-            ApplyDone { state, outcomes, effects: Effects::default(), remaining: entries, error: None };
+        let mut done = ApplyDone {
+            state,
+            outcomes,
+            effects: Effects::default(),
+            remaining: entries,
+            error: None,
+        };
         while let Some(committed) = done.remaining.front() {
             if needs_admission(&committed.entry) {
                 break;

@@ -64,7 +64,9 @@ impl FailureDetector {
                 let uptime_us = now.since_us(self.started_at.unwrap_or(now));
                 (Some(std::mem::replace(heard_at, now)), MEMORY_US.min(uptime_us))
             }
-            _ => (self.suspect.take_if(|(suspect, _)| *suspect == from).map(|(_, at)| at), MEMORY_US),
+            _ => {
+                (self.suspect.take_if(|(suspect, _)| *suspect == from).map(|(_, at)| at), MEMORY_US)
+            }
         };
         let Some(silence_us) = heard_at.map(|heard_at| now.since_us(heard_at)) else { return };
         let (longest_us, until) = self.longest;

@@ -44,7 +44,10 @@ impl<D: Disk> Recovery<D> {
     }
 
     /// Applies the whole log to `state`, committed or not.
-    pub fn apply_log<M: StateMachine>(&mut self, state: &mut State<M>) -> Result<(), RecoveryError> {
+    pub fn apply_log<M: StateMachine>(
+        &mut self,
+        state: &mut State<M>,
+    ) -> Result<(), RecoveryError> {
         let mut before = self.restored.snapshot.configuration.clone();
         for entry in std::mem::take(&mut self.restored.entries) {
             let payload = entry.payload.clone();
@@ -76,9 +79,13 @@ impl<D: Disk> Recovery<D> {
             term = term.max(Term(Term::FENCE.0 + TERM_JUMP));
         }
         let last_included = EntryId::new(self.last().index.next(), term);
-        let time = self.restored.entries.last().map_or(self.restored.snapshot.time, |entry| entry.time);
-        let alone =
-            Entry { id: last_included, time, payload: Payload::Configuration(configuration.clone().into()) };
+        let time =
+            self.restored.entries.last().map_or(self.restored.snapshot.time, |entry| entry.time);
+        let alone = Entry {
+            id: last_included,
+            time,
+            payload: Payload::Configuration(configuration.clone().into()),
+        };
         self.restored.entries.push(alone);
         self.apply_log(&mut state)?;
         state.cluster.accept_state();
@@ -86,6 +93,10 @@ impl<D: Disk> Recovery<D> {
         let random = start.record.incarnation().id;
         let history_id = state.cluster.history_id.unwrap_or(HistoryId::first(random));
         state.cluster.begin_history(history_id.forced(random >> 40));
-        take_checkpoint(&mut self.checkpoints, Snapshot { last_included, time, configuration }, state)
+        take_checkpoint(
+            &mut self.checkpoints,
+            Snapshot { last_included, time, configuration },
+            state,
+        )
     }
 }

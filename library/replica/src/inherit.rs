@@ -47,9 +47,13 @@ pub fn write_state<M: StateMachine, D: Disk>(
     inherited: InheritedState<M>,
 ) -> Result<(), RecoveryError> {
     let InheritedState { machine, snapshot, removed, origin } = inherited;
-    let fault = |op, name: &str, source| CheckpointFault::Io { op, path: disk.path_of(name), source };
+    let fault =
+        |op, name: &str, source| CheckpointFault::Io { op, path: disk.path_of(name), source };
     for name in disk.list().map_err(|source| fault("list", "", source))? {
-        if [MANIFEST_SUFFIX, SEGMENT_SUFFIX, DATA_SUFFIX].iter().any(|suffix| name.ends_with(suffix)) {
+        if [MANIFEST_SUFFIX, SEGMENT_SUFFIX, DATA_SUFFIX]
+            .iter()
+            .any(|suffix| name.ends_with(suffix))
+        {
             disk.remove(&name).map_err(|source| fault("remove", &name, source))?;
         }
     }

@@ -58,7 +58,8 @@ impl Lane {
     #[must_use]
     pub fn push(&mut self, now: Time, message: PeerMessage) -> Option<PeerMessage> {
         let LaneBounds { max_bytes, max_age_us } = self.bounds;
-        let is_old = self.messages.front().is_some_and(|(since, _)| now.since_us(*since) > max_age_us);
+        let is_old =
+            self.messages.front().is_some_and(|(since, _)| now.since_us(*since) > max_age_us);
         if self.bytes >= max_bytes || is_old {
             return Some(message);
         }
@@ -85,8 +86,10 @@ impl Lane {
     /// it.
     fn is_over(&self, message: &PeerMessage) -> bool {
         let PeerMessage::Raft(envelope) = message else { return false };
-        let is_large =
-            matches!(envelope.message, Message::AppendEntries { .. } | Message::InstallSnapshot { .. });
+        let is_large = matches!(
+            envelope.message,
+            Message::AppendEntries { .. } | Message::InstallSnapshot { .. }
+        );
         is_large && envelope.term < self.term
     }
 }
@@ -94,7 +97,9 @@ impl Lane {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use tenure_raft::{ClusterTime, Entry, EntryId, Envelope, Index, LogSlice, NodeId, Payload, Round};
+    use tenure_raft::{
+        ClusterTime, Entry, EntryId, Envelope, Index, LogSlice, NodeId, Payload, Round,
+    };
 
     use super::*;
 
@@ -108,14 +113,20 @@ mod tests {
     fn append(term: u64, bytes: usize) -> PeerMessage {
         let prev = EntryId { term: Term(1), index: Index(0) };
         let id = EntryId { term: Term(1), index: Index(1) };
-        let entry =
-            Entry { id, time: ClusterTime(0), payload: Payload::Command(Bytes::from(vec![0; bytes])) };
+        let entry = Entry {
+            id,
+            time: ClusterTime(0),
+            payload: Payload::Command(Bytes::from(vec![0; bytes])),
+        };
         let slice = LogSlice::parse(prev, vec![entry]).expect("one entry hangs on the one before");
         raft(term, Message::AppendEntries { slice, leader_commit: Index(0) })
     }
 
     fn heartbeat(term: u64) -> PeerMessage {
-        raft(term, Message::Heartbeat { commit_index: Index(0), round: Round(0), time: ClusterTime(0) })
+        raft(
+            term,
+            Message::Heartbeat { commit_index: Index(0), round: Round(0), time: ClusterTime(0) },
+        )
     }
 
     #[test]
@@ -126,7 +137,10 @@ mod tests {
         assert_eq!(lane.push(Time(0), append(1, 1)), Some(append(1, 1)));
         assert_eq!(lane.pop(), Some(append(1, 900)));
         assert_eq!(lane.push(Time(0), append(1, 1)), None);
-        assert_eq!([lane.pop(), lane.pop(), lane.pop()], [Some(append(1, 900)), Some(append(1, 1)), None]);
+        assert_eq!(
+            [lane.pop(), lane.pop(), lane.pop()],
+            [Some(append(1, 900)), Some(append(1, 1)), None]
+        );
         assert_eq!(lane.bytes(), 0);
     }
 
@@ -146,6 +160,9 @@ mod tests {
         assert_eq!(lane.push(Time(0), append(1, 10)), None);
         assert_eq!(lane.push(Time(0), append(2, 10)), None);
         assert_eq!(lane.push(Time(0), heartbeat(2)), None);
-        assert_eq!([lane.pop(), lane.pop(), lane.pop()], [Some(append(2, 10)), Some(heartbeat(2)), None]);
+        assert_eq!(
+            [lane.pop(), lane.pop(), lane.pop()],
+            [Some(append(2, 10)), Some(heartbeat(2)), None]
+        );
     }
 }

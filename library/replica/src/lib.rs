@@ -44,8 +44,9 @@ pub use log::job::{LogDone, LogJob};
 pub use log::record;
 pub use log::worker::{Begun, LogWorker};
 pub use machine::{
-    Capabilities, ClusterEvent, Codec, Context, Digest, FileId, FileInfo, Garbage, Notice, SessionId, Shape,
-    SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine, StateReplaced, capability,
+    Capabilities, ClusterEvent, Codec, Context, Digest, FileId, FileInfo, Garbage, Notice,
+    SessionId, Shape, SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine, StateReplaced,
+    capability,
 };
 #[cfg(feature = "serde")]
 pub use machine::{load_state, load_with_serde, save_state, save_with_serde};
@@ -53,12 +54,15 @@ pub use membership::changes::{ChangeRefusal, ChangeResponse, MemberChange};
 pub use membership::cluster_state::next_log_hash;
 pub use membership::info::MemberInfo;
 pub use message::{
-    Acknowledged, Archived, ChangeMembers, ExtendTimers, ExtendTimersReply, Forward, ForwardMissing,
-    ForwardProbe, ForwardRefusal, ForwardRefused, LogHash, MembersChanged, PeerMessage, Repair, StateQuery,
+    Acknowledged, Archived, ChangeMembers, ExtendTimers, ExtendTimersReply, Forward,
+    ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, LogHash, MembersChanged,
+    PeerMessage, Repair, StateQuery,
 };
 pub use options::Options;
 pub use proposal::command::{CommandError, Conditions, ProposalId, command_bytes};
-pub use recovery::{Recovery, RecoveryError, Start, Started, begin_with, prepare_log, recover, start};
+pub use recovery::{
+    Recovery, RecoveryError, Start, Started, begin_with, prepare_log, recover, start,
+};
 pub use replica::{Halt, Lag, Rejection, Replica, ReplicaStatus, Settlement};
 pub use request::{ChangeFailure, Changed, Failure, Reply, RequestId};
 pub use restore::{Replay, Restore};

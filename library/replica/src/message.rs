@@ -267,7 +267,9 @@ impl PeerMessage {
             | PeerMessage::ForwardMissing(ForwardMissing { attempts, .. }) => {
                 attempts.len() * size_of::<u64>()
             }
-            PeerMessage::Acknowledged(Acknowledged { members, .. }) => members.len() * 2 * size_of::<u64>(),
+            PeerMessage::Acknowledged(Acknowledged { members, .. }) => {
+                members.len() * 2 * size_of::<u64>()
+            }
             PeerMessage::ChangeMembers(_)
             | PeerMessage::MembersChanged(_)
             | PeerMessage::DiskSpace { .. }

@@ -63,7 +63,9 @@ impl PendingReads {
     /// From when the leader should be asked: at once, or when the latest request has been in flight for the time of an overlap.
     pub(crate) fn next_request_at(&self, options: &Options) -> Time {
         // With more, the core would give up the oldest request for each new one, and none would ever complete.
-        if self.waiting.is_empty() || self.in_flight.len() >= MAX_IN_FLIGHT.min(options.max_waiting_reads) {
+        if self.waiting.is_empty()
+            || self.in_flight.len() >= MAX_IN_FLIGHT.min(options.max_waiting_reads)
+        {
             return Time::NEVER;
         }
         self.in_flight.back().map_or(Time(0), |batch| batch.asked_at.after(options.read_overlap_us))
@@ -114,13 +116,16 @@ impl PendingReads {
 
     /// When something is to be done next.
     pub(crate) fn next_deadline(&self, retry_us: u64) -> Time {
-        let retry = self.in_flight.front().map_or(Time::NEVER, |batch| batch.asked_at.after(retry_us));
+        let retry =
+            self.in_flight.front().map_or(Time::NEVER, |batch| batch.asked_at.after(retry_us));
         if self.count == 0 { retry } else { self.next_deadline.unwrap_or(Time::NEVER).min(retry) }
     }
 
     /// Cancels the requests that were open too long. Removes and returns the reads that have timed out.
     pub(crate) fn expire(&mut self, now: Time, retry_us: u64) -> Vec<RequestId> {
-        while let Some(batch) = self.in_flight.pop_front_if(|batch| batch.asked_at.after(retry_us) <= now) {
+        while let Some(batch) =
+            self.in_flight.pop_front_if(|batch| batch.asked_at.after(retry_us) <= now)
+        {
             self.ask_again(batch);
         }
         if self.next_deadline.is_none_or(|deadline| deadline > now) {

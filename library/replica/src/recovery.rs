@@ -9,7 +9,8 @@
 
 use tenure_disk::Disk;
 use tenure_raft::{
-    Configuration, Entry, EntryId, HardState, Index, NodeId, Payload, Restored, Snapshot, Term, Time,
+    Configuration, Entry, EntryId, HardState, Index, NodeId, Payload, Restored, Snapshot, Term,
+    Time,
 };
 use tenure_wal::{Position, Recovered, Wal, WalError};
 
@@ -124,9 +125,11 @@ pub struct Started<M: StateMachine, D: Disk> {
 impl<M: StateMachine, D: Disk> Started<M, D> {
     /// The commands in the log after the checkpoint. They are applied when they are known to be committed.
     pub fn unapplied_commands(&self) -> impl Iterator<Item = M::Command> {
-        self.unapplied.iter().filter_map(|entry| match apply::decode::<M>(entry, FeatureLevel::MAX) {
-            Ok(Some((_, Body::Machine(command)))) => Some(command),
-            _ => None,
+        self.unapplied.iter().filter_map(|entry| {
+            match apply::decode::<M>(entry, FeatureLevel::MAX) {
+                Ok(Some((_, Body::Machine(command)))) => Some(command),
+                _ => None,
+            }
         })
     }
 }
@@ -145,7 +148,8 @@ pub fn prepare_log<D: Disk>(
         (false, _) => {
             let path = log_disk.path_of(".");
             let (wal, Recovered { hard_state, entries, .. }) = Wal::open(log_disk, log_options)?;
-            let is_unused = hard_state.is_none() && entries.is_empty() && wal.start() == Position::default();
+            let is_unused =
+                hard_state.is_none() && entries.is_empty() && wal.start() == Position::default();
             if is_unused {
                 return Ok(());
             }
@@ -237,12 +241,14 @@ impl<D: Disk> Recovery<D> {
         if !has_begun && record.founders.is_empty() {
             // It joins, and its cluster has its terms already.
             let is_forced = record.history_id.is_some_and(|id| id.generation() > 0);
-            options.raft.plausible_term = if is_restored || is_forced { Term::MAX_START } else { Term(0) };
+            options.raft.plausible_term =
+                if is_restored || is_forced { Term::MAX_START } else { Term(0) };
         } else if !has_begun && is_restored {
             options.raft.min_term = first_term(options.unix_time);
         }
         let unapplied = restored.entries.clone();
-        let replica = Replica::new(record, options, seed, RecoveredState { restored, log_size, state }, now);
+        let replica =
+            Replica::new(record, options, seed, RecoveredState { restored, log_size, state }, now);
         Started { replica, log: LogWorker::new(wal), checkpoints, torn_tail, unapplied }
     }
 }
@@ -269,8 +275,10 @@ pub fn recover<M: StateMachine, D: Disk>(
     // This explains best why a checkpoint does not load.
     release.check(state.cluster.level, &state.cluster.schema)?;
     let (checkpoints, newest) = opened?;
-    let snapshot =
-        newest.unwrap_or_else(|| Snapshot { configuration: record.founders.clone(), ..Snapshot::default() });
+    let snapshot = newest.unwrap_or_else(|| Snapshot {
+        configuration: record.founders.clone(),
+        ..Snapshot::default()
+    });
     let last_included = snapshot.last_included;
     // Entries in the checkpoint are kept for followers: they may be far more than what is to be applied again.
     let (mut wal, recovered) = Wal::open_behind(log_disk, *log_options, last_included.index.0)?;
@@ -287,20 +295,23 @@ pub fn recover<M: StateMachine, D: Disk>(
         unread = terms_through(&wal, last_included);
         for record in recovered.entries {
             let index = record.index;
-            let entry = from_record(record)
-                .map_err(|error| RecoveryError::Mismatch(format!("entry {index} of the log: {error}")))?;
+            let entry = from_record(record).map_err(|error| {
+                RecoveryError::Mismatch(format!("entry {index} of the log: {error}"))
+            })?;
             check_understood(&entry, &release, level)?;
             entries.push(entry);
         }
     } else if log_start.index > last_included.index {
-        let why = format!("the log begins after {log_start}, the checkpoint ends at {last_included}");
+        let why =
+            format!("the log begins after {log_start}, the checkpoint ends at {last_included}");
         return Err(RecoveryError::Mismatch(why));
     } else {
         // The checkpoint may have become durable before the term in which it arrived. This member sent nothing in that
         // term, so it did not vote.
         if hard_state.current_term < last_included.term {
             hard_state = HardState { current_term: last_included.term, voted_for: None };
-            let record = tenure_wal::HardState { current_term: hard_state.current_term.0, voted_for: None };
+            let record =
+                tenure_wal::HardState { current_term: hard_state.current_term.0, voted_for: None };
             wal.append(Some(record), &[])?;
         }
         wal.reset(position(last_included))?;
@@ -336,7 +347,8 @@ pub(crate) fn check_understood(
 
 /// The first entry of each term in the part of the log that the checkpoint includes.
 fn terms_through<D: Disk>(wal: &Wal<D>, last_included: EntryId) -> Vec<EntryId> {
-    let mut firsts: Vec<EntryId> = wal.runs(last_included.index.0).map(|run| entry_id(run.first)).collect();
+    let mut firsts: Vec<EntryId> =
+        wal.runs(last_included.index.0).map(|run| entry_id(run.first)).collect();
     firsts.dedup_by_key(|first| first.term);
     firsts
 }

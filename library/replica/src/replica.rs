@@ -31,8 +31,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::marker::PhantomData;
 
 use tenure_raft::{
-    ChangeError, ClusterTime, Configuration, Effect, EntryId, Envelope, Event, Index, Node, NodeId, Restored,
-    RoleKind, Snapshot, Term, Time, TransferError,
+    ChangeError, ClusterTime, Configuration, Effect, EntryId, Envelope, Event, Index, Node, NodeId,
+    Restored, RoleKind, Snapshot, Term, Time, TransferError,
 };
 
 use self::acknowledged::Acknowledgements;
@@ -175,7 +175,9 @@ impl<M: StateMachine> Replica<M> {
         let mut replica = Replica {
             extensions: Extensions::new(node.current_term()),
             writes: PendingProposals::new(identity.member_id, identity.boot),
-            failure_detector: options.suspects_silent_leader.then(|| FailureDetector::new(&options.raft)),
+            failure_detector: options
+                .suspects_silent_leader
+                .then(|| FailureDetector::new(&options.raft)),
             suspicions: 0,
             upkeep: Upkeep::new(now, &options),
             repairs: Repairs::default(),
@@ -232,7 +234,12 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Like [`Self::propose`], for a command that is executed only under some conditions.
-    pub fn propose_if(&mut self, now: Time, command: &M::Command, conditions: Conditions) -> RequestId {
+    pub fn propose_if(
+        &mut self,
+        now: Time,
+        command: &M::Command,
+        conditions: Conditions,
+    ) -> RequestId {
         self.observe(now);
         let request = self.next_request();
         if let Err(failure) = self.take_write(request, command, conditions) {
@@ -242,7 +249,11 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Transfers leadership to `target`, or to the voter with the longest log if none is named.
-    pub fn transfer_leadership(&mut self, now: Time, target: Option<NodeId>) -> Result<(), TransferError> {
+    pub fn transfer_leadership(
+        &mut self,
+        now: Time,
+        target: Option<NodeId>,
+    ) -> Result<(), TransferError> {
         self.observe(now);
         let target = target.or_else(|| self.node.best_successor(self.now));
         match target {
@@ -277,7 +288,9 @@ impl<M: StateMachine> Replica<M> {
         self.observe(now);
         self.end_bootstrap_if_due();
         self.follow_leader();
-        if let Some(leader) = self.failure_detector.as_mut().and_then(|detector| detector.suspect(self.now)) {
+        if let Some(leader) =
+            self.failure_detector.as_mut().and_then(|detector| detector.suspect(self.now))
+        {
             self.suspicions += 1;
             self.on_unreachable(now, leader);
         }
@@ -292,7 +305,8 @@ impl<M: StateMachine> Replica<M> {
             if self.change_requests.contains(request) {
                 continue;
             }
-            let failure = if self.node.leader_id().is_none() { Failure::NoLeader } else { Failure::TimedOut };
+            let failure =
+                if self.node.leader_id().is_none() { Failure::NoLeader } else { Failure::TimedOut };
             self.reply(request, Reply::Read(Err(failure)));
         }
         for (request, failure) in self.change_requests.expire(self.now) {
@@ -312,9 +326,10 @@ impl<M: StateMachine> Replica<M> {
             Some(leader_id) if leader_id == self.node.id() => {
                 (self.writes.next_offer(usize::MAX), Time::NEVER)
             }
-            Some(_) => {
-                (self.writes.next_offer(max_forwarded_bytes), self.writes.next_probe(forward_repeat_us))
-            }
+            Some(_) => (
+                self.writes.next_offer(max_forwarded_bytes),
+                self.writes.next_probe(forward_repeat_us),
+            ),
         };
         let deadlines = [
             self.next_raft_deadline(),
@@ -480,8 +495,10 @@ impl<M: StateMachine> Replica<M> {
             if has_early_writes {
                 self.offer_writes();
             }
-            let has_raised =
-                has_early_writes | self.settle() | self.raise_level() | self.propose_leader_command();
+            let has_raised = has_early_writes
+                | self.settle()
+                | self.raise_level()
+                | self.propose_leader_command();
             let has_fired = self.run_timers() | self.maintain_files();
             if !self.run_change_tasks() && !has_raised && !has_fired {
                 break;
@@ -499,7 +516,8 @@ impl<M: StateMachine> Replica<M> {
 
     fn follow_leader(&mut self) {
         if let Some(detector) = &mut self.failure_detector {
-            detector.follow(self.now, self.node.leader_id().filter(|&leader| leader != self.node.id()));
+            detector
+                .follow(self.now, self.node.leader_id().filter(|&leader| leader != self.node.id()));
         }
     }
 
@@ -521,7 +539,10 @@ impl<M: StateMachine> Replica<M> {
                 self.jobs.extend(self.loads.begin(to, job).map(Job::Checkpoint));
             }
             Effect::StoreSnapshotChunk { snapshot, chunk } => {
-                self.jobs.push_back(Job::Checkpoint(CheckpointJob::Store { snapshot: *snapshot, chunk }));
+                self.jobs.push_back(Job::Checkpoint(CheckpointJob::Store {
+                    snapshot: *snapshot,
+                    chunk,
+                }));
             }
             Effect::InstallSnapshot(snapshot) => {
                 self.install = Some(Install::Received { snapshot: *snapshot });

@@ -96,8 +96,11 @@ impl<M: StateMachine, D: Disk> Replay<M, D> {
     pub fn apply(&mut self, entry: Entry) -> Result<(), RecoveryError> {
         check_understood(&entry, &self.release, FeatureLevel(M::FEATURE_LEVEL))?;
         let (id, time) = (entry.id, entry.time);
-        let next =
-            if let Payload::Configuration(next) = &entry.payload { Some((**next).clone()) } else { None };
+        let next = if let Payload::Configuration(next) = &entry.payload {
+            Some((**next).clone())
+        } else {
+            None
+        };
         self.state.replay_if(entry, &self.snapshot.configuration, false)?;
         (self.snapshot.last_included, self.snapshot.time) = (id, time);
         if let Some(next) = next {
@@ -119,9 +122,14 @@ impl<M: StateMachine, D: Disk> Replay<M, D> {
     pub fn finish(self, configuration: Configuration) -> Result<(), RecoveryError> {
         let Replay { mut checkpoints, mut state, snapshot, .. } = self;
         let last_included = first_after(snapshot.last_included);
-        (state.applied_index, state.cluster) = (last_included.index, state.cluster.for_new_cluster());
-        take_checkpoint(&mut checkpoints, Snapshot { last_included, configuration, ..snapshot }, state)
-            .map(drop)
+        (state.applied_index, state.cluster) =
+            (last_included.index, state.cluster.for_new_cluster());
+        take_checkpoint(
+            &mut checkpoints,
+            Snapshot { last_included, configuration, ..snapshot },
+            state,
+        )
+        .map(drop)
     }
 }
 

@@ -52,7 +52,8 @@ pub(crate) fn choose(
     }
 
     let data: BTreeSet<u64> = reports().map(|(_, it)| it.digest.data_hash).collect();
-    let agreed = data.iter().copied().find(|&hash| is_quorum(witnesses(&|it| it.data_hash == hash)));
+    let agreed =
+        data.iter().copied().find(|&hash| is_quorum(witnesses(&|it| it.data_hash == hash)));
     let (data_hash, is_confirmed) = match (agreed, data.first().filter(|_| data.len() == 1)) {
         (Some(hash), _) => (hash, true),
         (None, Some(&hash)) => (hash, is_complete),
@@ -93,7 +94,11 @@ mod tests {
     fn a_quorum_that_agrees_decides_at_once() {
         assert_eq!(chosen(&[(1, 7, 0)], true), None);
         assert_eq!(chosen(&[(1, 7, 0), (2, 7, 0)], false), Some((1, true)));
-        assert_eq!(chosen(&[(1, 8, 0), (2, 7, 0), (3, 7, 0)], false), Some((3, true)), "against the leader");
+        assert_eq!(
+            chosen(&[(1, 8, 0), (2, 7, 0), (3, 7, 0)], false),
+            Some((3, true)),
+            "against the leader"
+        );
         assert_eq!(
             chosen(&[(1, 7, 5), (2, 7, 0), (3, 7, 0)], false),
             Some((3, true)),
@@ -104,7 +109,11 @@ mod tests {
     #[test]
     fn with_the_same_data_the_highest_rank_wins() {
         assert_eq!(chosen(&[(1, 7, 3), (2, 7, 5), (3, 7, 4)], false), Some((2, true)));
-        assert_eq!(chosen(&[(1, 7, 3), (2, 7, 5)], false), None, "the third may be about to report");
+        assert_eq!(
+            chosen(&[(1, 7, 3), (2, 7, 5)], false),
+            None,
+            "the third may be about to report"
+        );
         assert_eq!(chosen(&[(1, 7, 3), (2, 7, 5)], true), Some((2, true)));
     }
 
@@ -118,6 +127,10 @@ mod tests {
     fn states_with_the_same_origin_count_once() {
         assert_eq!(chosen(&[(1, 7, 0), (1, 7, 0)], false), Some((1, false)));
         assert_eq!(chosen(&[(1, 7, 0), (1, 7, 0), (3, 8, 0)], false), Some((1, false)));
-        assert_eq!(chosen(&[(1, 7, 0), (1, 7, 0), (1, 7, 0)], false), Some((1, true)), "nobody can object");
+        assert_eq!(
+            chosen(&[(1, 7, 0), (1, 7, 0), (1, 7, 0)], false),
+            Some((1, true)),
+            "nobody can object"
+        );
     }
 }

@@ -39,7 +39,8 @@ pub struct Position {
 impl<M: StateMachine> State<M> {
     /// None until the first leader has given the history its id, and the members agree on the state.
     pub fn position(&self) -> Option<Position> {
-        let is_compared = !self.may_have_newer_fields() && !self.has_stored(self.applied_index.next());
+        let is_compared =
+            !self.may_have_newer_fields() && !self.has_stored(self.applied_index.next());
         Some(Position {
             history_id: self.cluster.history_id.filter(|_| !self.is_unsettled())?,
             index: self.applied_index,
@@ -171,8 +172,11 @@ impl<M: StateMachine> Slot<M> {
                 is_fork: true,
             }));
         }
-        let lent =
-            Slot::Lent { cluster, size_bytes: self.size_bytes(), snapshot_bytes: self.snapshot_bytes() };
+        let lent = Slot::Lent {
+            cluster,
+            size_bytes: self.size_bytes(),
+            snapshot_bytes: self.snapshot_bytes(),
+        };
         self.swap(lent).map(Box::new)
     }
 

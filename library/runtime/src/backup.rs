@@ -79,12 +79,16 @@ impl<M: StateMachine> Member<M> {
     /// # Errors
     ///
     /// See [`BackupError`].
-    pub async fn backup(&self, mut out: impl AsyncWrite + Unpin) -> Result<BackupInfo, BackupError> {
+    pub async fn backup(
+        &self,
+        mut out: impl AsyncWrite + Unpin,
+    ) -> Result<BackupInfo, BackupError> {
         let (mut checkpoint, id, mut frames) =
             (self.read_checkpoint().await?, self.host().random(), Frames::default());
         let CheckpointChunk { snapshot, mut chunk, .. } = checkpoint.next().await?;
         let EntryId { index, term } = snapshot.last_included;
-        let info = BackupInfo { id, index, term: term.0, time: snapshot.time, state_machine: M::name() };
+        let info =
+            BackupInfo { id, index, term: term.0, time: snapshot.time, state_machine: M::name() };
         out.write_all(PREFIX).await?;
         frames.write(&mut out, &info.encode()).await?;
         frames.write(&mut out, &chunk.data).await?;
@@ -108,7 +112,8 @@ impl<M: StateMachine> Member<M> {
     /// Reads applied entries from `first` on, up to about 1 MiB. The result may be empty. Returns `None` if they were compacted.
     #[doc(hidden)]
     pub async fn read_log(&self, first: Index, last: Index) -> Result<Option<Vec<Entry>>, Failure> {
-        self.request(|reply| Request::Entries(Box::new(EntriesRequest { first, last, reply }))).await
+        self.request(|reply| Request::Entries(Box::new(EntriesRequest { first, last, reply })))
+            .await
     }
 
     /// See [`Replica::on_archived`](tenure_replica::Replica::on_archived).
@@ -133,7 +138,8 @@ impl<M: StateMachine> CheckpointReader<'_, M> {
     /// Reads the next chunk.
     pub async fn next(&mut self) -> Result<CheckpointChunk, BackupError> {
         let (min_index, offset, hold) = (self.min_index, self.offset, Arc::downgrade(&self.hold));
-        let request = |reply| Request::Chunk(Box::new(ChunkRequest { min_index, offset, hold, reply }));
+        let request =
+            |reply| Request::Chunk(Box::new(ChunkRequest { min_index, offset, hold, reply }));
         let next = self.member.request(request).await?.ok_or(BackupError::Unreadable)?;
         self.offset += next.chunk.data.len() as u64;
         Ok(next)
@@ -170,8 +176,11 @@ pub async fn restore<M: StateMachine>(
     let mut frames = Frames::default();
     let info = frames.read_header(&mut backup).await.map_err(StartError::Backup)?;
     if info.state_machine != M::name() {
-        let why =
-            format!("it is a backup of the state machine {:?}, not of {:?}", info.state_machine, M::name());
+        let why = format!(
+            "it is a backup of the state machine {:?}, not of {:?}",
+            info.state_machine,
+            M::name()
+        );
         return Err(StartError::Backup(io::Error::other(why)));
     }
     let (chunks, received) = mpsc::channel(1);
@@ -185,8 +194,10 @@ pub async fn restore<M: StateMachine>(
             }
         }
     };
-    let (read, written) =
-        tokio::join!(read, options.host.off_thread(write(options.clone(), machine, info.clone(), received)));
+    let (read, written) = tokio::join!(
+        read,
+        options.host.off_thread(write(options.clone(), machine, info.clone(), received))
+    );
     read.map_err(StartError::Backup).and(written).map(|()| info)
 }
 
@@ -196,7 +207,8 @@ async fn write<M: StateMachine>(
     info: BackupInfo,
     mut chunks: mpsc::Receiver<Bytes>,
 ) -> Result<(), StartError> {
-    let (checkpoint_disk, founders) = prepare_restore::<M>(&options, InitialState::Restored(info.id)).await?;
+    let (checkpoint_disk, founders) =
+        prepare_restore::<M>(&options, InitialState::Restored(info.id)).await?;
     let mut restore = Restore::begin(checkpoint_disk, machine)?;
     while let Some(chunk) = chunks.recv().await {
         if chunk.is_empty() {
@@ -224,7 +236,13 @@ impl BackupInfo {
         // The new cluster counts on from these.
         let mut number = || input.try_get_u64_le().ok().filter(|&number| number < 1 << 62);
         let (index, term, time) = (Index(number()?), number()?, ClusterTime(number()?));
-        Some(BackupInfo { id, index, term, time, state_machine: String::from_utf8(input.to_vec()).ok()? })
+        Some(BackupInfo {
+            id,
+            index,
+            term,
+            time,
+            state_machine: String::from_utf8(input.to_vec()).ok()?,
+        })
     }
 }
 
@@ -235,11 +253,16 @@ struct Frames(u32);
 impl Frames {
     fn head(&mut self, payload: &[u8]) -> [u8; 8] {
         let length = payload.len() as u32;
-        self.0 = crc32c::crc32c_append(crc32c::crc32c_append(self.0, &length.to_le_bytes()), payload);
+        self.0 =
+            crc32c::crc32c_append(crc32c::crc32c_append(self.0, &length.to_le_bytes()), payload);
         (u64::from(length) | u64::from(self.0) << 32).to_le_bytes()
     }
 
-    async fn write(&mut self, out: &mut (impl AsyncWrite + Unpin), payload: &[u8]) -> io::Result<()> {
+    async fn write(
+        &mut self,
+        out: &mut (impl AsyncWrite + Unpin),
+        payload: &[u8],
+    ) -> io::Result<()> {
         out.write_all(&self.head(payload)).await?;
         out.write_all(payload).await
     }
@@ -255,7 +278,10 @@ impl Frames {
         }
     }
 
-    async fn read_header(&mut self, input: &mut (impl AsyncRead + Unpin)) -> io::Result<BackupInfo> {
+    async fn read_header(
+        &mut self,
+        input: &mut (impl AsyncRead + Unpin),
+    ) -> io::Result<BackupInfo> {
         let mut prefix = [0; PREFIX.len()];
         input.read_exact(&mut prefix).await.map_err(explain)?;
         if prefix != *PREFIX {

@@ -34,7 +34,9 @@ impl ProposeError {
     /// The cause, without its details.
     pub fn failure(&self) -> Failure {
         match *self {
-            Self::NotExecuted(failure) | Self::Rejected { failure, .. } | Self::Unknown(failure) => failure,
+            Self::NotExecuted(failure)
+            | Self::Rejected { failure, .. }
+            | Self::Unknown(failure) => failure,
         }
     }
 }
@@ -112,7 +114,9 @@ pub enum StartError {
     #[error(transparent)]
     Tls(#[from] TlsError),
     /// An address cannot be bound.
-    #[error("cannot listen for peers at {url}: {source}. Options::listen_peer_urls sets another address")]
+    #[error(
+        "cannot listen for peers at {url}: {source}. Options::listen_peer_urls sets another address"
+    )]
     Listen {
         /// The address.
         url: String,
@@ -179,7 +183,9 @@ pub enum StartError {
         r#source: io::Error,
     },
     /// The disk is full, and no reserve is left to release.
-    #[error("not enough disk space to start ({why}): free a megabyte on the volume of Options::data_dir")]
+    #[error(
+        "not enough disk space to start ({why}): free a megabyte on the volume of Options::data_dir"
+    )]
     DiskFull {
         /// The operation, and the system's error.
         why: String,

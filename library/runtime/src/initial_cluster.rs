@@ -70,7 +70,9 @@ impl InitialCluster {
                 (Ok(_), Ok(_)) => break,
                 (Err(_), _) | (_, Err(_)) if Instant::now() > give_up => break,
                 (Err(error), _) | (_, Err(error)) => {
-                    tracing::warn!("{error}: Options::initial_advertise_peer_urls cannot be compared yet");
+                    tracing::warn!(
+                        "{error}: Options::initial_advertise_peer_urls cannot be compared yet"
+                    );
                     tokio::time::sleep(RESOLVE_RETRY).await;
                 }
             }
@@ -79,13 +81,17 @@ impl InitialCluster {
             return Ok(());
         }
         let texts = |urls: &[Url]| urls.iter().map(Url::to_string).collect::<Vec<_>>().join(",");
-        let (name, in_cluster, advertised) = (self.own_name.clone(), texts(own), texts(&advertised));
+        let (name, in_cluster, advertised) =
+            (self.own_name.clone(), texts(own), texts(&advertised));
         Err(OptionsError::PeerUrlsDiffer { name, in_cluster, advertised })
     }
 
     /// The ids of the first members, with their names.
     pub(crate) fn ids(&self) -> BTreeMap<NodeId, &str> {
-        self.members.iter().map(|(name, urls)| (member_id(urls, &self.token), name.as_str())).collect()
+        self.members
+            .iter()
+            .map(|(name, urls)| (member_id(urls, &self.token), name.as_str()))
+            .collect()
     }
 
     /// This member's id.
@@ -109,7 +115,10 @@ impl InitialCluster {
             let info = MemberInfo { name: name.clone(), peer_urls, ..MemberInfo::default() };
             (member_id(urls, &self.token), info.encode())
         });
-        Configuration { context: context.collect(), ..Configuration::of_voters(self.ids().into_keys()) }
+        Configuration {
+            context: context.collect(),
+            ..Configuration::of_voters(self.ids().into_keys())
+        }
     }
 }
 

@@ -37,7 +37,8 @@ impl<M: StateMachine> Member<M> {
     pub async fn while_leader<F: Future<Output = ()>>(&self, mut task: impl FnMut(Leader<M>) -> F) {
         let (mut led_term, mut last) = (self.shared.led_term.clone(), None);
         loop {
-            let Ok(Some(term)) = led_term.wait_for(|now| now.is_some() && *now != last).await.map(|now| *now)
+            let Ok(Some(term)) =
+                led_term.wait_for(|now| now.is_some() && *now != last).await.map(|now| *now)
             else {
                 return;
             };
@@ -69,7 +70,9 @@ impl<M: StateMachine> Leader<M> {
     ///
     /// Those of [`Member::propose`], with [`Failure::LeaderChanged`](crate::Failure::LeaderChanged) once the term is over.
     pub async fn propose(&self, command: M::Command) -> Result<M::Output, ProposeError> {
-        self.member.propose_if(command, Conditions { term: Some(Term(self.term)), session: None }).await
+        self.member
+            .propose_if(command, Conditions { term: Some(Term(self.term)), session: None })
+            .await
     }
 }
 

@@ -44,9 +44,9 @@ pub use tenure_raft as raft;
 pub use tenure_raft::{ClusterTime, Index, NodeId, Term, TransferError};
 pub use tenure_replica::identity::IdentityFault;
 pub use tenure_replica::{
-    Capabilities, ChangeFailure, ChangeRefusal, Codec, Context, Failure, FeatureLevel, FileId, FileInfo, Lag,
-    ReplicaStatus, SessionId, SharedFile, SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine,
-    capabilities, capability, opaque_paths,
+    Capabilities, ChangeFailure, ChangeRefusal, Codec, Context, Failure, FeatureLevel, FileId,
+    FileInfo, Lag, ReplicaStatus, SessionId, SharedFile, SnapshotFiles, SnapshotReader,
+    SnapshotWriter, StateMachine, capabilities, capability, opaque_paths,
 };
 #[cfg(feature = "serde")]
 pub use tenure_replica::{load_with_serde, save_with_serde, serde_snapshots};
@@ -58,7 +58,8 @@ pub mod causes {
     pub use tenure_net::tls::TlsError;
     pub use tenure_replica::identity::Mismatch;
     pub use tenure_replica::{
-        ApplyError, CheckpointFault, CommandError, IdentityError, Incompatible, NotUnderstood, RecoveryError,
+        ApplyError, CheckpointFault, CommandError, IdentityError, Incompatible, NotUnderstood,
+        RecoveryError,
     };
     pub use tenure_wal::WalError;
 }

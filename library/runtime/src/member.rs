@@ -6,8 +6,8 @@ use bytes::Bytes;
 use tenure_net::Url;
 use tenure_raft::{Index, Learner, NodeId};
 use tenure_replica::{
-    ChangeFailure, ChangeRefusal, Conditions, Failure, FileId, Identity, MemberChange, Notice, Replica,
-    ReplicaStatus, StateMachine,
+    ChangeFailure, ChangeRefusal, Conditions, Failure, FileId, Identity, MemberChange, Notice,
+    Replica, ReplicaStatus, StateMachine,
 };
 use tokio::sync::{Mutex, broadcast, mpsc, oneshot, watch};
 use tokio::time::{Duration, timeout};
@@ -93,7 +93,8 @@ impl<M: StateMachine> Member<M> {
         command: M::Command,
         guard: Option<Box<dyn Send>>,
     ) -> Result<M::Output, Failure> {
-        let outcome = self.request(|reply| Request::Propose(command, Proposer { reply, guard })).await?;
+        let outcome =
+            self.request(|reply| Request::Propose(command, Proposer { reply, guard })).await?;
         outcome.map_err(|error| error.failure())
     }
 
@@ -123,8 +124,10 @@ impl<M: StateMachine> Member<M> {
         &self,
         read: impl FnOnce(&M) -> T + Send + 'static,
     ) -> Result<T, Failure> {
-        self.read_replica(|replica| read(replica.machine().expect("a query waits for the state machine")))
-            .await
+        self.read_replica(|replica| {
+            read(replica.machine().expect("a query waits for the state machine"))
+        })
+        .await
     }
 
     /// A read of this member's state, which may be stale, but is never older than one that this member has shown before. So
@@ -137,7 +140,8 @@ impl<M: StateMachine> Member<M> {
         &self,
         read: impl FnOnce(&M) -> T + Send + 'static,
     ) -> Result<T, Failure> {
-        let read = |replica: &Replica<M>| replica.machine().filter(|_| replica.has_caught_up()).map(read);
+        let read =
+            |replica: &Replica<M>| replica.machine().filter(|_| replica.has_caught_up()).map(read);
         self.inspect(read).await?.ok_or(Failure::NotCaughtUp)
     }
 
@@ -223,7 +227,8 @@ impl<M: StateMachine> Member<M> {
     ///
     /// [`ChangeFailure::Refused`] with the reason. After [`ChangeFailure::Failed`] the change may have been made: see [`Member::members`].
     pub async fn promote(&self, id: NodeId) -> Result<(), ChangeFailure> {
-        self.change_members(MemberChange::Promote { id, votes: None, replaces: None }, false, None).await
+        self.change_members(MemberChange::Promote { id, votes: None, replaces: None }, false, None)
+            .await
     }
 
     /// Removes a member for good, unless the reachable ones would not be a quorum. It stops with [`StopError::Removed`].
@@ -244,8 +249,9 @@ impl<M: StateMachine> Member<M> {
         force: bool,
         credentials: Option<Bytes>,
     ) -> Result<(), ChangeFailure> {
-        let request =
-            |reply| Request::ChangeMembers(Box::new(ChangeRequest { change, force, credentials, reply }));
+        let request = |reply| {
+            Request::ChangeMembers(Box::new(ChangeRequest { change, force, credentials, reply }))
+        };
         self.request(request).await?.map(drop)
     }
 
@@ -299,7 +305,8 @@ impl<M: StateMachine> Member<M> {
     /// If this member leads, transfers leadership, and waits up to an election timeout for the new leader.
     pub async fn resign(&self) {
         let mut leadership = self.leadership();
-        let has_successor = self.members().iter().any(|member| member.id != self.id() && !member.is_learner);
+        let has_successor =
+            self.members().iter().any(|member| member.id != self.id() && !member.is_learner);
         if !leadership.borrow().is_leader || !has_successor {
             return;
         }
@@ -320,8 +327,11 @@ impl<M: StateMachine> Member<M> {
     /// Those of [`Member::stopped`].
     pub async fn stop(&self, error: Option<String>) -> Result<(), StopError> {
         // If the queue is closed, the member has stopped already.
-        let _ =
-            self.shared.inputs.send(error.map_or(Input::Stop, |why| Input::Fatal(Stop::Failed(why)))).await;
+        let _ = self
+            .shared
+            .inputs
+            .send(error.map_or(Input::Stop, |why| Input::Fatal(Stop::Failed(why))))
+            .await;
         self.stopped().await
     }
 
@@ -340,8 +350,12 @@ impl<M: StateMachine> Member<M> {
         let refused = |why: String| ChangeFailure::Refused(ChangeRefusal::Unsafe { why });
         let url = peer_url.parse::<Url>().map_err(|error| refused(error.to_string()))?;
         let id = NodeId::new(self.host().random().max(1)).expect("not zero");
-        self.change_members(MemberChange::Add { id, peer_urls: vec![url.to_string()], learner }, false, None)
-            .await?;
+        self.change_members(
+            MemberChange::Add { id, peer_urls: vec![url.to_string()], learner },
+            false,
+            None,
+        )
+        .await?;
         Ok(id)
     }
 

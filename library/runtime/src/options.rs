@@ -16,7 +16,8 @@ use crate::host::{Groups, Host};
 use crate::initial_cluster::{self, InitialCluster};
 
 const MAX_COMMAND_BYTES: usize = 48 << 20;
-const _: () = assert!(MAX_COMMAND_BYTES < MAX_FRAME_BYTES && (MAX_COMMAND_BYTES as u64) < MAX_BATCH_BYTES);
+const _: () =
+    assert!(MAX_COMMAND_BYTES < MAX_FRAME_BYTES && (MAX_COMMAND_BYTES as u64) < MAX_BATCH_BYTES);
 /// Member and cluster ids are derived as in etcd, so this is its default too.
 const DEFAULT_TOKEN: &str = "etcd-cluster";
 
@@ -220,7 +221,8 @@ impl Options {
     ///
     /// The first rule that is broken.
     pub fn check(&self) -> Result<(), OptionsError> {
-        let require = |holds: bool, rule| if holds { Ok(()) } else { Err(OptionsError::Invalid(rule)) };
+        let require =
+            |holds: bool, rule| if holds { Ok(()) } else { Err(OptionsError::Invalid(rule)) };
         let hour = Duration::from_hours(1);
         require(!self.name.is_empty(), "name must not be empty")?;
         require(
@@ -231,8 +233,14 @@ impl Options {
             self.election_timeout / 5 >= self.heartbeat_interval,
             "election_timeout must be at least 5 heartbeat intervals",
         )?;
-        require(self.election_timeout.max(self.request_timeout) <= hour, "timeouts must be at most an hour")?;
-        require(self.max_command_bytes <= MAX_COMMAND_BYTES, "max_command_bytes must be at most 48 MiB")?;
+        require(
+            self.election_timeout.max(self.request_timeout) <= hour,
+            "timeouts must be at most an hour",
+        )?;
+        require(
+            self.max_command_bytes <= MAX_COMMAND_BYTES,
+            "max_command_bytes must be at most 48 MiB",
+        )?;
         require(
             self.snapshot_entries > 0 && self.max_unsaved_bytes > 0 && self.quota_bytes != Some(0),
             "snapshot_entries, max_unsaved_bytes and quota_bytes must not be 0",
@@ -254,7 +262,10 @@ impl Options {
             "the name of a group must have at most 255 bytes",
         )?;
         let has_plain_urls = !self.listen_urls()?.iter().any(Url::is_encrypted);
-        require(has_plain_urls || !self.tls.is_empty(), "a peer URL with TLS needs a certificate in tls")?;
+        require(
+            has_plain_urls || !self.tls.is_empty(),
+            "a peer URL with TLS needs a certificate in tls",
+        )?;
         let has_ca = self.tls.trusted_ca_file.is_some();
         require(
             has_ca || self.tls.is_empty() || !self.tls.requirements().contains(&true),
@@ -288,12 +299,18 @@ impl Options {
     }
 
     pub(crate) fn advertised_urls(&self) -> Result<Vec<Url>, OptionsError> {
-        self.initial_advertise_peer_urls.clone().map_or_else(|| Ok(self.founders()?.own_urls().to_vec()), Ok)
+        self.initial_advertise_peer_urls
+            .clone()
+            .map_or_else(|| Ok(self.founders()?.own_urls().to_vec()), Ok)
     }
 
     pub(crate) fn listen_urls(&self) -> Result<Vec<Url>, OptionsError> {
         let urls = self.listen_peer_urls.clone().map_or_else(|| self.advertised_urls(), Ok)?;
-        if urls.is_empty() { Err(OptionsError::Invalid("a member needs a peer URL")) } else { Ok(urls) }
+        if urls.is_empty() {
+            Err(OptionsError::Invalid("a member needs a peer URL"))
+        } else {
+            Ok(urls)
+        }
     }
 
     pub(crate) fn token(&self) -> &str {

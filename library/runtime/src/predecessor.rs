@@ -42,4 +42,5 @@ pub enum PredecessorError {
 }
 
 /// Serves a connection at the peer port that speaks HTTP. It gets the bytes that were read already. The connection has passed TLS.
-pub type HttpHandler = Arc<dyn Fn(Bytes, Stream) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;
+pub type HttpHandler =
+    Arc<dyn Fn(Bytes, Stream) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;

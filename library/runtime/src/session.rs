@@ -41,7 +41,8 @@ impl<M: StateMachine<Command: Clone>> Member<M> {
     ///
     /// [`Failure::Stopped`] or [`Failure::Interrupted`] if the member stops.
     pub async fn open_session(&self) -> Result<SessionId, Failure> {
-        let applied = retry(|| self.read_replica(|replica| replica.node().log().last_applied())).await?;
+        let applied =
+            retry(|| self.read_replica(|replica| replica.node().log().last_applied())).await?;
         Ok(SessionId::new(applied, self.host().random()))
     }
 
@@ -71,7 +72,10 @@ impl<M: StateMachine<Command: Clone>> Member<M> {
         command: M::Command,
     ) -> Result<M::Output, SessionError> {
         const {
-            assert!(M::CAPABILITIES.has_sessions(), "StateMachine::CAPABILITIES needs `with_sessions()`");
+            assert!(
+                M::CAPABILITIES.has_sessions(),
+                "StateMachine::CAPABILITIES needs `with_sessions()`"
+            );
         }
         let conditions = Conditions { session: Some((session, sequence)), term: None };
         loop {
@@ -107,7 +111,9 @@ where
 }
 
 fn is_transient(failure: Failure) -> bool {
-    use Failure::{LeaderChanged, NoLeader, NotCaughtUp, TimedOut, TimedOutLeaderFailed, TooManyRequests};
+    use Failure::{
+        LeaderChanged, NoLeader, NotCaughtUp, TimedOut, TimedOutLeaderFailed, TooManyRequests,
+    };
     matches!(
         failure,
         NoLeader | LeaderChanged | NotCaughtUp | TooManyRequests | TimedOut | TimedOutLeaderFailed

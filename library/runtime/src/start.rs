@@ -47,7 +47,12 @@ impl<M: StateMachine> Member<M> {
     ///
     /// See [`StartError`]. Its message says what to do.
     pub async fn start(options: Options, machine: M) -> Result<Member<M>, StartError> {
-        options.host.clone().off_thread(Box::pin(Recovered::open(options, machine))).await?.start(())
+        options
+            .host
+            .clone()
+            .off_thread(Box::pin(Recovered::open(options, machine)))
+            .await?
+            .start(())
     }
 }
 
@@ -71,7 +76,8 @@ impl<M: StateMachine> Recovered<M> {
         let mut listeners = Vec::new();
         for url in &urls {
             let bound = options.host.bind(url, Some(&tls), options.reuses_port).await;
-            listeners.push(bound.map_err(|source| StartError::Listen { url: url.to_string(), source })?);
+            listeners
+                .push(bound.map_err(|source| StartError::Listen { url: url.to_string(), source })?);
         }
         let endpoint = Endpoint { listeners, tls };
         let opened = open(&options, machine, &endpoint).await?;
@@ -126,8 +132,14 @@ impl<M: StateMachine> Recovered<M> {
     }
 
     fn spawn(self, observer: Box<dyn Observer<M>>) -> io::Result<Member<M>> {
-        let Recovered { options, opened: Opened { started, member_disk }, listeners, tls, http, predecessor } =
-            self;
+        let Recovered {
+            options,
+            opened: Opened { started, member_disk },
+            listeners,
+            tls,
+            http,
+            predecessor,
+        } = self;
         let Started { mut replica, log, checkpoints, .. } = started;
         let identity = *replica.identity();
         let Options { name, client_urls, election_timeout, host, .. } = options;
@@ -141,8 +153,10 @@ impl<M: StateMachine> Recovered<M> {
         let (inputs, queue) = mpsc::channel(MAX_WAITING);
         let (ends, ended) = mpsc::unbounded_channel();
         // A thread of its own, whatever the number of cores: the application must never delay a heartbeat.
-        let (runtime, bulk) =
-            (host.executor(Work::EventLoop, EVENT_LOOP_THREAD)?, host.executor(Work::Bulk, BULK_THREAD)?);
+        let (runtime, bulk) = (
+            host.executor(Work::EventLoop, EVENT_LOOP_THREAD)?,
+            host.executor(Work::Bulk, BULK_THREAD)?,
+        );
         let (publish_leadership, leadership) = watch::channel(Leadership::default());
         let (publish_member_list, member_list) = watch::channel(MemberList::of(&replica));
         let transport = Arc::new(Transport {
@@ -155,12 +169,14 @@ impl<M: StateMachine> Recovered<M> {
         let limits = (options.max_handshakes, options.max_unknown_peers);
         let mut tasks = accept_peers(listeners, limits, http.as_ref(), &transport, &runtime)?;
         let (requests, callers) = Callers::start(&mut tasks);
-        let (publish_members, members) = watch::channel(ClusterMember::all(replica.applied_configuration()));
+        let (publish_members, members) =
+            watch::channel(ClusterMember::all(replica.applied_configuration()));
         let (publish_led_term, led_term) = watch::channel(None);
         let (publish_applied, applied) = watch::channel(replica.node().log().last_applied());
         let publish_notices = broadcast::Sender::new(options.max_queued_events);
         let notices = publish_notices.downgrade();
-        let threads = Threads { host: host.clone(), inputs: inputs.clone(), ends, metrics: metrics.clone() };
+        let threads =
+            Threads { host: host.clone(), inputs: inputs.clone(), ends, metrics: metrics.clone() };
         let context = Context {
             workers: Workers::start(log, checkpoints, (member_disk, identity), &threads)?,
             peers: Peers::new(transport, bulk.handle(), metrics.peers.clone()),
@@ -180,8 +196,13 @@ impl<M: StateMachine> Recovered<M> {
         };
         let event_loop = runtime.handle().spawn(event_loop::run(replica, context));
         let (report, end) = watch::channel(None);
-        let supervisor =
-            Supervisor { event_loop, _runtimes: [runtime, bulk], inputs: inputs.clone(), ended, tasks };
+        let supervisor = Supervisor {
+            event_loop,
+            _runtimes: [runtime, bulk],
+            inputs: inputs.clone(),
+            ended,
+            tasks,
+        };
         tokio::spawn(supervisor.run(report, host.clone(), options.data_dir));
         let shared = Shared {
             identity,
@@ -286,8 +307,9 @@ impl Supervisor {
         };
         if tokio::time::timeout(DISK_TIMEOUT, all).await.is_err() {
             if !ended.contains(LOG_THREAD) {
-                return first
-                    .and(Err("the disk does not respond: stopped without closing the log".to_owned()));
+                return first.and(Err(
+                    "the disk does not respond: stopped without closing the log".to_owned(),
+                ));
             }
             // A checkpoint is written completely or does not count, and the log still has its entries.
             tracing::info!("stopping without waiting for background work");
@@ -300,9 +322,10 @@ impl Supervisor {
 fn joined(result: Result<Result<(), Stop>, JoinError>) -> Result<(), Stop> {
     result.unwrap_or_else(|error| {
         Err(Stop::Failed(
-            error
-                .try_into_panic()
-                .map_or_else(|error| error.to_string(), |panic| panicked(EVENT_LOOP_THREAD, &*panic)),
+            error.try_into_panic().map_or_else(
+                |error| error.to_string(),
+                |panic| panicked(EVENT_LOOP_THREAD, &*panic),
+            ),
         ))
     })
 }

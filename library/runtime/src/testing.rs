@@ -70,8 +70,9 @@ impl Cluster {
 
     /// The options of a new process on a member's machine. It kills the one that runs there. The data directory is `/data`.
     pub fn options(&self, number: u8) -> Options {
-        let members: Vec<_> =
-            (0..self.size.max(number.saturating_add(1))).map(|n| format!("m{n}={}", self.url(n))).collect();
+        let members: Vec<_> = (0..self.size.max(number.saturating_add(1)))
+            .map(|n| format!("m{n}={}", self.url(n)))
+            .collect();
         let options = Options::new(&format!("m{number}"), "/data", &members.join(","));
         Options {
             host: Host::simulated(&self.machine(number)),
@@ -85,7 +86,11 @@ impl Cluster {
     /// # Errors
     ///
     /// Those of [`Member::start`].
-    pub async fn start<M: StateMachine>(&self, number: u8, machine: M) -> Result<Member<M>, StartError> {
+    pub async fn start<M: StateMachine>(
+        &self,
+        number: u8,
+        machine: M,
+    ) -> Result<Member<M>, StartError> {
         Member::start(self.options(number), machine).await
     }
 

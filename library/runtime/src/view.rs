@@ -38,7 +38,13 @@ impl ClusterMember {
     pub(crate) fn all(configuration: &Configuration) -> Vec<ClusterMember> {
         let member = |id| {
             let MemberInfo { name, peer_urls, client_urls, .. } = MemberInfo::of(configuration, id);
-            ClusterMember { id, name, peer_urls, client_urls, is_learner: !configuration.is_voter(id) }
+            ClusterMember {
+                id,
+                name,
+                peer_urls,
+                client_urls,
+                is_learner: !configuration.is_voter(id),
+            }
         };
         configuration.members().map(member).collect()
     }

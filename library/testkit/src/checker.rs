@@ -39,7 +39,16 @@ impl<'a, Old: Testable, New: Testable> Checker<'a, Old, New> {
     ) -> Self {
         let (entries, commands, returned, credit) = Default::default();
         let (old, new) = (old.map(Reference::new), Reference::new(new));
-        Checker { old, new, configuration, entries, commands, acknowledged: Index(0), returned, credit }
+        Checker {
+            old,
+            new,
+            configuration,
+            entries,
+            commands,
+            acknowledged: Index(0),
+            returned,
+            credit,
+        }
     }
 
     pub(crate) fn commit_index(&self) -> Index {
@@ -54,7 +63,9 @@ impl<'a, Old: Testable, New: Testable> Checker<'a, Old, New> {
     /// Identifies a command, whichever release has encoded it.
     fn key(&self, command: &Bytes) -> Bytes {
         let mut bytes = Vec::new();
-        if self.old.is_none() || New::Command::decode(command).and_then(|it| it.encode(&mut bytes)).is_err() {
+        if self.old.is_none()
+            || New::Command::decode(command).and_then(|it| it.encode(&mut bytes)).is_err()
+        {
             return command.clone();
         }
         // A hash map has another order each time that it is decoded.
@@ -78,7 +89,9 @@ impl<'a, Old: Testable, New: Testable> Checker<'a, Old, New> {
             }
             match entry.payload {
                 // Those that a leader proposes by itself, for timers, have the attempt 0.
-                Payload::Command(bytes) if ProposalId::of(&bytes).is_some_and(|id| id.attempt > 0) => {
+                Payload::Command(bytes)
+                    if ProposalId::of(&bytes).is_some_and(|id| id.attempt > 0) =>
+                {
                     let key = command_bytes(&bytes).map(|command| self.key(&command));
                     self.commands.extend(key.map(|key| (index, key)));
                 }
@@ -91,14 +104,16 @@ impl<'a, Old: Testable, New: Testable> Checker<'a, Old, New> {
 
     /// Until the level rises, a member may get the state from either release.
     fn follow_with_old(&mut self, entry: Entry) -> Result<(), Violation> {
-        let (old, new, index) = (self.old.as_mut().expect("it is current"), &self.new, entry.id.index);
+        let (old, new, index) =
+            (self.old.as_mut().expect("it is current"), &self.new, entry.id.index);
         let broken = |rule: &str, detail: String| {
             Violation::Upgrade(format!("after {}, {rule}\n{detail}", new.describe(index)))
         };
         old.apply(entry, &self.configuration).map_err(|violation| match violation {
-            Violation::Stopped(why) => {
-                broken("the old release stops: the command needs a higher `StateMachine::command_level`", why)
-            }
+            Violation::Stopped(why) => broken(
+                "the old release stops: the command needs a higher `StateMachine::command_level`",
+                why,
+            ),
             violation => violation,
         })?;
         if let Some(command) = old.refused_timer_of(new) {
@@ -123,7 +138,12 @@ impl<'a, Old: Testable, New: Testable> Checker<'a, Old, New> {
     }
 
     /// A proposal that began when `floor` was acknowledged has returned the output of the entry at `index`.
-    pub(crate) fn on_output(&mut self, floor: Index, index: Index, command: &Bytes) -> Result<(), Violation> {
+    pub(crate) fn on_output(
+        &mut self,
+        floor: Index,
+        index: Index,
+        command: &Bytes,
+    ) -> Result<(), Violation> {
         if index <= floor
             || self.commands.get(&index) != Some(&self.key(command))
             || !self.returned.insert(index)

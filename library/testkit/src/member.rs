@@ -7,8 +7,8 @@ use bytes::Bytes;
 use tenure_disk::{Crash, MemoryDisk};
 use tenure_raft::{Configuration, Index, NodeId, Time};
 use tenure_replica::{
-    ApplyJob, Begun, CheckpointJob, LogJob, MemberInfo, MemberRecord, Options, RequestId, Start, Started,
-    StateMachine, prepare_log, start,
+    ApplyJob, Begun, CheckpointJob, LogJob, MemberInfo, MemberRecord, Options, RequestId, Start,
+    Started, StateMachine, prepare_log, start,
 };
 
 use crate::random::Random;
@@ -84,10 +84,12 @@ impl<Old: StateMachine, New: StateMachine> Host<Old, New> {
         now: Time,
     ) -> Result<Process<M>, Box<dyn Error>> {
         let [identity_disk, log_disk, checkpoint_disk] = self.disks.clone();
-        let log_options = tenure_wal::Options { segment_bytes: 16 << 10, ..tenure_wal::Options::default() };
+        let log_options =
+            tenure_wal::Options { segment_bytes: 16 << 10, ..tenure_wal::Options::default() };
         let found = MemberRecord::load(&identity_disk)?;
         prepare_log(found.is_some(), log_disk.clone(), log_options)?;
-        let mut record = found.unwrap_or_else(|| MemberRecord::new(1, id, id.as_u64(), self.first.clone()));
+        let mut record =
+            found.unwrap_or_else(|| MemberRecord::new(1, id, id.as_u64(), self.first.clone()));
         record.count_start(seed);
         record.save(&identity_disk)?;
         let how = Start { record, options, log_options, seed };

@@ -59,8 +59,12 @@ struct Step<O> {
 impl<'a, M: Testable> Reference<'a, M> {
     pub(crate) fn new(subject: &'a Subject<M>) -> Self {
         let state = State::new((subject.new)(), Index(0));
-        let first =
-            Step { command: None, time: ClusterTime(0), output: None, view: (subject.view)(state.machine()) };
+        let first = Step {
+            command: None,
+            time: ClusterTime(0),
+            output: None,
+            view: (subject.view)(state.machine()),
+        };
         Reference { subject, state, steps: vec![first] }
     }
 
@@ -79,7 +83,9 @@ impl<'a, M: Testable> Reference<'a, M> {
     /// A random command for the current state, encoded.
     pub(crate) fn generate(&self, random: &mut Random) -> io::Result<Bytes> {
         let mut bytes = Vec::new();
-        (self.subject.generate)(random, self.state.machine()).encode(&mut bytes).map(|()| bytes.into())
+        (self.subject.generate)(random, self.state.machine())
+            .encode(&mut bytes)
+            .map(|()| bytes.into())
     }
 
     /// An entry in words.
@@ -93,9 +99,12 @@ impl<'a, M: Testable> Reference<'a, M> {
     /// Applies the next entry. `before` is the configuration in force.
     pub(crate) fn apply(&mut self, entry: Entry, before: &Configuration) -> Result<(), Violation> {
         let (index, time) = (entry.id.index, entry.time);
-        let command = if let Payload::Command(bytes) = &entry.payload { command_bytes(bytes) } else { None };
-        let output =
-            self.state.replay(entry, before).map_err(|error| Violation::Stopped(error.to_string()))?;
+        let command =
+            if let Payload::Command(bytes) = &entry.payload { command_bytes(bytes) } else { None };
+        let output = self
+            .state
+            .replay(entry, before)
+            .map_err(|error| Violation::Stopped(error.to_string()))?;
         let view = (self.subject.view)(self.state.machine());
         self.steps.push(Step { command, time, output: output.and_then(Result::ok), view });
         if let Some((name, _)) =
@@ -118,9 +127,15 @@ impl<'a, M: Testable> Reference<'a, M> {
     }
 
     /// Whether a snapshot of `writer` gives the state of this reference. The error is a diff, or that of `save` or `load`.
-    pub(crate) fn check_snapshot_of<W: Testable>(&self, writer: &Reference<'_, W>) -> Result<(), String> {
+    pub(crate) fn check_snapshot_of<W: Testable>(
+        &self,
+        writer: &Reference<'_, W>,
+    ) -> Result<(), String> {
         let (mut bytes, mut copy) = (Vec::new(), (self.subject.new)());
-        writer.state.save_machine(None, &mut bytes).map_err(|error| format!("`save` fails: {error}"))?;
+        writer
+            .state
+            .save_machine(None, &mut bytes)
+            .map_err(|error| format!("`save` fails: {error}"))?;
         let loaded = copy.load(&mut SnapshotReader::new(&mut &bytes[..], writer.feature_level()));
         loaded.map_err(|error| format!("`load` fails: {error}"))?;
         let (expected, loaded) = (self.view(self.last_index()), (self.subject.view)(&copy));
@@ -132,13 +147,22 @@ impl<'a, M: Testable> Reference<'a, M> {
     }
 
     /// A member has this state after the entry at `index`.
-    pub(crate) fn check_state(&self, member: NodeId, index: Index, machine: &M) -> Result<(), Violation> {
+    pub(crate) fn check_state(
+        &self,
+        member: NodeId,
+        index: Index,
+        machine: &M,
+    ) -> Result<(), Violation> {
         // Past its last entry, a member of the old release stops, which is reported.
         if index > self.last_index() {
             return Ok(());
         }
         let (expected, found) = (self.view(index), (self.subject.view)(machine));
-        if expected.equals(&*found) { Ok(()) } else { Err(self.diverged(member, index, &expected, &found)) }
+        if expected.equals(&*found) {
+            Ok(())
+        } else {
+            Err(self.diverged(member, index, &expected, &found))
+        }
     }
 
     /// A member has this output for the entry at `index`.
@@ -149,10 +173,20 @@ impl<'a, M: Testable> Reference<'a, M> {
         output: M::Output,
     ) -> Result<(), Violation> {
         let (expected, found) = (&self.steps[index.0 as usize].output, Some(output));
-        if *expected == found { Ok(()) } else { Err(self.diverged(member, index, expected, &found)) }
+        if *expected == found {
+            Ok(())
+        } else {
+            Err(self.diverged(member, index, expected, &found))
+        }
     }
 
-    fn diverged(&self, member: NodeId, index: Index, expected: &dyn Debug, found: &dyn Debug) -> Violation {
+    fn diverged(
+        &self,
+        member: NodeId,
+        index: Index,
+        expected: &dyn Debug,
+        found: &dyn Debug,
+    ) -> Violation {
         let diff = diff(("reference", expected), (&format!("member {}", member.as_u64()), found));
         Violation::Diverged { entry: self.describe(index), diff }
     }
@@ -166,9 +200,13 @@ impl<'a, M: Testable> Reference<'a, M> {
     }
 
     /// The command for the timer of `newer`, if this release has a timer too and could not get that command.
-    pub(crate) fn refused_timer_of<N: Testable>(&self, newer: &Reference<'_, N>) -> Option<N::Command> {
+    pub(crate) fn refused_timer_of<N: Testable>(
+        &self,
+        newer: &Reference<'_, N>,
+    ) -> Option<N::Command> {
         let machine = newer.state.machine();
-        let command = machine.on_timer(self.state.machine().next_timer().and(machine.next_timer())?)?;
+        let command =
+            machine.on_timer(self.state.machine().next_timer().and(machine.next_timer())?)?;
         let mut bytes = Vec::new();
         command.encode(&mut bytes).ok()?;
         let level = N::command_level(&command);

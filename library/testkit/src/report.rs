@@ -110,5 +110,8 @@ pub(crate) fn diff(
     (second_name, second): (&str, &dyn Debug),
 ) -> String {
     let (first, second) = (format!("{first:#?}\n"), format!("{second:#?}\n"));
-    similar::TextDiff::from_lines(&first, &second).unified_diff().header(first_name, second_name).to_string()
+    similar::TextDiff::from_lines(&first, &second)
+        .unified_diff()
+        .header(first_name, second_name)
+        .to_string()
 }

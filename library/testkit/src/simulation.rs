@@ -37,8 +37,12 @@ impl<M: Testable> Simulation<M> {
         view: impl Fn(&M) -> V + 'static,
     ) -> Self {
         let view = Box::new(move |machine: &M| Box::new(view(machine)) as Box<dyn View>);
-        let subject =
-            Subject { new: Box::new(new), generate: Box::new(generate), view, invariants: Vec::new() };
+        let subject = Subject {
+            new: Box::new(new),
+            generate: Box::new(generate),
+            view,
+            invariants: Vec::new(),
+        };
         Simulation { subject, old: None }
     }
 
@@ -67,7 +71,9 @@ impl<M: Testable, Old: Testable> Simulation<M, Old> {
             .map(|seed| seed.parse::<u64>().expect("TENURE_SEED is a number"));
         match self.check(chosen.map_or(seeds, |seed| seed..seed + 1)) {
             Ok(report) => report,
-            Err((seed, violation)) => panic!("seed {seed}: {violation}\nreplay it with TENURE_SEED={seed}"),
+            Err((seed, violation)) => {
+                panic!("seed {seed}: {violation}\nreplay it with TENURE_SEED={seed}")
+            }
         }
     }
 
@@ -94,15 +100,16 @@ impl<M: Testable, Old: Testable> Simulation<M, Old> {
     }
 
     fn run_seed(&self, seed: u64) -> Result<(Report, Box<dyn View>), (u64, Violation)> {
-        let result =
-            catch_unwind(AssertUnwindSafe(|| Cluster::new(self.old.as_ref(), &self.subject, seed).run()))
-                .unwrap_or_else(|panic| {
-                    let text = panic
-                        .downcast_ref::<String>()
-                        .map(String::as_str)
-                        .or(panic.downcast_ref::<&str>().copied());
-                    Err(Violation::Stopped(text.unwrap_or("a panic").to_owned()))
-                });
+        let result = catch_unwind(AssertUnwindSafe(|| {
+            Cluster::new(self.old.as_ref(), &self.subject, seed).run()
+        }))
+        .unwrap_or_else(|panic| {
+            let text = panic
+                .downcast_ref::<String>()
+                .map(String::as_str)
+                .or(panic.downcast_ref::<&str>().copied());
+            Err(Violation::Stopped(text.unwrap_or("a panic").to_owned()))
+        });
         result.map_err(|violation| (seed, violation))
     }
 }

@@ -11,7 +11,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut files = std::env::args().skip(1);
     let trusted = files.next().ok_or("usage: [NOW=UNIX_TIME] verify CA_FILE CHAIN_FILE…")?;
     let seconds = std::env::var("NOW").ok().map(|now| now.parse()).transpose()?;
-    let now = seconds.map_or_else(UnixTime::now, |it| UnixTime::since_unix_epoch(Duration::from_secs(it)));
+    let now = seconds
+        .map_or_else(UnixTime::now, |it| UnixTime::since_unix_epoch(Duration::from_secs(it)));
     for file in files {
         let chain = CertificateDer::pem_file_iter(&file)?.collect::<Result<Vec<_>, _>>()?;
         let (leaf, intermediates) = chain.split_first().ok_or("there is no certificate")?;

@@ -66,7 +66,8 @@ impl Certificate {
             return Err("the certificate has a negative serial number".to_owned());
         }
         // Of several common names Go takes the last, the most specific one: `CN=Users, CN=ann` is ann.
-        let common_name = parsed.subject().iter_common_name().last().map(|name| text(name.attr_value()));
+        let common_name =
+            parsed.subject().iter_common_name().last().map(|name| text(name.attr_value()));
         let is_version_3 = parsed.version() == X509Version::V3;
         let validity = parsed.validity();
         Ok(Certificate {
@@ -89,7 +90,8 @@ impl Certificate {
     /// The subject in the form of RFC 2253, as Java writes it: `CN=ann,O=Example`. ZooKeeper uses it as the client's identity.
     pub fn distinguished_name(&self) -> String {
         let Ok((_, name)) = X509Name::from_der(&self.subject) else { return String::new() };
-        let relative = name.iter().map(|names| names.iter().map(attribute).collect::<Vec<_>>().join("+"));
+        let relative =
+            name.iter().map(|names| names.iter().map(attribute).collect::<Vec<_>>().join("+"));
         relative.collect::<Vec<_>>().into_iter().rev().collect::<Vec<_>>().join(",")
     }
 
@@ -113,7 +115,10 @@ impl Certificate {
 
     /// The IP addresses among the subject alternative names.
     pub fn addresses(&self) -> impl Iterator<Item = IpAddr> {
-        self.extensions.names.iter().filter_map(|name| if let Name::Ip(ip) = name { Some(*ip) } else { None })
+        self.extensions
+            .names
+            .iter()
+            .filter_map(|name| if let Name::Ip(ip) = name { Some(*ip) } else { None })
     }
 
     /// Whether it is valid for this host name or IP address. The common name is ignored.
@@ -145,7 +150,8 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
         }
         return out;
     };
-    let inner = value.len() - value.trim_start_matches(' ').len()..value.trim_end_matches(' ').len();
+    let inner =
+        value.len() - value.trim_start_matches(' ').len()..value.trim_end_matches(' ').len();
     for (at, c) in value.char_indices() {
         out.extend((!inner.contains(&at) || ",=+<>#;\"\\".contains(c)).then_some('\\'));
         out.push(c);
@@ -211,7 +217,8 @@ impl Extensions {
                 ];
                 // As in Go, an empty list restricts nothing.
                 let restricts = known.contains(&true) || !it.other.is_empty();
-                self.purposes = restricts.then_some((it.any || it.server_auth, it.any || it.client_auth));
+                self.purposes =
+                    restricts.then_some((it.any || it.server_auth, it.any || it.client_auth));
             }
             ParsedExtension::SubjectAlternativeName(it) => {
                 for name in &it.general_names {
@@ -221,16 +228,22 @@ impl Extensions {
             }
             ParsedExtension::NameConstraints(it) => {
                 let permitted = constraints(it.permitted_subtrees.as_deref(), &mut self.permitted)?;
-                return Some(constraints(it.excluded_subtrees.as_deref(), &mut self.excluded)? && permitted);
+                return Some(
+                    constraints(it.excluded_subtrees.as_deref(), &mut self.excluded)? && permitted,
+                );
             }
             ParsedExtension::PolicyConstraints(it) => {
                 self.requires_policy = it.require_explicit_policy.is_some();
             }
             ParsedExtension::PolicyMappings(it) => {
-                let mut policies =
-                    it.mappings.iter().flat_map(|it| [&it.issuer_domain_policy, &it.subject_domain_policy]);
+                let mut policies = it
+                    .mappings
+                    .iter()
+                    .flat_map(|it| [&it.issuer_domain_policy, &it.subject_domain_policy]);
                 // anyPolicy must not be mapped (RFC 5280 §4.2.1.5).
-                return policies.all(|policy| policy.to_id_string() != "2.5.29.32.0").then_some(true);
+                return policies
+                    .all(|policy| policy.to_id_string() != "2.5.29.32.0")
+                    .then_some(true);
             }
             // Policies restrict nothing unless one is required (RFC 5280 §6.1).
             ParsedExtension::CertificatePolicies(_)
@@ -262,7 +275,10 @@ fn address(bytes: &[u8]) -> Option<IpAddr> {
 }
 
 /// Adds name constraints to a list. Returns whether all are of known kinds; none if one is invalid.
-fn constraints(subtrees: Option<&[GeneralSubtree<'_>]>, list: &mut Vec<Constraint>) -> Option<bool> {
+fn constraints(
+    subtrees: Option<&[GeneralSubtree<'_>]>,
+    list: &mut Vec<Constraint>,
+) -> Option<bool> {
     let mut are_known = true;
     for subtree in subtrees.unwrap_or_default() {
         match subtree.base {

@@ -10,7 +10,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rustls::pki_types::{CertificateDer, UnixTime};
-use webpki::{ALL_VERIFICATION_ALGS, EndEntityCert, KeyUsage, VerifiedPath, anchor_from_trusted_cert};
+use webpki::{
+    ALL_VERIFICATION_ALGS, EndEntityCert, KeyUsage, VerifiedPath, anchor_from_trusted_cert,
+};
 
 use crate::certificate::Certificate;
 
@@ -81,10 +83,12 @@ impl<'a> Search<'a> {
     fn search_with_webpki(&self, leaf: &Certificate) -> Result<(), String> {
         let refused = |error: webpki::Error| {
             // Only the variant's name: its fields can be a thousand characters of DER.
-            let name: String = error.to_string().chars().take_while(char::is_ascii_alphanumeric).collect();
+            let name: String =
+                error.to_string().chars().take_while(char::is_ascii_alphanumeric).collect();
             about(leaf, &format!("fails strict verification: {name}"))
         };
-        let trusted: Vec<CertificateDer<'_>> = self.trusted.iter().map(|it| it.der[..].into()).collect();
+        let trusted: Vec<CertificateDer<'_>> =
+            self.trusted.iter().map(|it| it.der[..].into()).collect();
         let intermediates: Vec<CertificateDer<'_>> =
             self.issuers_of(leaf).iter().map(|it| it.der[..].into()).collect();
         let (roots, anchors): (Vec<_>, Vec<_>) = (self.trusted.iter().zip(&trusted))
@@ -92,23 +96,29 @@ impl<'a> Search<'a> {
             .unzip();
         let work = RefCell::new(Work::default());
         let restrict = |path: &VerifiedPath<'_>| {
-            let root = anchors.iter().position(|it| std::ptr::eq(it, path.anchor())).map(|at| roots[at]);
+            let root =
+                anchors.iter().position(|it| std::ptr::eq(it, path.anchor())).map(|at| roots[at]);
             let between = path
                 .intermediate_certificates()
                 .map(|used| self.intermediates.iter().find(|it| it.der == *used.der()));
-            let chain: Option<Vec<_>> = [Some(leaf)].into_iter().chain(between).chain([root]).collect();
+            let chain: Option<Vec<_>> =
+                [Some(leaf)].into_iter().chain(between).chain([root]).collect();
             let work = &mut *work.borrow_mut();
-            self.validate(&chain.expect("a path is made of the given certificates"), work).map_err(|why| {
-                work.error.get_or_insert(why);
-                webpki::Error::UnknownIssuer
-            })
+            self.validate(&chain.expect("a path is made of the given certificates"), work).map_err(
+                |why| {
+                    work.error.get_or_insert(why);
+                    webpki::Error::UnknownIssuer
+                },
+            )
         };
         let usage = match self.purpose {
             Purpose::Server => KeyUsage::server_auth(),
             Purpose::Client => KeyUsage::client_auth(),
         };
-        let (der, now) =
-            (leaf.der[..].into(), UnixTime::since_unix_epoch(Duration::from_secs(self.now_s as u64)));
+        let (der, now) = (
+            leaf.der[..].into(),
+            UnixTime::since_unix_epoch(Duration::from_secs(self.now_s as u64)),
+        );
         let parsed = EndEntityCert::try_from(&der).map_err(refused)?;
         let path = parsed.verify_for_usage(
             ALL_VERIFICATION_ALGS,
@@ -128,7 +138,9 @@ impl<'a> Search<'a> {
         while issuers.len() < MAX_WEBPKI_INTERMEDIATES {
             let name = issuers.last().map_or(&leaf.issuer, |it| &it.issuer);
             match self.intermediates.iter().find(|it| it.subject == *name) {
-                Some(issuer) if issuers.iter().all(|it| it.subject != *name) => issuers.push(issuer),
+                Some(issuer) if issuers.iter().all(|it| it.subject != *name) => {
+                    issuers.push(issuer)
+                }
                 Some(_) | None => break,
             }
         }
@@ -138,7 +150,8 @@ impl<'a> Search<'a> {
     /// The fallback. It builds chains from the trusted certificates down. So the key, the names and the constraints of an intermediate, which the other
     /// side chooses, cause no work until its own signature has been verified.
     fn search(&self, leaf: &'a Certificate, work: &mut Work) -> Result<(), String> {
-        let all: Vec<&Certificate> = self.trusted.iter().chain([leaf]).chain(self.intermediates).collect();
+        let all: Vec<&Certificate> =
+            self.trusted.iter().chain([leaf]).chain(self.intermediates).collect();
         for root in 0..self.trusted.len() {
             if self.extend(&all, &mut vec![root], work)? {
                 return Ok(());
@@ -148,7 +161,12 @@ impl<'a> Search<'a> {
     }
 
     /// Whether a path of positions in `all` leads on to the leaf, in a valid chain. An error is too much work.
-    fn extend(&self, all: &[&Certificate], path: &mut Vec<usize>, work: &mut Work) -> Result<bool, String> {
+    fn extend(
+        &self,
+        all: &[&Certificate],
+        path: &mut Vec<usize>,
+        work: &mut Work,
+    ) -> Result<bool, String> {
         let (at, leaf) = (*path.last().expect("a path begins with its root"), self.trusted.len());
         if at == leaf {
             let chain: Vec<&Certificate> = path.iter().rev().map(|&at| all[at]).collect();
@@ -190,9 +208,10 @@ impl<'a> Search<'a> {
             self.check_issuer(chain[at], at == root, &chain[..at], work)?;
         }
         match chain[..root].iter().find(|it| it.extensions.requires_policy) {
-            Some(it) => {
-                Err(about(it, "has policy constraints (requireExplicitPolicy), which are not supported"))
-            }
+            Some(it) => Err(about(
+                it,
+                "has policy constraints (requireExplicitPolicy), which are not supported",
+            )),
             None => Ok(()),
         }
     }
@@ -251,7 +270,8 @@ impl<'a> Search<'a> {
 fn has_signed(issuer: &Certificate, child: &Certificate) -> Result<bool, String> {
     let algorithm =
         child.algorithm.as_ref().map_err(|name| about(child, &format!("is signed with {name}")))?;
-    let key = issuer.key.as_ref().map_err(|why| about(issuer, &format!("cannot be used: {why}")))?;
+    let key =
+        issuer.key.as_ref().map_err(|why| about(issuer, &format!("cannot be used: {why}")))?;
     Ok(key.has_signed(*algorithm, &child.signed, &child.signature))
 }
 

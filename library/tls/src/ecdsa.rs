@@ -8,8 +8,8 @@ pub fn to_fixed(der: &[u8], width: usize) -> Option<Vec<u8>> {
     let (mut rest, mut fixed) = (&sequence.content[..], Vec::with_capacity(2 * width));
     for _ in 0..2 {
         let (after, number) = Integer::from_der(rest).ok()?;
-        let digits =
-            Some(number.as_ref()).filter(|digits| digits.first().is_some_and(|&first| first < 0x80))?;
+        let digits = Some(number.as_ref())
+            .filter(|digits| digits.first().is_some_and(|&first| first < 0x80))?;
         let digits = digits.strip_prefix(&[0]).unwrap_or(digits);
         fixed.resize(fixed.len() + width.checked_sub(digits.len())?, 0);
         fixed.extend_from_slice(digits);

@@ -29,7 +29,11 @@ pub(crate) fn certificates(file: &Path) -> Result<Vec<Certificate>, TlsError> {
     let blocks = blocks(file)?.into_iter().filter(is_certificate);
     let all: Result<Vec<_>, _> = blocks.map(|block| Certificate::parse(&block.contents)).collect();
     let all = all.map_err(|why| TlsError::new(file, &why))?;
-    if all.is_empty() { Err(TlsError::new(file, &"there is no PEM certificate in it")) } else { Ok(all) }
+    if all.is_empty() {
+        Err(TlsError::new(file, &"there is no PEM certificate in it"))
+    } else {
+        Ok(all)
+    }
 }
 
 /// The first private key in a file, and its public key.
@@ -49,15 +53,20 @@ pub fn read_private_key(file: &Path) -> Result<(Arc<dyn SigningKey>, PublicKey),
 
 /// Loads a key in DER. As in Go, it may be PKCS #8, PKCS #1 or SEC 1, whatever its PEM label says.
 fn load_private_key(der: &[u8]) -> Option<Arc<dyn SigningKey>> {
-    let forms =
-        [PrivateKeyDer::Pkcs8(der.into()), PrivateKeyDer::Pkcs1(der.into()), PrivateKeyDer::Sec1(der.into())];
+    let forms = [
+        PrivateKeyDer::Pkcs8(der.into()),
+        PrivateKeyDer::Pkcs1(der.into()),
+        PrivateKeyDer::Sec1(der.into()),
+    ];
     forms.iter().find_map(|form| provider().key_provider.load_private_key(form.clone_key()).ok())
 }
 
 /// The first public key in a file: by itself, or in a certificate.
 pub fn read_public_key(file: &Path) -> Result<PublicKey, TlsError> {
     let parse = |block: &Block| match block.label.as_str() {
-        "CERTIFICATE" => Some(Certificate::parse(&block.contents).and_then(|certificate| certificate.key)),
+        "CERTIFICATE" => {
+            Some(Certificate::parse(&block.contents).and_then(|certificate| certificate.key))
+        }
         "PUBLIC KEY" | "RSA PUBLIC KEY" => Some(
             PublicKey::parse(&block.contents)
                 .or_else(|why| PublicKey::of_rsa(&block.contents).map_err(|_| why)),
@@ -75,7 +84,10 @@ pub fn identity(certificate_file: &Path, key_file: &Path) -> Result<Arc<Certifie
     let certified = chain[0].key.as_ref().map_err(|why| TlsError::new(certificate_file, why))?;
     let (key, public) = read_private_key(key_file)?;
     if public != *certified {
-        let why = format!("the key does not match the first certificate in {}", certificate_file.display());
+        let why = format!(
+            "the key does not match the first certificate in {}",
+            certificate_file.display()
+        );
         return Err(TlsError::new(key_file, &why));
     }
     Ok(Arc::new(CertifiedKey::new(
@@ -96,7 +108,8 @@ pub fn revoked_serial_numbers(file: &Path) -> Result<BTreeSet<Vec<u8>>, TlsError
     // Returns the length of the list at the start of `der`.
     let mut add = |der: &[u8]| {
         let (rest, list) = CertificateRevocationList::from_der(der).map_err(|_| invalid())?;
-        numbers.extend(list.iter_revoked_certificates().map(|revoked| revoked.raw_serial().to_vec()));
+        numbers
+            .extend(list.iter_revoked_certificates().map(|revoked| revoked.raw_serial().to_vec()));
         count += 1;
         Ok::<_, TlsError>(der.len() - rest.len())
     };
@@ -108,7 +121,8 @@ pub fn revoked_serial_numbers(file: &Path) -> Result<BTreeSet<Vec<u8>>, TlsError
         rest = &rest[len..];
     }
     let text = String::from_utf8_lossy(&text).replace("-----BEGIN ", "\n-----BEGIN ");
-    let lists: Vec<_> = pem::blocks(&text).into_iter().filter(|block| block.label == "X509 CRL").collect();
+    let lists: Vec<_> =
+        pem::blocks(&text).into_iter().filter(|block| block.label == "X509 CRL").collect();
     lists.iter().try_for_each(|list| add(&list.contents).map(drop))?;
     if count == 0 || lists.len() < text.matches("-----BEGIN X509 CRL").count() {
         return Err(invalid());
@@ -123,13 +137,16 @@ mod tests {
     /// What `openssl pkcs12` and `openssl x509 -trustout` write. etcd 3.7.3 takes both.
     #[test]
     fn trusted_certificate_label_and_adjacent_encrypted_key_are_accepted() {
-        let der = rcgen::generate_simple_self_signed([]).expect("a certificate").cert.der().to_vec();
+        let der =
+            rcgen::generate_simple_self_signed([]).expect("a certificate").cert.der().to_vec();
         let file = tempfile::NamedTempFile::new().expect("a file");
-        let text = pem::to_pem("TRUSTED CERTIFICATE", &der) + &pem::to_pem("ENCRYPTED PRIVATE KEY", b"key");
+        let text = pem::to_pem("TRUSTED CERTIFICATE", &der)
+            + &pem::to_pem("ENCRYPTED PRIVATE KEY", b"key");
         fs::write(&file, text).expect("a file");
         assert_eq!(certificates(file.path()).expect("it is valid")[0].der, der);
         assert!(
-            read_private_key(file.path()).is_err_and(|error| error.to_string().contains("with a password"))
+            read_private_key(file.path())
+                .is_err_and(|error| error.to_string().contains("with a password"))
         );
     }
 }

@@ -34,9 +34,9 @@ impl Name {
                     return !name.is_empty() && pattern.eq_ignore_ascii_case(host);
                 }
                 match domain {
-                    Some(domain) => {
-                        name.split_once('.').is_some_and(|(_, rest)| rest.eq_ignore_ascii_case(domain))
-                    }
+                    Some(domain) => name
+                        .split_once('.')
+                        .is_some_and(|(_, rest)| rest.eq_ignore_ascii_case(domain)),
                     None => pattern.eq_ignore_ascii_case(name),
                 }
             }
@@ -72,13 +72,20 @@ impl Name {
                 let is_partly_in = name.starts_with("*.") && self.matches(domain);
                 is_under(name, domain) || is_exclusion && is_partly_in
             }
-            (Name::Ip(address), Constraint::Ip { network, mask }) => match (address, network, mask) {
-                (IpAddr::V4(it), IpAddr::V4(network), IpAddr::V4(mask)) => it & mask == network & mask,
-                (IpAddr::V6(it), IpAddr::V6(network), IpAddr::V6(mask)) => it & mask == network & mask,
+            (Name::Ip(address), Constraint::Ip { network, mask }) => match (address, network, mask)
+            {
+                (IpAddr::V4(it), IpAddr::V4(network), IpAddr::V4(mask)) => {
+                    it & mask == network & mask
+                }
+                (IpAddr::V6(it), IpAddr::V6(network), IpAddr::V6(mask)) => {
+                    it & mask == network & mask
+                }
                 _ => is_exclusion && address.to_canonical() != *address,
             },
             (Name::Email(name), Constraint::Email(mailbox)) if mailbox.contains('@') => {
-                mailbox_of(name).zip(mailbox_of(mailbox)).map_or(is_exclusion, |(one, other)| one == other)
+                mailbox_of(name)
+                    .zip(mailbox_of(mailbox))
+                    .map_or(is_exclusion, |(one, other)| one == other)
             }
             (Name::Email(name), Constraint::Email(domain)) => {
                 mailbox_of(name).map_or(is_exclusion, |(_, host)| is_under(&host, domain))
@@ -94,12 +101,14 @@ impl Name {
 /// Go's rule, which allows underscores.
 fn is_host_name(name: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
-    name.split('.').all(|label| !label.is_empty() && !label.starts_with('-') && label.bytes().all(is_allowed))
+    name.split('.')
+        .all(|label| !label.is_empty() && !label.starts_with('-') && label.bytes().all(is_allowed))
 }
 
 /// Whether a name has labels that can be compared: none is empty.
 fn is_domain(name: &str) -> bool {
-    name.split('.').all(|label| !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_graphic()))
+    name.split('.')
+        .all(|label| !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_graphic()))
 }
 
 /// The local part of an address, without its quotes and escapes, and the domain in lower case (RFC 2821, §4.1.2).
@@ -176,9 +185,14 @@ mod tests {
         let excluded = [Constraint::Email("ann@example.org".to_owned())];
         let (email, uri) =
             (|name: &str| Name::Email(name.to_owned()), |name: &str| Name::Uri(name.to_owned()));
-        for name in
-            [dns("a..b"), dns("a."), uri("urn:a"), uri("spiffe://10.0.0.1/a"), email("a"), email("a..b@c")]
-        {
+        for name in [
+            dns("a..b"),
+            dns("a."),
+            uri("urn:a"),
+            uri("spiffe://10.0.0.1/a"),
+            email("a"),
+            email("a..b@c"),
+        ] {
             assert!(name.is_allowed(&[], &[]) && !name.is_allowed(&[], &excluded), "{name:?}");
         }
         let is_allowed = |name| email(name).is_allowed(&[], &excluded);
@@ -203,8 +217,9 @@ mod tests {
             assert_eq!(dns(name).is_allowed(&permitted, &excluded), is_allowed, "{name}");
         }
         let address = Name::Ip([10, 1, 2, 3].into());
-        let network =
-            |first| [Constraint::Ip { network: [first, 0, 0, 0].into(), mask: [255, 0, 0, 0].into() }];
+        let network = |first| {
+            [Constraint::Ip { network: [first, 0, 0, 0].into(), mask: [255, 0, 0, 0].into() }]
+        };
         assert!(address.is_allowed(&permitted, &excluded) && address.is_allowed(&network(10), &[]));
         assert!(!address.is_allowed(&network(11), &[]) && !address.is_allowed(&[], &network(10)));
         let spiffe = [Constraint::Uri("example.org".to_owned())];

@@ -66,7 +66,9 @@ impl Algorithm {
     }
 
     /// The algorithm of a certificate's signature (RFC 4055, RFC 5758, RFC 8410). The error describes one that is not accepted.
-    pub(crate) fn of_certificate(identifier: &AlgorithmIdentifier<'_>) -> Result<Algorithm, String> {
+    pub(crate) fn of_certificate(
+        identifier: &AlgorithmIdentifier<'_>,
+    ) -> Result<Algorithm, String> {
         let id = identifier.algorithm.to_id_string();
         let unsupported = || format!("the unsupported algorithm {id}");
         Ok(match id.as_str() {
@@ -81,11 +83,18 @@ impl Algorithm {
                 let Ok(SignatureAlgorithm::RSASSA_PSS(parameters)) = identifier.try_into() else {
                     return Err(unsupported());
                 };
-                match (parameters.hash_algorithm_oid().to_id_string().as_str(), parameters.salt_length()) {
+                match (
+                    parameters.hash_algorithm_oid().to_id_string().as_str(),
+                    parameters.salt_length(),
+                ) {
                     ("2.16.840.1.101.3.4.2.1", 32) => Algorithm::RsaPss(Hash::Sha256),
                     ("2.16.840.1.101.3.4.2.2", 48) => Algorithm::RsaPss(Hash::Sha384),
                     ("2.16.840.1.101.3.4.2.3", 64) => Algorithm::RsaPss(Hash::Sha512),
-                    _ => return Err("RSA-PSS with a salt that is not as long as its SHA-2 hash".to_owned()),
+                    _ => {
+                        return Err(
+                            "RSA-PSS with a salt that is not as long as its SHA-2 hash".to_owned()
+                        );
+                    }
                 }
             }
             "1.2.840.113549.1.1.4" | "1.2.840.113549.1.1.5" | "1.2.840.10045.4.1" => {
@@ -99,15 +108,17 @@ impl Algorithm {
 impl PublicKey {
     /// Parses a `SubjectPublicKeyInfo` in DER. The error is a human-readable message.
     pub fn parse(der: &[u8]) -> Result<PublicKey, String> {
-        let (_, info) =
-            SubjectPublicKeyInfo::from_der(der).map_err(|_| "it is not a valid public key".to_owned())?;
+        let (_, info) = SubjectPublicKeyInfo::from_der(der)
+            .map_err(|_| "it is not a valid public key".to_owned())?;
         PublicKey::of_info(&info)
     }
 
     pub(crate) fn of_info(info: &SubjectPublicKeyInfo<'_>) -> Result<PublicKey, String> {
         let AlgorithmIdentifier { algorithm, parameters } = &info.algorithm;
-        let curve =
-            parameters.as_ref().and_then(|curve| curve.as_oid().ok()).map(|curve| curve.to_id_string());
+        let curve = parameters
+            .as_ref()
+            .and_then(|curve| curve.as_oid().ok())
+            .map(|curve| curve.to_id_string());
         let bytes = &info.subject_public_key.data;
         let kind = match (algorithm.to_id_string().as_str(), curve.as_deref()) {
             ("1.2.840.113549.1.1.1", _) => return PublicKey::of_rsa(bytes),
@@ -115,14 +126,19 @@ impl PublicKey {
             ("1.2.840.10045.2.1", Some("1.3.132.0.34")) => Kind::P384,
             ("1.2.840.10045.2.1", Some("1.3.132.0.35")) => Kind::P521,
             ("1.3.101.112", _) => Kind::Ed25519,
-            _ => return Err("unsupported key type: expected RSA, P-256, P-384, P-521 or Ed25519".to_owned()),
+            _ => {
+                return Err(
+                    "unsupported key type: expected RSA, P-256, P-384, P-521 or Ed25519".to_owned()
+                );
+            }
         };
         Ok(PublicKey { kind, bytes: bytes.to_vec() })
     }
 
     /// Parses an RSA key as in PKCS #1.
     pub(crate) fn of_rsa(der: &[u8]) -> Result<PublicKey, String> {
-        let (_, key) = RSAPublicKey::from_der(der).map_err(|_| "it is not a valid RSA key".to_owned())?;
+        let (_, key) =
+            RSAPublicKey::from_der(der).map_err(|_| "it is not a valid RSA key".to_owned())?;
         let bits = 8 * key.modulus.iter().skip_while(|&&digit| digit == 0).count();
         if !(2048..=8192).contains(&bits) {
             return Err(format!("its RSA key has {bits} bits, and 2048 to 8192 are supported"));
@@ -141,7 +157,12 @@ impl PublicKey {
         algorithm.is_some_and(|algorithm| self.has_signed(algorithm, message, signature))
     }
 
-    pub(crate) fn has_signed(&self, algorithm: Algorithm, message: &[u8], signature: &[u8]) -> bool {
+    pub(crate) fn has_signed(
+        &self,
+        algorithm: Algorithm,
+        message: &[u8],
+        signature: &[u8],
+    ) -> bool {
         use Algorithm::{Ecdsa, RsaPkcs1, RsaPss};
         use Hash::{Sha256, Sha384, Sha512};
         let algorithm: &'static dyn VerificationAlgorithm = match (self.kind, algorithm) {

@@ -97,8 +97,14 @@ impl Verifier {
         let intermediates =
             intermediates.iter().map(|it| Certificate::parse(it)).collect::<Result<Vec<_>, _>>()?;
         let now_s = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-        Search { trusted, intermediates: &intermediates, purpose, now_s, is_strict: self.is_strict }
-            .verify(&leaf)?;
+        Search {
+            trusted,
+            intermediates: &intermediates,
+            purpose,
+            now_s,
+            is_strict: self.is_strict,
+        }
+        .verify(&leaf)?;
         Ok(Some(leaf))
     }
 }
@@ -127,12 +133,12 @@ pub fn in_words(error: io::Error) -> io::Error {
             io::Error::new(error.kind(), why.to_string())
         }
         // In Go's words, which operators search for.
-        Some(Error::AlertReceived(BadCertificate | CertificateUnknown | UnknownCA | CertificateExpired)) => {
-            io::Error::new(
-                error.kind(),
-                "remote error: tls: bad certificate (the log of the other side says why)",
-            )
-        }
+        Some(Error::AlertReceived(
+            BadCertificate | CertificateUnknown | UnknownCA | CertificateExpired,
+        )) => io::Error::new(
+            error.kind(),
+            "remote error: tls: bad certificate (the log of the other side says why)",
+        ),
         Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
             io::Error::new(error.kind(), "tls: first record does not look like a TLS handshake")
         }
@@ -166,7 +172,8 @@ macro_rules! signature_methods {
         ) -> Result<HandshakeSignatureValid, Error> {
             let algorithm = Algorithm::of_scheme(signed.scheme);
             check_signature(certificate, |key| {
-                algorithm.is_some_and(|algorithm| key.has_signed(algorithm, message, signed.signature()))
+                algorithm
+                    .is_some_and(|algorithm| key.has_signed(algorithm, message, signed.signature()))
             })
         }
 
@@ -177,7 +184,8 @@ macro_rules! signature_methods {
             certificate: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            let is_allowed = !matches!(Algorithm::of_scheme(signed.scheme), Some(Algorithm::RsaPkcs1(_)));
+            let is_allowed =
+                !matches!(Algorithm::of_scheme(signed.scheme), Some(Algorithm::RsaPkcs1(_)));
             check_signature(certificate, |key| {
                 is_allowed && key.verifies(signed.scheme, message, signed.signature())
             })
@@ -205,9 +213,12 @@ impl ServerCertVerifier for Verifier {
                 .is_ok()
         };
         match self.verify(leaf, intermediates, Purpose::Server, now).map_err(rejected)? {
-            Some(leaf) if !leaf.is_for(&host) || self.is_strict && !webpki_agrees() => Err(rejected(
-                format!("the certificate {:?} has no subject alternative name for {host}", leaf.shown),
-            )),
+            Some(leaf) if !leaf.is_for(&host) || self.is_strict && !webpki_agrees() => {
+                Err(rejected(format!(
+                    "the certificate {:?} has no subject alternative name for {host}",
+                    leaf.shown
+                )))
+            }
             Some(_) | None => Ok(ServerCertVerified::assertion()),
         }
     }

@@ -31,18 +31,27 @@ impl Log {
     fn new() -> Log {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let (mut wal, _) = Wal::open(disk(&directory), Options::default()).expect("a new log");
-        wal.append(Some(HardState { current_term: 1, voted_for: None }), &[]).expect("the disk has space");
+        wal.append(Some(HardState { current_term: 1, voted_for: None }), &[])
+            .expect("the disk has space");
         Log { wal, last_index: 0, directory }
     }
 
     fn append(&mut self, count: u64) {
-        let record =
-            |index| Record { index, term: 1, time: 0, kind: 0, data: Bytes::from_static(&[7; ENTRY_BYTES]) };
-        let records: Vec<Record> = (self.last_index + 1..=self.last_index + count).map(record).collect();
+        let record = |index| Record {
+            index,
+            term: 1,
+            time: 0,
+            kind: 0,
+            data: Bytes::from_static(&[7; ENTRY_BYTES]),
+        };
+        let records: Vec<Record> =
+            (self.last_index + 1..=self.last_index + count).map(record).collect();
         self.wal.append(None, &records).expect("the disk has space");
         self.last_index += count;
         if self.wal.size_bytes() > MAX_LOG_BYTES {
-            self.wal.compact(Position { index: self.last_index, term: 1 }).expect("it is the last entry");
+            self.wal
+                .compact(Position { index: self.last_index, term: 1 })
+                .expect("it is the last entry");
         }
     }
 }
@@ -75,7 +84,8 @@ fn open(bencher: Bencher<'_, '_>) {
     let Log { wal, directory, .. } = log;
     wal.close().expect("the disk works");
     bencher.counter(ItemsCount::new(ENTRIES)).bench_local(|| {
-        let (wal, recovered) = Wal::open(disk(&directory), Options::default()).expect("our own log");
+        let (wal, recovered) =
+            Wal::open(disk(&directory), Options::default()).expect("our own log");
         assert_eq!(recovered.entries.len() as u64, ENTRIES);
         wal
     });

@@ -85,7 +85,10 @@ impl WalError {
     /// Whether the state of the disk is unknown after this error, so that nothing more must be written.
     pub(crate) fn is_final(&self) -> bool {
         match self {
-            Self::Io { .. } | Self::Corrupt { .. } | Self::UnsupportedVersion { .. } | Self::Poisoned => true,
+            Self::Io { .. }
+            | Self::Corrupt { .. }
+            | Self::UnsupportedVersion { .. }
+            | Self::Poisoned => true,
             Self::NoSpace { .. } | Self::BatchTooLarge { .. } | Self::NotInLog { .. } => false,
         }
     }

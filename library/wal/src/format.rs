@@ -117,7 +117,10 @@ impl SegmentHeader {
         let (current_term, voted_for) = (rest.get_u64_le(), rest.get_u64_le());
         let has_hard_state = rest.get_u64_le() == u64::from(HAS_HARD_STATE);
         let hard_state = parse_hard_state(has_hard_state, current_term, voted_for);
-        Ok((Self { salt, sequence, len_bytes, epoch, previous_end, chain, last, hard_state }, checksum))
+        Ok((
+            Self { salt, sequence, len_bytes, epoch, previous_end, chain, last, hard_state },
+            checksum,
+        ))
     }
 }
 
@@ -186,7 +189,12 @@ impl BatchHeader {
 
     /// The header at the start of `bytes` (at least `BATCH_HEADER_BYTES` of them), which were read at
     /// `offset` of `segment`, and its checksum. `None` if it is not a header that was written at this place.
-    pub(crate) fn parse(bytes: &[u8], seed: Seed, segment: u64, offset: u64) -> Option<(Self, u32)> {
+    pub(crate) fn parse(
+        bytes: &[u8],
+        seed: Seed,
+        segment: u64,
+        offset: u64,
+    ) -> Option<(Self, u32)> {
         // The address first: this check is cheap, and fails for nearly everything that is not a record of
         // this place, such as the old content of a recycled file.
         if u64_at(bytes, 16) != segment || u64_at(bytes, 24) != offset {
@@ -213,7 +221,11 @@ impl BatchHeader {
             offset,
             epoch: u64_at(bytes, 32),
             synced_offset: u64_at(bytes, 40),
-            hard_state: parse_hard_state(bytes[13] == HAS_HARD_STATE, u64_at(bytes, 48), u64_at(bytes, 56)),
+            hard_state: parse_hard_state(
+                bytes[13] == HAS_HARD_STATE,
+                u64_at(bytes, 48),
+                u64_at(bytes, 56),
+            ),
             position: Position { index: u64_at(bytes, 64), term: u64_at(bytes, 72) },
             entry_count: u32_at(bytes, 80),
         };
@@ -260,7 +272,8 @@ impl BatchHeader {
 
 /// The length of a record with these entries.
 pub(crate) fn batch_length(entries: &[Record]) -> u64 {
-    let entries: u64 = entries.iter().map(|entry| ENTRY_HEADER_BYTES as u64 + entry.data.len() as u64).sum();
+    let entries: u64 =
+        entries.iter().map(|entry| ENTRY_HEADER_BYTES as u64 + entry.data.len() as u64).sum();
     (BATCH_HEADER_BYTES as u64 + entries).next_multiple_of(ALIGNMENT_BYTES as u64)
 }
 
@@ -277,7 +290,12 @@ const KEPT_BUFFER_BYTES: usize = 4 << 20;
 impl BatchBuffer {
     /// Builds the record of `entries` with this header, and fills in its counts, length and body checksum.
     /// Returns its bytes and its checksum.
-    pub(crate) fn encode(&mut self, header: BatchHeader, entries: &[Record], seed: Seed) -> (&[u8], u32) {
+    pub(crate) fn encode(
+        &mut self,
+        header: BatchHeader,
+        entries: &[Record],
+        seed: Seed,
+    ) -> (&[u8], u32) {
         let length = batch_length(entries);
         assert!(length <= MAX_BATCH_BYTES, "a batch is no longer than its length field can say");
         self.bytes.clear();

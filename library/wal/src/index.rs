@@ -42,7 +42,9 @@ impl LogIndex {
     }
 
     pub(crate) fn last(&self) -> Position {
-        self.spans.back().map_or(self.start, |span| Position { index: span.last_index, term: span.term })
+        self.spans
+            .back()
+            .map_or(self.start, |span| Position { index: span.last_index, term: span.term })
     }
 
     /// The term at this index, from `start` to the last entry.
@@ -70,7 +72,11 @@ impl LogIndex {
 
     /// Puts `entries` after `previous`, and removes all old entries after it.
     pub(crate) fn append(&mut self, previous: Position, entries: &[Record], location: Location) {
-        assert_eq!(self.term_at(previous.index), Some(previous.term), "entries follow an entry of the log");
+        assert_eq!(
+            self.term_at(previous.index),
+            Some(previous.term),
+            "entries follow an entry of the log"
+        );
         self.truncate_after(previous.index);
         for (entry, expected_index) in entries.iter().zip(previous.index + 1..) {
             assert_eq!(entry.index, expected_index, "the log has no holes");

@@ -26,7 +26,8 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
 
     /// `count` bytes at `offset`, or `None` if the file does not reach that far.
     pub(crate) fn bytes(&mut self, offset: u64, count: usize) -> io::Result<Option<&[u8]>> {
-        let Some(end) = offset.checked_add(count as u64).filter(|end| *end <= self.len_bytes) else {
+        let Some(end) = offset.checked_add(count as u64).filter(|end| *end <= self.len_bytes)
+        else {
             return Ok(None);
         };
         if offset < self.start || end > self.start + self.window.len() as u64 {

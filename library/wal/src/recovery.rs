@@ -27,13 +27,17 @@ pub(crate) struct Found {
 }
 
 /// Reads all segments, of which there is at least one. Keeps the entries after `held_behind` in memory.
-pub(crate) fn recover<D: Disk>(segments: &Segments<D>, held_behind: u64) -> Result<Found, WalError> {
+pub(crate) fn recover<D: Disk>(
+    segments: &Segments<D>,
+    held_behind: u64,
+) -> Result<Found, WalError> {
     let oldest = segments.oldest().expect("there is a segment");
     let newest = segments.newest().expect("there is a segment");
     check_none_missing(segments)?;
     let (mut header, checksum) = segments.header(oldest)?;
     // Every other header is compared with what was read before it; this is the first one.
-    check_entry_terms(header.hard_state, header.last, &[]).map_err(|why| segments.corrupt(oldest, 0, why))?;
+    check_entry_terms(header.hard_state, header.last, &[])
+        .map_err(|why| segments.corrupt(oldest, 0, why))?;
     let (salt, seed) = (header.salt, Seed::new(header.salt));
     let mut replay = Replay::new(&header, checksum, held_behind);
     for sequence in oldest..newest {
@@ -92,7 +96,9 @@ fn replay_segment<D: Disk>(
     }
     match end {
         Some(end) if end != offset => {
-            let why = format!("the next segment's header shows that this one was synced up to byte {end}");
+            let why = format!(
+                "the next segment's header shows that this one was synced up to byte {end}"
+            );
             Err(segments.corrupt(sequence, offset, why))
         }
         Some(_) | None => Ok(offset),
@@ -107,7 +113,9 @@ fn read_record<F: DiskFile>(
     seed: Seed,
 ) -> io::Result<Option<(BatchHeader, u32, Bytes)>> {
     let Some(bytes) = reader.bytes(offset, BATCH_HEADER_BYTES)? else { return Ok(None) };
-    let Some((header, checksum)) = BatchHeader::parse(bytes, seed, sequence, offset) else { return Ok(None) };
+    let Some((header, checksum)) = BatchHeader::parse(bytes, seed, sequence, offset) else {
+        return Ok(None);
+    };
     let body_offset = offset + BATCH_HEADER_BYTES as u64;
     let body = reader.bytes(body_offset, header.length as usize - BATCH_HEADER_BYTES)?;
     Ok(body.map(|body| (header, checksum, Bytes::copy_from_slice(body))))

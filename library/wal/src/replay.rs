@@ -117,7 +117,11 @@ impl Replay {
         check_entry_terms(header.hard_state, header.position, entries)
     }
 
-    fn change_log(&mut self, header: &BatchHeader, entries: Vec<Record>) -> Result<(), &'static str> {
+    fn change_log(
+        &mut self,
+        header: &BatchHeader,
+        entries: Vec<Record>,
+    ) -> Result<(), &'static str> {
         let position = header.position;
         if header.kind != BatchKind::Append && !entries.is_empty() {
             return Err("a non-append record contains entries");
@@ -148,7 +152,8 @@ impl Replay {
         if self.index.term_at(previous.index) != Some(previous.term) {
             return Err("the entries do not follow an entry of the log");
         }
-        let location = Location { segment: header.segment, offset: header.offset, length: header.length };
+        let location =
+            Location { segment: header.segment, offset: header.offset, length: header.length };
         self.index.append(previous, &entries, location);
         if let Some(first) = self.entries.first() {
             let kept = (previous.index + 1).saturating_sub(first.index);
@@ -185,7 +190,10 @@ pub(crate) fn check_succession(old: HardState, new: Option<HardState>) -> Result
     if new.current_term < old.current_term {
         return Err("the term goes backwards");
     }
-    if new.current_term == old.current_term && old.voted_for.is_some() && new.voted_for != old.voted_for {
+    if new.current_term == old.current_term
+        && old.voted_for.is_some()
+        && new.voted_for != old.voted_for
+    {
         return Err("the vote changes within a term");
     }
     Ok(())
@@ -272,7 +280,8 @@ mod tests {
         spoil(&mut header);
         let mut buffer = BatchBuffer::default();
         let (bytes, _) = buffer.encode(header, entries, seed());
-        let (header, checksum) = BatchHeader::parse(bytes, seed(), 1, 4096).expect("the header is sound");
+        let (header, checksum) =
+            BatchHeader::parse(bytes, seed(), 1, 4096).expect("the header is sound");
         let body = Bytes::copy_from_slice(&bytes[BATCH_HEADER_BYTES..]);
         replay.apply(&header, checksum, body, seed()).map_err(|rejected| match rejected {
             Rejected::NotNext => "not next",
@@ -282,7 +291,8 @@ mod tests {
 
     #[test]
     fn a_record_that_breaks_a_rule_is_refused() {
-        type Case = (BatchKind, (u64, u64), &'static [(u64, u64)], fn(&mut BatchHeader), &'static str);
+        type Case =
+            (BatchKind, (u64, u64), &'static [(u64, u64)], fn(&mut BatchHeader), &'static str);
         let cases: [Case; 16] = [
             (BatchKind::Append, (13, 5), &[(14, 5)], |header| header.epoch = 2, "not next"),
             (BatchKind::Open, (13, 5), &[], |header| header.epoch = 1, "not next"),
@@ -301,9 +311,27 @@ mod tests {
                 |header| header.synced_offset = 4104,
                 "the record's synced offset is beyond its own start",
             ),
-            (BatchKind::Append, (13, 5), &[], |header| header.hard_state = None, "the hard state is missing"),
-            (BatchKind::Append, (13, 5), &[], |header| term(header, 4, 1), "the term goes backwards"),
-            (BatchKind::Append, (13, 5), &[], |header| term(header, 5, 2), "the vote changes within a term"),
+            (
+                BatchKind::Append,
+                (13, 5),
+                &[],
+                |header| header.hard_state = None,
+                "the hard state is missing",
+            ),
+            (
+                BatchKind::Append,
+                (13, 5),
+                &[],
+                |header| term(header, 4, 1),
+                "the term goes backwards",
+            ),
+            (
+                BatchKind::Append,
+                (13, 5),
+                &[],
+                |header| term(header, 5, 2),
+                "the vote changes within a term",
+            ),
             (
                 BatchKind::Append,
                 (13, 5),
@@ -318,8 +346,20 @@ mod tests {
                 |_| (),
                 "an entry is of a later term than the hard state",
             ),
-            (BatchKind::Append, (14, 5), &[(15, 5)], |_| (), "the entries do not follow an entry of the log"),
-            (BatchKind::Append, (9, 3), &[(10, 3)], |_| (), "the entries do not follow an entry of the log"),
+            (
+                BatchKind::Append,
+                (14, 5),
+                &[(15, 5)],
+                |_| (),
+                "the entries do not follow an entry of the log",
+            ),
+            (
+                BatchKind::Append,
+                (9, 3),
+                &[(10, 3)],
+                |_| (),
+                "the entries do not follow an entry of the log",
+            ),
             (
                 BatchKind::Compact,
                 (12, 3),
@@ -332,9 +372,13 @@ mod tests {
             (BatchKind::Full, (13, 5), &[], |_| (), "the segment that follows this one is missing"),
         ];
         for (kind, (index, term), entries, spoil, why) in cases {
-            let entries: Vec<_> = entries.iter().map(|(index, term)| entry(*index, *term)).collect();
+            let entries: Vec<_> =
+                entries.iter().map(|(index, term)| entry(*index, *term)).collect();
             let mut replay = replay();
-            assert_eq!(apply(&mut replay, kind, Position { index, term }, &entries, spoil), Err(why));
+            assert_eq!(
+                apply(&mut replay, kind, Position { index, term }, &entries, spoil),
+                Err(why)
+            );
         }
     }
 

@@ -88,7 +88,8 @@ impl<D: ForkedDisk> Segments<D> {
             file: disk.counterpart(&segment.file),
             len_bytes: segment.len_bytes,
         };
-        let live = self.live.iter().map(|(&sequence, segment)| (sequence, forked(segment))).collect();
+        let live =
+            self.live.iter().map(|(&sequence, segment)| (sequence, forked(segment))).collect();
         Self { disk, live, spares: self.spares.clone(), ..*self }
     }
 }
@@ -110,8 +111,9 @@ impl<D: Disk> Segments<D> {
         };
         for name in segments.disk.list().map_err(|source| segments.io("list", "", source))? {
             if let Some(sequence) = parse_name(&name, SEGMENT_PREFIX) {
-                let segment =
-                    segments.open_segment(&name).map_err(|source| segments.io("open", &name, source))?;
+                let segment = segments
+                    .open_segment(&name)
+                    .map_err(|source| segments.io("open", &name, source))?;
                 segments.live.insert(sequence, segment);
             } else if let Some(spare) = Spare::parse(&name) {
                 segments.spares.insert(spare);
@@ -124,8 +126,11 @@ impl<D: Disk> Segments<D> {
 
     /// Whether there is a segment on this disk.
     pub(crate) fn any(disk: &D) -> Result<bool, WalError> {
-        let names =
-            disk.list().map_err(|source| WalError::Io { op: "list", path: disk.path_of("."), source })?;
+        let names = disk.list().map_err(|source| WalError::Io {
+            op: "list",
+            path: disk.path_of("."),
+            source,
+        })?;
         Ok(names.iter().any(|name| parse_name(name, SEGMENT_PREFIX).is_some()))
     }
 
@@ -135,7 +140,8 @@ impl<D: Disk> Segments<D> {
         let names = disk.list().map_err(|source| io("list", "", source))?;
         let spares = names.iter().filter_map(|name| Spare::parse(name));
         let (reserved, plain): (Vec<_>, Vec<_>) = spares.partition(|spare| spare.is_reserved());
-        let names: Vec<String> = plain.iter().chain(reserved.last()).map(|spare| spare.name()).collect();
+        let names: Vec<String> =
+            plain.iter().chain(reserved.last()).map(|spare| spare.name()).collect();
         for name in &names {
             disk.remove(name).map_err(|source| io("remove", name, source))?;
         }
@@ -145,7 +151,10 @@ impl<D: Disk> Segments<D> {
     pub(crate) fn remove_all(disk: &D) -> Result<(), WalError> {
         let io = |op, name: &str, source| WalError::Io { op, path: disk.path_of(name), source };
         for name in disk.list().map_err(|source| io("list", "", source))? {
-            if [SEGMENT_PREFIX, SPARE_PREFIX, RESERVED_PREFIX].iter().any(|prefix| name.starts_with(prefix)) {
+            if [SEGMENT_PREFIX, SPARE_PREFIX, RESERVED_PREFIX]
+                .iter()
+                .any(|prefix| name.starts_with(prefix))
+            {
                 disk.remove(&name).map_err(|source| io("remove", &name, source))?;
             }
         }
@@ -188,7 +197,8 @@ impl<D: Disk> Segments<D> {
     /// The size of the live segments and the spares, if all spares are ready.
     pub(crate) fn size_bytes(&self) -> u64 {
         let live: u64 = self.live.values().map(|segment| segment.len_bytes).sum();
-        let spare_bytes = |spare: &Spare| if spare.is_reserved() { self.full_bytes } else { self.next_bytes };
+        let spare_bytes =
+            |spare: &Spare| if spare.is_reserved() { self.full_bytes } else { self.next_bytes };
         live + self.spares.iter().map(spare_bytes).sum::<u64>()
     }
 
@@ -198,7 +208,8 @@ impl<D: Disk> Segments<D> {
     }
 
     fn grow_to(&mut self, bytes: u64) {
-        self.next_bytes = bytes.clamp(self.next_bytes, self.full_bytes).next_multiple_of(BLOCK_BYTES);
+        self.next_bytes =
+            bytes.clamp(self.next_bytes, self.full_bytes).next_multiple_of(BLOCK_BYTES);
         self.is_prepared = false;
     }
 
@@ -221,11 +232,16 @@ impl<D: Disk> Segments<D> {
         read_exact_at(&segment.file, 0, &mut block)
             .map_err(|source| self.segment_io("read", sequence, source))?;
         match SegmentHeader::parse(&block) {
-            Ok((header, _)) if header.sequence != sequence => {
-                Err(self.corrupt(sequence, 0, format!("it holds the header of segment {}", header.sequence)))
-            }
+            Ok((header, _)) if header.sequence != sequence => Err(self.corrupt(
+                sequence,
+                0,
+                format!("it holds the header of segment {}", header.sequence),
+            )),
             Ok((header, _)) if header.len_bytes != segment.len_bytes => {
-                let why = format!("the file has {} bytes, expected {}", segment.len_bytes, header.len_bytes);
+                let why = format!(
+                    "the file has {} bytes, expected {}",
+                    segment.len_bytes, header.len_bytes
+                );
                 Err(self.corrupt(sequence, segment.len_bytes.min(header.len_bytes), why))
             }
             Ok(header) => Ok(header),
@@ -239,8 +255,13 @@ impl<D: Disk> Segments<D> {
 
     /// Begins a segment that has space for `needed_bytes` of records, with this header except for its length. Returns
     /// the header's checksum. The segment and its name are durable when this returns.
-    pub(crate) fn begin(&mut self, header: SegmentHeader, needed_bytes: u64) -> Result<u32, WalError> {
-        let needed_bytes = (SEGMENT_HEADER_BYTES as u64 + needed_bytes).next_multiple_of(BLOCK_BYTES);
+    pub(crate) fn begin(
+        &mut self,
+        header: SegmentHeader,
+        needed_bytes: u64,
+    ) -> Result<u32, WalError> {
+        let needed_bytes =
+            (SEGMENT_HEADER_BYTES as u64 + needed_bytes).next_multiple_of(BLOCK_BYTES);
         let (spare, file) = self.next_spare(needed_bytes, u64::MAX)?;
         self.is_prepared = false;
         let (old_name, name) = (spare.name(), segment_name(header.sequence));
@@ -249,7 +270,9 @@ impl<D: Disk> Segments<D> {
         let (block, checksum) = SegmentHeader { len_bytes: segment.len_bytes, ..header }.encode();
         segment.file.write_at(0, &block).map_err(|source| self.io("write", &old_name, source))?;
         segment.file.sync().map_err(|source| self.io("sync", &old_name, source))?;
-        self.disk.rename(&old_name, &name).map_err(|source| self.io("rename", &old_name, source))?;
+        self.disk
+            .rename(&old_name, &name)
+            .map_err(|source| self.io("rename", &old_name, source))?;
         self.sync_directory()?;
         self.spares.remove(&spare);
         self.live.insert(header.sequence, segment);
@@ -272,7 +295,8 @@ impl<D: Disk> Segments<D> {
             }
             Err(error) => return Err(error),
         };
-        let len_bytes = file.len_bytes().map_err(|source| self.io("open", &spare.name(), source))?;
+        let len_bytes =
+            file.len_bytes().map_err(|source| self.io("open", &spare.name(), source))?;
         self.is_prepared = len_bytes >= self.next_bytes;
         Ok(self.is_prepared)
     }
@@ -294,7 +318,8 @@ impl<D: Disk> Segments<D> {
         let mut ranked = Vec::new();
         for &spare in self.spares.iter().filter(|spare| !spare.is_reserved()) {
             let name = spare.name();
-            let opened = self.open_segment(&name).map_err(|source| self.io("open", &name, source))?;
+            let opened =
+                self.open_segment(&name).map_err(|source| self.io("open", &name, source))?;
             // A retired segment is ready; another spare may still be in preparation.
             ranked.push((Reverse(opened.len_bytes), spare));
         }
@@ -309,9 +334,15 @@ impl<D: Disk> Segments<D> {
 
     /// Provides the spare for a next segment of at least `needed_bytes`; it may be extended by up to
     /// `max_growth_bytes` for that.
-    fn next_spare(&mut self, needed_bytes: u64, max_growth_bytes: u64) -> Result<(Spare, D::File), WalError> {
+    fn next_spare(
+        &mut self,
+        needed_bytes: u64,
+        max_growth_bytes: u64,
+    ) -> Result<(Spare, D::File), WalError> {
         if self.is_growing() {
-            while self.reserved < RESERVED_SEGMENTS && self.reserve(Spare::Reserved(self.reserved + 1))? {
+            while self.reserved < RESERVED_SEGMENTS
+                && self.reserve(Spare::Reserved(self.reserved + 1))?
+            {
                 self.reserved += 1;
             }
             match self.ensure_spare(needed_bytes.max(self.next_bytes), max_growth_bytes) {
@@ -348,7 +379,11 @@ impl<D: Disk> Segments<D> {
     }
 
     /// Provides a spare of at least `len_bytes`; it may be extended by up to `max_growth_bytes` for that.
-    fn ensure_spare(&mut self, len_bytes: u64, max_growth_bytes: u64) -> Result<(Spare, D::File), WalError> {
+    fn ensure_spare(
+        &mut self,
+        len_bytes: u64,
+        max_growth_bytes: u64,
+    ) -> Result<(Spare, D::File), WalError> {
         let spare = self.usable_spares().next().unwrap_or(Spare::Plain(1));
         let name = spare.name();
         let source = match self.lengthen_spare(spare, &name, len_bytes, max_growth_bytes) {
@@ -415,7 +450,9 @@ impl<D: Disk> Segments<D> {
                 Some(Spare::Plain(newest)) => Spare::Plain(newest + 1),
                 Some(Spare::Reserved(_)) | None => Spare::Plain(1),
             };
-            self.disk.rename(&name, &spare.name()).map_err(|source| self.io("rename", &name, source))?;
+            self.disk
+                .rename(&name, &spare.name())
+                .map_err(|source| self.io("rename", &name, source))?;
             self.spares.insert(spare);
         } else {
             self.disk.remove(&name).map_err(|source| self.io("remove", &name, source))?;
@@ -429,10 +466,19 @@ impl<D: Disk> Segments<D> {
     }
 
     pub(crate) fn corrupt(&self, sequence: u64, offset: u64, why: impl Into<String>) -> WalError {
-        WalError::Corrupt { segment: self.disk.path_of(&segment_name(sequence)), offset, why: why.into() }
+        WalError::Corrupt {
+            segment: self.disk.path_of(&segment_name(sequence)),
+            offset,
+            why: why.into(),
+        }
     }
 
-    pub(crate) fn segment_io(&self, op: &'static str, sequence: u64, source: io::Error) -> WalError {
+    pub(crate) fn segment_io(
+        &self,
+        op: &'static str,
+        sequence: u64,
+        source: io::Error,
+    ) -> WalError {
         self.io(op, &segment_name(sequence), source)
     }
 

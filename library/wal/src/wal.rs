@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use crate::error::WalError;
 use crate::format::{
-    BATCH_HEADER_BYTES, BatchBuffer, BatchHeader, BatchKind, MAX_BATCH_BYTES, SEGMENT_HEADER_BYTES, Seed,
-    SegmentHeader, batch_length,
+    BATCH_HEADER_BYTES, BatchBuffer, BatchHeader, BatchKind, MAX_BATCH_BYTES, SEGMENT_HEADER_BYTES,
+    Seed, SegmentHeader, batch_length,
 };
 use crate::index::{Location, LogIndex};
 use crate::recovery::{Found, recover};
@@ -66,7 +66,8 @@ impl<D: ForkedDisk> Wal<D> {
     /// A copy of the open log, on a copy of its disk.
     #[must_use]
     pub fn fork_onto(&self, disk: D) -> Self {
-        let Self { hard_state, salt, seed, epoch, poisoned, appended_bytes, synced_bytes, .. } = *self;
+        let Self { hard_state, salt, seed, epoch, poisoned, appended_bytes, synced_bytes, .. } =
+            *self;
         Self {
             segments: self.segments.fork_onto(disk),
             index: self.index.clone(),
@@ -106,7 +107,11 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Like [`Self::open`], but only the entries after `index` are returned and kept in memory; the others are only checked.
-    pub fn open_behind(disk: D, options: Options, index: u64) -> Result<(Self, Recovered), WalError> {
+    pub fn open_behind(
+        disk: D,
+        options: Options,
+        index: u64,
+    ) -> Result<(Self, Recovered), WalError> {
         let mut segments = Segments::open(disk, &options)?;
         if segments.newest().is_none() {
             segments.begin(first_segment(options.salt), 0)?;
@@ -180,11 +185,19 @@ impl<D: Disk> Wal<D> {
     ///
     /// Panics, because of a bug in the caller, if the entries leave a gap, overwrite compacted ones, have a later
     /// term than the hard state or decreasing terms, or if the hard state goes back.
-    pub fn append(&mut self, hard_state: Option<HardState>, entries: &[Record]) -> Result<(), WalError> {
+    pub fn append(
+        &mut self,
+        hard_state: Option<HardState>,
+        entries: &[Record],
+    ) -> Result<(), WalError> {
         self.guarded(|wal| wal.try_append(hard_state, entries))
     }
 
-    fn try_append(&mut self, hard_state: Option<HardState>, entries: &[Record]) -> Result<(), WalError> {
+    fn try_append(
+        &mut self,
+        hard_state: Option<HardState>,
+        entries: &[Record],
+    ) -> Result<(), WalError> {
         if hard_state.is_none() && entries.is_empty() {
             return Ok(());
         }
@@ -195,13 +208,17 @@ impl<D: Disk> Wal<D> {
         let follows = |pair: &[Record]| pair[1].index == pair[0].index + 1;
         assert!(entries.windows(2).all(follows), "the entries of a batch follow each other");
         let hard_state = hard_state.or(self.hard_state);
-        let previous = entries.first().map_or(self.index.last(), |first| self.position_before(first.index));
+        let previous =
+            entries.first().map_or(self.index.last(), |first| self.position_before(first.index));
         self.write_record(BatchKind::Append, previous, hard_state, entries)
     }
 
     fn position_before(&self, first_index: u64) -> Position {
         let index = first_index.checked_sub(1).expect("the first entry of a log has index 1");
-        assert!(index >= self.index.start().index, "entries that were compacted are not overwritten");
+        assert!(
+            index >= self.index.start().index,
+            "entries that were compacted are not overwritten"
+        );
         let term = self.index.term_at(index).expect("the log has no holes");
         Position { index, term }
     }
@@ -224,11 +241,19 @@ impl<D: Disk> Wal<D> {
 
     /// The entries from `first_index` to `last_index`, inclusive, as many as fit into `max_bytes` of data, but at least
     /// one. They are read from the disk and checked again.
-    pub fn read(&self, first_index: u64, last_index: u64, max_bytes: usize) -> Result<Vec<Record>, WalError> {
+    pub fn read(
+        &self,
+        first_index: u64,
+        last_index: u64,
+        max_bytes: usize,
+    ) -> Result<Vec<Record>, WalError> {
         if self.poisoned {
             return Err(WalError::Poisoned);
         }
-        if first_index < self.first_index() || last_index > self.last().index || first_index > last_index {
+        if first_index < self.first_index()
+            || last_index > self.last().index
+            || first_index > last_index
+        {
             return Err(WalError::NotInLog {
                 first_index: self.first_index(),
                 last_index: self.last().index,
@@ -300,7 +325,10 @@ impl<D: Disk> Wal<D> {
     }
 
     fn try_reset(&mut self, start: Position) -> Result<(), WalError> {
-        assert!(start.index >= self.index.start().index, "a snapshot does not lead back behind an older one");
+        assert!(
+            start.index >= self.index.start().index,
+            "a snapshot does not lead back behind an older one"
+        );
         self.write_record(BatchKind::Reset, start, self.hard_state, &[])?;
         self.sync_tail()?;
         self.retire_unneeded()
@@ -422,7 +450,8 @@ impl<D: Disk> Wal<D> {
         let now = entries.last().map(|entry| entry.time);
         let segment_bytes = self.segments.segment(self.tail.segment).len_bytes;
         if self.tail.offset + length > segment_bytes {
-            let lifetime_us = self.tail.began_at.zip(now).map(|(began_at, now)| now.saturating_sub(began_at));
+            let lifetime_us =
+                self.tail.began_at.zip(now).map(|(began_at, now)| now.saturating_sub(began_at));
             self.begin_segment(length)?;
             if lifetime_us.is_some_and(|us| us < MIN_SEGMENT_LIFETIME_US)
                 || self.segments.count() > MAX_SMALL_SEGMENTS
@@ -434,7 +463,8 @@ impl<D: Disk> Wal<D> {
             self.tail.began_at = self.tail.began_at.or(now);
         }
         let epoch = self.epoch + u64::from(kind == BatchKind::Open);
-        let (location, checksum) = self.write_at_tail(kind, epoch, position, hard_state, entries)?;
+        let (location, checksum) =
+            self.write_at_tail(kind, epoch, position, hard_state, entries)?;
         self.epoch = epoch;
         self.hard_state = hard_state;
         self.tail.chain = checksum;
@@ -526,7 +556,10 @@ impl<D: Disk> Wal<D> {
 
     /// Runs a change, and prevents all later ones if it leaves the disk in an unknown state. A failed sync is not
     /// repeated: the next one would report success without having written the lost data.
-    fn guarded<T>(&mut self, change: impl FnOnce(&mut Self) -> Result<T, WalError>) -> Result<T, WalError> {
+    fn guarded<T>(
+        &mut self,
+        change: impl FnOnce(&mut Self) -> Result<T, WalError>,
+    ) -> Result<T, WalError> {
         if self.poisoned {
             return Err(WalError::Poisoned);
         }

@@ -34,8 +34,13 @@ pub enum SessionError {
 
 impl SessionError {
     /// All errors.
-    pub const ALL: [SessionError; 5] =
-        [Self::NotFound, Self::Invalid, Self::TooOld, Self::ResponseNotKept, Self::TooManyResponses];
+    pub const ALL: [SessionError; 5] = [
+        Self::NotFound,
+        Self::Invalid,
+        Self::TooOld,
+        Self::ResponseNotKept,
+        Self::TooManyResponses,
+    ];
 
     /// The gRPC status code.
     pub const fn code(self) -> Code {

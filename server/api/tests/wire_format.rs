@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
 use prost_types::field_descriptor_proto::{Label, Type};
-use prost_types::{DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, ServiceDescriptorProto};
+use prost_types::{
+    DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, ServiceDescriptorProto,
+};
 
 const OF_ETCD: &str = include_str!("etcd_3_7_3_fields.tsv");
 
@@ -22,7 +24,8 @@ fn of_etcd() -> Declarations {
 }
 
 fn of_ours() -> Declarations {
-    let files = prost_types::FileDescriptorSet::decode(tenure_api::DESCRIPTORS).expect("they are generated");
+    let files = prost_types::FileDescriptorSet::decode(tenure_api::DESCRIPTORS)
+        .expect("they are generated");
     let mut declarations = Declarations::new();
     // The table has what these two files declare.
     for file in files.file.iter().filter(|file| ["rpc.proto", "kv.proto"].contains(&file.name())) {
@@ -61,7 +64,8 @@ fn field_line(field: &FieldDescriptorProto) -> String {
 }
 
 fn add_enum(declarations: &mut Declarations, parent: &str, values: &EnumDescriptorProto) {
-    let lines = values.value.iter().map(|value| format!("{}\t{}\tenum", value.number(), value.name()));
+    let lines =
+        values.value.iter().map(|value| format!("{}\t{}\tenum", value.number(), value.name()));
     declarations.insert(format!("{parent}{}", values.name()), lines.collect());
 }
 

@@ -5,7 +5,9 @@ use std::os::unix::fs::FileExt;
 
 use bytes::Bytes;
 
-use crate::{BRANCH, ELEMENT_BYTES, HEADER_BYTES, IS_BUCKET, LEAF, MAGIC, PAGE_BYTES, VERSION, checksum};
+use crate::{
+    BRANCH, ELEMENT_BYTES, HEADER_BYTES, IS_BUCKET, LEAF, MAGIC, PAGE_BYTES, VERSION, checksum,
+};
 
 /// A tree of more levels than any file can need.
 const MAX_DEPTH: usize = 32;
@@ -80,14 +82,20 @@ pub fn read_all(
     })?;
     for (name, bucket) in buckets {
         take(&name, None);
-        file.walk_bucket(&bucket, &mut seen, &mut |_, key, value, _| take(&name, Some((key, value))))?;
+        file.walk_bucket(&bucket, &mut seen, &mut |_, key, value, _| {
+            take(&name, Some((key, value)))
+        })?;
     }
     Ok(())
 }
 
 /// Gives all pairs of a bucket to `take`, in the order of the keys; none if there is no such bucket. What was taken before an error
 /// must not be used.
-pub fn read(file: &dyn Source, bucket: &str, mut take: impl FnMut(Bytes, Bytes)) -> Result<(), BoltError> {
+pub fn read(
+    file: &dyn Source,
+    bucket: &str,
+    mut take: impl FnMut(Bytes, Bytes),
+) -> Result<(), BoltError> {
     read_with_offsets(file, bucket, |key, value, _| take(key, value))
 }
 
@@ -106,7 +114,9 @@ pub fn read_with_offsets(
     })?;
     match root {
         None => Ok(()),
-        Some(root) => file.walk_bucket(&root, &mut 0, &mut |_, key, value, offset| take(key, value, offset)),
+        Some(root) => {
+            file.walk_bucket(&root, &mut 0, &mut |_, key, value, offset| take(key, value, offset))
+        }
     }
 }
 
@@ -167,7 +177,13 @@ impl<'a> Pages<'a> {
 
     /// Visits a tree. `seen` counts the bytes of its pages, which cannot be more than those of the file: in a damaged one, pages
     /// may overlap, or be a circle.
-    fn walk(&self, id: u64, depth: usize, seen: &mut usize, take: Take<'_>) -> Result<(), BoltError> {
+    fn walk(
+        &self,
+        id: u64,
+        depth: usize,
+        seen: &mut usize,
+        take: Take<'_>,
+    ) -> Result<(), BoltError> {
         let damaged = || BoltError::Page(id);
         let page = self.page(id).ok_or_else(damaged)?;
         *seen += page.len();
@@ -179,8 +195,8 @@ impl<'a> Pages<'a> {
             LEAF => leaf(&page, id * self.page_bytes as u64, take).ok_or_else(damaged),
             BRANCH => {
                 for number in 0..count {
-                    let child =
-                        u64_at(&page, HEADER_BYTES + number * ELEMENT_BYTES + 8).ok_or_else(damaged)?;
+                    let child = u64_at(&page, HEADER_BYTES + number * ELEMENT_BYTES + 8)
+                        .ok_or_else(damaged)?;
                     self.walk(child, depth + 1, seen, take)?;
                 }
                 Ok(())
@@ -191,8 +207,12 @@ impl<'a> Pages<'a> {
 
     /// A page with those that belong to it.
     fn page(&self, id: u64) -> Option<Bytes> {
-        let start = id.checked_mul(self.page_bytes as u64).filter(|&start| start < self.len_bytes)?;
-        let first = self.file.read_at(start, self.page_bytes).filter(|first| u64_at(first, 0) == Some(id))?;
+        let start =
+            id.checked_mul(self.page_bytes as u64).filter(|&start| start < self.len_bytes)?;
+        let first = self
+            .file
+            .read_at(start, self.page_bytes)
+            .filter(|first| u64_at(first, 0) == Some(id))?;
         let len = (u32_at(&first, 12)? as usize).checked_add(1)?.checked_mul(self.page_bytes)?;
         (len <= MAX_PAGE_BYTES && len as u64 <= self.len_bytes - start).then_some(())?;
         if len == first.len() { Some(first) } else { self.file.read_at(start, len) }

@@ -6,8 +6,8 @@ use std::convert::Infallible;
 use bytes::Bytes;
 
 use crate::{
-    BRANCH, ELEMENT_BYTES, FIRST_PAGES, FREELIST, HEADER_BYTES, IS_BUCKET, LEAF, MAGIC, META, PAGE_BYTES,
-    VERSION, checksum,
+    BRANCH, ELEMENT_BYTES, FIRST_PAGES, FREELIST, HEADER_BYTES, IS_BUCKET, LEAF, MAGIC, META,
+    PAGE_BYTES, VERSION, checksum,
 };
 
 /// Pairs of keys and values, in the order of the keys.
@@ -51,7 +51,10 @@ impl File {
         sink(&page(2, FREELIST, 0, &[]))?;
         let mut pages = Pages { next: FIRST_PAGES, sink };
         let root = pages.buckets(&self.buckets)?;
-        assert!((root, pages.next) == (self.root, self.pages), "both passes lay out the same pages");
+        assert!(
+            (root, pages.next) == (self.root, self.pages),
+            "both passes lay out the same pages"
+        );
         Ok(())
     }
 
@@ -102,8 +105,11 @@ struct Gathered {
 
 impl Gathered {
     fn is_full(&self, key: &[u8], value: &[u8]) -> bool {
-        let length =
-            HEADER_BYTES + (self.count + 1) * ELEMENT_BYTES + self.data.len() + key.len() + value.len();
+        let length = HEADER_BYTES
+            + (self.count + 1) * ELEMENT_BYTES
+            + self.data.len()
+            + key.len()
+            + value.len();
         self.count > 0 && length > PAGE_BYTES
     }
 

@@ -96,7 +96,8 @@ fn overlapping_pairs_are_reported_as_corruption() {
     let mut pages = file.chunks_exact_mut(4096);
     let page = pages.find(|page| page[8..12] == [2, 0, 30, 0]).expect("the leaf of the pairs");
     for element in (16..).step_by(16).take(30) {
-        let position = u32::from_le_bytes(page[element + 4..element + 8].try_into().expect("four bytes"));
+        let position =
+            u32::from_le_bytes(page[element + 4..element + 8].try_into().expect("four bytes"));
         let value = element as u32 + position + 1;
         page[element + 12..element + 16].copy_from_slice(&(4096 - value).to_le_bytes());
     }

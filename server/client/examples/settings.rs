@@ -13,8 +13,13 @@ async fn main() -> Result<(), ClientError> {
     let settings = Settings::new("examples/settings");
     for round in 1..=100 {
         if std::env::args().any(|argument| argument == "write") {
-            let values = (0..200).map(|name| (format!("{name}").into(), format!("{round}").into())).collect();
-            println!("round {round} is published at revision {}", settings.publish(&session, &values).await?);
+            let values = (0..200)
+                .map(|name| (format!("{name}").into(), format!("{round}").into()))
+                .collect();
+            println!(
+                "round {round} is published at revision {}",
+                settings.publish(&session, &values).await?
+            );
         } else if let Some(values) = settings.read(&client).await? {
             let first = values.values().next();
             let are_equal = values.values().all(|value| Some(value) == first);

@@ -40,7 +40,11 @@ impl Chain {
     }
 
     /// Adds a replica at the tail, until its session ends.
-    pub async fn join(&self, session: &Session, address: impl Into<Bytes>) -> Result<(), ClientError> {
+    pub async fn join(
+        &self,
+        session: &Session,
+        address: impl Into<Bytes>,
+    ) -> Result<(), ClientError> {
         let key = [&self.prefix[..], format!("{:x}", session.lease()).as_bytes()].concat();
         session.create(key, address).await.map(drop)
     }
@@ -51,7 +55,11 @@ impl Chain {
     }
 
     /// Waits until the chain differs from `known`, and returns it.
-    pub async fn changed(&self, client: &Client, known: &Replicas) -> Result<Replicas, ClientError> {
+    pub async fn changed(
+        &self,
+        client: &Client,
+        known: &Replicas,
+    ) -> Result<Replicas, ClientError> {
         loop {
             let (replicas, now) = self.replicas(client).await?;
             if replicas.replicas != known.replicas {
@@ -69,7 +77,8 @@ impl Chain {
     /// The revision of the read is the epoch: two reads of different chains never have the same one.
     async fn replicas(&self, client: &Client) -> Result<(Replicas, i64), ClientError> {
         let (pairs, epoch) = client.get_all(self.prefix.clone()).await?;
-        let replica = |pair: KeyValue| Replica { address: pair.value, joined: pair.create_revision };
+        let replica =
+            |pair: KeyValue| Replica { address: pair.value, joined: pair.create_revision };
         Ok((Replicas { epoch, replicas: pairs.into_iter().map(replica).collect() }, epoch))
     }
 }

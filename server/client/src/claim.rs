@@ -69,7 +69,11 @@ impl Claim {
     }
 
     /// Puts a key-value, unless the claim is lost: then nothing is written.
-    pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<i64, ClientError> {
+    pub async fn put(
+        &self,
+        key: impl Into<Bytes>,
+        value: impl Into<Bytes>,
+    ) -> Result<i64, ClientError> {
         let put = PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() };
         Ok(revision(&self.write(vec![Operation::RequestPut(put)]).await?))
     }
@@ -90,7 +94,8 @@ impl Claim {
     /// Whether an older claim is left, so that no attempt can have succeeded with this one.
     async fn waits(&self, prefix: Bytes) -> bool {
         let claims = self.session.client().get_all(prefix).await;
-        claims.is_ok_and(|(claims, _)| claims.iter().any(|other| other.create_revision < self.token))
+        claims
+            .is_ok_and(|(claims, _)| claims.iter().any(|other| other.create_revision < self.token))
     }
 
     async fn delete_if(self, compare: Compare) -> Result<(), ClientError> {
@@ -133,7 +138,8 @@ impl Attempt {
         key: Bytes,
         value: Bytes,
     ) -> Result<Attempt, ClientError> {
-        let put = PutRequest { key: key.clone(), value, lease: session.lease(), ..PutRequest::default() };
+        let put =
+            PutRequest { key: key.clone(), value, lease: session.lease(), ..PutRequest::default() };
         // Without the value, which may be too large for a cached response.
         let look = RangeRequest { key: key.clone(), keys_only: true, ..RangeRequest::default() };
         let claim = vec![Operation::RequestPut(put), Operation::RequestRange(look)];
@@ -145,7 +151,8 @@ impl Attempt {
             }
             _ => None,
         };
-        let token = token.ok_or_else(|| ClientError::Value(String::from_utf8_lossy(&key).into_owned()))?;
+        let token =
+            token.ok_or_else(|| ClientError::Value(String::from_utf8_lossy(&key).into_owned()))?;
         let claim = Some(Claim { session, key, token });
         Ok(Attempt { claim, prefix, written_at, is_unheld: token == written_at })
     }
@@ -155,7 +162,8 @@ impl Attempt {
         let Some(Claim { session, key, token }) = self.claim.clone() else { return Ok(false) };
         loop {
             let (claims, now) = session.client().get_all(self.prefix.clone()).await?;
-            let own = claims.iter().position(|claim| claim.key == key && claim.create_revision == token);
+            let own =
+                claims.iter().position(|claim| claim.key == key && claim.create_revision == token);
             let Some(place) = own else { return Ok(false) };
             let Some(before) = place.checked_sub(1) else {
                 return Ok(claims[place].mod_revision == self.written_at || self.take_over().await?);
@@ -179,8 +187,12 @@ impl Attempt {
         // The other attempt may have succeeded.
         self.is_unheld = false;
         let Some(Claim { session, key, token }) = self.claim.clone() else { return Ok(false) };
-        let put =
-            PutRequest { key: key.clone(), ignore_value: true, ignore_lease: true, ..PutRequest::default() };
+        let put = PutRequest {
+            key: key.clone(),
+            ignore_value: true,
+            ignore_lease: true,
+            ..PutRequest::default()
+        };
         let put = vec![Operation::RequestPut(put)];
         let written = session.txn(vec![created_at(key, token)], put, Vec::new()).await?;
         self.written_at = revision(&written);
@@ -196,7 +208,8 @@ impl Drop for Attempt {
     fn drop(&mut self) {
         let Some(claim) = self.claim.take() else { return };
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            let (prefix, written_at, is_unheld) = (self.prefix.clone(), self.written_at, self.is_unheld);
+            let (prefix, written_at, is_unheld) =
+                (self.prefix.clone(), self.written_at, self.is_unheld);
             runtime.spawn(async move {
                 if is_unheld || claim.waits(prefix).await {
                     let is_unchanged = changed_at(claim.key.clone(), written_at);

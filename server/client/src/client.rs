@@ -60,7 +60,9 @@ impl From<mvccpb::KeyValue> for KeyValue {
 impl Client {
     /// A client of the members at these addresses: `host:port`, `http://host:port`, `https://host:port` or, for Unix
     /// sockets, `unix://path`. It connects lazily.
-    pub fn new<T: AsRef<str>>(endpoints: impl IntoIterator<Item = T>) -> Result<Client, ClientError> {
+    pub fn new<T: AsRef<str>>(
+        endpoints: impl IntoIterator<Item = T>,
+    ) -> Result<Client, ClientError> {
         Client::with_credentials(endpoints, Credentials::default())
     }
 
@@ -85,7 +87,8 @@ impl Client {
             if let Some(tls) = tls.as_ref().filter(|_| !is_socket) {
                 builder = builder.tls_config(tls.clone()).map_err(refused)?;
             }
-            let builder = builder.http2_keep_alive_interval(KEEP_ALIVE).keep_alive_timeout(KEEP_ALIVE);
+            let builder =
+                builder.http2_keep_alive_interval(KEEP_ALIVE).keep_alive_timeout(KEEP_ALIVE);
             let channel = builder.connect_timeout(KEEP_ALIVE).connect_lazy();
             Ok(InterceptedService::new(channel, signed_in.clone()))
         };
@@ -125,13 +128,15 @@ impl Client {
     /// Returns its revision: from now on [`Client::get_local`] sees at least that revision, until the client fails over
     /// to another member.
     pub async fn sync(&self) -> Result<i64, ClientError> {
-        let request = RangeRequest { key: "\0".into(), count_only: true, ..RangeRequest::default() };
+        let request =
+            RangeRequest { key: "\0".into(), count_only: true, ..RangeRequest::default() };
         Ok(self.range(request).await?.header.map_or(0, |header| header.revision))
     }
 
     /// A serializable read of a key: it is served from one member's local state, which may be stale.
     pub async fn get_local(&self, key: impl Into<Bytes>) -> Result<Option<KeyValue>, ClientError> {
-        let request = RangeRequest { key: key.into(), serializable: true, ..RangeRequest::default() };
+        let request =
+            RangeRequest { key: key.into(), serializable: true, ..RangeRequest::default() };
         Ok(self.range(request).await?.kvs.into_iter().next().map(KeyValue::from))
     }
 
@@ -158,7 +163,11 @@ impl Client {
     ///
     /// [`ClientError::Refused`], or [`ClientError::NoResponse`]: then the write may have been
     /// executed, or may still be. The next call goes to another member.
-    pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<i64, ClientError> {
+    pub async fn put(
+        &self,
+        key: impl Into<Bytes>,
+        value: impl Into<Bytes>,
+    ) -> Result<i64, ClientError> {
         let request = &PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() };
         let put = |channel| async move { kv(channel).put(request.clone()).await };
         let response = self.call_while(had_no_effect, self.attempt_timeout, put).await?;
@@ -166,7 +175,10 @@ impl Client {
     }
 
     /// All key-values whose keys begin with `prefix`, oldest first, and the revision of the read.
-    pub async fn get_all(&self, prefix: impl Into<Bytes>) -> Result<(Vec<KeyValue>, i64), ClientError> {
+    pub async fn get_all(
+        &self,
+        prefix: impl Into<Bytes>,
+    ) -> Result<(Vec<KeyValue>, i64), ClientError> {
         self.get_oldest(prefix, 0, 0).await
     }
 
@@ -241,9 +253,11 @@ impl Client {
                 is_sent = true;
                 call(connection).await
             };
-            let reply =
-                tokio::time::timeout(timeout.min(self.call_timeout.saturating_sub(began.elapsed())), reply)
-                    .await;
+            let reply = tokio::time::timeout(
+                timeout.min(self.call_timeout.saturating_sub(began.elapsed())),
+                reply,
+            )
+            .await;
             let status = match reply {
                 Ok(Ok(response)) => return Ok(response.into_inner()),
                 Ok(Err(status)) => status,
@@ -288,7 +302,9 @@ pub(crate) fn may_pass(status: &Status) -> bool {
     let is_overload = ApiError::from_message(status.message()) == Some(ApiError::TooManyRequests);
     // A status with a source is a connection error.
     let is_connection = status.source().is_some();
-    matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded) || is_connection || is_overload
+    matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded)
+        || is_connection
+        || is_overload
 }
 
 /// Whether a transient error proves that a write was not executed, and never will be.
@@ -330,11 +346,13 @@ mod tests {
     #[tokio::test]
     async fn a_call_ends_at_its_timeout_though_the_attempt_could_continue() {
         let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let client =
-            Client::new([silent.local_addr().expect("an address").to_string()]).expect("an endpoint");
-        let client =
-            client.with_attempt_timeout(Duration::from_hours(1)).with_call_timeout(Duration::from_millis(10));
-        let result = tokio::time::timeout(Duration::from_secs(30), client.put("key", "value")).await;
+        let client = Client::new([silent.local_addr().expect("an address").to_string()])
+            .expect("an endpoint");
+        let client = client
+            .with_attempt_timeout(Duration::from_hours(1))
+            .with_call_timeout(Duration::from_millis(10));
+        let result =
+            tokio::time::timeout(Duration::from_secs(30), client.put("key", "value")).await;
         assert!(matches!(result, Ok(Err(ClientError::NoResponse(_)))), "{result:?}");
     }
 
@@ -342,7 +360,8 @@ mod tests {
     async fn a_put_skips_an_unreachable_member_but_is_not_resent_after_a_timeout() {
         let listen = || std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         let listeners = [listen(), listen(), listen()];
-        let addresses = listeners.each_ref().map(|it| it.local_addr().expect("an address").to_string());
+        let addresses =
+            listeners.each_ref().map(|it| it.local_addr().expect("an address").to_string());
         let [closed, silent, next] = listeners;
         drop(closed);
         let client = Client::new(addresses)

@@ -33,10 +33,16 @@ impl Counter {
                 None => (0, 0),
             };
             let sum = value + more;
-            let put =
-                PutRequest { key: self.key.clone(), value: sum.to_string().into(), ..PutRequest::default() };
+            let put = PutRequest {
+                key: self.key.clone(),
+                value: sum.to_string().into(),
+                ..PutRequest::default()
+            };
             let is_unchanged = changed_at(self.key.clone(), seen);
-            if session.txn(vec![is_unchanged], vec![Operation::RequestPut(put)], Vec::new()).await?.succeeded
+            if session
+                .txn(vec![is_unchanged], vec![Operation::RequestPut(put)], Vec::new())
+                .await?
+                .succeeded
             {
                 return Ok(sum);
             }

@@ -42,7 +42,11 @@ impl Credentials {
         }
         let tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(&self.authorities));
         let has_identity = !self.certificate.is_empty();
-        Some(if has_identity { tls.identity(Identity::from_pem(&self.certificate, &self.key)) } else { tls })
+        Some(if has_identity {
+            tls.identity(Identity::from_pem(&self.certificate, &self.key))
+        } else {
+            tls
+        })
     }
 }
 
@@ -86,14 +90,17 @@ impl SignedIn {
         }
         let Credentials { user, password, .. } = &*self.credentials;
         let request = AuthenticateRequest { name: user.clone(), password: password.clone() };
-        let state = match AuthClient::new(connection.clone()).authenticate(request).await {
-            Ok(response) => {
-                let token = response.into_inner().token.parse();
-                State::In(token.map_err(|_| Status::internal("the auth token is not a valid header value"))?)
-            }
-            Err(status) if is(&status, ApiError::AuthNotEnabled) => State::NotNeeded,
-            Err(status) => return Err(status),
-        };
+        let state =
+            match AuthClient::new(connection.clone()).authenticate(request).await {
+                Ok(response) => {
+                    let token = response.into_inner().token.parse();
+                    State::In(token.map_err(|_| {
+                        Status::internal("the auth token is not a valid header value")
+                    })?)
+                }
+                Err(status) if is(&status, ApiError::AuthNotEnabled) => State::NotNeeded,
+                Err(status) => return Err(status),
+            };
         self.set(state);
         Ok(())
     }

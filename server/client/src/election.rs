@@ -19,7 +19,11 @@ impl Election {
 
     /// Waits until the session is the leader, and publishes `value` (its address, for example) to observers. The
     /// claim's token is the leader's term: see [`Claim::token`].
-    pub async fn campaign(&self, session: &Session, value: impl Into<Bytes>) -> Result<Claim, ClientError> {
+    pub async fn campaign(
+        &self,
+        session: &Session,
+        value: impl Into<Bytes>,
+    ) -> Result<Claim, ClientError> {
         Claim::acquire(session, &self.name, value).await
     }
 

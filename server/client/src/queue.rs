@@ -23,7 +23,11 @@ impl Queue {
     }
 
     /// Adds a value at the end.
-    pub async fn push(&self, session: &Session, value: impl Into<Bytes>) -> Result<(), ClientError> {
+    pub async fn push(
+        &self,
+        session: &Session,
+        value: impl Into<Bytes>,
+    ) -> Result<(), ClientError> {
         // Revisions determine the order. The name only has to be unique: a session has no concurrent writes.
         let name = format!("{:x}-{:x}", session.lease(), session.next_name());
         session.put([&self.prefix[..], name.as_bytes()].concat(), value).await.map(drop)

@@ -10,8 +10,8 @@ use tenure_api::pb::etcdserverpb::compare::{CompareResult, CompareTarget, Target
 use tenure_api::pb::etcdserverpb::lease_client::LeaseClient;
 use tenure_api::pb::etcdserverpb::request_op::Request as Operation;
 use tenure_api::pb::etcdserverpb::{
-    Compare, DeleteRangeRequest, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest, PutRequest,
-    RequestOp, TxnRequest, TxnResponse,
+    Compare, DeleteRangeRequest, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest,
+    PutRequest, RequestOp, TxnRequest, TxnResponse,
 };
 use tenure_api::session::{REVISION, SERIAL, SESSION, SessionError};
 use tokio::sync::{Mutex, watch};
@@ -64,12 +64,14 @@ impl Session {
         // session after it has ended, with no record of its writes. If a response is lost, a lease is left that is
         // never renewed.
         let request = LeaseGrantRequest { ttl: ttl_s as i64, id: 0 };
-        let granted =
-            client.call(|channel| async move { LeaseClient::new(channel).lease_grant(request).await });
+        let granted = client
+            .call(|channel| async move { LeaseClient::new(channel).lease_grant(request).await });
         let id = granted.await?.id;
         let (over, is_over) = watch::channel(false);
-        let renewal = tokio::spawn(renew(client.clone(), id, Duration::from_secs(ttl_s), asked, over));
-        let inner = Arc::new(Inner { serial: Mutex::new(0), names: AtomicU64::new(0), is_over, renewal });
+        let renewal =
+            tokio::spawn(renew(client.clone(), id, Duration::from_secs(ttl_s), asked, over));
+        let inner =
+            Arc::new(Inner { serial: Mutex::new(0), names: AtomicU64::new(0), is_over, renewal });
         Ok(Session { client: client.clone(), lease: id, inner })
     }
 
@@ -99,8 +101,9 @@ impl Session {
     pub async fn end(self) -> Result<(), ClientError> {
         self.inner.renewal.abort();
         let request = LeaseRevokeRequest { id: self.lease };
-        let revoke =
-            self.client.call(|channel| async move { LeaseClient::new(channel).lease_revoke(request).await });
+        let revoke = self
+            .client
+            .call(|channel| async move { LeaseClient::new(channel).lease_revoke(request).await });
         match revoke.await {
             Err(ClientError::Refused(status)) if is(&status, ApiError::LeaseNotFound) => Ok(()),
             other => other.map(drop),
@@ -110,7 +113,11 @@ impl Session {
     // ---- Writes that are executed once --------------------------------------------------------------
 
     /// Puts a key-value that outlives the session. Returns the revision.
-    pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<i64, ClientError> {
+    pub async fn put(
+        &self,
+        key: impl Into<Bytes>,
+        value: impl Into<Bytes>,
+    ) -> Result<i64, ClientError> {
         let put = PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() };
         Ok(revision(&self.txn(Vec::new(), vec![Operation::RequestPut(put)], Vec::new()).await?))
     }
@@ -123,16 +130,20 @@ impl Session {
         value: impl Into<Bytes>,
     ) -> Result<Option<i64>, ClientError> {
         let (key, value) = (key.into(), value.into());
-        let put = PutRequest { key: key.clone(), value, lease: self.lease, ..PutRequest::default() };
-        let created =
-            self.txn(vec![created_at(key, 0)], vec![Operation::RequestPut(put)], Vec::new()).await?;
+        let put =
+            PutRequest { key: key.clone(), value, lease: self.lease, ..PutRequest::default() };
+        let created = self
+            .txn(vec![created_at(key, 0)], vec![Operation::RequestPut(put)], Vec::new())
+            .await?;
         Ok(created.succeeded.then(|| revision(&created)))
     }
 
     /// Deletes a key. Returns the revision after it.
     pub async fn delete(&self, key: impl Into<Bytes>) -> Result<i64, ClientError> {
         let delete = DeleteRangeRequest { key: key.into(), ..DeleteRangeRequest::default() };
-        Ok(revision(&self.txn(Vec::new(), vec![Operation::RequestDeleteRange(delete)], Vec::new()).await?))
+        Ok(revision(
+            &self.txn(Vec::new(), vec![Operation::RequestDeleteRange(delete)], Vec::new()).await?,
+        ))
     }
 
     /// Executes `success` if all comparisons hold, and `failure` if not.
@@ -145,11 +156,14 @@ impl Session {
         let operations = |operations: Vec<Operation>| {
             operations.into_iter().map(|operation| RequestOp { request: Some(operation) }).collect()
         };
-        let txn = TxnRequest { compare, success: operations(success), failure: operations(failure) };
+        let txn =
+            TxnRequest { compare, success: operations(success), failure: operations(failure) };
         let session = self.clone();
         // In a task: a cancelled write must complete before the next one begins, or it could be executed after it.
         let response = tokio::spawn(async move { session.execute(txn).await }).await;
-        response.unwrap_or_else(|_| Err(ClientError::NoResponse(Status::cancelled("the runtime has ended"))))
+        response.unwrap_or_else(|_| {
+            Err(ClientError::NoResponse(Status::cancelled("the runtime has ended")))
+        })
     }
 
     async fn execute(&self, txn: TxnRequest) -> Result<TxnResponse, ClientError> {
@@ -228,7 +242,10 @@ fn covers_all_attempts(status: &Status) -> bool {
         ApiError::InvalidSortOption,
     ];
     KEPT.into_iter().any(|error| is(status, error))
-        || matches!(SessionError::of(status), Some(SessionError::NotFound | SessionError::ResponseNotKept))
+        || matches!(
+            SessionError::of(status),
+            Some(SessionError::NotFound | SessionError::ResponseNotKept)
+        )
 }
 
 /// The revision of a response.
@@ -262,14 +279,21 @@ fn compare(key: Bytes, target: CompareTarget, given: TargetUnion) -> Compare {
 }
 
 /// Renews a lease until it has expired, or may have: the TTL counts from when the last acknowledged renewal was sent.
-async fn renew(client: Client, lease: i64, ttl: Duration, granted: Instant, over: watch::Sender<bool>) {
+async fn renew(
+    client: Client,
+    lease: i64,
+    ttl: Duration,
+    granted: Instant,
+    over: watch::Sender<bool>,
+) {
     let mut ends = granted + ttl;
     loop {
         tokio::time::sleep_until((Instant::now() + ttl / RENEWALS).min(ends)).await;
         let asked = Instant::now();
         let renewal = client.call_each(ttl / RENEWALS / ATTEMPTS, |channel| async move {
             let request = tonic::codegen::tokio_stream::once(LeaseKeepAliveRequest { id: lease });
-            let mut responses = LeaseClient::new(channel).lease_keep_alive(request).await?.into_inner();
+            let mut responses =
+                LeaseClient::new(channel).lease_keep_alive(request).await?.into_inner();
             let response = responses.message().await?;
             response
                 .map(tonic::Response::new)
@@ -291,7 +315,9 @@ mod tests {
 
     #[test]
     fn errors_that_sessions_do_not_store_leave_earlier_attempts_unknown() {
-        for error in [ApiError::NoSpace, ApiError::NotSupportedForLearner, ApiError::PermissionDenied] {
+        for error in
+            [ApiError::NoSpace, ApiError::NotSupportedForLearner, ApiError::PermissionDenied]
+        {
             assert!(!covers_all_attempts(&error.into()), "{error}");
         }
         assert!(!covers_all_attempts(&SessionError::TooManyResponses.into()));

@@ -48,7 +48,11 @@ impl Settings {
         for chunk in values.chunks(CHUNK) {
             let put = |(name, value): &(&Bytes, &Bytes)| {
                 let key = self.key(&[VALUES, version.as_bytes(), b"/", name]);
-                Operation::RequestPut(PutRequest { key, value: (*value).clone(), ..PutRequest::default() })
+                Operation::RequestPut(PutRequest {
+                    key,
+                    value: (*value).clone(),
+                    ..PutRequest::default()
+                })
             };
             session.txn(Vec::new(), chunk.iter().map(put).collect(), Vec::new()).await?;
         }
@@ -74,7 +78,10 @@ impl Settings {
     }
 
     /// All values of the latest publication; none if there was none.
-    pub async fn read(&self, client: &Client) -> Result<Option<BTreeMap<Bytes, Bytes>>, ClientError> {
+    pub async fn read(
+        &self,
+        client: &Client,
+    ) -> Result<Option<BTreeMap<Bytes, Bytes>>, ClientError> {
         // One read, and so one revision, for the flag and the values.
         let (pairs, _) = client.get_all(self.prefix.clone()).await?;
         let ready = self.key(&[b"ready"]);

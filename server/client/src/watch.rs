@@ -110,7 +110,8 @@ impl Changes {
             ..WatchCreateRequest::default()
         };
         let open = self.client.call(|channel| {
-            let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create.clone())) };
+            let create =
+                WatchRequest { request_union: Some(RequestUnion::CreateRequest(create.clone())) };
             async move {
                 let (requests, queue) = mpsc::unbounded_channel();
                 requests.send(create).expect("the queue is open");

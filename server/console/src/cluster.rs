@@ -124,7 +124,8 @@ impl Cluster {
         if status == StatusCode::OK {
             self.learn(&said);
         }
-        let wants_token = [ApiError::InvalidAuthToken, ApiError::AuthOldRevision, ApiError::UserEmpty];
+        let wants_token =
+            [ApiError::InvalidAuthToken, ApiError::AuthOldRevision, ApiError::UserEmpty];
         let is_signed_out = wants_token.iter().any(|error| said["message"] == error.message());
         let response = GatewayResponse { status, body: text.into() };
         if is_signed_out { Err(Refusal::SignedOut(response, token)) } else { Ok(response) }
@@ -186,7 +187,9 @@ impl Cluster {
             let headers = request.headers_mut();
             headers.insert(header::HOST, host.clone());
             headers.extend(token.clone().map(|token| (header::AUTHORIZATION, token)));
-            headers.extend(option.cloned().map(|option| (http::HeaderName::from_static(OPTION), option)));
+            headers.extend(
+                option.cloned().map(|option| (http::HeaderName::from_static(OPTION), option)),
+            );
             request
         };
         let response = self.connections.send(endpoint, dialer, call.kind, make);
@@ -200,7 +203,9 @@ impl Cluster {
     /// For a configured endpoint, or one in the member list. The page cannot choose any other.
     fn dialer(&self, endpoint: &str) -> Result<Dialer, String> {
         let is_given = self.endpoints.iter().any(|given| given == endpoint);
-        if !is_given && !self.learned.lock().unwrap_or_else(PoisonError::into_inner).contains(endpoint) {
+        if !is_given
+            && !self.learned.lock().unwrap_or_else(PoisonError::into_inner).contains(endpoint)
+        {
             return Err(format!("{endpoint} is not an endpoint of any member"));
         }
         let dialer = Dialer::new(&self.options, endpoint, b"http/1.1")?;

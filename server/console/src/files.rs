@@ -33,7 +33,9 @@ mod tests {
     #[test]
     fn every_module_that_is_imported_is_served() {
         for (name, content) in FILES {
-            for import in content.split(" from '").skip(1).filter_map(|rest| rest.split('\'').next()) {
+            for import in
+                content.split(" from '").skip(1).filter_map(|rest| rest.split('\'').next())
+            {
                 let directory = if name.starts_with("console/") { "console/" } else { "" };
                 let beside = import.strip_prefix("./").map(|file| format!("{directory}{file}"));
                 let file = beside.or_else(|| import.strip_prefix("../").map(str::to_owned));

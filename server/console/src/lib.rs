@@ -83,13 +83,21 @@ pub struct Console {
 
 impl Console {
     /// Listens on a port; 0 for any.
-    pub async fn open(options: Options, endpoints: Vec<String>, port: u16) -> anyhow::Result<Console> {
+    pub async fn open(
+        options: Options,
+        endpoints: Vec<String>,
+        port: u16,
+    ) -> anyhow::Result<Console> {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let listener = TcpListener::bind(address).await;
-        let listener = listener.with_context(|| format!("cannot listen on {address} (see --port)"))?;
+        let listener =
+            listener.with_context(|| format!("cannot listen on {address} (see --port)"))?;
         let port = listener.local_addr().context("the socket has no address")?.port();
         let mut secret = [0; SECRET_BYTES];
-        SystemRandom::new().fill(&mut secret).ok().context("cannot get random bytes from the OS")?;
+        SystemRandom::new()
+            .fill(&mut secret)
+            .ok()
+            .context("cannot get random bytes from the OS")?;
         let secret = BASE64_URL_SAFE_NO_PAD.encode(secret);
         Ok(Console { listener, port, secret, cluster: Cluster::new(options, endpoints) })
     }

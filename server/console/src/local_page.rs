@@ -76,9 +76,9 @@ mod tests {
             (vec![("host", "localhost:7"), ("sec-fetch-site", "same-site")], false),
             (vec![("host", "localhost:7"), ("sec-fetch-site", "cross-site")], false),
         ] {
-            let given = headers
-                .iter()
-                .map(|&(name, value)| (name.parse().expect("a name"), HeaderValue::from_static(value)));
+            let given = headers.iter().map(|&(name, value)| {
+                (name.parse().expect("a name"), HeaderValue::from_static(value))
+            });
             assert_eq!(names.admit(&given.collect()), is_admitted, "{headers:?}");
         }
     }

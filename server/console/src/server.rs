@@ -42,8 +42,12 @@ pub(super) async fn run(
     cluster: Cluster,
     znodes: ReadZnode,
 ) -> std::io::Result<()> {
-    let server =
-        Server { names: OwnNames::at(port), secret: digest(&SHA256, secret.as_bytes()), cluster, znodes };
+    let server = Server {
+        names: OwnNames::at(port),
+        secret: digest(&SHA256, secret.as_bytes()),
+        cluster,
+        znodes,
+    };
     let router = Router::new()
         .route("/session", post(session))
         .route("/znode", post(znode))
@@ -91,7 +95,8 @@ async fn pass_on(
     let Some(call) = calls::find(&format!("/{path}")) else {
         return respond(StatusCode::NOT_FOUND, TEXT, "the console does not proxy this call");
     };
-    let endpoint = fields.iter().find(|(name, _)| name == "at").map_or("", |(_, endpoint)| endpoint);
+    let endpoint =
+        fields.iter().find(|(name, _)| name == "at").map_or("", |(_, endpoint)| endpoint);
     let asked = Instant::now();
     let given = server.cluster.ask(endpoint, call, &headers, body).await;
     let mut response = respond(given.status, JSON, given.body);
@@ -106,8 +111,11 @@ const TIMING: header::HeaderName = header::HeaderName::from_static("server-timin
 impl Server {
     /// Whether a request is from the page, opened with the secret.
     fn admits(&self, headers: &HeaderMap) -> bool {
-        let given = headers.get(header::AUTHORIZATION).and_then(|it| it.as_bytes().strip_prefix(b"Bearer "));
-        let is_right = given.is_some_and(|given| digest(&SHA256, given).as_ref() == self.secret.as_ref());
+        let given = headers
+            .get(header::AUTHORIZATION)
+            .and_then(|it| it.as_bytes().strip_prefix(b"Bearer "));
+        let is_right =
+            given.is_some_and(|given| digest(&SHA256, given).as_ref() == self.secret.as_ref());
         is_right && self.names.admit(headers)
     }
 }

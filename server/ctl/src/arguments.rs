@@ -10,7 +10,10 @@ use clap::{Arg, ArgAction, Args, Command};
 use super::options::Options;
 
 /// The arguments, with the program's name first, in an order that clap accepts.
-pub fn rewrite(definition: &Command, arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+pub fn rewrite(
+    definition: &Command,
+    arguments: impl IntoIterator<Item = OsString>,
+) -> Vec<OsString> {
     let words: Vec<OsString> = arguments.into_iter().collect();
     let mut words = words.into_iter();
     let mut rewritten: Vec<OsString> = words.next().into_iter().collect();
@@ -21,7 +24,10 @@ pub fn rewrite(definition: &Command, arguments: impl IntoIterator<Item = OsStrin
 }
 
 /// The words after a command's name, in clap's form.
-pub(crate) fn plain_options(command: &Command, words: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+pub(crate) fn plain_options(
+    command: &Command,
+    words: impl IntoIterator<Item = OsString>,
+) -> Vec<OsString> {
     let mut words = words.into_iter();
     let mut plain = Vec::new();
     while let Some(word) = words.next() {
@@ -31,7 +37,9 @@ pub(crate) fn plain_options(command: &Command, words: impl IntoIterator<Item = O
             continue;
         }
         match option(command, &word) {
-            Some(known) if takes_next_word(known, &word) => plain.push(with_value(word, words.next())),
+            Some(known) if takes_next_word(known, &word) => {
+                plain.push(with_value(word, words.next()))
+            }
             Some(flag) if matches!(flag.get_action(), ArgAction::SetTrue) => {
                 push_flag(&mut plain, command, flag, word);
             }
@@ -57,12 +65,14 @@ fn walk_to_command<'a>(
             break;
         };
         if is_option(&word) && option(command, &word).is_none() {
-            let is_value = |next: &OsString| !is_option(next) && command.find_subcommand(next).is_none();
+            let is_value =
+                |next: &OsString| !is_option(next) && command.find_subcommand(next).is_none();
             let awaits_value = match option(&known, &word) {
                 Some(known) => takes_next_word(known, &word),
                 // An option of the command, which is not known yet.
                 None => {
-                    !word.as_encoded_bytes().contains(&b'=') && words.as_slice().first().is_some_and(is_value)
+                    !word.as_encoded_bytes().contains(&b'=')
+                        && words.as_slice().first().is_some_and(is_value)
                 }
             };
             early.push(word);

@@ -68,7 +68,10 @@ async fn sign_in(options: &Options, channel: Channel) -> Result<Connection, Stat
     let token = match AuthClient::new(channel.clone()).authenticate(request).await {
         Ok(response) => {
             let token = response.into_inner().token.parse();
-            Some(token.map_err(|_| Status::internal("the auth token is not a valid header value"))?)
+            Some(
+                token
+                    .map_err(|_| Status::internal("the auth token is not a valid header value"))?,
+            )
         }
         Err(status) if status.message() == ApiError::AuthNotEnabled.message() => None,
         Err(status) => return Err(status),
@@ -138,7 +141,9 @@ pub(crate) async fn persist<T>(
                 Err(reason) => failures.push(format!("{endpoint}: {reason}")),
                 Ok(channel) => match async { call(sign_in(options, channel).await?).await }.await {
                     Ok(response) => return Ok(response),
-                    Err(status) if status.code() == Code::Unavailable || status.source().is_some() => {
+                    Err(status)
+                        if status.code() == Code::Unavailable || status.source().is_some() =>
+                    {
                         was_reached = true;
                     }
                     Err(status) => return Err(Failure::new(exit_code(&status), describe(&status))),
@@ -169,7 +174,8 @@ async fn try_endpoint(options: &Options, endpoint: &str, call: &Call<'_>) -> Res
 }
 
 async fn ask(options: &Options, channel: Channel, call: &Call<'_>) -> Result<(), Status> {
-    with_deadline(options.command_timeout, async { call(sign_in(options, channel).await?).await }).await
+    with_deadline(options.command_timeout, async { call(sign_in(options, channel).await?).await })
+        .await
 }
 
 pub(super) async fn with_deadline<T>(
@@ -195,7 +201,9 @@ async fn connect(options: &Options, endpoint: &str) -> Result<Channel, String> {
     let mut sender = Some(sender);
     let dial = move |_: Uri| {
         let (dialer, sender) = (dialer.clone(), sender.take());
-        async move { dialer.dial().await.map(|stream| TokioIo::new(preface::Observed { stream, sender })) }
+        async move {
+            dialer.dial().await.map(|stream| TokioIo::new(preface::Observed { stream, sender }))
+        }
     };
     let connect = Box::pin(builder.connect_with_connector(service_fn(dial)));
     let channel = match tokio::time::timeout(options.dial_timeout, connect).await {
@@ -256,7 +264,8 @@ fn refused(endpoint: &str, kind: Kind, status: &Status) -> Failure {
         status.code() == Code::DeadlineExceeded || status.source().is_some() || is_timeout(status);
     if outcome_unknown {
         if kind == Kind::Write {
-            message.push_str("\nThe write may have been applied anyway: check before you retry it.");
+            message
+                .push_str("\nThe write may have been applied anyway: check before you retry it.");
         }
         message.push_str("\n`tenure status --endpoints ");
         message.push_str(endpoint);
@@ -267,7 +276,11 @@ fn refused(endpoint: &str, kind: Kind, status: &Status) -> Failure {
 
 /// Every failed login has these words in its error.
 fn exit_code(status: &Status) -> u8 {
-    if status.message().contains("authentication failed") { exit::BAD_CONNECTION } else { exit::ERROR }
+    if status.message().contains("authentication failed") {
+        exit::BAD_CONNECTION
+    } else {
+        exit::ERROR
+    }
 }
 
 /// Whether the server timed out: then the write may be in the log.

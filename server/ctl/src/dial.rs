@@ -35,15 +35,18 @@ impl Dialer {
     /// For connections with this ALPN protocol: `h2`, or `http/1.1`.
     pub fn new(options: &Options, endpoint: &str, protocol: &[u8]) -> Result<Dialer, String> {
         // As in etcd's client, the first endpoint decides for those without a scheme.
-        let is_first_encrypted =
-            options.endpoints.first().is_some_and(|first| matches!(place(first, false), Ok((_, true))));
+        let is_first_encrypted = options
+            .endpoints
+            .first()
+            .is_some_and(|first| matches!(place(first, false), Ok((_, true))));
         let (place, is_encrypted) = place(endpoint, options.tls.is_wanted() || is_first_encrypted)?;
         if !is_encrypted {
             return Ok(Dialer { place, tls: None });
         }
         let connector = options.tls.connector(protocol).map_err(|error| error.to_string())?;
         let host = options.discovery.trusted_host().unwrap_or_else(|| place.host());
-        let name = ServerName::try_from(host.to_owned()).map_err(|error| format!("{host:?}: {error}"))?;
+        let name =
+            ServerName::try_from(host.to_owned()).map_err(|error| format!("{host:?}: {error}"))?;
         Ok(Dialer { place, tls: Some((connector, name)) })
     }
 
@@ -117,7 +120,9 @@ fn place(endpoint: &str, is_tls_wanted: bool) -> Result<(Address, bool), String>
         Some(("http", address)) => (false, address),
         Some(("https", address)) => (true, address),
         Some((scheme, _)) => {
-            return Err(format!("{scheme}:// is not supported, use http://, https://, unix:// or unixs://"));
+            return Err(format!(
+                "{scheme}:// is not supported, use http://, https://, unix:// or unixs://"
+            ));
         }
     };
     let address = address.split('/').next().unwrap_or_default();
@@ -162,7 +167,8 @@ mod tests {
         ] {
             let command = Options::augment_args(clap::Command::new("ctl"));
             let options = Options::from_arg_matches(&command.get_matches_from(["ctl", flag]));
-            let dialer = Dialer::new(&options.expect("they are valid"), "b:1", b"h2").expect("an address");
+            let dialer =
+                Dialer::new(&options.expect("they are valid"), "b:1", b"h2").expect("an address");
             assert_eq!(dialer.tls.is_some(), is_encrypted, "{flag}");
         }
     }

@@ -49,7 +49,9 @@ impl DiscoveryOptions {
         });
         match found {
             Ok(endpoints) => Ok(endpoints),
-            Err(why) => Err(Failure::new(exit::ERROR, format!("--discovery-srv {}: {why}", self.domain))),
+            Err(why) => {
+                Err(Failure::new(exit::ERROR, format!("--discovery-srv {}: {why}", self.domain)))
+            }
         }
     }
 
@@ -78,7 +80,8 @@ mod tests {
     #[test]
     fn discovered_plaintext_endpoints_are_ignored_unless_insecure() {
         let endpoints = ["https://a:1", "http://a:2"].map(str::to_owned).to_vec();
-        let mut options = DiscoveryOptions { domain: "a.test".to_owned(), ..DiscoveryOptions::default() };
+        let mut options =
+            DiscoveryOptions { domain: "a.test".to_owned(), ..DiscoveryOptions::default() };
         assert_eq!(options.trusted(endpoints.clone()), ["https://a:1"]);
         assert_eq!(options.trusted_host(), Some("a.test"));
         options.is_insecure = true;

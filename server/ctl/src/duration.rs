@@ -113,7 +113,8 @@ mod tests {
         ] {
             assert_eq!(parse_ns(text), Some(ns), "{text}");
         }
-        for text in ["", "5", "s", ".s", "5 s", "5d", "1.2.3s", "5s3", "-", "--5s", "99999999999h"] {
+        for text in ["", "5", "s", ".s", "5 s", "5d", "1.2.3s", "5s3", "-", "--5s", "99999999999h"]
+        {
             assert_eq!(parse_ns(text), None, "{text:?}");
         }
     }

@@ -324,11 +324,15 @@ async fn run(command: ClientCommand, restore: Restore) -> Result<(), Failure> {
         ClientCommand::Get(get) => commands::kv::get(&get.options, get.arguments).await,
         ClientCommand::Del(del) => commands::kv::del(&del.options, del.arguments).await,
         ClientCommand::Txn(txn) => commands::txn::txn(&txn.options, &txn.arguments).await,
-        ClientCommand::Compact(compact) => commands::kv::compact(&compact.options, &compact.arguments).await,
+        ClientCommand::Compact(compact) => {
+            commands::kv::compact(&compact.options, &compact.arguments).await
+        }
         ClientCommand::Watch(watch) if watch.arguments.interactive => {
             commands::watch_lines::watch_lines(&watch.options).await
         }
-        ClientCommand::Watch(watch) => commands::watch::watch(&watch.options, watch.arguments, None).await,
+        ClientCommand::Watch(watch) => {
+            commands::watch::watch(&watch.options, watch.arguments, None).await
+        }
         ClientCommand::Lease(LeaseCommand::Grant(grant)) => {
             commands::leases::grant(&grant.options, &grant.arguments).await
         }
@@ -338,13 +342,18 @@ async fn run(command: ClientCommand, restore: Restore) -> Result<(), Failure> {
         ClientCommand::Lease(LeaseCommand::TimeToLive(asked)) => {
             commands::leases::time_to_live(&asked.options, &asked.arguments).await
         }
-        ClientCommand::Lease(LeaseCommand::List(list)) => commands::leases::list(&list.options).await,
+        ClientCommand::Lease(LeaseCommand::List(list)) => {
+            commands::leases::list(&list.options).await
+        }
         ClientCommand::Lease(LeaseCommand::KeepAlive(kept)) => {
             commands::leases::keep_alive(&kept.options, &kept.arguments).await
         }
         ClientCommand::Lock(lock) => commands::locks::lock(&lock.options, lock.arguments).await,
-        ClientCommand::Elect(elect) => commands::locks::elect(&elect.options, elect.arguments).await,
-        ClientCommand::Status(status) | ClientCommand::Endpoint(EndpointCommand::Status(status)) => {
+        ClientCommand::Elect(elect) => {
+            commands::locks::elect(&elect.options, elect.arguments).await
+        }
+        ClientCommand::Status(status)
+        | ClientCommand::Endpoint(EndpointCommand::Status(status)) => {
             commands::cluster::status(&status.options, &status.arguments).await
         }
         ClientCommand::Endpoint(EndpointCommand::Health(health)) => {
@@ -415,11 +424,20 @@ async fn run_downgrade(command: DowngradeCommand) -> Result<(), Failure> {
     use DowngradeAction::{Cancel, Enable, Validate};
     match command {
         DowngradeCommand::Validate(validate) => {
-            commands::maintenance::downgrade(&validate.options, Validate, &validate.arguments.target_version)
-                .await
+            commands::maintenance::downgrade(
+                &validate.options,
+                Validate,
+                &validate.arguments.target_version,
+            )
+            .await
         }
         DowngradeCommand::Enable(enable) => {
-            commands::maintenance::downgrade(&enable.options, Enable, &enable.arguments.target_version).await
+            commands::maintenance::downgrade(
+                &enable.options,
+                Enable,
+                &enable.arguments.target_version,
+            )
+            .await
         }
         DowngradeCommand::Cancel(cancel) => {
             commands::maintenance::downgrade(&cancel.options, Cancel, "").await
@@ -438,13 +456,17 @@ async fn run_auth(command: AuthCommand) -> Result<(), Failure> {
 async fn run_user(command: UserCommand) -> Result<(), Failure> {
     match command {
         UserCommand::Add(add) => commands::users::add(&add.options, &add.arguments).await,
-        UserCommand::Delete(delete) => commands::users::delete(&delete.options, &delete.arguments).await,
+        UserCommand::Delete(delete) => {
+            commands::users::delete(&delete.options, &delete.arguments).await
+        }
         UserCommand::Get(get) => commands::users::get(&get.options, &get.arguments).await,
         UserCommand::List(list) => commands::users::list(&list.options).await,
         UserCommand::Passwd(change) => {
             commands::users::change_password(&change.options, &change.arguments).await
         }
-        UserCommand::GrantRole(grant) => commands::users::grant_role(&grant.options, &grant.arguments).await,
+        UserCommand::GrantRole(grant) => {
+            commands::users::grant_role(&grant.options, &grant.arguments).await
+        }
         UserCommand::RevokeRole(revoke) => {
             commands::users::revoke_role(&revoke.options, &revoke.arguments).await
         }
@@ -454,7 +476,9 @@ async fn run_user(command: UserCommand) -> Result<(), Failure> {
 async fn run_role(command: RoleCommand) -> Result<(), Failure> {
     match command {
         RoleCommand::Add(add) => commands::users::role_add(&add.options, &add.arguments).await,
-        RoleCommand::Delete(delete) => commands::users::role_delete(&delete.options, &delete.arguments).await,
+        RoleCommand::Delete(delete) => {
+            commands::users::role_delete(&delete.options, &delete.arguments).await
+        }
         RoleCommand::Get(get) => commands::users::role_get(&get.options, &get.arguments).await,
         RoleCommand::List(list) => commands::users::role_list(&list.options).await,
         RoleCommand::GrantPermission(grant) => {

@@ -17,7 +17,9 @@ pub(super) const NO_END: &[u8] = b"\0";
 
 /// Arguments of `put`.
 #[derive(Clone, Debug, clap::Args)]
-#[command(override_usage = "tenure put [OPTIONS] <KEY> <VALUE>\n       tenure put [OPTIONS] <KEY> < FILE")]
+#[command(
+    override_usage = "tenure put [OPTIONS] <KEY> <VALUE>\n       tenure put [OPTIONS] <KEY> < FILE"
+)]
 pub struct PutArguments {
     /// The key, and the value, which is read from standard input if it is not given; put -- before a value that
     /// begins with -
@@ -166,11 +168,14 @@ impl PutArguments {
             (false, None) => read_value().ok_or_else(needs_value)?,
             (true, None) => Vec::new(),
             (true, Some(_)) => {
-                return Err(bad_arguments("put command needs only 1 argument when 'ignore-value' is set"));
+                return Err(bad_arguments(
+                    "put command needs only 1 argument when 'ignore-value' is set",
+                ));
             }
         };
-        let lease = i64::from_str_radix(&self.lease, 16)
-            .map_err(|_| bad_arguments(&format!("bad lease ID {:?}, expecting ID in Hex", self.lease)))?;
+        let lease = i64::from_str_radix(&self.lease, 16).map_err(|_| {
+            bad_arguments(&format!("bad lease ID {:?}, expecting ID in Hex", self.lease))
+        })?;
         Ok(PutRequest {
             key: key.into(),
             value: value.into(),
@@ -186,11 +191,13 @@ impl GetArguments {
     /// The request.
     pub(crate) fn into_request(self) -> Result<RangeRequest, Failure> {
         if self.range.is_empty() {
-            let message = "get command needs one argument as key and an optional argument as range_end";
+            let message =
+                "get command needs one argument as key and an optional argument as range_end";
             return Err(bad_arguments(message));
         }
         if self.keys_only && self.count_only {
-            let message = "`--keys-only` and `--count-only` cannot be set at the same time, choose one";
+            let message =
+                "`--keys-only` and `--count-only` cannot be set at the same time, choose one";
             return Err(bad_arguments(message));
         }
         check_bounds("create", self.min_create_rev, self.max_create_rev)?;
@@ -219,7 +226,8 @@ impl DelArguments {
     /// The request.
     pub(crate) fn into_request(self) -> Result<DeleteRangeRequest, Failure> {
         if self.keys.is_empty() || self.keys.len() > 2 {
-            let message = "del command needs one argument as key and an optional argument as range_end";
+            let message =
+                "del command needs one argument as key and an optional argument as range_end";
             return Err(bad_arguments(message));
         }
         let (key, range_end) = key_range(self.keys, self.prefix, self.from_key)?;
@@ -267,8 +275,7 @@ pub(super) fn key_range(
     let key = words.next().unwrap_or_default();
     match words.next() {
         Some(_) if prefix || from_key => {
-            let message =
-                "too many arguments, only accept one argument when `--prefix` or `--from-key` is set";
+            let message = "too many arguments, only accept one argument when `--prefix` or `--from-key` is set";
             Err(bad_arguments(message))
         }
         Some(end) => Ok((key, end)),
@@ -360,7 +367,8 @@ mod tests {
             max_mod_revision: 8,
         };
         assert_eq!(get_request(&words).expect("a request"), expected);
-        let ascending_keys = get_request(&["k", "--order=ASCEND", "--sort-by=key"]).expect("a request");
+        let ascending_keys =
+            get_request(&["k", "--order=ASCEND", "--sort-by=key"]).expect("a request");
         assert_eq!(ascending_keys.sort_order(), SortOrder::None);
     }
 
@@ -382,13 +390,17 @@ mod tests {
             (get_request(&["a", "--keys-only", "--count-only"]).expect_err("both"), "choose one"),
             (put_request(&[], "").expect_err("no key"), "put command needs 1 argument"),
             (put_request(&["k"], "").expect_err("no value"), "put command needs 1 argument"),
-            (put_request(&["k", "v", "--ignore-value"], "").expect_err("a value"), "only 1 argument"),
+            (
+                put_request(&["k", "v", "--ignore-value"], "").expect_err("a value"),
+                "only 1 argument",
+            ),
             (put_request(&["k", "v", "--lease", "zz"], "").expect_err("no id"), "bad lease ID"),
         ] {
             assert_eq!(failure.exit_code, exit::BAD_ARGUMENTS, "{failure}");
             assert!(failure.to_string().contains(message), "{failure}");
         }
-        let crossed = get_request(&["a", "--min-mod-rev=5", "--max-mod-rev=4"]).expect_err("crossed");
+        let crossed =
+            get_request(&["a", "--min-mod-rev=5", "--max-mod-rev=4"]).expect_err("crossed");
         assert_eq!(crossed.exit_code, exit::BAD_FEATURE);
         let three = arguments::<DelArguments>(&["a", "b", "c"]).into_request().expect_err("three");
         assert_eq!(three.exit_code, exit::BAD_ARGUMENTS);

@@ -24,7 +24,10 @@ const ENVIRONMENT: [(&str, [&str; 2]); 19] = [
     ("tls_cert", ["TENURE_CERT", "ETCDCTL_CERT"]),
     ("tls_key", ["TENURE_KEY", "ETCDCTL_KEY"]),
     ("tls_insecure_transport", ["TENURE_INSECURE_TRANSPORT", "ETCDCTL_INSECURE_TRANSPORT"]),
-    ("tls_insecure_skip_tls_verify", ["TENURE_INSECURE_SKIP_TLS_VERIFY", "ETCDCTL_INSECURE_SKIP_TLS_VERIFY"]),
+    (
+        "tls_insecure_skip_tls_verify",
+        ["TENURE_INSECURE_SKIP_TLS_VERIFY", "ETCDCTL_INSECURE_SKIP_TLS_VERIFY"],
+    ),
     ("write_out", ["TENURE_WRITE_OUT", "ETCDCTL_WRITE_OUT"]),
     ("hex", ["TENURE_HEX", "ETCDCTL_HEX"]),
     ("dial_timeout", ["TENURE_DIAL_TIMEOUT", "ETCDCTL_DIAL_TIMEOUT"]),
@@ -37,7 +40,9 @@ const ENVIRONMENT: [(&str, [&str; 2]); 19] = [
 
 /// `--endpoints` and the other common options.
 #[derive(Clone, Debug, clap::Args)]
-#[command(next_help_heading = "Options of all client commands (or TENURE_… or ETCDCTL_… in the environment)")]
+#[command(
+    next_help_heading = "Options of all client commands (or TENURE_… or ETCDCTL_… in the environment)"
+)]
 pub struct Options {
     /// Endpoints, separated by commas; the first that responds is used
     #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', default_value = "127.0.0.1:2379")]
@@ -112,7 +117,9 @@ impl Options {
         let asked = || {
             (
                 user.as_str(),
-                asked_password.get_or_init(|| prompt::ask("Password: ").unwrap_or_default()).as_str(),
+                asked_password
+                    .get_or_init(|| prompt::ask("Password: ").unwrap_or_default())
+                    .as_str(),
             )
         };
         Some(user.split_once(':').unwrap_or_else(asked))
@@ -120,7 +127,11 @@ impl Options {
 
     /// The largest request to send.
     pub(crate) fn send_limit_bytes(&self) -> usize {
-        if self.max_request_bytes == 0 { Self::DEFAULT_MAX_REQUEST_BYTES } else { self.max_request_bytes }
+        if self.max_request_bytes == 0 {
+            Self::DEFAULT_MAX_REQUEST_BYTES
+        } else {
+            self.max_request_bytes
+        }
     }
 
     /// The largest response to accept.
@@ -131,7 +142,9 @@ impl Options {
 
 /// Takes options that are not on the command line from the environment.
 pub fn with_environment(definition: Command) -> Command {
-    with_variables(definition, &|variable| env::var_os(variable).is_some_and(|value| !value.is_empty()))
+    with_variables(definition, &|variable| {
+        env::var_os(variable).is_some_and(|value| !value.is_empty())
+    })
 }
 
 /// Whether an environment variable can replace an option of the client commands.
@@ -145,7 +158,8 @@ fn with_variables(mut definition: Command, is_set: &dyn Fn(&str) -> bool) -> Com
     if ENVIRONMENT.iter().all(|(id, _)| has(*id)) {
         for (id, variables) in ENVIRONMENT {
             if let Some(variable) = variables.into_iter().find(|variable| is_set(variable)) {
-                definition = definition.mut_arg(id, |argument| argument.env(variable).hide_env(true));
+                definition =
+                    definition.mut_arg(id, |argument| argument.env(variable).hide_env(true));
             }
         }
     }
@@ -176,7 +190,8 @@ mod tests {
     #[test]
     fn every_option_has_environment_variables() {
         let options = Options::augment_args(Command::new("options"));
-        let ids: BTreeSet<_> = options.get_arguments().map(|option| option.get_id().to_string()).collect();
+        let ids: BTreeSet<_> =
+            options.get_arguments().map(|option| option.get_id().to_string()).collect();
         let known: BTreeSet<_> = ENVIRONMENT.iter().map(|(id, _)| (*id).to_owned()).collect();
         assert_eq!(ids, known);
         for (id, variables) in ENVIRONMENT {
@@ -203,7 +218,10 @@ mod tests {
             variable.map(|variable| variable.to_string_lossy().into_owned())
         };
         assert_eq!(variable_of_endpoints(&[]), None);
-        assert_eq!(variable_of_endpoints(&["ETCDCTL_ENDPOINTS"]).as_deref(), Some("ETCDCTL_ENDPOINTS"));
+        assert_eq!(
+            variable_of_endpoints(&["ETCDCTL_ENDPOINTS"]).as_deref(),
+            Some("ETCDCTL_ENDPOINTS")
+        );
         let both = ["ETCDCTL_ENDPOINTS", "TENURE_ENDPOINTS"];
         assert_eq!(variable_of_endpoints(&both).as_deref(), Some("TENURE_ENDPOINTS"));
     }

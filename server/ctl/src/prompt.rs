@@ -7,8 +7,9 @@ use crate::{Failure, exit};
 /// Prompts for a password, which is not echoed on a terminal.
 pub(crate) fn ask(question: &str) -> Result<String, Failure> {
     use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
-    let cannot =
-        |error: io::Error| Failure::new(exit::ERROR, format!("cannot ask for the password: {error}"));
+    let cannot = |error: io::Error| {
+        Failure::new(exit::ERROR, format!("cannot ask for the password: {error}"))
+    };
     eprint!("{question}");
     io::stderr().flush().map_err(cannot)?;
     let stdin = io::stdin();

@@ -136,8 +136,17 @@ mod tests {
         ] {
             assert_eq!(unquote_prefix(text), Some((bytes.to_vec(), "")));
         }
-        for wrong in ["", "a", "\"a", r#""\"#, r#""\x4""#, r#""\400""#, r#""\ud800""#, r#""\q""#, r#""\x+1""#]
-        {
+        for wrong in [
+            "",
+            "a",
+            "\"a",
+            r#""\"#,
+            r#""\x4""#,
+            r#""\400""#,
+            r#""\ud800""#,
+            r#""\q""#,
+            r#""\x+1""#,
+        ] {
             assert_eq!(unquote_prefix(wrong), None, "{wrong}");
         }
         assert_eq!(unquote_prefix("\"\\é\""), None);

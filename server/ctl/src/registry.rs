@@ -73,13 +73,17 @@ impl Registration<'_> {
             let size = size.ok_or_else(|| {
                 format!("discovery: size key not found: put the number of members into {prefix}/_config/size")
             })?;
-            let size =
-                size.parse().ok().filter(|&size: &usize| size > 0).ok_or("discovery: size key is bad")?;
+            let size = size
+                .parse()
+                .ok()
+                .filter(|&size: &usize| size > 0)
+                .ok_or("discovery: size key is bad")?;
             let members = &members[..members.len().min(size)];
             let is_registered =
                 members.iter().any(|member| member.key == own_key && member.value == self.entry);
             if members.len() == size && is_registered {
-                let entries = members.iter().map(|member| String::from_utf8_lossy(member.value.trim_ascii()));
+                let entries =
+                    members.iter().map(|member| String::from_utf8_lossy(member.value.trim_ascii()));
                 return Ok(entries.collect::<Vec<_>>().join(","));
             } else if members.len() == size && members.iter().all(|member| member.key != own_key) {
                 return Err(format!(
@@ -128,22 +132,27 @@ async fn read(options: &Options, prefix: &str) -> Result<(Option<String>, Vec<Ke
     let size = range(options, format!("{prefix}/_config/size"), String::new()).await?;
     let size = size.first().map(|pair| String::from_utf8_lossy(&pair.value).into_owned());
     // '0' follows '/'.
-    let mut members = range(options, format!("{prefix}/members/"), format!("{prefix}/members0")).await?;
+    let mut members =
+        range(options, format!("{prefix}/members/"), format!("{prefix}/members0")).await?;
     members.retain(|member| member.value.contains(&b'='));
     members.sort_by_key(|member| member.create_revision);
     Ok((size, members))
 }
 
 async fn range(options: &Options, key: String, end: String) -> Result<Vec<KeyValue>, String> {
-    let request = RangeRequest { key: key.into(), range_end: end.into(), ..RangeRequest::default() };
+    let request =
+        RangeRequest { key: key.into(), range_end: end.into(), ..RangeRequest::default() };
     let call = async |connection| KvClient::new(connection).range(request.clone()).await;
     let response = connection::request(options, Kind::Read, call).await;
     Ok(response.map_err(|failure| failure.message.unwrap_or_default())?.into_inner().kvs)
 }
 
 async fn put(options: &Options, key: &str, value: &str) -> Result<(), String> {
-    let request =
-        PutRequest { key: key.to_owned().into(), value: value.to_owned().into(), ..PutRequest::default() };
+    let request = PutRequest {
+        key: key.to_owned().into(),
+        value: value.to_owned().into(),
+        ..PutRequest::default()
+    };
     let call = async |connection| KvClient::new(connection).put(request.clone()).await;
     // It is idempotent, so it may fail over to the next endpoint like a read.
     connection::request(options, Kind::Read, call)

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use tenure_api::pb::etcdserverpb::cluster_client::ClusterClient;
-use tenure_api::pb::etcdserverpb::{Member, MemberAddRequest, MemberListRequest, MemberRemoveRequest};
+use tenure_api::pb::etcdserverpb::{
+    Member, MemberAddRequest, MemberListRequest, MemberRemoveRequest,
+};
 
 use crate::Failure;
 use crate::connection::{self, Kind};
@@ -58,7 +60,10 @@ impl Applicant<'_> {
                 Err(failure) => Err(failure),
             };
             if let Err(failure) = step {
-                report(format!("cannot join the cluster yet: {}", failure.message.unwrap_or_default()));
+                report(format!(
+                    "cannot join the cluster yet: {}",
+                    failure.message.unwrap_or_default()
+                ));
                 tokio::time::sleep(RETRY).await;
             }
         }
@@ -70,14 +75,16 @@ impl Applicant<'_> {
 
     async fn add(&self, options: &Options) -> Result<(), Failure> {
         let request = MemberAddRequest { peer_urls: self.peer_urls.to_vec(), is_learner: false };
-        let call = async |connection| ClusterClient::new(connection).member_add(request.clone()).await;
+        let call =
+            async |connection| ClusterClient::new(connection).member_add(request.clone()).await;
         connection::request(options, Kind::Write, call).await.map(drop)
     }
 
     /// A member that has not started has no name yet.
     fn initial_cluster(&self, members: &[Member]) -> String {
         let entries = members.iter().flat_map(|member| {
-            let name = if self.is(member) { self.name.to_owned() } else { format!("{:x}", member.id) };
+            let name =
+                if self.is(member) { self.name.to_owned() } else { format!("{:x}", member.id) };
             member.peer_urls.iter().map(move |url| format!("{name}={url}"))
         });
         entries.collect::<Vec<_>>().join(",")
@@ -93,7 +100,8 @@ pub(crate) async fn list(options: &Options) -> Result<Vec<Member>, Failure> {
 }
 
 pub(crate) async fn remove(options: &Options, id: u64) -> Result<(), Failure> {
-    let call =
-        async |connection| ClusterClient::new(connection).member_remove(MemberRemoveRequest { id }).await;
+    let call = async |connection| {
+        ClusterClient::new(connection).member_remove(MemberRemoveRequest { id }).await
+    };
     connection::request(options, Kind::Write, call).await.map(drop)
 }

@@ -33,7 +33,13 @@ pub(crate) struct TlsOptions {
     )]
     pub(crate) certificate: String,
     /// Key of --cert (PEM)
-    #[arg(id = "tls_key", long = "key", value_name = "FILE", default_value = "", hide_default_value = true)]
+    #[arg(
+        id = "tls_key",
+        long = "key",
+        value_name = "FILE",
+        default_value = "",
+        hide_default_value = true
+    )]
     pub(crate) key: String,
     /// Skip server certificate verification: the connection is encrypted, but the server is not authenticated
     #[arg(id = "tls_insecure_skip_tls_verify", long = "insecure-skip-tls-verify", go_bool = false)]
@@ -61,7 +67,8 @@ impl TlsOptions {
     }
 
     fn config(&self) -> Result<ClientConfig, TlsError> {
-        let unusable = |error: rustls::Error| TlsError::of_setting(&self.certificate, &error.to_string());
+        let unusable =
+            |error: rustls::Error| TlsError::of_setting(&self.certificate, &error.to_string());
         let provider = Arc::new(tenure_tls::provider());
         let config = ClientConfig::builder_with_provider(provider);
         let config = config.with_safe_default_protocol_versions().map_err(unusable)?;

@@ -66,7 +66,9 @@ impl Resolver {
         for name in self.full_names(name) {
             match self.look_up_full(&name) {
                 Ok(records) => return Ok(records),
-                Err(Failure::NoRecords) if why.is_empty() => why = format!("{name} has no SRV records"),
+                Err(Failure::NoRecords) if why.is_empty() => {
+                    why = format!("{name} has no SRV records")
+                }
                 Err(Failure::NoRecords) => {}
                 Err(Failure::Server(error)) => why = format!("{name}: {error}"),
             }
@@ -91,7 +93,9 @@ impl Resolver {
         for _ in 0..self.settings.attempts.max(1) {
             for server in &self.servers {
                 match self.ask(*server, name) {
-                    Err(Failure::Server(why)) => failure = Failure::Server(format!("{server}: {why}")),
+                    Err(Failure::Server(why)) => {
+                        failure = Failure::Server(format!("{server}: {why}"))
+                    }
                     answer => return answer,
                 }
             }
@@ -107,8 +111,9 @@ impl Resolver {
         match query.read(&answer) {
             Some(packet) if packet.has_flags(PacketFlag::TRUNCATION) => {
                 let answer = over_tcp(server, &query, timeout)?;
-                let packet =
-                    query.read(&answer).ok_or_else(|| Failure::Server("an invalid response".to_owned()))?;
+                let packet = query
+                    .read(&answer)
+                    .ok_or_else(|| Failure::Server("an invalid response".to_owned()))?;
                 records(&packet)
             }
             Some(packet) => records(&packet),
@@ -129,12 +134,19 @@ impl Query {
         let invalid = |error: simple_dns::SimpleDnsError| Failure::Server(error.to_string());
         // A response must have the same id, which others cannot guess.
         let mut id = [0; 2];
-        SystemRandom::new().fill(&mut id).map_err(|_| Failure::Server("no random bytes".to_owned()))?;
+        SystemRandom::new()
+            .fill(&mut id)
+            .map_err(|_| Failure::Server("no random bytes".to_owned()))?;
         let id = u16::from_ne_bytes(id);
         let mut packet = Packet::new_query(id);
         packet.set_flags(PacketFlag::RECURSION_DESIRED);
         let qname = Name::new(name).map_err(invalid)?;
-        packet.questions.push(Question::new(qname, QTYPE::TYPE(TYPE::SRV), QCLASS::CLASS(CLASS::IN), false));
+        packet.questions.push(Question::new(
+            qname,
+            QTYPE::TYPE(TYPE::SRV),
+            QCLASS::CLASS(CLASS::IN),
+            false,
+        ));
         let bytes = packet.build_bytes_vec().map_err(invalid)?;
         Ok(Query { id, name: name.to_owned(), bytes })
     }
@@ -169,7 +181,8 @@ fn by_datagram(server: SocketAddr, query: &Query, timeout: Duration) -> Result<V
                 return Ok(answer);
             }
             Ok(_) => {}
-            Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => {}
+            Err(error)
+                if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => {}
             Err(error) => return Err(error.into()),
         }
     }
@@ -198,9 +211,11 @@ fn records(packet: &Packet<'_>) -> Result<Vec<Record>, Failure> {
         .answers
         .iter()
         .filter_map(|answer| match &answer.rdata {
-            RData::SRV(srv) => {
-                Some((srv.priority, Reverse(srv.weight), Record { host: host(&srv.target)?, port: srv.port }))
-            }
+            RData::SRV(srv) => Some((
+                srv.priority,
+                Reverse(srv.weight),
+                Record { host: host(&srv.target)?, port: srv.port },
+            )),
             _ => None,
         })
         .collect();
@@ -249,7 +264,8 @@ pub(crate) mod tests {
         let (datagrams, connections) = loop {
             let datagrams = UdpSocket::bind("127.0.0.1:0").expect("a port");
             // The same port may be in use there.
-            if let Ok(connections) = TcpListener::bind(datagrams.local_addr().expect("an address")) {
+            if let Ok(connections) = TcpListener::bind(datagrams.local_addr().expect("an address"))
+            {
                 break (datagrams, connections);
             }
         };
@@ -276,7 +292,8 @@ pub(crate) mod tests {
                 stream.write_all(&[&length, &said[..]].concat()).expect("it listens");
             }
         });
-        let settings = Config::parse("search a.test b.test\noptions timeout:5 attempts:1").expect("valid");
+        let settings =
+            Config::parse("search a.test b.test\noptions timeout:5 attempts:1").expect("valid");
         Resolver { servers: vec![server], settings }
     }
 

@@ -122,7 +122,8 @@ impl Handle {
         {
             return Err(ApiError::InvalidClientApiVersion.into());
         }
-        let wants_leader = metadata.get("hasleader").is_some_and(|value| value.as_bytes() == b"true");
+        let wants_leader =
+            metadata.get("hasleader").is_some_and(|value| value.as_bytes() == b"true");
         if wants_leader && self.service.leadership().borrow().leader_id.is_none() {
             return Err(ApiError::NoLeader.into());
         }

@@ -18,7 +18,8 @@ mod services;
 mod version;
 
 pub use backup::restore::{
-    RestoreError, RestoreOptions, alarm_of, permission as permission_of, read_database, read_snapshot,
+    RestoreError, RestoreOptions, alarm_of, permission as permission_of, read_database,
+    read_snapshot,
 };
 pub use backup::save::{write_database, write_snapshot};
 pub use convert::request::IntoStore;

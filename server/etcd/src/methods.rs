@@ -136,11 +136,18 @@ mod tests {
             for method in service.methods() {
                 let path = format!("/{}/{}", service.full_name(), method.name());
                 assert_eq!(Method::at(&path).path, path);
-                assert_eq!(Method::at(&path).json.is_empty(), method.name() == "RangeStream", "{path}");
+                assert_eq!(
+                    Method::at(&path).json.is_empty(),
+                    method.name() == "RangeStream",
+                    "{path}"
+                );
                 count += 1;
             }
         }
-        assert_eq!(METHODS.iter().filter(|method| !method.path.starts_with("/grpc.health.")).count(), count);
+        assert_eq!(
+            METHODS.iter().filter(|method| !method.path.starts_with("/grpc.health.")).count(),
+            count
+        );
         assert_eq!(Method::at("/etcdserverpb.KV/New").rule, Rule::Root);
     }
 }

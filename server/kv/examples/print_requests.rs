@@ -18,8 +18,10 @@ use tenure_wal::{Options, Wal};
 fn main() -> Result<(), Box<dyn Error>> {
     let logs = std::env::args().skip(1).map(|directory| read(Path::new(&directory)));
     let logs = logs.collect::<Result<Vec<_>, _>>()?;
-    let whole = logs.into_iter().filter(|log| log.first().is_some_and(|first| first.id.index.0 == 1));
-    let log = whole.max_by_key(|log| log.last().map(|last| last.id)).ok_or("no log begins at index 1")?;
+    let whole =
+        logs.into_iter().filter(|log| log.first().is_some_and(|first| first.id.index.0 == 1));
+    let log =
+        whole.max_by_key(|log| log.last().map(|last| last.id)).ok_or("no log begins at index 1")?;
     for entry in log {
         let Payload::Command(bytes) = &entry.payload else { continue };
         let Some(command) = command_bytes(bytes) else { continue };
@@ -45,7 +47,8 @@ fn read(data_directory: &Path) -> Result<Vec<Entry>, Box<dyn Error>> {
         let file = file?;
         fs::copy(file.path(), copy.join(file.file_name()))?;
     }
-    let opened = Wal::open(RealDisk::open(&copy)?, Options::default()).map(|(_, recovered)| recovered);
+    let opened =
+        Wal::open(RealDisk::open(&copy)?, Options::default()).map(|(_, recovered)| recovered);
     fs::remove_dir_all(&copy)?;
     Ok(opened?.entries.into_iter().map(from_record).collect::<Result<_, _>>()?)
 }
@@ -55,14 +58,18 @@ fn requests(command: &Command) -> Vec<Vec<u8>> {
     let revoke = |id: &i64| nested(9, &number(1, *id));
     match command {
         Command::Keys(KeyCommand::Put(request)) => vec![nested(4, &put(request))],
-        Command::Keys(KeyCommand::DeleteRange(request)) => vec![nested(5, &nested(1, &request.key))],
+        Command::Keys(KeyCommand::DeleteRange(request)) => {
+            vec![nested(5, &nested(1, &request.key))]
+        }
         Command::Keys(KeyCommand::Txn(txn)) => {
             let compares = txn.compare.iter().map(|it| nested(1, &compare(it)));
             let success = txn.success.iter().map(|it| nested(2, &operation(it)));
             let failure = txn.failure.iter().map(|it| nested(3, &operation(it)));
             vec![nested(6, &compares.chain(success).chain(failure).flatten().collect::<Vec<_>>())]
         }
-        Command::Keys(KeyCommand::Compact { revision, .. }) => vec![nested(7, &number(1, *revision))],
+        Command::Keys(KeyCommand::Compact { revision, .. }) => {
+            vec![nested(7, &number(1, *revision))]
+        }
         Command::Leases(LeaseCommand::Grant { id, .. }) => vec![nested(8, &number(2, *id))],
         Command::Leases(LeaseCommand::Revoke { id }) => vec![revoke(id)],
         Command::Leases(LeaseCommand::Expire { ids }) => ids.iter().map(revoke).collect(),

@@ -31,7 +31,10 @@ pub fn enqueue(name: &[u8], lease: i64, value: Bytes) -> TxnRequest {
     let key = key(name, lease);
     let put = PutRequest { key: key.clone(), value, lease, ..PutRequest::default() };
     let get = RangeRequest { key, ..RangeRequest::default() };
-    TxnRequest { success: vec![RequestOp::Put(put), RequestOp::Range(get)], ..TxnRequest::default() }
+    TxnRequest {
+        success: vec![RequestOp::Put(put), RequestOp::Range(get)],
+        ..TxnRequest::default()
+    }
 }
 
 /// Reads the claim of the holder.
@@ -43,7 +46,11 @@ pub fn holder(name: &[u8]) -> RangeRequest {
 
 /// Reads the newest claim that is older than the one with this fencing token.
 pub fn predecessor(name: &[u8], fencing_token: i64) -> RangeRequest {
-    RangeRequest { sort_order: SortOrder::Descend, max_create_revision: fencing_token - 1, ..holder(name) }
+    RangeRequest {
+        sort_order: SortOrder::Descend,
+        max_create_revision: fencing_token - 1,
+        ..holder(name)
+    }
 }
 
 /// Runs an operation if the claim still has this fencing token.
@@ -61,7 +68,8 @@ fn delete(key: Bytes) -> RequestOp {
 }
 
 fn if_equal(key: Bytes, operand: Operand, operation: RequestOp) -> TxnRequest {
-    let compare = vec![Compare { key, range_end: Bytes::new(), relation: Relation::Equal, operand }];
+    let compare =
+        vec![Compare { key, range_end: Bytes::new(), relation: Relation::Equal, operand }];
     TxnRequest { compare, success: vec![operation], failure: Vec::new() }
 }
 
@@ -100,7 +108,8 @@ impl Claim {
         let Some(ResponseOp::Range(mut found)) = response.responses.pop() else {
             panic!("the last operation is a range");
         };
-        let KeyValue { key, lease, create_revision, .. } = found.kvs.pop().expect("it was just written");
+        let KeyValue { key, lease, create_revision, .. } =
+            found.kvs.pop().expect("it was just written");
         let is_unheld = create_revision == revision;
         Claim { key, lease, fencing_token: create_revision, written_at: revision, is_unheld }
     }
@@ -119,8 +128,12 @@ impl Claim {
         }
         // The other call may have granted the lock.
         self.is_unheld = false;
-        let put =
-            PutRequest { key: own.key, ignore_value: true, ignore_lease: true, ..PutRequest::default() };
+        let put = PutRequest {
+            key: own.key,
+            ignore_value: true,
+            ignore_lease: true,
+            ..PutRequest::default()
+        };
         Step::Rewrite(if_held(self.key.clone(), self.fencing_token, RequestOp::Put(put)))
     }
 
@@ -161,7 +174,10 @@ mod tests {
 
     fn execute(store: &mut Store, request: TxnRequest) -> (TxnResponse, i64) {
         let applied = store.apply(store.applied_index() + 1, &request.into());
-        (TxnRequest::output(applied.result.expect("it is valid")).expect("a transaction"), store.revision())
+        (
+            TxnRequest::output(applied.result.expect("it is valid")).expect("a transaction"),
+            store.revision(),
+        )
     }
 
     fn first(store: &Store, request: &RangeRequest) -> Option<KeyValue> {
@@ -215,7 +231,9 @@ mod tests {
         }
         let by_call = |(at, is_cancelled): (usize, bool)| {
             let (mut store, mut calls) = (store.clone(), calls.clone());
-            let Some(next) = step(&mut store, calls[at].clone(), is_cancelled, rewrites) else { return true };
+            let Some(next) = step(&mut store, calls[at].clone(), is_cancelled, rewrites) else {
+                return true;
+            };
             calls[at] = next;
             // A third client waits behind them.
             if own(&store).is_some() {
@@ -229,7 +247,9 @@ mod tests {
                 || !execute(&mut store, release(key(NAME, 1), 2)).0.succeeded
                 || is_safe(&store, calls, depth - 1, rewrites)
         };
-        depth == 0 || [(0, false), (0, true), (1, false), (1, true)].into_iter().all(by_call) && by_release()
+        depth == 0
+            || [(0, false), (0, true), (1, false), (1, true)].into_iter().all(by_call)
+                && by_release()
     }
 
     #[test]

@@ -9,14 +9,15 @@ use bytes::Bytes;
 use tenure_raft::{ClusterTime, Term};
 use tenure_replica::capability::{ClusterHooks, Files, Incremental, Repair, SlowCommands, Space};
 use tenure_replica::{
-    Capabilities, ClusterEvent, Context, Digest, SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine,
+    Capabilities, ClusterEvent, Context, Digest, SnapshotFiles, SnapshotReader, SnapshotWriter,
+    StateMachine,
 };
 use tenure_store::checkpoint::{Reader, Verifier, Writer};
 use tenure_store::znodes::TreeCommand;
 use tenure_store::{
     Alarm, AlarmKind, Applied, Caller, CallerCommand, ClusterCommand, Command, Cursor, KeyCommand,
-    LeaseCommand, Limits, OperationCounts, Rejection, Response, Revision, Snapshot, Store, ValueError,
-    ValueFile,
+    LeaseCommand, Limits, OperationCounts, Rejection, Response, Revision, Snapshot, Store,
+    ValueError, ValueFile,
 };
 
 use crate::command::{self, Proposal};
@@ -70,8 +71,15 @@ impl Kv {
     /// A state machine with this store.
     pub fn new(store: Store) -> Kv {
         let (storage, operations) = Default::default();
-        Kv { store, storage, operations, max_inline_keys: MAX_INLINE_KEYS, salvage: None, keep_leases: false }
-            .with_values(ValueOptions::default())
+        Kv {
+            store,
+            storage,
+            operations,
+            max_inline_keys: MAX_INLINE_KEYS,
+            salvage: None,
+            keep_leases: false,
+        }
+        .with_values(ValueOptions::default())
     }
 
     /// A state machine with a store from a backup, whose values are in `source` until its first checkpoint.
@@ -151,7 +159,9 @@ impl Kv {
     ) -> Result<Written, E> {
         self.store.set_time(context.time.0);
         let compaction = match command.without_caller() {
-            Command::Keys(KeyCommand::Compact { revision, .. }) => Some((self.store.snapshot(), *revision)),
+            Command::Keys(KeyCommand::Compact { revision, .. }) => {
+                Some((self.store.snapshot(), *revision))
+            }
             _ => None,
         };
         let written = execute(self, context.index.0, context.is_awaited)?;
@@ -196,7 +206,9 @@ impl Kv {
         // Otherwise an unreadable snapshot would be noticed only at the next start, by all members at once.
         let mut verifier = Verifier::new(self.store.snapshot(), since);
         let unreadable = |why| {
-            io::Error::other(format!("checkpoint verification failed, due to a bug or faulty memory: {why}"))
+            io::Error::other(format!(
+                "checkpoint verification failed, due to a bug or faulty memory: {why}"
+            ))
         };
         for block in writer {
             verifier.push(&block).map_err(unreadable)?;
@@ -219,8 +231,7 @@ impl Kv {
 impl StateMachine for Kv {
     type Command = Proposal;
     type Output = Written;
-    const CAPABILITIES: Capabilities<Self> =
-        tenure_replica::capabilities!(Kv: SlowCommands, Incremental, Files, Repair, Space, ClusterHooks);
+    const CAPABILITIES: Capabilities<Self> = tenure_replica::capabilities!(Kv: SlowCommands, Incremental, Files, Repair, Space, ClusterHooks);
 
     const FEATURE_LEVEL: u8 = command::FEATURE_LEVEL;
 
@@ -229,8 +240,9 @@ impl StateMachine for Kv {
     }
 
     fn apply(&mut self, context: &mut Context<'_>, Proposal(command): &Proposal) -> Written {
-        let execute =
-            |kv: &mut Kv, index, is_awaited| Ok::<_, Infallible>(kv.execute(index, command, is_awaited));
+        let execute = |kv: &mut Kv, index, is_awaited| {
+            Ok::<_, Infallible>(kv.execute(index, command, is_awaited))
+        };
         let Ok(written) = self.apply_with(context, command, execute);
         written
     }
@@ -290,8 +302,9 @@ impl SlowCommands for Kv {
             return Ok(self.apply(context, proposal));
         }
         let Proposal(command) = proposal;
-        let written = self
-            .apply_with(context, command, |kv, index, is_awaited| kv.try_execute(index, command, is_awaited));
+        let written = self.apply_with(context, command, |kv, index, is_awaited| {
+            kv.try_execute(index, command, is_awaited)
+        });
         written.map_err(|error| {
             self.storage.on_unreadable(error.value);
             io::Error::other(UnreadableValue(error))
@@ -397,7 +410,9 @@ impl ClusterHooks for Kv {
         let alarm = match event {
             ClusterEvent::NoOp => return self.store.apply_nothing(index),
             // Only entries from etcd's log have no time, and etcd keeps the alarms of a removed member.
-            ClusterEvent::Removed(_) if context.time.0 == 0 => return self.store.apply_nothing(index),
+            ClusterEvent::Removed(_) if context.time.0 == 0 => {
+                return self.store.apply_nothing(index);
+            }
             ClusterEvent::Removed(ids) => {
                 return self
                     .store
@@ -407,7 +422,11 @@ impl ClusterHooks for Kv {
             ClusterEvent::Disagreement => Alarm { kind: AlarmKind::Corrupt, member: 0 },
         };
         let command = Box::new(Command::Cluster(ClusterCommand::Raise(alarm)));
-        self.execute(index, &Command::AsUser(CallerCommand { caller: Caller::Member, command }), false);
+        self.execute(
+            index,
+            &Command::AsUser(CallerCommand { caller: Caller::Member, command }),
+            false,
+        );
     }
 
     fn on_forced(&mut self, term: Term) {
@@ -443,7 +462,8 @@ impl ClusterHooks for Kv {
 
     /// While authentication is enabled, only users with the role `root` may.
     fn may_change_members(&self, credentials: Option<&[u8]>) -> bool {
-        let caller = credentials.map(|bytes| Caller::from_bytes(&Bytes::copy_from_slice(bytes))).transpose();
+        let caller =
+            credentials.map(|bytes| Caller::from_bytes(&Bytes::copy_from_slice(bytes))).transpose();
         caller.is_ok_and(|caller| self.store.users().permit(caller.as_ref(), true).is_ok())
     }
 }

@@ -52,7 +52,11 @@ impl<W> Renewals<W> {
 
     /// When the next batch is due.
     pub fn next_deadline(&self) -> Time {
-        if self.in_flight.is_empty() && !self.queued.is_empty() { self.not_before } else { Time::NEVER }
+        if self.in_flight.is_empty() && !self.queued.is_empty() {
+            self.not_before
+        } else {
+            Time::NEVER
+        }
     }
 
     /// The next batch, if it is due. The caller proposes it, and passes its outcome to [`Renewals::finish`].
@@ -71,7 +75,10 @@ impl<W> Renewals<W> {
     }
 
     /// The results of the batch in flight.
-    pub fn finish(&mut self, outcome: Result<Written, Failure>) -> Vec<(W, Result<KeptAlive, Failure>)> {
+    pub fn finish(
+        &mut self,
+        outcome: Result<Written, Failure>,
+    ) -> Vec<(W, Result<KeptAlive, Failure>)> {
         let renewed = outcome.map(|written| match written.result {
             Ok(Response::Leases(LeaseResponse::Renewed(ttls))) => (ttls, written.revision),
             other => panic!("a renewal is executed as one: {other:?}"),
@@ -105,10 +112,15 @@ mod tests {
         assert_eq!(renewals.begin(Time(0)), Some(renew(&[5, 7])));
         renewals.push('d', 5);
         assert_eq!(renewals.next_deadline(), Time::NEVER, "one batch at a time");
-        let written =
-            Written { result: Ok(Response::Leases(LeaseResponse::Renewed(vec![50, 70]))), revision: 3 };
+        let written = Written {
+            result: Ok(Response::Leases(LeaseResponse::Renewed(vec![50, 70]))),
+            revision: 3,
+        };
         let kept = |ttl_s| Ok(KeptAlive { ttl_s, revision: 3 });
-        assert_eq!(renewals.finish(Ok(written)), [('a', kept(70)), ('b', kept(50)), ('c', kept(70))]);
+        assert_eq!(
+            renewals.finish(Ok(written)),
+            [('a', kept(70)), ('b', kept(50)), ('c', kept(70))]
+        );
         assert_eq!(renewals.begin(Time(INTERVAL_US - 1)), None);
         assert_eq!(renewals.begin(Time(INTERVAL_US)), Some(renew(&[5])));
     }
@@ -116,7 +128,9 @@ mod tests {
     #[test]
     fn a_batch_has_a_bounded_number_of_leases() {
         let mut renewals = Renewals::default();
-        (0..2 * MAX_LEASES_IN_ENTRY as i64).chain([-2]).for_each(|number| renewals.push((), number / 2));
+        (0..2 * MAX_LEASES_IN_ENTRY as i64)
+            .chain([-2])
+            .for_each(|number| renewals.push((), number / 2));
         assert_eq!(
             renewals.begin(Time(0)),
             Some(renew(&(0..MAX_LEASES_IN_ENTRY as i64).collect::<Vec<_>>()))

@@ -117,7 +117,9 @@ impl KvReplica for Replica {
             resident_bytes: store.resident_bytes(),
             alarms: store.alarms().collect(),
             refuses_puts: replica.refuses_puts
-                || store.index_limit_bytes().is_some_and(|limit_bytes| store.index_bytes() > limit_bytes)
+                || store
+                    .index_limit_bytes()
+                    .is_some_and(|limit_bytes| store.index_bytes() > limit_bytes)
                 || store.alarms().any(|alarm| alarm.kind == AlarmKind::NoSpace),
             replica,
         }

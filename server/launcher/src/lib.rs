@@ -28,7 +28,12 @@ pub fn command(program: impl AsRef<OsStr>) -> Command {
 }
 
 /// The flags that give a member its name, directory and URLs. A later flag overrides one of these.
-pub fn member_flags(name: &str, data_dir: &Path, client_url: &str, peer_url: &str) -> Vec<OsString> {
+pub fn member_flags(
+    name: &str,
+    data_dir: &Path,
+    client_url: &str,
+    peer_url: &str,
+) -> Vec<OsString> {
     let mut flags = vec!["--name".into(), name.into(), "--data-dir".into(), data_dir.into()];
     for (flag, url) in [
         ("--listen-client-urls", client_url),

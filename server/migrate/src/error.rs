@@ -65,7 +65,10 @@ pub enum MigrateError {
     Start(#[from] StartError),
 }
 
-pub(crate) fn failed(op: &'static str, path: &Path) -> impl FnOnce(io::Error) -> MigrateError + use<> {
+pub(crate) fn failed(
+    op: &'static str,
+    path: &Path,
+) -> impl FnOnce(io::Error) -> MigrateError + use<> {
     let path = path.to_owned();
     move |source| MigrateError::File { op, path, source }
 }

@@ -54,8 +54,10 @@ impl Recovered {
             path: work_dir.into(),
             source,
         })?;
-        let restore =
-            Restore::begin(RealDisk::open(directory.path()).map_err(StartError::from)?, Kv::default())?;
+        let restore = Restore::begin(
+            RealDisk::open(directory.path()).map_err(StartError::from)?,
+            Kv::default(),
+        )?;
         plan.max_unsaved_bytes = MAX_UNSAVED_BYTES;
         let (replay, moment) = archive.replay(&plan, restore, observer).await?;
         Ok(Recovered { replay, moment, _directory: directory })

@@ -188,7 +188,9 @@ pub enum ConfigError {
         flag: &'static str,
     },
     /// An encrypted metrics address without a certificate.
-    #[error("client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url")]
+    #[error(
+        "client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url"
+    )]
     NoCertificateForMetrics,
     /// A certificate requirement without CAs to verify it.
     #[error("--{flag} needs --{authorities}: without CAs, no certificate can be checked")]
@@ -224,10 +226,18 @@ const MAX_ELECTION_TIMEOUT_MS: u64 = 50_000;
 const MAX_REQUEST_BYTES: usize = 32 << 20;
 
 /// The flags for what [`TlsSettings::requirements`] lists.
-const CLIENT_REQUIREMENTS: [&str; 4] =
-    ["client-cert-auth", "client-cert-allowed-hostname", "client-cert-allowed-cn", "client-crl-file"];
-const PEER_REQUIREMENTS: [&str; 4] =
-    ["peer-client-cert-auth", "peer-cert-allowed-hostname", "peer-cert-allowed-cn", "peer-crl-file"];
+const CLIENT_REQUIREMENTS: [&str; 4] = [
+    "client-cert-auth",
+    "client-cert-allowed-hostname",
+    "client-cert-allowed-cn",
+    "client-crl-file",
+];
+const PEER_REQUIREMENTS: [&str; 4] = [
+    "peer-client-cert-auth",
+    "peer-cert-allowed-hostname",
+    "peer-cert-allowed-cn",
+    "peer-crl-file",
+];
 
 impl Config {
     /// Checks that the settings are consistent.
@@ -251,7 +261,10 @@ impl Config {
             return Err(ConfigError::Empty { flag: "name" });
         }
         if heartbeat_interval_ms.saturating_mul(5) > election_timeout_ms {
-            return Err(ConfigError::ElectionTooShort { election_timeout_ms, heartbeat_interval_ms });
+            return Err(ConfigError::ElectionTooShort {
+                election_timeout_ms,
+                heartbeat_interval_ms,
+            });
         }
         if self.max_request_bytes > MAX_REQUEST_BYTES {
             let (found_bytes, limit_bytes) = (self.max_request_bytes, MAX_REQUEST_BYTES);
@@ -278,8 +291,10 @@ impl Config {
                 return Err(ConfigError::NoCertificate { url: url.to_string(), flag });
             }
         }
-        if let Some(address) =
-            self.listen_zookeeper_urls.iter().find(|it| it.url().is_encrypted() && self.client_tls.is_empty())
+        if let Some(address) = self
+            .listen_zookeeper_urls
+            .iter()
+            .find(|it| it.url().is_encrypted() && self.client_tls.is_empty())
         {
             return Err(ConfigError::NoCertificate { url: address.to_string(), flag: "" });
         }
@@ -287,10 +302,17 @@ impl Config {
             return Err(ConfigError::SessionTimeouts);
         }
         let zookeeper = self.zookeeper_options();
-        if let Some(scheme) = zookeeper.required_schemes.iter().find(|&&scheme| !zookeeper.offers(scheme)) {
+        if let Some(scheme) =
+            zookeeper.required_schemes.iter().find(|&&scheme| !zookeeper.offers(scheme))
+        {
             return Err(ConfigError::UnavailableScheme(scheme.name()));
         }
-        if self.zookeeper.super_digest.as_ref().is_some_and(|id| !self.zookeeper.digest_algorithm.fits(id)) {
+        if self
+            .zookeeper
+            .super_digest
+            .as_ref()
+            .is_some_and(|id| !self.zookeeper.digest_algorithm.fits(id))
+        {
             return Err(ConfigError::SuperDigest);
         }
         if self.client_tls.is_empty() && self.listen_metrics_urls.iter().any(Url::is_encrypted) {
@@ -302,7 +324,11 @@ impl Config {
 
     /// Fails if the data directory exists but cannot be read. It would look empty, and the member would try to join as a new one.
     pub fn check_access(&self) -> Result<(), MigrateError> {
-        if matches!(self.data_dir.try_exists(), Ok(false)) { Ok(()) } else { self.layout().check_access() }
+        if matches!(self.data_dir.try_exists(), Ok(false)) {
+            Ok(())
+        } else {
+            self.layout().check_access()
+        }
     }
 
     /// Whether the member was started before, by Tenure or by etcd. Then the flags that describe a new cluster are ignored, and may be invalid, as
@@ -313,13 +339,15 @@ impl Config {
 
     /// Whether the member was bootstrapped by mistake: a peer knows it by an earlier data directory, so it cannot start again.
     pub fn has_lost_data(&self) -> bool {
-        let file = std::fs::read(self.data_dir.join(MEMBER_DIR).join(IDENTITY_FILE)).unwrap_or_default();
+        let file =
+            std::fs::read(self.data_dir.join(MEMBER_DIR).join(IDENTITY_FILE)).unwrap_or_default();
         MemberRecord::parse(&file).is_some_and(|record| record.has_lost_data())
     }
 
     /// Renames the member's directories, so that it can start with empty ones.
     pub fn set_data_aside(&self) -> std::io::Result<()> {
-        let suffix = format!("disowned-{}", std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());
+        let suffix =
+            format!("disowned-{}", std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());
         // The directory of the log may be a mount point. It comes first: the other one has the record.
         if let Some(wal_dir) = self.wal_dir.as_ref().filter(|it| it.exists()) {
             let entries = wal_dir.read_dir()?.collect::<Result<Vec<_>, _>>()?;
@@ -352,7 +380,8 @@ impl Config {
 
     /// The id that this member gets as one of the first members of a cluster, whatever the others are.
     pub fn founder_id(&self) -> u64 {
-        let options = self.member_options().initial_advertise_peer_urls(Some(self.advertised_peer_urls()));
+        let options =
+            self.member_options().initial_advertise_peer_urls(Some(self.advertised_peer_urls()));
         options.founder_id().expect("its URLs are known").as_u64()
     }
 
@@ -399,7 +428,8 @@ impl Config {
 
     /// The settings of the ZooKeeper front end.
     pub(crate) fn zookeeper_options(&self) -> tenure_zookeeper::Options {
-        let is_encrypted = self.listen_zookeeper_urls.iter().any(|address| address.url().is_encrypted());
+        let is_encrypted =
+            self.listen_zookeeper_urls.iter().any(|address| address.url().is_encrypted());
         let has_certificates = is_encrypted && self.client_tls.trusted_ca_file.is_some();
         tenure_zookeeper::Options { has_certificates, ..self.zookeeper.clone() }
     }
@@ -407,7 +437,9 @@ impl Config {
     /// The address for ZooKeeper's clients. One that stands for all interfaces gets the host that etcd's clients are told.
     pub(crate) fn advertised_zookeeper_address(&self) -> Option<Address> {
         let first = self.listen_zookeeper_urls.first()?;
-        if self.advertise_zookeeper_url.is_some() || !["0.0.0.0", "::"].contains(&first.url().host()) {
+        if self.advertise_zookeeper_url.is_some()
+            || !["0.0.0.0", "::"].contains(&first.url().host())
+        {
             return Some(self.advertise_zookeeper_url.as_ref().unwrap_or(first).clone());
         }
         let client_url = self.advertise_client_urls.iter().find(|url| url.port().is_some())?;
@@ -430,7 +462,9 @@ impl Config {
             .log_dir(self.wal_dir.clone())
             .initial_cluster(self.initial_cluster.clone())
             .initial_cluster_token(self.initial_cluster_token.clone())
-            .initial_advertise_peer_urls(self.initial_advertise_peer_urls.clone().or_else(default_urls))
+            .initial_advertise_peer_urls(
+                self.initial_advertise_peer_urls.clone().or_else(default_urls),
+            )
             .listen_peer_urls(Some(self.listen_peer_urls.clone()))
             .client_urls(self.advertise_client_urls.iter().map(Url::to_string).collect())
             .joins_existing(self.is_cluster_existing)
@@ -455,7 +489,8 @@ impl Config {
 
 /// Upgrade tests use this to make a member behave like an older version. No release has this switch.
 fn pretended_level() -> Option<u8> {
-    let level = std::env::var("TENURE_TEST_FEATURE_LEVEL").ok().filter(|_| cfg!(debug_assertions))?;
+    let level =
+        std::env::var("TENURE_TEST_FEATURE_LEVEL").ok().filter(|_| cfg!(debug_assertions))?;
     Some(level.parse().expect("a test names a level"))
 }
 
@@ -469,6 +504,7 @@ fn check_authorities(
     if tls.is_empty() || tls.trusted_ca_file.is_some() {
         return Ok(());
     }
-    let mut unmet = flags.into_iter().zip(tls.requirements()).filter(|(_, is_required)| *is_required);
+    let mut unmet =
+        flags.into_iter().zip(tls.requirements()).filter(|(_, is_required)| *is_required);
     unmet.next().map_or(Ok(()), |(flag, _)| Err(ConfigError::NoAuthority { flag, authorities }))
 }

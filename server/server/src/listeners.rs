@@ -55,8 +55,10 @@ pub(crate) async fn for_zookeeper(
 ) -> Result<Vec<Listener>, ListenError> {
     let mut listeners = Vec::new();
     for address in &config.listen_zookeeper_urls {
-        let listener = open(config, address.url(), tls, "ZooKeeper's clients", "listen-zookeeper-urls").await;
-        listeners.push(listener.map_err(|error| ListenError { url: address.to_string(), ..error })?);
+        let listener =
+            open(config, address.url(), tls, "ZooKeeper's clients", "listen-zookeeper-urls").await;
+        listeners
+            .push(listener.map_err(|error| ListenError { url: address.to_string(), ..error })?);
     }
     Ok(listeners)
 }
@@ -76,8 +78,10 @@ async fn open(
 pub(crate) fn warn_of_plain_text<'a>(listeners: impl Iterator<Item = &'a Listener>) {
     let plain = listeners.filter(|listener| listener.accepts_plain_text);
     let addresses = plain.filter_map(|listener| listener.socket.address());
-    let open: Vec<String> =
-        addresses.filter(|address| !address.ip().is_loopback()).map(|address| address.to_string()).collect();
+    let open: Vec<String> = addresses
+        .filter(|address| !address.ip().is_loopback())
+        .map(|address| address.to_string())
+        .collect();
     if !open.is_empty() {
         tracing::warn!(
             addresses = open.join(","),

@@ -13,8 +13,9 @@ pub fn available_memory_bytes() -> Option<u64> {
     let read = |path: &Path| fs::read_to_string(path).ok();
     let machine = read(Path::new("/proc/meminfo")).and_then(|text| total_bytes(&text));
     let cgroups = read(Path::new("/proc/self/cgroup")).and_then(|text| cgroup_limit(&text, read));
-    let data =
-        getrlimit(Resource::Data).current.map(|bytes| bytes.saturating_sub(IDLE_DATA_BYTES).max(bytes / 8));
+    let data = getrlimit(Resource::Data)
+        .current
+        .map(|bytes| bytes.saturating_sub(IDLE_DATA_BYTES).max(bytes / 8));
     [machine, cgroups, data].into_iter().flatten().min()
 }
 

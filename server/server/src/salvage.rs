@@ -14,12 +14,21 @@ use crate::error::ServeError;
 
 /// Writes a snapshot to the new file `output`, with the member's state after its whole log, but without the values that it cannot
 /// read.
-pub fn salvage(data_dir: &Path, wal_dir: Option<&Path>, output: &Path) -> Result<Salvaged, ServeError> {
+pub fn salvage(
+    data_dir: &Path,
+    wal_dir: Option<&Path>,
+    output: &Path,
+) -> Result<Salvaged, ServeError> {
     let failed = |op, path: &Path, source| StartError::File { op, path: path.to_owned(), source };
     let layout = Layout::new(data_dir, wal_dir);
     layout.check_access()?;
     if !layout.is_tenures() {
-        return Err(failed("read", data_dir, io::Error::other("it is not a data directory of Tenure")).into());
+        return Err(failed(
+            "read",
+            data_dir,
+            io::Error::other("it is not a data directory of Tenure"),
+        )
+        .into());
     }
     let options = Options::new("salvage", data_dir, "").log_dir(wal_dir.map(Path::to_owned));
     let Stopped { state, last, .. } = read_stopped(&options, Kv::default().salvaging())?;
@@ -27,7 +36,8 @@ pub fn salvage(data_dir: &Path, wal_dir: Option<&Path>, output: &Path) -> Result
     let file = File::options().write(true).create_new(true).mode(0o600).open(output);
     let mut out = BufWriter::new(file.map_err(|source| failed("create", output, source))?);
     let written = tenure_etcd::write_snapshot(&salvaged.state, last.term.0, &mut out);
-    if let Err(source) = written.and_then(|()| out.flush()).and_then(|()| out.get_ref().sync_all()) {
+    if let Err(source) = written.and_then(|()| out.flush()).and_then(|()| out.get_ref().sync_all())
+    {
         let _ = fs::remove_file(output);
         return Err(failed("write", output, source).into());
     }

@@ -52,7 +52,9 @@ async fn run(
     on_log_level: OnLogLevel,
 ) -> Result<(), ServeError> {
     config.check()?;
-    while Box::pin(run_once(&config, &mut shutdown, &on_phase, &on_log_level)).await? == Then::Restart {}
+    while Box::pin(run_once(&config, &mut shutdown, &on_phase, &on_log_level)).await?
+        == Then::Restart
+    {}
     Ok(())
 }
 
@@ -74,18 +76,27 @@ async fn run_once(
     // etcd's files and processes are not simulated.
     let layout = (!config.host.is_simulated()).then(|| config.layout());
     // Before the ports, which a running etcd holds too.
-    let etcds = layout.as_ref().filter(|layout| layout.is_etcds()).map(EtcdLock::take).transpose()?;
+    let etcds =
+        layout.as_ref().filter(|layout| layout.is_etcds()).map(EtcdLock::take).transpose()?;
     if etcds.is_none() {
         options.check().map_err(ConfigError::from)?;
     }
-    let descriptors =
-        if config.host.is_simulated() { FdBudget::share(SIMULATED_DESCRIPTORS) } else { FdBudget::raise() }?;
-    (options.max_unknown_peers, options.max_handshakes) = (descriptors.peers / 4, descriptors.unknown_peers);
+    let descriptors = if config.host.is_simulated() {
+        FdBudget::share(SIMULATED_DESCRIPTORS)
+    } else {
+        FdBudget::raise()
+    }?;
+    (options.max_unknown_peers, options.max_handshakes) =
+        (descriptors.peers / 4, descriptors.unknown_peers);
     // Files that nothing uses need not exist, as in etcd.
     let http_urls = config.listen_client_http_urls.iter().chain(&config.listen_metrics_urls);
     let zookeeper_urls = config.listen_zookeeper_urls.iter().map(Address::url);
-    let is_encrypted =
-        config.listen_client_urls.iter().chain(http_urls).chain(zookeeper_urls).any(Url::is_encrypted);
+    let is_encrypted = config
+        .listen_client_urls
+        .iter()
+        .chain(http_urls)
+        .chain(zookeeper_urls)
+        .any(Url::is_encrypted);
     let client_tls = if is_encrypted {
         // Where etcd keeps it. Scripts read it there, and clients may have been told to trust it.
         let self_signed_dir = Some(config.data_dir.join("fixtures/client"));
@@ -117,11 +128,17 @@ async fn run_once(
     let mut recovered = Recovered::open(options.clone(), machine).await?;
     // Before the member votes or acknowledges anything.
     layout.as_ref().map_or(Ok(()), Layout::keep_etcd_out)?;
-    let migration =
-        Migration::attach(&mut recovered, &options, Settings { auth_token_ttl: config.auth_token_ttl });
+    let migration = Migration::attach(
+        &mut recovered,
+        &options,
+        Settings { auth_token_ttl: config.auth_token_ttl },
+    );
     let with_data = client_listeners.iter().filter(|(scope, _)| *scope != Scope::Probes);
     listeners::warn_of_plain_text(
-        with_data.map(|(_, listener)| listener).chain(&zookeeper_listeners).chain(recovered.listeners()),
+        with_data
+            .map(|(_, listener)| listener)
+            .chain(&zookeeper_listeners)
+            .chain(recovered.listeners()),
     );
     let service_options = tenure_service::Options {
         predecessor: migration.predecessor(),
@@ -131,7 +148,9 @@ async fn run_once(
     let (service, mut shutdown) = (running.service().clone(), pin!(shutdown));
     running.spawn(migration.verifier(&service));
     // Until then, connections wait in the listeners' backlog.
-    if let Err(cause) = supervise(&mut running, &migration, &mut shutdown, migration.verified()).await {
+    if let Err(cause) =
+        supervise(&mut running, &migration, &mut shutdown, migration.verified()).await
+    {
         return stop(running, cause, JoinSet::new(), None, on_phase).await;
     }
     let front_end = config.front_end_options(on_log_level.clone());
@@ -227,8 +246,10 @@ async fn stop(
         }
     }
     // When the event loop has stopped, all waiting requests get an error; sending the responses takes a moment.
-    let (end, _) =
-        tokio::join!(member.stop(error), tokio::time::timeout(CLIENTS_GRACE_PERIOD, all(&mut clients)));
+    let (end, _) = tokio::join!(
+        member.stop(error),
+        tokio::time::timeout(CLIENTS_GRACE_PERIOD, all(&mut clients))
+    );
     clients.shutdown().await;
     Ok(end.map(|()| then)?)
 }
@@ -244,7 +265,8 @@ pub fn restore(
     Box::pin(async move {
         check_restorable(config)?;
         let (machine, term) = tenure_etcd::read_snapshot(file, options)?;
-        tenure_runtime::unstable::restore_state(&config.member_options(), machine, Term(term)).await?;
+        tenure_runtime::unstable::restore_state(&config.member_options(), machine, Term(term))
+            .await?;
         if config.host.is_simulated() { Ok(()) } else { Ok(config.layout().keep_etcd_out()?) }
     })
 }

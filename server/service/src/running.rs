@@ -107,13 +107,15 @@ pub struct Running {
 impl Running {
     /// Starts a member that has recovered from its data directory.
     pub fn start(options: Options, recovered: Recovered<Kv>) -> Result<Running, StartError> {
-        let changes_users = |Proposal(command)| matches!(command.without_caller(), Command::Users(_));
+        let changes_users =
+            |Proposal(command)| matches!(command.without_caller(), Command::Users(_));
         let has_all_users = !recovered.replica().applied_configuration().is_empty()
             && !recovered.unapplied_commands().any(changes_users);
         let store = recovered.replica().store().clone();
         let host = recovered.host().clone();
         let (report_fault, faults) = mpsc::unbounded_channel();
-        let (stopping, metrics, mut tasks) = (watch::Sender::new(false), Metrics::default(), JoinSet::new());
+        let (stopping, metrics, mut tasks) =
+            (watch::Sender::new(false), Metrics::default(), JoinSet::new());
         let (interval, gauges) = (options.watch_progress_notify_interval, metrics.watches.clone());
         let (dispatcher, watches, slot) =
             Dispatcher::new(store.changes(), interval, stopping.subscribe(), gauges);
@@ -136,8 +138,10 @@ impl Running {
         );
         dispatcher.spawn(&host, report_fault.clone()).map_err(thread_error)?;
         let member = recovered.start(publisher)?;
-        let budget_bytes =
-            options.memory_budget_bytes.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(usize::MAX);
+        let budget_bytes = options
+            .memory_budget_bytes
+            .and_then(|bytes| usize::try_from(bytes).ok())
+            .unwrap_or(usize::MAX);
         let memory = Arc::new(MemoryBudget::within(budget_bytes / 8));
         let service = Service::new(Shared {
             connections: Connections::new(

@@ -8,8 +8,8 @@ use tenure_replica::{Failure, Identity, MemberChange};
 use tenure_runtime::{Host, Leadership, Member};
 use tenure_store::znodes::TreeCommand;
 use tenure_store::{
-    Access, Caller, CallerCommand, Command, HashKv, Limits, LostValue, Operation, Rejection, SessionCommand,
-    Snapshot, Users,
+    Access, Caller, CallerCommand, Command, HashKv, Limits, LostValue, Operation, Rejection,
+    SessionCommand, Snapshot, Users,
 };
 use tokio::sync::{mpsc, watch};
 
@@ -175,15 +175,25 @@ impl Service {
         serial: Option<Serial>,
     ) -> impl Future<Output = Result<Executed<R::Output>, Error>> {
         // Outside the future, which would otherwise keep space for each form of the request.
-        self.propose(self.check(request.into(), size_bytes, serial), |Written { result, revision }| {
-            // A session that gives two requests one serial number gets the response to the first of them.
-            Ok(Executed { response: R::output(result?).ok_or(Rejection::InvalidSerial)?, revision })
-        })
+        self.propose(
+            self.check(request.into(), size_bytes, serial),
+            |Written { result, revision }| {
+                // A session that gives two requests one serial number gets the response to the first of them.
+                Ok(Executed {
+                    response: R::output(result?).ok_or(Rejection::InvalidSerial)?,
+                    revision,
+                })
+            },
+        )
     }
 
     /// Has the cluster execute a command on znodes, of about `size_bytes`. Its results are in the
     /// [tree updates](crate::Running::take_tree_updates).
-    pub async fn execute_on_tree(&self, command: TreeCommand, size_bytes: usize) -> Result<(), Error> {
+    pub async fn execute_on_tree(
+        &self,
+        command: TreeCommand,
+        size_bytes: usize,
+    ) -> Result<(), Error> {
         let command = Command::Znodes(command);
         let needs_space = command.needs_space();
         let cost = write_admission::cost(&command, size_bytes);
@@ -195,22 +205,29 @@ impl Service {
     }
 
     /// The one way from a client of any protocol to the log: admission control, the proposal, and the NOSPACE alarm.
-    #[expect(clippy::manual_async_fn, reason = "the future of an `async fn` has each argument twice")]
+    #[expect(
+        clippy::manual_async_fn,
+        reason = "the future of an `async fn` has each argument twice"
+    )]
     fn propose<T>(
         &self,
         checked: Result<(Proposal, usize), Error>,
         respond: fn(Written) -> Result<T, Error>,
     ) -> impl Future<Output = Result<T, Error>> {
         async move {
-            let permit = self.shared.writes.admit(checked.as_ref().map_err(Error::clone)?.1).await?;
+            let permit =
+                self.shared.writes.admit(checked.as_ref().map_err(Error::clone)?.1).await?;
             let mut proposal = checked?.0;
             if proposal.0.may_read_files() {
                 // Boxed, to keep the future of every other write small.
                 proposal = Box::pin(self.check_values(proposal)).await?;
             }
-            let written = self.shared.member.propose_guarded(proposal, Some(Box::new(permit))).await;
-            if matches!(written, Err(Failure::NoSpace) | Ok(Written { result: Err(Rejection::NoSpace), .. }))
-            {
+            let written =
+                self.shared.member.propose_guarded(proposal, Some(Box::new(permit))).await;
+            if matches!(
+                written,
+                Err(Failure::NoSpace) | Ok(Written { result: Err(Rejection::NoSpace), .. })
+            ) {
                 // Boxed, to keep the future of every other write small.
                 self.shared.no_space.raise(&Box::pin(self.status()).await?);
             }
@@ -227,7 +244,8 @@ impl Service {
     ) -> Result<(Proposal, usize), Error> {
         let cost = write_admission::cost(&command, size_bytes);
         if let Some(Serial { session, serial }) = serial {
-            command = Command::Sessions(SessionCommand { session, serial, command: Box::new(command) });
+            command =
+                Command::Sessions(SessionCommand { session, serial, command: Box::new(command) });
         }
         tenure_store::check(&command, &self.shared.limits)?;
         if size_bytes > self.shared.max_request_bytes {
@@ -252,7 +270,10 @@ impl Service {
         }
         let verify = move |values: &ValueReader| {
             // Not from the cache, which apply does not use.
-            state.needed_values(&proposal.0).iter().try_for_each(|value| values.read(value).map(drop))?;
+            state
+                .needed_values(&proposal.0)
+                .iter()
+                .try_for_each(|value| values.read(value).map(drop))?;
             state.unreadable_value(&proposal.0).map(|value| values.read(&value)).transpose()?;
             Ok(proposal)
         };
@@ -287,7 +308,11 @@ impl Service {
 
     /// Has the cluster change its members.
     pub async fn change_members(&self, change: MemberChange, force: bool) -> Result<(), Error> {
-        Ok(self.shared.member.change_members(change, force, self.caller().map(Caller::to_bytes)).await?)
+        Ok(self
+            .shared
+            .member
+            .change_members(change, force, self.caller().map(Caller::to_bytes))
+            .await?)
     }
 
     /// The hash that the compaction at `revision` has computed, if it was one of the last ten.
@@ -308,7 +333,8 @@ impl Service {
     /// How many requests each limit has refused.
     pub fn refusals(&self) -> Vec<(Limit, u64)> {
         let Shared { pool, writes, renewal_permits, memory, refused_proposals, .. } = &*self.shared;
-        let queues = pool.queues().into_iter().chain([&writes.0, renewal_permits]).map(FairQueue::refusals);
+        let queues =
+            pool.queues().into_iter().chain([&writes.0, renewal_permits]).map(FairQueue::refusals);
         let proposals = (Limit::Proposals, refused_proposals.load(Ordering::Relaxed));
         queues.chain(memory.refusals()).chain([proposals]).collect()
     }

@@ -9,9 +9,13 @@ use tenure_replica::Failure;
 use tenure_runtime::Host;
 use tenure_runtime::simulation::Simulation;
 use tenure_runtime::unstable::Recovered;
-use tenure_service::{AuthError, AutoCompaction, Error, Held, Limit, Options, Running, Serial, Service};
+use tenure_service::{
+    AuthError, AutoCompaction, Error, Held, Limit, Options, Running, Serial, Service,
+};
 use tenure_store::watch::{WatchBody, WatchRequest};
-use tenure_store::{LeaseCommand, PutRequest, ROOT, RangeRequest, Rejection, UserCommand, UserRejection};
+use tenure_store::{
+    LeaseCommand, PutRequest, ROOT, RangeRequest, Rejection, UserCommand, UserRejection,
+};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
@@ -19,7 +23,8 @@ const SECOND: Duration = Duration::from_secs(1);
 const LOCK: Bytes = Bytes::from_static(b"lock");
 
 fn run(options: Options, test: impl AsyncFnOnce(&Service)) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     runtime.unwrap().block_on(async {
         let host = Host::simulated(&Simulation::new(1).machine([10, 0, 0, 1]));
         let member = tenure_runtime::Options::new("a", "/data", "a=http://10.0.0.1:2380");
@@ -83,8 +88,9 @@ fn a_lock_passes_on_in_order_and_skips_cancelled_and_expired_waiters() {
         assert_eq!(expires.await.unwrap().err(), Some(Error::LockExpired));
         assert_eq!((count(service, "lock/").await, last.is_finished()), (2, false));
 
-        let released =
-            service.execute_for_lock(lock::release(first.claim.key, first.claim.fencing_token)).await;
+        let released = service
+            .execute_for_lock(lock::release(first.claim.key, first.claim.fencing_token))
+            .await;
         let last = last.await.unwrap().unwrap();
         assert_eq!(last.revision, released.unwrap().revision);
         assert_eq!(last.claim.fencing_token, first.claim.fencing_token + 3);
@@ -98,7 +104,10 @@ fn a_token_expires_only_when_it_is_idle() {
         assert_eq!(login("secret").await.err(), Some(AuthError::NotEnabled.into()));
         let password = Some(service.hash_password("secret".into()).await.unwrap());
         service.execute(UserCommand::AddUser { name: ROOT.into(), password }, 0).await.unwrap();
-        service.execute(UserCommand::GrantRole { user: ROOT.into(), role: ROOT.into() }, 0).await.unwrap();
+        service
+            .execute(UserCommand::GrantRole { user: ROOT.into(), role: ROOT.into() }, 0)
+            .await
+            .unwrap();
         service.enable_auth().await.unwrap();
         assert_eq!(login("guess").await.err(), Some(AuthError::WrongPassword.into()));
         let anonymous = service.execute(put("k", 0), 0).await;
@@ -106,7 +115,8 @@ fn a_token_expires_only_when_it_is_idle() {
 
         let token = login("secret").await.unwrap().response;
         for _ in 0..3 {
-            let root = service.with_caller(service.caller_of_token(&token).await.unwrap().map(Arc::new));
+            let root =
+                service.with_caller(service.caller_of_token(&token).await.unwrap().map(Arc::new));
             root.execute(put("k", 0), 0).await.unwrap();
             sleep(299 * SECOND).await;
         }
@@ -120,7 +130,11 @@ fn an_idle_watch_gets_progress_notifications_and_then_its_event() {
     run(Options::default(), async |service| {
         let ((mut requests, mut responses), started) = (service.watches().open(), Instant::now());
         requests.ready().await.unwrap();
-        requests.create(WatchRequest { key: "k".into(), progress_notify: true, ..WatchRequest::default() });
+        requests.create(WatchRequest {
+            key: "k".into(),
+            progress_notify: true,
+            ..WatchRequest::default()
+        });
         assert_eq!(responses.next().await.unwrap().body, WatchBody::Created);
         assert_eq!(responses.next().await.unwrap().body, WatchBody::Progress);
         assert!((590..=600).contains(&started.elapsed().as_secs()), "{:?}", started.elapsed());
@@ -128,28 +142,36 @@ fn an_idle_watch_gets_progress_notifications_and_then_its_event() {
         let WatchBody::Events { events, .. } = responses.next().await.unwrap().body else {
             panic!("no events")
         };
-        assert_eq!(events.iter().map(|event| event.kv.mod_revision).collect::<Vec<_>>(), [revision]);
+        assert_eq!(
+            events.iter().map(|event| event.kv.mod_revision).collect::<Vec<_>>(),
+            [revision]
+        );
     });
 }
 
 #[test]
 fn auto_compaction_keeps_the_configured_revisions() {
-    run(Options { auto_compaction: AutoCompaction::Revisions(3), ..Options::default() }, async |service| {
-        for _ in 0..9 {
-            service.execute(put("k", 0), 0).await.unwrap();
-        }
-        for (wait_s, compact_revision) in [(290, -1), (20, 7)] {
-            sleep(wait_s * SECOND).await;
-            assert_eq!(service.state().await.unwrap().0.compact_revision(), compact_revision);
-        }
-    });
+    run(
+        Options { auto_compaction: AutoCompaction::Revisions(3), ..Options::default() },
+        async |service| {
+            for _ in 0..9 {
+                service.execute(put("k", 0), 0).await.unwrap();
+            }
+            for (wait_s, compact_revision) in [(290, -1), (20, 7)] {
+                sleep(wait_s * SECOND).await;
+                assert_eq!(service.state().await.unwrap().0.compact_revision(), compact_revision);
+            }
+        },
+    );
 }
 
 #[test]
 fn a_write_of_a_session_is_executed_once_until_its_lease_ends() {
     run(Options::default(), async |service| {
         let session = grant(service, 60).await;
-        let write = async || service.execute_once(put("k", 0), 0, Some(Serial { session, serial: 1 })).await;
+        let write = async || {
+            service.execute_once(put("k", 0), 0, Some(Serial { session, serial: 1 })).await
+        };
         assert_eq!(write().await.unwrap().response, write().await.unwrap().response);
         assert_eq!(service.status().await.unwrap().revision, 2);
         service.execute(LeaseCommand::Revoke { id: session }, 0).await.unwrap();
@@ -164,7 +186,8 @@ fn a_refusal_names_its_limit_and_is_counted_under_it() {
         assert_eq!(too_large.err(), Some(Failure::TooLarge.into()));
         let permits: Vec<_> = std::iter::from_fn(|| service.pool().backup_permit().ok()).collect();
         assert_eq!(service.pool().backup_permit().err(), Some(Error::Overloaded(Limit::Backups)));
-        let refused: Vec<_> = service.refusals().into_iter().filter(|&(_, count)| count > 0).collect();
+        let refused: Vec<_> =
+            service.refusals().into_iter().filter(|&(_, count)| count > 0).collect();
         assert_eq!((permits.len(), refused), (3, vec![(Limit::Backups, 2)]));
     });
 }

@@ -51,7 +51,9 @@ pub use store::Store;
 pub use tables::access::Access;
 pub use tables::alarms::{Alarm, AlarmKind, MAX_ALARMS};
 pub use tables::cluster::{ApiVersion, ClusterCommand};
-pub use tables::keys::check::{Limits, MAX_TXN_DEPTH, check_delete_range, check_put, check_range, check_txn};
+pub use tables::keys::check::{
+    Limits, MAX_TXN_DEPTH, check_delete_range, check_put, check_range, check_txn,
+};
 pub use tables::keys::command::{KeyCommand, KeyResponse};
 pub use tables::keys::hash_kv::HashKv;
 pub use tables::keys::lost::LostValue;
@@ -75,7 +77,7 @@ pub use tables::users::rejection::UserRejection;
 pub use tables::users::{ROOT, User, Users};
 pub use tables::{Command, Response, check, znodes};
 pub use value::{
-    HasValues, LARGE_VALUE_BYTES, MOVABLE_VALUE_BYTES, StoredValue, Value, ValueError, ValueFile, ValueFiles,
-    ValueRef, ValueView, is_movable,
+    HasValues, LARGE_VALUE_BYTES, MOVABLE_VALUE_BYTES, StoredValue, Value, ValueError, ValueFile,
+    ValueFiles, ValueRef, ValueView, is_movable,
 };
 pub use wire::DecodeError;

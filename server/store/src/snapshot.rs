@@ -17,9 +17,9 @@ use crate::tables::keys::{command, hash_kv};
 use crate::tables::znodes::Tree;
 use crate::watch::Changes;
 use crate::{
-    Access, Alarm, ApiVersion, Budget, Caller, Command, Cursor, Event, EventKind, HashKv, KeyValue, Lease,
-    Limits, LostValue, RangeRequest, RangeResponse, Rejection, Revision, Selection, StateHash, StoredValue,
-    TxnRequest, TxnResponse, Users, Value, Values, check,
+    Access, Alarm, ApiVersion, Budget, Caller, Command, Cursor, Event, EventKind, HashKv, KeyValue,
+    Lease, Limits, LostValue, RangeRequest, RangeResponse, Rejection, Revision, Selection,
+    StateHash, StoredValue, TxnRequest, TxnResponse, Users, Value, Values, check,
 };
 
 /// The state at one moment. Cheap to take and to clone, and may be sent to another thread; later changes of the store
@@ -132,8 +132,9 @@ impl Snapshot {
     /// [`Self::needed_values`] misses: a value that a transaction's own writes bring into a range, or that is beyond its bound.
     pub fn unreadable_value(&self, command: &Command) -> Option<StoredValue> {
         let mut state = State::clone(&self.state);
-        let result = check(command, &Limits::NONE)
-            .and_then(|()| state.tables.execute(command, &mut Applying::new(Responses::None, self.time_us)));
+        let result = check(command, &Limits::NONE).and_then(|()| {
+            state.tables.execute(command, &mut Applying::new(Responses::None, self.time_us))
+        });
         let Err(Rejection::Unreadable(error)) = result else { return None };
         if let Value::Stored(stored) = self.values().get(error.value) { Some(stored) } else { None }
     }

@@ -41,7 +41,10 @@ impl State {
     /// Entries are applied one after another, each once (behaviour M1).
     pub(crate) fn advance_applied_index(&mut self, index: u64) {
         let expected = self.applied_index + 1;
-        assert!(index == expected, "entries are applied in order: {index} comes where {expected} should");
+        assert!(
+            index == expected,
+            "entries are applied in order: {index} comes where {expected} should"
+        );
         self.applied_index = index;
     }
 

@@ -10,8 +10,8 @@ use crate::tables::leases::MAX_LEASES_IN_ENTRY;
 use crate::tables::znodes::{Outcome, Tree};
 use crate::watch::Changes;
 use crate::{
-    Alarm, ApiVersion, Applied, AppliedSummary, Command, Cursor, Limits, OperationCounts, Rejection,
-    Revision, StateHash, Users, ValueError, ValueView, Values, check,
+    Alarm, ApiVersion, Applied, AppliedSummary, Command, Cursor, Limits, OperationCounts,
+    Rejection, Revision, StateHash, Users, ValueError, ValueView, Values, check,
 };
 
 /// The replicated state, changed by one entry after another.
@@ -57,7 +57,13 @@ impl Store {
     }
 
     pub(crate) fn from_state(state: State) -> Self {
-        Self { state, time_us: 0, garbage: None, outcome: None, operations: OperationCounts::default() }
+        Self {
+            state,
+            time_us: 0,
+            garbage: None,
+            outcome: None,
+            operations: OperationCounts::default(),
+        }
     }
 
     /// Sets the time of the next entry, by the cluster's clock, in microseconds.
@@ -135,8 +141,11 @@ impl Store {
         is_awaited: bool,
     ) -> Result<Applied, ValueError> {
         let (before, operations) = (self.state.clone(), self.operations);
-        let applied =
-            self.execute(index, command, if is_awaited { Responses::Small } else { Responses::None });
+        let applied = self.execute(
+            index,
+            command,
+            if is_awaited { Responses::Small } else { Responses::None },
+        );
         let Err(Rejection::Unreadable(error)) = applied.result else { return Ok(applied) };
         (self.state, self.operations) = (before, operations);
         Err(error)
@@ -336,7 +345,9 @@ impl Store {
     pub fn puts(&self) -> impl Iterator<Item = (Revision, ValueView<'_>)> {
         let keys = self.state.keys();
         let records = keys.records_below_compaction(0).chain(keys.changes_from(0));
-        records.filter(|record| !record.is_tombstone()).map(|record| (record.revision(), record.value()))
+        records
+            .filter(|record| !record.is_tombstone())
+            .map(|record| (record.revision(), record.value()))
     }
 
     /// The size without the values that [may be in files](crate::is_movable): about what has to be in memory,

@@ -37,7 +37,11 @@ pub(crate) trait Table {
 
     /// Restores one item of a part. An incomplete item is an error ([`DecodeError::Truncated`](crate::DecodeError))
     /// that changes nothing; the item is passed again when more of it has arrived.
-    fn restore(&mut self, item: &mut Reader<'_>, progress: &mut Progress) -> Result<(), CheckpointError>;
+    fn restore(
+        &mut self,
+        item: &mut Reader<'_>,
+        progress: &mut Progress,
+    ) -> Result<(), CheckpointError>;
 
     /// All items of a part were restored.
     fn end_part(&mut self, _progress: &mut Progress) -> Result<(), CheckpointError> {
@@ -45,7 +49,8 @@ pub(crate) trait Table {
     }
 
     /// Compares one item with the table that it was written from, and makes the checks of [`Table::restore`].
-    fn verify(&self, item: &mut Reader<'_>, progress: &mut Progress) -> Result<(), CheckpointError>;
+    fn verify(&self, item: &mut Reader<'_>, progress: &mut Progress)
+    -> Result<(), CheckpointError>;
 
     /// Panics with a message if an invariant of the table is violated. Computes every sum from scratch.
     fn check_invariants(&self);

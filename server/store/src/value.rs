@@ -37,7 +37,8 @@ pub struct ValueRef {
 impl ValueRef {
     /// The reference to a value that was put at `revision`.
     pub fn of(revision: Revision, value: &[u8]) -> ValueRef {
-        let len = u32::try_from(value.len()).expect("no message is long enough for a value of 4 GiB");
+        let len =
+            u32::try_from(value.len()).expect("no message is long enough for a value of 4 GiB");
         ValueRef { revision, len, crc: crc32c::crc32c(value) }
     }
 
@@ -103,13 +104,19 @@ impl StoredValue {
     pub fn read(&self) -> Result<Bytes, ValueError> {
         let file = self.file.as_ref().ok_or(io::ErrorKind::NotFound.into());
         let verify = |bytes: Bytes| {
-            if self.reference.matches(&bytes) { Ok(bytes) } else { Err(io::ErrorKind::InvalidData.into()) }
+            if self.reference.matches(&bytes) {
+                Ok(bytes)
+            } else {
+                Err(io::ErrorKind::InvalidData.into())
+            }
         };
-        file.and_then(|file| file.read(self.reference)).and_then(verify).map_err(|error| ValueError {
-            value: self.reference,
-            file: self.file.as_ref().map(|file| file.id()),
-            kind: error.kind(),
-            errno: error.raw_os_error(),
+        file.and_then(|file| file.read(self.reference)).and_then(verify).map_err(|error| {
+            ValueError {
+                value: self.reference,
+                file: self.file.as_ref().map(|file| file.id()),
+                kind: error.kind(),
+                errno: error.raw_os_error(),
+            }
         })
     }
 
@@ -236,7 +243,10 @@ pub trait HasValues {
     fn for_each_value(&mut self, visit: &mut dyn FnMut(&mut Value));
 
     /// Replaces each stored value by what `read` returns for it, until the first error.
-    fn load_with<E>(&mut self, mut read: impl FnMut(&StoredValue) -> Result<Bytes, E>) -> Result<(), E>
+    fn load_with<E>(
+        &mut self,
+        mut read: impl FnMut(&StoredValue) -> Result<Bytes, E>,
+    ) -> Result<(), E>
     where
         Self: Sized,
     {

@@ -77,7 +77,10 @@ impl<'a> Reader<'a> {
         Ok(byte)
     }
 
-    pub(crate) fn array<const N: usize>(&mut self, what: &'static str) -> Result<[u8; N], DecodeError> {
+    pub(crate) fn array<const N: usize>(
+        &mut self,
+        what: &'static str,
+    ) -> Result<[u8; N], DecodeError> {
         let (array, rest) = self.rest.split_first_chunk().ok_or(DecodeError::Truncated(what))?;
         self.rest = rest;
         Ok(*array)
@@ -108,7 +111,8 @@ impl<'a> Reader<'a> {
     /// A byte string where it is.
     pub(crate) fn slice(&mut self) -> Result<&'a [u8], DecodeError> {
         let length = self.varint()?;
-        let split = usize::try_from(length).ok().and_then(|length| self.rest.split_at_checked(length));
+        let split =
+            usize::try_from(length).ok().and_then(|length| self.rest.split_at_checked(length));
         let (slice, rest) = split.ok_or(DecodeError::Truncated("byte string"))?;
         self.rest = rest;
         Ok(slice)
@@ -117,7 +121,9 @@ impl<'a> Reader<'a> {
     /// A byte string. A length beyond the end allocates nothing.
     pub(crate) fn bytes(&mut self) -> Result<Bytes, DecodeError> {
         let slice = self.slice()?;
-        Ok(self.source.map_or_else(|| Bytes::copy_from_slice(slice), |source| source.slice_ref(slice)))
+        Ok(self
+            .source
+            .map_or_else(|| Bytes::copy_from_slice(slice), |source| source.slice_ref(slice)))
     }
 
     /// A string of UTF-8.
@@ -140,7 +146,9 @@ pub(crate) fn flags<const N: usize>(set: [bool; N]) -> u8 {
 }
 
 /// The booleans of a byte; no other bit may be set.
-pub(crate) fn take_flags<const N: usize>(reader: &mut Reader<'_>) -> Result<[bool; N], DecodeError> {
+pub(crate) fn take_flags<const N: usize>(
+    reader: &mut Reader<'_>,
+) -> Result<[bool; N], DecodeError> {
     let bits = reader.byte("flags")?;
     if N < 8 && bits >> N != 0 {
         return Err(DecodeError::UnknownTag("set of flags", bits));

@@ -69,7 +69,8 @@ impl Client {
         put_frame(&mut frame, put);
         self.stream.write_all(&frame).await?;
         self.stream.flush().await?;
-        let closed = || io::Error::other("the server has closed the connection; its log may say why");
+        let closed =
+            || io::Error::other("the server has closed the connection; its log may say why");
         let length = self.stream.read_u32().await.map_err(|_| closed())?;
         frame.clear();
         let count = (&mut self.stream).take(length.into()).read_to_end(&mut frame).await?;
@@ -87,7 +88,8 @@ impl Client {
             out.put_i32(opcode);
             put(out);
         };
-        let mut reader = timeout(TIMEOUT, self.exchange(&request)).await.map_err(io::Error::from)??;
+        let mut reader =
+            timeout(TIMEOUT, self.exchange(&request)).await.map_err(io::Error::from)??;
         let malformed = || io::Error::other("the response is malformed").into();
         match (reader.int(), reader.long(), reader.int()) {
             (_, _, Some(0)) => take(&mut reader).ok_or_else(malformed),
@@ -178,7 +180,12 @@ impl Client {
     }
 
     /// Sets the data, if the znode has this version or that is -1.
-    pub async fn set(&mut self, path: &str, data: &[u8], version: i32) -> Result<Stat, ClientError> {
+    pub async fn set(
+        &mut self,
+        path: &str,
+        data: &[u8],
+        version: i32,
+    ) -> Result<Stat, ClientError> {
         let put = |out: &mut Vec<u8>| {
             put_bytes(path.as_bytes(), out);
             put_bytes(data, out);

@@ -38,7 +38,11 @@ impl DigestAlgorithm {
 
     /// Those whose hashes have this many bytes.
     pub(crate) fn names_for(len: usize) -> Vec<&'static str> {
-        ALGORITHMS.iter().filter(|(_, hash)| hash.output_len() == len).map(|(name, ..)| *name).collect()
+        ALGORITHMS
+            .iter()
+            .filter(|(_, hash)| hash.output_len() == len)
+            .map(|(name, ..)| *name)
+            .collect()
     }
 }
 
@@ -50,7 +54,8 @@ impl FromStr for DigestAlgorithm {
         let is_named = |(name, ..): &(&str, &Algorithm)| {
             name.replace('-', "").eq_ignore_ascii_case(&text.replace('-', ""))
         };
-        let expected = || format!("expected one of {}", ALGORITHMS.map(|(name, ..)| name).join(", "));
+        let expected =
+            || format!("expected one of {}", ALGORITHMS.map(|(name, ..)| name).join(", "));
         ALGORITHMS.iter().position(is_named).map(DigestAlgorithm).ok_or_else(expected)
     }
 }

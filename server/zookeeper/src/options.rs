@@ -30,7 +30,8 @@ impl FromStr for Address {
             ("tls", address) => format!("https://{address}").parse().ok(),
             _ => None,
         };
-        url.map(Address).ok_or_else(|| format!("{text:?}: expected tcp://host:port or tls://host:port"))
+        url.map(Address)
+            .ok_or_else(|| format!("{text:?}: expected tcp://host:port or tls://host:port"))
     }
 }
 
@@ -121,7 +122,8 @@ pub fn super_digest(id: &str) -> Result<String, &'static str> {
 /// The users in a JAAS file: the options `user_NAME="password"` of its section `Server`.
 pub fn sasl_users(jaas: &str) -> Result<BTreeMap<String, String>, String> {
     let tokens = tokens(jaas)?;
-    let section = tokens.windows(2).position(|pair| pair == [Token::Word("Server".into()), Token::Sign('{')]);
+    let section =
+        tokens.windows(2).position(|pair| pair == [Token::Word("Server".into()), Token::Sign('{')]);
     let rest = &tokens[section.ok_or("it has no section `Server`")?..];
     let section = rest.split(|token| *token == Token::Sign('}')).next().unwrap_or_default();
     let user = |option: &[Token]| match option {
@@ -133,7 +135,8 @@ pub fn sasl_users(jaas: &str) -> Result<BTreeMap<String, String>, String> {
     let users: BTreeMap<_, _> = section.windows(3).filter_map(user).collect();
     if users.is_empty() {
         return Err(
-            "its section `Server` has no option user_NAME=\"password\"; Kerberos is not supported".to_owned()
+            "its section `Server` has no option user_NAME=\"password\"; Kerberos is not supported"
+                .to_owned(),
         );
     }
     Ok(users)
@@ -169,7 +172,8 @@ fn tokens(mut text: &str) -> Result<Vec<Token>, String> {
             tokens.push(Token::Word(word));
             rest.as_str()
         } else {
-            let end = text.find(|c: char| c.is_whitespace() || "{};=".contains(c)).unwrap_or(text.len());
+            let end =
+                text.find(|c: char| c.is_whitespace() || "{};=".contains(c)).unwrap_or(text.len());
             tokens.push(Token::Word(text[..end].to_owned()));
             &text[end..]
         };
@@ -193,10 +197,12 @@ mod tests {
                 // user_former="b"
                 /* user_other="c" */ user_ann = "d;}\"//" user_bob=e; };
             Client { x.DigestLoginModule required user_late="f"; };"#;
-        let users =
-            [("ann", "d;}\"//"), ("bob", "e")].map(|(name, password)| (name.to_owned(), password.to_owned()));
+        let users = [("ann", "d;}\"//"), ("bob", "e")]
+            .map(|(name, password)| (name.to_owned(), password.to_owned()));
         assert_eq!(sasl_users(jaas), Ok(users.into()));
-        for bad in ["", "Server { x.Krb5LoginModule required useKeyTab=true; };", "Server { user_a=\"b"] {
+        for bad in
+            ["", "Server { x.Krb5LoginModule required useKeyTab=true; };", "Server { user_a=\"b"]
+        {
             assert!(sasl_users(bad).is_err(), "{bad}");
         }
     }

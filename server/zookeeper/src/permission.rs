@@ -29,7 +29,8 @@ impl FromStr for Permission {
         let parse = || {
             let (scheme, rest) = text.split_once(':')?;
             let (id, letters) = rest.rsplit_once(':')?;
-            let add = |perms, letter| Some(perms | LETTERS.iter().find(|(known, _)| *known == letter)?.1);
+            let add =
+                |perms, letter| Some(perms | LETTERS.iter().find(|(known, _)| *known == letter)?.1);
             Some(Permission {
                 perms: letters.chars().try_fold(0, add)?,
                 scheme: scheme.to_owned(),
@@ -42,8 +43,11 @@ impl FromStr for Permission {
 
 impl fmt::Display for Permission {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let letters: String =
-            LETTERS.iter().filter(|(_, bit)| self.perms & bit != 0).map(|(letter, _)| letter).collect();
+        let letters: String = LETTERS
+            .iter()
+            .filter(|(_, bit)| self.perms & bit != 0)
+            .map(|(letter, _)| letter)
+            .collect();
         write!(f, "{}:{}:{letters}", self.scheme, self.id)
     }
 }

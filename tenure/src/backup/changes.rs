@@ -55,7 +55,8 @@ impl Observer<Kv> for ChangeLog<'_> {
             .peekable();
         let Some(author) = events.peek().map(|_| author(entry)) else { return };
         for event in events.by_ref().take(MAX_LINES) {
-            let (kind, pair) = (if event.kind == EventKind::Put { "put   " } else { "delete" }, event.kv);
+            let (kind, pair) =
+                (if event.kind == EventKind::Put { "put   " } else { "delete" }, event.kv);
             let _ = writeln!(
                 self.text,
                 "{time}  revision {}  {author}  {kind}  {}",
@@ -64,7 +65,11 @@ impl Observer<Kv> for ChangeLog<'_> {
             );
         }
         if let more @ 1.. = events.count() {
-            let _ = writeln!(self.text, "{time}  revision {}  {author}  and {more} more keys", self.revision);
+            let _ = writeln!(
+                self.text,
+                "{time}  revision {}  {author}  and {more} more keys",
+                self.revision
+            );
         }
     }
 }
@@ -79,7 +84,9 @@ impl Drop for ChangeLog<'_> {
 fn author(entry: &Entry) -> String {
     let Payload::Command(bytes) = &entry.payload else { return "-".to_owned() };
     match tenure_replica::command_bytes(bytes).and_then(|bytes| Command::decode(&bytes).ok()) {
-        Some(command) if matches!(command.without_caller(), Command::Leases(LeaseCommand::Expire { .. })) => {
+        Some(command)
+            if matches!(command.without_caller(), Command::Leases(LeaseCommand::Expire { .. })) =>
+        {
             "(lease expired)".to_owned()
         }
         Some(Command::AsUser(CallerCommand {

@@ -24,7 +24,8 @@ pub(super) async fn list(source: &Source) -> Result<(), String> {
     let (_, catalog) = source.open().await?;
     let mut table = vec![HEADINGS.map(str::to_owned).to_vec()];
     table.extend(source.branches(&catalog).flat_map(rows));
-    let width = |column: usize| table.iter().filter_map(|row| row.get(column)).map(String::len).max();
+    let width =
+        |column: usize| table.iter().filter_map(|row| row.get(column)).map(String::len).max();
     let widths: Vec<usize> = (0..HEADINGS.len()).filter_map(width).collect();
     let mut text = String::new();
     for row in &table {
@@ -40,16 +41,26 @@ fn rows(branch: &Branch) -> Vec<Row> {
     let timeline = branch.timeline().to_string();
     let mut rows = Vec::new();
     for (number, range) in (1..).zip(&branch.ranges) {
-        let mut row = vec![timeline.clone(), range.first.time.to_string(), range.last.time.to_string()];
+        let mut row =
+            vec![timeline.clone(), range.first.time.to_string(), range.last.time.to_string()];
         row.push(format!("{:x}", branch.cluster_id()));
-        row.extend(if number == branch.ranges.len() { ages(branch) } else { ["-"; 3].map(str::to_owned) });
+        row.extend(if number == branch.ranges.len() {
+            ages(branch)
+        } else {
+            ["-"; 3].map(str::to_owned)
+        });
         row.push(range.bases().count().to_string());
         row.push(format!("{:.1}", range.size_bytes as f64 / f64::from(1 << 20)));
         row.push(format!("{} to {}", revision(&range.first), revision(&range.last)));
         rows.push(row);
     }
     for gap in branch.gaps() {
-        rows.push(vec![timeline.clone(), gap.from.to_string(), gap.to.to_string(), "gap".to_owned()]);
+        rows.push(vec![
+            timeline.clone(),
+            gap.from.to_string(),
+            gap.to.to_string(),
+            "gap".to_owned(),
+        ]);
     }
     // Times in this format sort as text.
     rows.sort();

@@ -13,7 +13,8 @@ use std::time::SystemTime;
 
 use clap::{Args, Subcommand};
 use tenure_backup::{
-    Archive, ArchiveError, Branch, Candidate, Catalog, ObjectError, Plan, Target, Timeline, Timestamp,
+    Archive, ArchiveError, Branch, Candidate, Catalog, ObjectError, Plan, Target, Timeline,
+    Timestamp,
 };
 use tenure_server::{Recovered, revision_target};
 use tokio::signal::unix::{SignalKind, signal};
@@ -73,14 +74,20 @@ impl Source {
         let archive = open_archive(&self.backup_url, self.backup_key_file.as_deref())?;
         let catalog = archive.catalog().await.map_err(explain)?;
         if self.branches(&catalog).all(|branch| branch.ranges.is_empty()) {
-            let of = self.timeline.map(|timeline| format!(" of the timeline {timeline}")).unwrap_or_default();
+            let of = self
+                .timeline
+                .map(|timeline| format!(" of the timeline {timeline}"))
+                .unwrap_or_default();
             return Err(format!("{} has no complete backup{of}", self.backup_url));
         }
         Ok((archive, catalog))
     }
 
     fn branches<'a>(&self, catalog: &'a Catalog) -> impl Iterator<Item = &'a Branch> {
-        catalog.branches().iter().filter(|branch| self.timeline.is_none_or(|it| it == branch.timeline()))
+        catalog
+            .branches()
+            .iter()
+            .filter(|branch| self.timeline.is_none_or(|it| it == branch.timeline()))
     }
 
     fn work_dir(&self) -> PathBuf {
@@ -90,11 +97,12 @@ impl Source {
 
 pub(crate) fn main(command: BackupCommand) -> ExitCode {
     // A replay takes this thread, and its downloads another one.
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
+    let runtime =
+        tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let result = runtime.map_err(|error| format!("cannot start: {error}")).and_then(|runtime| {
         runtime.block_on(async {
-            let mut terminate =
-                signal(SignalKind::terminate()).map_err(|error| format!("cannot start: {error}"))?;
+            let mut terminate = signal(SignalKind::terminate())
+                .map_err(|error| format!("cannot start: {error}"))?;
             // Dropping the command removes its temporary files.
             tokio::select! {
                 biased;
@@ -129,9 +137,15 @@ async fn log(source: &Source, prefix: &[u8], from: Timestamp) -> Result<(), Stri
     for branch in source.branches(&catalog) {
         for range in branch.ranges.iter().filter(|range| range.last.time >= from) {
             let plan = Plan::to_end(range).since(from);
-            print(&format!("# timeline {}, from {}\n", branch.timeline(), plan.first().time.max(from)))?;
+            print(&format!(
+                "# timeline {}, from {}\n",
+                branch.timeline(),
+                plan.first().time.max(from)
+            ))?;
             let mut log = ChangeLog::new(prefix, from);
-            Recovered::replay(&archive, plan, &source.work_dir(), &mut log).await.map_err(explain)?;
+            Recovered::replay(&archive, plan, &source.work_dir(), &mut log)
+                .await
+                .map_err(explain)?;
         }
         for gap in branch.gaps().iter().filter(|gap| gap.to >= from) {
             print(&format!("# a gap: the writes from {} to {} are missing\n", gap.from, gap.to))?;
@@ -149,9 +163,9 @@ fn target(text: &str) -> Result<Target, String> {
     match text.parse() {
         Ok(revision @ 1..) => Ok(revision_target(revision)),
         Ok(_) => Err("revisions begin at 1; `latest` is the newest state".to_owned()),
-        Err(_) => text
-            .parse()
-            .map_err(|error| format!("it must be a time, a revision, TIMELINE@INDEX or `latest`; {error}")),
+        Err(_) => text.parse().map_err(|error| {
+            format!("it must be a time, a revision, TIMELINE@INDEX or `latest`; {error}")
+        }),
     }
 }
 

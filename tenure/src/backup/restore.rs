@@ -49,25 +49,35 @@ pub(super) async fn restore(arguments: RestoreArguments) -> Result<(), String> {
     if let (Target::Point(point), Some(timeline)) = (to, source.timeline)
         && point.timeline != timeline
     {
-        return Err(format!("--to {point} is not in --timeline {timeline}; a point needs no --timeline"));
+        return Err(format!(
+            "--to {point} is not in --timeline {timeline}; a point needs no --timeline"
+        ));
     }
     let config = member.data_dir.is_some().then(|| crate::restore::config(&member)).transpose()?;
-    config
-        .iter()
-        .try_for_each(|config| tenure_server::check_restorable(config).map_err(|error| error.to_string()))?;
+    config.iter().try_for_each(|config| {
+        tenure_server::check_restorable(config).map_err(|error| error.to_string())
+    })?;
     if let Some(output) = output.as_ref().filter(|output| output.exists()) {
         return Err(format!("{} already exists", output.display()));
     }
     let destination = config.as_ref().map(|config| &*config.data_dir).or(output.as_deref());
-    let work_dir =
-        source.work_dir.clone().or(destination.map(nearest_directory)).unwrap_or_else(|| source.work_dir());
+    let work_dir = source
+        .work_dir
+        .clone()
+        .or(destination.map(nearest_directory))
+        .unwrap_or_else(|| source.work_dir());
 
     let (archive, catalog) = source.open().await?;
     let plan = archive.plan(&catalog, source.timeline, to).await.map_err(explain)?;
-    let recovered =
-        Recovered::replay(&archive, plan, &work_dir, &mut Progress::new()).await.map_err(explain)?;
+    let recovered = Recovered::replay(&archive, plan, &work_dir, &mut Progress::new())
+        .await
+        .map_err(explain)?;
     let (moment, state) = (recovered.moment, recovered.state());
-    print(&format!("replayed to {moment}: revision {}, {} keys\n", state.revision(), state.key_count()))?;
+    print(&format!(
+        "replayed to {moment}: revision {}, {} keys\n",
+        state.revision(),
+        state.key_count()
+    ))?;
 
     if let Some(prefix) = prefix {
         let prefix = prefix.into_vec();
@@ -75,15 +85,20 @@ pub(super) async fn restore(arguments: RestoreArguments) -> Result<(), String> {
     }
     let cannot_write = |error: std::io::Error| format!("cannot write the snapshot: {error}");
     let directory = output.as_deref().map_or(work_dir, nearest_directory);
-    let mut file =
-        tempfile::NamedTempFile::with_prefix_in("tenure-snapshot-", &directory).map_err(cannot_write)?;
+    let mut file = tempfile::NamedTempFile::with_prefix_in("tenure-snapshot-", &directory)
+        .map_err(cannot_write)?;
     recovered.write_snapshot(file.as_file_mut()).map_err(cannot_write)?;
     drop((state, recovered));
     if let Some(output) = output {
         file.as_file().sync_all().map_err(cannot_write)?;
         file.persist_noclobber(&output).map_err(|error| cannot_write(error.error))?;
-        std::fs::File::open(directory).and_then(|directory| directory.sync_all()).map_err(cannot_write)?;
-        return print(&format!("saved {}: restore it with `tenure snapshot restore`\n", output.display()));
+        std::fs::File::open(directory)
+            .and_then(|directory| directory.sync_all())
+            .map_err(cannot_write)?;
+        return print(&format!(
+            "saved {}: restore it with `tenure snapshot restore`\n",
+            output.display()
+        ));
     }
     let config = config.expect("there is one destination");
     let options = RestoreOptions {
@@ -115,10 +130,9 @@ fn pairs(state: &Snapshot, prefix: &[u8]) -> impl Iterator<Item = Result<KeyValu
         Some(page)
     });
     pages.flatten().take_while(|pair| pair.key.starts_with(prefix)).map(|pair| {
-        let value = pair
-            .value
-            .read()
-            .map_err(|error| format!("cannot read the value of {}: {error}", pair.key.escape_ascii()))?;
+        let value = pair.value.read().map_err(|error| {
+            format!("cannot read the value of {}: {error}", pair.key.escape_ascii())
+        })?;
         Ok(KeyValue { key: pair.key, value, lease: pair.lease, ..KeyValue::default() })
     })
 }

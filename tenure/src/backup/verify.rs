@@ -13,7 +13,10 @@ pub(super) async fn verify(source: &Source, record: bool) -> Result<(), String> 
         let failures = verify_branch(source, &archive, branch).await?;
         let gaps = branch.gaps();
         for Gap { from, to } in &gaps {
-            print(&format!("FAILED  {}: objects are missing from {from} to {to}\n", branch.timeline()))?;
+            print(&format!(
+                "FAILED  {}: objects are missing from {from} to {to}\n",
+                branch.timeline()
+            ))?;
         }
         total += failures + gaps.len();
         if record {
@@ -22,19 +25,35 @@ pub(super) async fn verify(source: &Source, record: bool) -> Result<(), String> 
             recorded.map_err(|error| format!("cannot record the result: {error}"))?;
         }
     }
-    if total == 0 { Ok(()) } else { Err(format!("{total} part(s) of the backup cannot be restored")) }
+    if total == 0 {
+        Ok(())
+    } else {
+        Err(format!("{total} part(s) of the backup cannot be restored"))
+    }
 }
 
 /// Returns the number of failures. An error means that the check itself could not be made.
-async fn verify_branch(source: &Source, archive: &Archive, branch: &Branch) -> Result<usize, String> {
+async fn verify_branch(
+    source: &Source,
+    archive: &Archive,
+    branch: &Branch,
+) -> Result<usize, String> {
     let mut failures = 0;
     for plan in branch.ranges.iter().flat_map(Plan::stages) {
         let first = plan.first();
-        let result = match Recovered::replay(archive, plan, &source.work_dir(), &mut Progress::new()).await {
+        let result = match Recovered::replay(
+            archive,
+            plan,
+            &source.work_dir(),
+            &mut Progress::new(),
+        )
+        .await
+        {
             Ok(recovered) => read_values(&recovered),
             Err(
                 error @ (ArchiveError::Object {
-                    why: ObjectError::Bucket(_) | ObjectError::NewerFormat, ..
+                    why: ObjectError::Bucket(_) | ObjectError::NewerFormat,
+                    ..
                 }
                 | ArchiveError::Start(StartError::File { .. })),
             ) => {
@@ -68,6 +87,8 @@ fn read_values(recovered: &Recovered) -> Result<Moment, String> {
 /// Whether the timeline now begins after a base, because the leader has deleted it meanwhile.
 async fn has_expired(archive: &Archive, base: Moment) -> Result<bool, String> {
     let catalog = archive.catalog().await.map_err(explain)?;
-    let oldest = catalog.ranges().flat_map(Range::bases).find(|it| it.point.timeline == base.point.timeline);
-    Ok(oldest.is_some_and(|oldest| (oldest.point.index, oldest.time) > (base.point.index, base.time)))
+    let oldest =
+        catalog.ranges().flat_map(Range::bases).find(|it| it.point.timeline == base.point.timeline);
+    Ok(oldest
+        .is_some_and(|oldest| (oldest.point.index, oldest.time) > (base.point.index, base.time)))
 }

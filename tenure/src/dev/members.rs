@@ -39,7 +39,12 @@ impl<'a> Members<'a> {
             member.create_directory()?;
         }
         let lifelines = plan.members.iter().map(|_| None).collect();
-        Ok(Members { plan, initial_cluster: plan.initial_cluster(), lifelines, waiting: JoinSet::new() })
+        Ok(Members {
+            plan,
+            initial_cluster: plan.initial_cluster(),
+            lifelines,
+            waiting: JoinSet::new(),
+        })
     }
 
     /// Starts the members that do not run; prints a line about each.
@@ -64,8 +69,16 @@ impl<'a> Members<'a> {
         let mut command = Command::from(tenure_launcher::command(program));
         command
             .args(["serve", "--stop-with-stdin"])
-            .args(member_flags(member.name, &member.directory, &member.client_url(), &member.peer_url()))
-            .args(["--listen-zookeeper-urls", &format!("tcp://127.0.0.1:{}", member.zookeeper_port)])
+            .args(member_flags(
+                member.name,
+                &member.directory,
+                &member.client_url(),
+                &member.peer_url(),
+            ))
+            .args([
+                "--listen-zookeeper-urls",
+                &format!("tcp://127.0.0.1:{}", member.zookeeper_port),
+            ])
             .args(["--initial-cluster", &self.initial_cluster])
             .args(["--initial-cluster-token", "tenure-dev"])
             // Ctrl-C in the terminal is meant only for this process; the members are stopped through their
@@ -80,7 +93,9 @@ impl<'a> Members<'a> {
 
     /// Waits until a member dies, and reports what is known about it.
     pub(crate) async fn next_death(&mut self) -> String {
-        let Some(ended) = self.waiting.join_next().await else { return std::future::pending().await };
+        let Some(ended) = self.waiting.join_next().await else {
+            return std::future::pending().await;
+        };
         let (position, status) = ended.expect("waiting for a process does not panic");
         self.lifelines[position] = None;
         let member = &self.plan.members[position];
@@ -111,8 +126,13 @@ impl<'a> Members<'a> {
             }
             failed
         };
-        let failed = tokio::time::timeout(STOP_TIMEOUT, all).await.context("a member had to be killed")?;
-        anyhow::ensure!(failed.is_empty(), "{} did not shut down cleanly: see the log", failed.join(", "));
+        let failed =
+            tokio::time::timeout(STOP_TIMEOUT, all).await.context("a member had to be killed")?;
+        anyhow::ensure!(
+            failed.is_empty(),
+            "{} did not shut down cleanly: see the log",
+            failed.join(", ")
+        );
         Ok(())
     }
 }

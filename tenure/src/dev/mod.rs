@@ -64,12 +64,16 @@ async fn run(arguments: &DevArguments) -> anyhow::Result<()> {
     let mut interrupted = std::pin::pin!(interrupted);
     let mut members = Members::new(&plan)?;
     let started = members.start_missing()?;
-    let console =
-        Console::open(Options::usual(), plan.endpoints().split(',').map(str::to_owned).collect(), 0);
+    let console = Console::open(
+        Options::usual(),
+        plan.endpoints().split(',').map(str::to_owned).collect(),
+        0,
+    );
     let console = console.await?;
     let mut display = Display::new();
     display.note(&greeting(&plan, &started.join("\n"), &console.address(), arguments.restart));
-    let zookeeper = plan.connect_string().split(',').filter_map(|address| address.parse().ok()).collect();
+    let zookeeper =
+        plan.connect_string().split(',').filter_map(|address| address.parse().ok()).collect();
     tokio::spawn(console.serve(crate::zk::for_console(zookeeper)));
 
     let mut watcher = Watcher::new(&plan)?;

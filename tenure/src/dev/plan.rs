@@ -77,19 +77,23 @@ impl Plan {
 
     /// The address for clients.
     pub(crate) fn endpoints(&self) -> String {
-        let endpoints = self.members.iter().map(|member| format!("127.0.0.1:{}", member.client_port));
+        let endpoints =
+            self.members.iter().map(|member| format!("127.0.0.1:{}", member.client_port));
         endpoints.collect::<Vec<_>>().join(",")
     }
 
     /// The address for ZooKeeper's clients.
     pub(crate) fn connect_string(&self) -> String {
-        let addresses = self.members.iter().map(|member| format!("127.0.0.1:{}", member.zookeeper_port));
+        let addresses =
+            self.members.iter().map(|member| format!("127.0.0.1:{}", member.zookeeper_port));
         addresses.collect::<Vec<_>>().join(",")
     }
 
     /// `--initial-cluster`.
     pub(crate) fn initial_cluster(&self) -> String {
-        tenure_launcher::initial_cluster(self.members.iter().map(|member| (member.name, member.peer_url())))
+        tenure_launcher::initial_cluster(
+            self.members.iter().map(|member| (member.name, member.peer_url())),
+        )
     }
 }
 
@@ -110,6 +114,7 @@ impl MemberPlan {
     /// Creates the directory, if it does not exist.
     pub(crate) fn create_directory(&self) -> anyhow::Result<()> {
         let directory = &self.directory;
-        fs::create_dir_all(directory).with_context(|| format!("cannot create {}", directory.display()))
+        fs::create_dir_all(directory)
+            .with_context(|| format!("cannot create {}", directory.display()))
     }
 }

@@ -43,8 +43,13 @@ impl Watcher {
             let endpoint = endpoint.connect_timeout(RESPONSE_TIMEOUT).timeout(RESPONSE_TIMEOUT);
             Ok(MaintenanceClient::new(endpoint.connect_lazy()))
         };
-        let members = plan.members.iter().map(|member| Ok((member.name, client(member.client_url())?)));
-        Ok(Watcher { members: members.collect::<anyhow::Result<_>>()?, last: None, has_leader: false })
+        let members =
+            plan.members.iter().map(|member| Ok((member.name, client(member.client_url())?)));
+        Ok(Watcher {
+            members: members.collect::<anyhow::Result<_>>()?,
+            last: None,
+            has_leader: false,
+        })
     }
 
     /// Whether there was a leader at the last poll.
@@ -87,8 +92,9 @@ impl Watcher {
 
 /// Combines the responses; the leader is taken from the member with the highest term.
 fn summarize(names: &[&'static str], responses: &[Option<StatusResponse>]) -> Seen {
-    let answered =
-        || names.iter().zip(responses).filter_map(|(name, response)| Some((*name, response.as_ref()?)));
+    let answered = || {
+        names.iter().zip(responses).filter_map(|(name, response)| Some((*name, response.as_ref()?)))
+    };
     let header = |response: &StatusResponse| response.header.unwrap_or_default();
     let raft_term = answered().map(|(_, response)| response.raft_term).max().unwrap_or(0);
     let leader_id = answered()
@@ -114,7 +120,10 @@ impl fmt::Display for Seen {
             Some(leader) => write!(f, "{leader} leads term {raft_term}")?,
             None => write!(f, "no leader, term {raft_term}")?,
         }
-        write!(f, ", commit {commit_index}, revision {revision}, {writes_per_second:.0} writes/s, ")?;
+        write!(
+            f,
+            ", commit {commit_index}, revision {revision}, {writes_per_second:.0} writes/s, "
+        )?;
         match &self.silent[..] {
             [] => write!(f, "all up"),
             silent => write!(f, "no response: {}", silent.join(", ")),
@@ -172,7 +181,8 @@ mod tests {
     const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 
     fn respond(member_id: u64, leader: u64, raft_term: u64, revision: i64) -> StatusResponse {
-        let header = Some(ResponseHeader { member_id, revision, raft_term, ..ResponseHeader::default() });
+        let header =
+            Some(ResponseHeader { member_id, revision, raft_term, ..ResponseHeader::default() });
         let raft_index = revision as u64 + 3;
         StatusResponse { header, leader, raft_term, raft_index, ..StatusResponse::default() }
     }
@@ -183,16 +193,22 @@ mod tests {
 
     #[test]
     fn status_line_shows_leader_and_progress() {
-        let seen =
-            seen_in(&[Some(respond(1, 2, 5, 10)), Some(respond(2, 2, 5, 12)), Some(respond(3, 2, 5, 11))]);
+        let seen = seen_in(&[
+            Some(respond(1, 2, 5, 10)),
+            Some(respond(2, 2, 5, 12)),
+            Some(respond(3, 2, 5, 11)),
+        ]);
         let expected = "n2 leads term 5, commit 15, revision 12, 0 writes/s, all up";
         assert_eq!(seen.to_string(), expected);
     }
 
     #[test]
     fn a_stale_leader_is_ignored() {
-        let seen =
-            seen_in(&[Some(respond(1, 1, 5, 10)), Some(respond(2, 0, 6, 10)), Some(respond(3, 3, 6, 10))]);
+        let seen = seen_in(&[
+            Some(respond(1, 1, 5, 10)),
+            Some(respond(2, 0, 6, 10)),
+            Some(respond(3, 3, 6, 10)),
+        ]);
         assert_eq!((seen.leader, seen.raft_term), (Some("n3"), 6));
     }
 
@@ -207,7 +223,8 @@ mod tests {
     #[test]
     fn without_a_terminal_only_status_changes_are_printed() {
         let mut display = Display { is_terminal: false, shown: None };
-        let seen = summarize(&NAMES, &[Some(respond(1, 2, 5, 10)), Some(respond(2, 2, 5, 10)), None]);
+        let seen =
+            summarize(&NAMES, &[Some(respond(1, 2, 5, 10)), Some(respond(2, 2, 5, 10)), None]);
         assert!(display.is_news(&seen));
         assert!(!display.is_news(&Seen::default()), "nothing to tell before there is a leader");
         display.shown = Some((Instant::now(), seen.clone()));

@@ -100,9 +100,12 @@ fn tell_run(order: &Order) -> anyhow::Result<()> {
     let moments = recording.moments.iter().map(|moment| {
         format!("{:>6}.{:03} ms  {}\n", moment.at_us / 1_000, moment.at_us % 1_000, moment.text)
     });
-    let facts =
-        recording.facts.iter().map(|fact| format!("{} {}\n", if fact.holds { "✓" } else { "✗" }, fact.text));
-    let verdict = recording.verdict.iter().map(|verdict| format!("{}: {}\n", verdict.checker, verdict.cause));
+    let facts = recording
+        .facts
+        .iter()
+        .map(|fact| format!("{} {}\n", if fact.holds { "✓" } else { "✗" }, fact.text));
+    let verdict =
+        recording.verdict.iter().map(|verdict| format!("{}: {}\n", verdict.checker, verdict.cause));
     let text: String = moments.chain(facts).chain(verdict).collect();
     write(text).context("cannot print")
 }
@@ -121,18 +124,25 @@ fn print_curve(order: &Order) -> anyhow::Result<()> {
     }
     let line = |(at_us, (failed, all)): (&u64, &(usize, usize))| {
         let percent = 100 * failed / all;
-        format!("{:>6}.{:03} ms  {percent:>3} %  {}\n", at_us / 1_000, at_us % 1_000, "█".repeat(percent / 4))
+        format!(
+            "{:>6}.{:03} ms  {percent:>3} %  {}\n",
+            at_us / 1_000,
+            at_us % 1_000,
+            "█".repeat(percent / 4)
+        )
     };
     write(shares.iter().map(line).collect::<String>()).context("cannot print")
 }
 
 fn record(order: &Order, output: &Path) -> anyhow::Result<()> {
-    std::fs::write(output, page_with(order)).with_context(|| format!("cannot write {}", output.display()))
+    std::fs::write(output, page_with(order))
+        .with_context(|| format!("cannot write {}", output.display()))
 }
 
 fn export(directory: &Path, engine: Option<&Path>) -> anyhow::Result<()> {
     let read = |file: &Path| {
-        let code = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
+        let code =
+            std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
         anyhow::ensure!(code.starts_with(b"\0asm"), "{} is not a Wasm module", file.display());
         Ok(code)
     };
@@ -141,19 +151,22 @@ fn export(directory: &Path, engine: Option<&Path>) -> anyhow::Result<()> {
         .with_context(|| format!("cannot create {}", directory.display()))?;
     for (name, content) in exported(engine.as_deref()) {
         let path = directory.join(name);
-        std::fs::write(&path, content).with_context(|| format!("cannot write {}", path.display()))?;
+        std::fs::write(&path, content)
+            .with_context(|| format!("cannot write {}", path.display()))?;
     }
     tell(&format!("Open {}", directory.join("index.html").display()));
     Ok(())
 }
 
 fn serve(port: u16) -> anyhow::Result<()> {
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context("cannot start")?;
+    let runtime =
+        tokio::runtime::Builder::new_multi_thread().enable_all().build().context("cannot start")?;
     runtime.block_on(async {
         // Loopback only: what is served needs no protection from the people at this machine.
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-        let listener =
-            TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))?;
+        let listener = TcpListener::bind(address)
+            .await
+            .with_context(|| format!("cannot listen on {address}"))?;
         let address = listener.local_addr().context("the socket has no address")?;
         tell(&format!("The laboratory is at http://{address}/ (Ctrl-C to stop)"));
         server::run(listener, address.port()).await.context("the server failed")

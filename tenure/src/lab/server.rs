@@ -26,7 +26,11 @@ struct Lab {
 
 /// Serves until the process ends.
 pub(super) async fn run(listener: TcpListener, port: u16) -> std::io::Result<()> {
-    let lab = Lab { names: OwnNames::at(port), runs: Semaphore::new(MAX_RUNS), catalogue: OnceLock::new() };
+    let lab = Lab {
+        names: OwnNames::at(port),
+        runs: Semaphore::new(MAX_RUNS),
+        catalogue: OnceLock::new(),
+    };
     let router = Router::new()
         .route("/data/scenes", get(list))
         .route("/data/{question}", get(ask))
@@ -73,7 +77,9 @@ impl Lab {
         match tokio::task::spawn_blocking(make).await {
             Ok(Ok(json)) => respond(StatusCode::OK, "application/json", json),
             Ok(Err(why)) => respond(StatusCode::BAD_REQUEST, TEXT, why),
-            Err(_) => respond(StatusCode::INTERNAL_SERVER_ERROR, TEXT, "internal error in the laboratory"),
+            Err(_) => {
+                respond(StatusCode::INTERNAL_SERVER_ERROR, TEXT, "internal error in the laboratory")
+            }
         }
     }
 }

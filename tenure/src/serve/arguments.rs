@@ -49,7 +49,9 @@ impl Incarnation {
     fn is_switch(self) -> bool {
         match self {
             // One that is on unless it is switched off has a value for clap, but not for etcd.
-            Incarnation::Ours { is_switch, etcds } => is_switch || etcds.is_some_and(EtcdFlag::is_switch),
+            Incarnation::Ours { is_switch, etcds } => {
+                is_switch || etcds.is_some_and(EtcdFlag::is_switch)
+            }
             Incarnation::Etcds(flag) => flag.is_switch(),
             Incarnation::Unknown => false,
         }
@@ -69,7 +71,11 @@ pub(crate) fn rewrite(
         match parser.word(word, &mut words)? {
             Next::Flag => {}
             Next::Help(word) => {
-                return Ok(Rewritten { words: vec![word], warnings: Vec::new(), wants_version: false });
+                return Ok(Rewritten {
+                    words: vec![word],
+                    warnings: Vec::new(),
+                    wants_version: false,
+                });
             }
         }
     }
@@ -106,7 +112,9 @@ impl Parser<'_> {
         let text = self.utf8(word)?;
         if text == "--" {
             // The end of the flags; nothing may follow.
-            return rest.next().map_or(Ok(Next::Flag), |word| Err(self.no_flag(&word.to_string_lossy())));
+            return rest
+                .next()
+                .map_or(Ok(Next::Flag), |word| Err(self.no_flag(&word.to_string_lossy())));
         }
         let Some(flag) = text.strip_prefix('-').filter(|flag| !flag.is_empty()) else {
             return Err(self.no_flag(&text));
@@ -129,7 +137,8 @@ impl Parser<'_> {
             None if matches!(standing, Incarnation::Unknown) => String::new(),
             None => {
                 let missing = format!("flag needs an argument: --{name}");
-                let next = rest.next().ok_or_else(|| self.error(ErrorKind::InvalidValue, &missing))?;
+                let next =
+                    rest.next().ok_or_else(|| self.error(ErrorKind::InvalidValue, &missing))?;
                 self.utf8(next)?
             }
         };
@@ -140,7 +149,9 @@ impl Parser<'_> {
     /// Records a flag's value; `source` says where it was given.
     fn flag(&mut self, name: &str, value: &str, source: &str) -> Result<(), clap::Error> {
         let read = match self.standing(name) {
-            Incarnation::Ours { etcds: Some(flag), .. } | Incarnation::Etcds(flag) => flag.read(value),
+            Incarnation::Ours { etcds: Some(flag), .. } | Incarnation::Etcds(flag) => {
+                flag.read(value)
+            }
             Incarnation::Ours { is_switch: true, .. } => go::boolean(value)
                 .map(|value| value.to_string())
                 .ok_or_else(|| "expected a boolean".to_owned()),
@@ -151,7 +162,10 @@ impl Parser<'_> {
             }
         };
         let read = read.map_err(|why| {
-            self.error(ErrorKind::InvalidValue, &format!("invalid value {value:?} for {source}: {why}"))
+            self.error(
+                ErrorKind::InvalidValue,
+                &format!("invalid value {value:?} for {source}: {why}"),
+            )
         })?;
         self.values.insert(name.to_owned(), read);
         Ok(())
@@ -197,8 +211,10 @@ impl Parser<'_> {
     fn file(&mut self, path: &str) -> Result<(), clap::Error> {
         if !self.values.is_empty() {
             let ignored: Vec<String> = std::mem::take(&mut self.values).into_keys().collect();
-            self.warnings
-                .push(format!("flags and variables are ignored with --config-file: {}", ignored.join(", ")));
+            self.warnings.push(format!(
+                "flags and variables are ignored with --config-file: {}",
+                ignored.join(", ")
+            ));
         }
         let text = fs::read_to_string(path).map_err(|error| error.to_string());
         let is_flag = |name: &str| !matches!(self.standing(name), Incarnation::Unknown);
@@ -213,7 +229,8 @@ impl Parser<'_> {
             }
         }
         if !ignored.is_empty() {
-            self.warnings.push(format!("these keys in {path} have no effect: {}", ignored.join(", ")));
+            self.warnings
+                .push(format!("these keys in {path} have no effect: {}", ignored.join(", ")));
         }
         // Unlike with flags, etcd keeps this default when the addresses to listen at are given.
         self.values.entry("advertise-client-urls".to_owned()).or_default();
@@ -223,8 +240,9 @@ impl Parser<'_> {
     /// All flags are known, each with its effective value.
     fn finish(mut self, wants_version: bool) -> Result<Rewritten, clap::Error> {
         let given = std::mem::take(&mut self.values).into_iter();
-        let mut values: BTreeMap<_, _> =
-            given.map(|(name, value)| (etcd_flags::current_name(&name).to_owned(), value)).collect();
+        let mut values: BTreeMap<_, _> = given
+            .map(|(name, value)| (etcd_flags::current_name(&name).to_owned(), value))
+            .collect();
         // The v2 discovery service only tells a new member of the others.
         if values.contains_key("discovery") && has_data(&values) {
             values.remove("discovery");
@@ -250,7 +268,8 @@ impl Parser<'_> {
         let EtcdFlag { name, effect, .. } = flag;
         match effect {
             Effect::Ours | Effect::None => {
-                self.warnings.push(format!("--{name} is a setting of etcd that has no effect here"));
+                self.warnings
+                    .push(format!("--{name} is a setting of etcd that has no effect here"));
                 Ok(())
             }
             Effect::NoneIf(asks_for_nothing) if asks_for_nothing(value) => Ok(()),
@@ -281,8 +300,9 @@ impl Parser<'_> {
     }
 
     fn utf8(&mut self, word: OsString) -> Result<String, clap::Error> {
-        word.into_string()
-            .map_err(|word| self.error(ErrorKind::InvalidUtf8, &format!("{} is not UTF-8", word.display())))
+        word.into_string().map_err(|word| {
+            self.error(ErrorKind::InvalidUtf8, &format!("{} is not UTF-8", word.display()))
+        })
     }
 
     fn no_flag(&mut self, word: &str) -> clap::Error {
@@ -355,7 +375,11 @@ mod tests {
         assert_eq!(words("--name a", &[("TENURE_DATA_DIR", "d")]), ["--data-dir=d", "--name=a"]);
         let both = [("ETCD_NAME", "theirs"), ("TENURE_NAME", "ours")];
         assert_eq!(words("", &both), ["--name=ours"]);
-        assert_eq!(words("--name a", &[("ETCD_NAME", "")]), ["--name=a"], "set to nothing is not set");
+        assert_eq!(
+            words("--name a", &[("ETCD_NAME", "")]),
+            ["--name=a"],
+            "set to nothing is not set"
+        );
     }
 
     #[test]
@@ -388,13 +412,19 @@ mod tests {
         assert_eq!(words("--switch=T", &[]), ["--switch"]);
         assert!(words("--switch --switch=0", &[]).is_empty());
         assert_eq!(words("--switch=false -switch", &[]), ["--switch"]);
-        assert!(words("--auto-tls --auto-tls=F", &[]).is_empty(), "what is taken back is not asked for");
+        assert!(
+            words("--auto-tls --auto-tls=F", &[]).is_empty(),
+            "what is taken back is not asked for"
+        );
         assert_eq!(words("--enable-grpc-gateway", &[]), ["--enable-grpc-gateway=true"]);
         assert_eq!(words("--enable-grpc-gateway=F", &[]), ["--enable-grpc-gateway=false"]);
         assert!(rewritten("--switch=maybe", &[]).is_err());
         for words in ["--version", "-version", "--version=1", "--name a --version"] {
             let environment = [("ETCD_NAME", "b")];
-            assert!(rewritten(words, &environment).is_ok_and(|rewritten| rewritten.wants_version), "{words}");
+            assert!(
+                rewritten(words, &environment).is_ok_and(|rewritten| rewritten.wants_version),
+                "{words}"
+            );
         }
         assert!(rewritten("--version=0", &[]).is_ok_and(|rewritten| !rewritten.wants_version));
     }
@@ -424,7 +454,8 @@ mod tests {
     #[test]
     fn etcd_flags_without_effect_are_accepted() {
         let words = "--backend-batch-limit 9 --experimental-initial-corrupt-check=true --pre-vote -max-wals=5 --name a";
-        let rewritten = rewritten(words, &[("ETCD_MAX_SNAPSHOTS", "5")]).unwrap_or_else(|e| panic!("{e}"));
+        let rewritten =
+            rewritten(words, &[("ETCD_MAX_SNAPSHOTS", "5")]).unwrap_or_else(|e| panic!("{e}"));
         assert_eq!(rewritten.words, ["--name=a"]);
         assert_eq!(rewritten.warnings.len(), 5, "{:?}", rewritten.warnings);
     }
@@ -432,9 +463,17 @@ mod tests {
     #[test]
     fn old_flag_names_map_to_current_ones() {
         let words = "--enable-v2=false --proxy off --experimental-enable-lease-checkpoint --experimental-max-learners 3";
-        assert_eq!(rewritten(words, &[]).unwrap_or_else(|e| panic!("{e}")).words, ["--max-learners=3"]);
-        for words in ["--enable-v2", "--proxy on", "--experimental-memory-mlock", "--discovery http://a/b"] {
-            assert!(rewritten(words, &[]).expect_err(words).contains("does not support"), "{words}");
+        assert_eq!(
+            rewritten(words, &[]).unwrap_or_else(|e| panic!("{e}")).words,
+            ["--max-learners=3"]
+        );
+        for words in
+            ["--enable-v2", "--proxy on", "--experimental-memory-mlock", "--discovery http://a/b"]
+        {
+            assert!(
+                rewritten(words, &[]).expect_err(words).contains("does not support"),
+                "{words}"
+            );
         }
     }
 

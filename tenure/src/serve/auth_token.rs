@@ -29,7 +29,8 @@ impl FromStr for AuthToken {
         let mut options: Vec<(&str, &str)> = Vec::new();
         for part in parts {
             let option = part.split_once('=').filter(|(_, value)| !value.contains('='));
-            let option = option.ok_or_else(|| format!("{part:?} is not of the form option=value"))?;
+            let option =
+                option.ok_or_else(|| format!("{part:?} is not of the form option=value"))?;
             if options.iter().any(|(name, _)| *name == option.0) {
                 return Err(format!("duplicate option {}", option.0));
             }

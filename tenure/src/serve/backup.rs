@@ -63,7 +63,8 @@ impl BackupArguments {
 pub(crate) fn open_archive(url: &str, key_file: Option<&Path>) -> Result<Archive, String> {
     let read = |path: &Path| {
         let keys = std::fs::read(path).map_err(|error| error.to_string());
-        let keys = keys.and_then(|keys| Encryption::from_key_file(&keys).map_err(|error| error.to_string()));
+        let keys = keys
+            .and_then(|keys| Encryption::from_key_file(&keys).map_err(|error| error.to_string()));
         keys.map_err(|why| format!("--backup-key-file {}: {why}", path.display()))
     };
     let encryption = key_file.map_or(Ok(Encryption::none()), read)?;
@@ -72,17 +73,22 @@ pub(crate) fn open_archive(url: &str, key_file: Option<&Path>) -> Result<Archive
 
 fn byte_count(text: &str) -> Result<u64, &'static str> {
     let bytes = text.parse().ok().filter(|&bytes| bytes > 0);
-    bytes.ok_or("it must be a positive number of bytes without a unit, such as 1073741824 for 1 GiB")
+    bytes
+        .ok_or("it must be a positive number of bytes without a unit, such as 1073741824 for 1 GiB")
 }
 
 /// A duration in Go's notation, or in days.
 fn duration(text: &str, min: Duration) -> Result<Duration, String> {
     let days = text.strip_suffix('d').and_then(|days| days.parse::<u16>().ok());
     let other = || {
-        tenure_ctl::duration::parse_ns(text).and_then(|ns| u64::try_from(ns).ok()).map(Duration::from_nanos)
+        tenure_ctl::duration::parse_ns(text)
+            .and_then(|ns| u64::try_from(ns).ok())
+            .map(Duration::from_nanos)
     };
     let duration = days.map(|days| Duration::from_hours(24 * u64::from(days))).or_else(other);
     duration
         .filter(|&duration| (min..=Duration::from_hours(24 * MAX_DAYS)).contains(&duration))
-        .ok_or_else(|| format!("it must be a duration like 5s, 36h or 30d, from {min:?} to {MAX_DAYS}d"))
+        .ok_or_else(|| {
+            format!("it must be a duration like 5s, 36h or 30d, from {min:?} to {MAX_DAYS}d")
+        })
 }

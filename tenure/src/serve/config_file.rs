@@ -47,7 +47,10 @@ const NESTED: [(&str, &str); 41] = [
     ("discovery-config.client.secure.key", "discovery-key"),
     ("discovery-config.client.secure.cacert", "discovery-cacert"),
     ("discovery-config.client.secure.insecure-transport", "discovery-insecure-transport"),
-    ("discovery-config.client.secure.insecure-skip-tls-verify", "discovery-insecure-skip-tls-verify"),
+    (
+        "discovery-config.client.secure.insecure-skip-tls-verify",
+        "discovery-insecure-skip-tls-verify",
+    ),
     ("discovery-config.client.auth.username", "discovery-user"),
     ("discovery-config.client.auth.password", "discovery-password"),
 ];
@@ -83,12 +86,24 @@ pub(super) fn read(text: &str, is_flag: &dyn Fn(&str) -> bool) -> Result<Setting
 
 impl Settings {
     /// Reads a mapping; `prefix` is empty, or its path and a dot.
-    fn block(&mut self, prefix: &str, block: &Value, is_flag: &dyn Fn(&str) -> bool) -> Result<(), String> {
+    fn block(
+        &mut self,
+        prefix: &str,
+        block: &Value,
+        is_flag: &dyn Fn(&str) -> bool,
+    ) -> Result<(), String> {
         let pairs = match block {
             Value::Null => return Ok(()),
             Value::Map(pairs) => pairs,
-            _ if prefix.is_empty() => return Err("the file must consist of lines `key: value`".to_owned()),
-            _ => return Err(format!("{} must consist of lines `key: value`", prefix.trim_end_matches('.'))),
+            _ if prefix.is_empty() => {
+                return Err("the file must consist of lines `key: value`".to_owned());
+            }
+            _ => {
+                return Err(format!(
+                    "{} must consist of lines `key: value`",
+                    prefix.trim_end_matches('.')
+                ));
+            }
         };
         for (key, value) in pairs.iter() {
             let path = format!("{prefix}{}", key.to_lowercase());
@@ -96,18 +111,23 @@ impl Settings {
             let flag = flag_of(&path).filter(|flag| is_flag(flag) && !key.contains('.'));
             if let Some(flag) = flag {
                 let is_null = matches!(value, Value::Null);
-                let value = text_of(flag, value).ok_or_else(|| format!("invalid value of {path}"))?;
+                let value =
+                    text_of(flag, value).ok_or_else(|| format!("invalid value of {path}"))?;
                 if is_null || is_default(flag, &value) {
                     continue;
                 }
                 // Of two lists of allowed names, the one that is dropped may be the stricter.
-                if flag.contains("-allowed-") && self.flags.iter().any(|(earlier, _)| earlier == flag) {
+                if flag.contains("-allowed-")
+                    && self.flags.iter().any(|(earlier, _)| earlier == flag)
+                {
                     return Err(format!(
                         "{path} and another key both set --{flag}; they are mutually exclusive"
                     ));
                 }
                 self.flags.push((flag.to_owned(), value));
-            } else if NESTED.iter().any(|(nested, _)| nested.starts_with(&inner)) && !key.contains('.') {
+            } else if NESTED.iter().any(|(nested, _)| nested.starts_with(&inner))
+                && !key.contains('.')
+            {
                 self.block(&inner, value, is_flag)?;
             } else {
                 self.ignored.push(format!("{prefix}{key}"));
@@ -149,12 +169,17 @@ fn text_of(flag: &str, value: &Value) -> Option<String> {
         Value::Null => Some(String::new()),
         Value::Integer(number) => Some(format!("{number}{unit}")),
         // Helm and other tools that go through JSON write large integers like this.
-        Value::Float(number) if !matches!(kind, Some(Kind::Text)) => Some(format!("{number}{unit}")),
+        Value::Float(number) if !matches!(kind, Some(Kind::Text)) => {
+            Some(format!("{number}{unit}"))
+        }
         Value::Text(name) if flag.contains("-allowed-") && !name.is_empty() => {
             Some(format!("{EXACT_ITEM}{name}"))
         }
         Value::List(names) if flag.contains("-allowed-") => Some(
-            names.iter().flat_map(|name| [EXACT_ITEM.to_string(), name.text().unwrap_or_default()]).collect(),
+            names
+                .iter()
+                .flat_map(|name| [EXACT_ITEM.to_string(), name.text().unwrap_or_default()])
+                .collect(),
         ),
         Value::List(values) => {
             let texts = values.iter().filter(|value| **value != Value::Null).map(Value::text);
@@ -202,14 +227,14 @@ discovery-config: {client: {auth: {username: ann}}}
             ("strict-reconfig-check", "false"),
             ("watch-progress-notify-interval", "5000000000ns"),
         ];
-        let flags = expected.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
+        let flags =
+            expected.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
         assert_eq!(settings(text), Ok(Settings { flags, ignored: Vec::new() }));
     }
 
     #[test]
     fn keys_that_etcd_ignores_are_ignored_and_reported() {
-        let text =
-            "{1: 2, auto-tls: true, debug: {a: [b]}, discovery-fallback: proxy, socket-options: {frob: 1}}";
+        let text = "{1: 2, auto-tls: true, debug: {a: [b]}, discovery-fallback: proxy, socket-options: {frob: 1}}";
         let ignored = ["1", "auto-tls", "debug", "discovery-fallback", "socket-options.frob"];
         assert_eq!(
             settings(text),
@@ -220,7 +245,8 @@ discovery-config: {client: {auth: {username: ann}}}
     #[test]
     fn an_invalid_configuration_file_is_refused() {
         let two_lists = "{PeerTLSInfo: {AllowedCN: a}, peer-transport-security: {allowed-cn: [b]}}";
-        for text in ["- a", "text", "name: {b: c}", "a: [", "peer-transport-security: 1", two_lists] {
+        for text in ["- a", "text", "name: {b: c}", "a: [", "peer-transport-security: 1", two_lists]
+        {
             assert!(settings(text).is_err(), "{text}");
         }
         assert_eq!(settings(""), Ok(Settings::default()));

@@ -69,21 +69,32 @@ pub(super) struct DiscoveryArguments {
 
 /// A duration in Go's notation; zero or less is no limit.
 fn timeout(text: &str) -> Result<Duration, String> {
-    let ns = tenure_ctl::duration::parse_ns(text).ok_or_else(|| format!("invalid duration {text:?}"))?;
-    Ok(if ns > 0 { Duration::from_nanos(ns.unsigned_abs()) } else { Duration::from_hours(24 * 365) })
+    let ns =
+        tenure_ctl::duration::parse_ns(text).ok_or_else(|| format!("invalid duration {text:?}"))?;
+    Ok(if ns > 0 {
+        Duration::from_nanos(ns.unsigned_abs())
+    } else {
+        Duration::from_hours(24 * 365)
+    })
 }
 
 impl DiscoveryArguments {
     /// Whether discovery is asked for, in place of `--initial-cluster`.
     pub(super) fn is_used(&self, has_initial_cluster: bool) -> Result<bool, ConfigError> {
-        let (has_domain, has_service) = (!self.discovery_srv.is_empty(), self.discovery_endpoints.is_some());
+        let (has_domain, has_service) =
+            (!self.discovery_srv.is_empty(), self.discovery_endpoints.is_some());
         if u8::from(has_domain) + u8::from(has_service) + u8::from(has_initial_cluster) > 1 {
             return Err(ConfigError::TwoClusters);
         }
         if has_service == self.discovery_token.is_empty() {
             return Err(ConfigError::DiscoveryIncomplete);
         }
-        if self.discovery_endpoints.iter().flat_map(|list| list.split(',')).any(|it| it.trim().is_empty()) {
+        if self
+            .discovery_endpoints
+            .iter()
+            .flat_map(|list| list.split(','))
+            .any(|it| it.trim().is_empty())
+        {
             return Err(ConfigError::Empty { flag: "discovery-endpoints" });
         }
         Ok(has_domain || has_service)
@@ -96,10 +107,12 @@ impl DiscoveryArguments {
         if config.has_begun() && !has_lost_data {
             return Ok(());
         }
-        let urls: Vec<String> = config.advertised_peer_urls().iter().map(ToString::to_string).collect();
+        let urls: Vec<String> =
+            config.advertised_peer_urls().iter().map(ToString::to_string).collect();
         if is_joining {
             let may_bootstrap = !config.is_cluster_existing && !has_lost_data;
-            let applicant = Applicant { name: &config.name, peer_urls: &urls, may_bootstrap, has_lost_data };
+            let applicant =
+                Applicant { name: &config.name, peer_urls: &urls, may_bootstrap, has_lost_data };
             let service = self.service(&self.discovery_join_endpoints);
             if let Some(members) = applicant.join(service, &|note| tracing::info!("{note}")).await {
                 if has_lost_data {
@@ -112,7 +125,8 @@ impl DiscoveryArguments {
         if let Some(endpoints) = &self.discovery_endpoints {
             // As in etcd, the token also distinguishes the ids of this cluster.
             config.initial_cluster_token = Some(self.discovery_token.clone());
-            let entries: Vec<String> = urls.iter().map(|url| format!("{}={url}", config.name)).collect();
+            let entries: Vec<String> =
+                urls.iter().map(|url| format!("{}={url}", config.name)).collect();
             let member_id = config.founder_id();
             let registration =
                 Registration { token: &self.discovery_token, member_id, entry: &entries.join(",") };
@@ -121,7 +135,8 @@ impl DiscoveryArguments {
                 token = self.discovery_token,
                 "Bootstrapping cluster using v3 discovery."
             );
-            let members = registration.join(self.service(endpoints), &|note| tracing::info!("{note}")).await;
+            let members =
+                registration.join(self.service(endpoints), &|note| tracing::info!("{note}")).await;
             config.initial_cluster =
                 Some(members.map_err(anyhow::Error::msg).context("--discovery-endpoints")?);
         } else if !self.discovery_srv.is_empty() {
@@ -129,7 +144,11 @@ impl DiscoveryArguments {
             let found = Resolver::of_system()
                 .and_then(|resolver| initial_cluster(&resolver, domain, &config.name, &urls));
             let members = found.map_err(anyhow::Error::msg).context("--discovery-srv")?;
-            tracing::info!(domain = domain.name, members, "found the initial cluster by DNS discovery");
+            tracing::info!(
+                domain = domain.name,
+                members,
+                "found the initial cluster by DNS discovery"
+            );
             // Anybody can get a certificate of a public CA for some host, and DNS responses can be forged. As in etcd, the
             // members that they name must prove that they belong to the domain.
             if config.peer_tls.trusted_ca_file.is_none() {

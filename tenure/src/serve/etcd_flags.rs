@@ -104,7 +104,11 @@ const FLAGS: &[EtcdFlag] = &[
     flag("discovery-cacert", Kind::Text, Effect::Ours),
     flag("discovery-user", Kind::Text, Effect::Ours),
     flag("discovery-password", Kind::Text, Effect::Ours),
-    flag("discovery-fallback", Kind::Word(&["exit", "proxy"]), Effect::NoneIf(|value| value == "exit")),
+    flag(
+        "discovery-fallback",
+        Kind::Word(&["exit", "proxy"]),
+        Effect::NoneIf(|value| value == "exit"),
+    ),
     flag("discovery-srv", Kind::Text, Effect::Ours),
     flag("discovery-srv-name", Kind::Text, Effect::Ours),
     flag("initial-cluster", Kind::Text, Effect::Ours),
@@ -287,7 +291,9 @@ impl EtcdFlag {
 
     /// The value in normalised form, or why it is invalid.
     pub(crate) fn read(&self, value: &str) -> Result<String, String> {
-        let same = |is_one: bool, why: &str| if is_one { Ok(value.to_owned()) } else { Err(why.to_owned()) };
+        let same = |is_one: bool, why: &str| {
+            if is_one { Ok(value.to_owned()) } else { Err(why.to_owned()) }
+        };
         match self.kind {
             // URLs of flags that Tenure has are parsed elsewhere.
             Kind::Anything | Kind::Text | Kind::Urls => Ok(value.to_owned()),
@@ -307,7 +313,9 @@ impl EtcdFlag {
                 tenure_ctl::duration::parse_ns(value).is_some(),
                 "expected a duration such as 300ms, 1.5h or 2h45m",
             ),
-            Kind::Word(words) => same(words.contains(&value), &format!("expected one of {words:?}")),
+            Kind::Word(words) => {
+                same(words.contains(&value), &format!("expected one of {words:?}"))
+            }
             Kind::Words(words) => same(
                 value.split(',').all(|word| words.contains(&word)),
                 &format!("expected some of {words:?}"),
@@ -321,8 +329,9 @@ impl EtcdFlag {
 fn features(text: &str) -> Result<Vec<(&str, bool)>, String> {
     let mut features: Vec<(&str, bool)> = Vec::new();
     for part in text.split(',').filter(|part| !part.is_empty()) {
-        let (name, value) =
-            part.split_once('=').ok_or_else(|| format!("missing bool value for {}", part.trim()))?;
+        let (name, value) = part
+            .split_once('=')
+            .ok_or_else(|| format!("missing bool value for {}", part.trim()))?;
         let (name, value) = (name.trim(), value.trim());
         let value = go::boolean(value).ok_or_else(|| format!("invalid value of {name}={value}"))?;
         if !FEATURES.contains(&name) {
@@ -336,7 +345,8 @@ fn features(text: &str) -> Result<Vec<(&str, bool)>, String> {
 
 fn are_no_features(text: &str) -> bool {
     let Ok(features) = features(text) else { return false };
-    let said = |name: &str| features.iter().find(|(known, _)| *known == name).map(|(_, value)| *value);
+    let said =
+        |name: &str| features.iter().find(|(known, _)| *known == name).map(|(_, value)| *value);
     let all = said("AllAlpha").unwrap_or(false);
     let wants = |name: &str| said(name).unwrap_or(all);
     // etcd's own condition is the second one.
@@ -349,8 +359,10 @@ pub(crate) fn contradiction<'a>(value_of: impl Fn(&str) -> Option<&'a str>) -> O
     if let Some(value) = value_of("compact-hash-check-time").filter(|value| !is_positive(value)) {
         return Some(format!("--compact-hash-check-time must be >0 (set to {value})"));
     }
-    let (min, max) =
-        (value_of("tls-min-version").unwrap_or("TLS1.2"), value_of("tls-max-version").unwrap_or(""));
+    let (min, max) = (
+        value_of("tls-min-version").unwrap_or("TLS1.2"),
+        value_of("tls-max-version").unwrap_or(""),
+    );
     if !max.is_empty() && min > max {
         return Some(format!("min version ({min}) is greater than max version ({max})"));
     }
@@ -377,7 +389,10 @@ mod tests {
         }
         assert_eq!(document.matches("| `--").count(), FLAGS.len() + DROPPED.len());
         for name in GRADUATED {
-            assert!(EtcdFlag::named(name).is_some() && document.contains(&format!("`{name}`")), "{name}");
+            assert!(
+                EtcdFlag::named(name).is_some() && document.contains(&format!("`{name}`")),
+                "{name}"
+            );
         }
     }
 

@@ -227,17 +227,22 @@ fn auto_compaction(mode: CompactionMode, retention: Retention) -> AutoCompaction
         // etcd takes a duration for a number of nanoseconds in the other mode, which is more revisions than any history has.
         (_, Retention::Number(0) | Retention::Duration(Duration::ZERO))
         | (CompactionMode::Revision, Retention::Duration(_)) => AutoCompaction::Off,
-        (CompactionMode::Periodic, Retention::Duration(duration)) => AutoCompaction::Periodic(duration),
+        (CompactionMode::Periodic, Retention::Duration(duration)) => {
+            AutoCompaction::Periodic(duration)
+        }
         (CompactionMode::Periodic, Retention::Number(hours)) => {
             AutoCompaction::Periodic(Duration::from_secs(hours.saturating_mul(3600)))
         }
-        (CompactionMode::Revision, Retention::Number(revisions)) => AutoCompaction::Revisions(revisions),
+        (CompactionMode::Revision, Retention::Number(revisions)) => {
+            AutoCompaction::Revisions(revisions)
+        }
     }
 }
 
 /// A duration in Go's notation. Zero or less disables pings, as in etcd.
 fn keepalive(text: &str) -> Result<Duration, String> {
-    let ns = tenure_ctl::duration::parse_ns(text).ok_or_else(|| format!("invalid duration {text:?}"))?;
+    let ns =
+        tenure_ctl::duration::parse_ns(text).ok_or_else(|| format!("invalid duration {text:?}"))?;
     Ok(Duration::from_nanos(u64::try_from(ns).unwrap_or(0)))
 }
 
@@ -270,10 +275,15 @@ impl ServeArguments {
         let has_members = self.initial_cluster.as_ref().is_some_and(|members| !members.is_empty());
         let is_discovered = self.discovery.is_used(has_members)?;
         let initial_cluster = self.initial_cluster.clone().filter(|_| !is_discovered);
-        let client_urls = |urls: &Option<Urls>| urls.as_ref().map_or_else(Vec::new, |urls| urls.0.clone());
+        let client_urls =
+            |urls: &Option<Urls>| urls.as_ref().map_or_else(Vec::new, |urls| urls.0.clone());
         // An empty value keeps the default.
         let or_url = |urls: Vec<Url>, default: &str| {
-            if urls.is_empty() { vec![default.parse().expect("the default is a URL")] } else { urls }
+            if urls.is_empty() {
+                vec![default.parse().expect("the default is a URL")]
+            } else {
+                urls
+            }
         };
         // In etcd zero means the default, as in an empty configuration.
         let or_default = |entries, default| if entries == 0 { default } else { entries };
@@ -290,7 +300,10 @@ impl ServeArguments {
             listen_metrics_urls: client_urls(&self.listen_metrics_urls),
             listen_peer_urls: or_url(self.listen_peer_urls.0.clone(), DEFAULT_PEER_URL),
             reuses_port: self.socket_reuse_port,
-            advertise_client_urls: or_url(client_urls(&self.advertise_client_urls), DEFAULT_CLIENT_URL),
+            advertise_client_urls: or_url(
+                client_urls(&self.advertise_client_urls),
+                DEFAULT_CLIENT_URL,
+            ),
             initial_advertise_peer_urls: self
                 .initial_advertise_peer_urls
                 .as_ref()
@@ -315,7 +328,10 @@ impl ServeArguments {
                 0 => Some(DEFAULT_QUOTA_BYTES),
                 bytes => u64::try_from(bytes).ok(),
             },
-            auto_compaction: auto_compaction(self.auto_compaction_mode, self.auto_compaction_retention),
+            auto_compaction: auto_compaction(
+                self.auto_compaction_mode,
+                self.auto_compaction_retention,
+            ),
             corrupt_check_interval: self.corrupt_check_time,
             bcrypt_cost: self.bcrypt_cost,
             auth_token_ttl: Duration::from_secs(if self.auth_token_ttl == 0 {
@@ -342,7 +358,10 @@ impl ServeArguments {
                 duration => duration,
             },
             snapshot_count: or_default(self.snapshot_count, DEFAULT_SNAPSHOT_COUNT),
-            snapshot_catchup_entries: or_default(self.snapshot_catchup_entries, DEFAULT_CATCHUP_ENTRIES),
+            snapshot_catchup_entries: or_default(
+                self.snapshot_catchup_entries,
+                DEFAULT_CATCHUP_ENTRIES,
+            ),
             listen_zookeeper_urls: self.zookeeper.listen_zookeeper_urls.0.clone(),
             advertise_zookeeper_url: self.zookeeper.advertise_zookeeper_url.clone(),
             zookeeper: self.zookeeper.options(),
@@ -479,7 +498,8 @@ mod tests {
 
     #[test]
     fn urls_are_a_set() {
-        let config = config("--listen-peer-urls http://10.0.0.2:1,http://10.0.0.1:1,http://10.0.0.2:1");
+        let config =
+            config("--listen-peer-urls http://10.0.0.2:1,http://10.0.0.1:1,http://10.0.0.2:1");
         assert_eq!(texts(&config.listen_peer_urls), ["http://10.0.0.1:1", "http://10.0.0.2:1"]);
     }
 
@@ -505,7 +525,10 @@ mod tests {
             ("--auto-compaction-retention=0s --auto-compaction-mode=revision", AutoCompaction::Off),
             ("--auto-compaction-retention=8", AutoCompaction::Periodic(Duration::from_hours(8))),
             ("--auto-compaction-retention=5m", AutoCompaction::Periodic(Duration::from_mins(5))),
-            ("--auto-compaction-retention=8 --auto-compaction-mode=revision", AutoCompaction::Revisions(8)),
+            (
+                "--auto-compaction-retention=8 --auto-compaction-mode=revision",
+                AutoCompaction::Revisions(8),
+            ),
         ] {
             assert_eq!(config(words).auto_compaction, expected, "{words}");
         }

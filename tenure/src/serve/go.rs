@@ -20,8 +20,9 @@ pub(crate) fn unsigned(text: &str, bits: u32) -> Option<u64> {
         _ => (10, lower.as_str()),
     };
     let has_prefix = digits.len() < lower.len();
-    let is_separated =
-        !digits.ends_with('_') && !digits.contains("__") && (has_prefix || !digits.starts_with('_'));
+    let is_separated = !digits.ends_with('_')
+        && !digits.contains("__")
+        && (has_prefix || !digits.starts_with('_'));
     let plain = digits.replace('_', "");
     // Rust would accept a sign.
     if !is_separated || !plain.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
@@ -45,7 +46,9 @@ pub(crate) fn signed(text: &str) -> Option<i64> {
 pub(crate) fn shortest(number: f32) -> String {
     let scientific = format!("{number:e}");
     match scientific.split_once('e').map(|(digits, exponent)| (digits, exponent.parse::<i32>())) {
-        Some((digits, Ok(exponent))) if !(-4..6).contains(&exponent) => format!("{digits}e{exponent:+03}"),
+        Some((digits, Ok(exponent))) if !(-4..6).contains(&exponent) => {
+            format!("{digits}e{exponent:+03}")
+        }
         _ => number.to_string(),
     }
 }
@@ -104,7 +107,9 @@ mod tests {
         }
         assert_eq!(unsigned("4294967295", 32), Some(u64::from(u32::MAX)));
         assert_eq!(unsigned("4294967296", 32), None);
-        for (text, value) in [("-1", -1), ("+1", 1), ("-0x10", -16), ("-9223372036854775808", i64::MIN)] {
+        for (text, value) in
+            [("-1", -1), ("+1", 1), ("-0x10", -16), ("-9223372036854775808", i64::MIN)]
+        {
             assert_eq!(signed(text), Some(value), "{text}");
         }
         for text in ["", "-", "--1", "9223372036854775808", "-9223372036854775809"] {

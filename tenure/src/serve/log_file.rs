@@ -44,7 +44,8 @@ impl LogFile {
     /// The name of an old file before and after the time.
     fn name_parts(&self) -> (String, String) {
         let text = |part: Option<&OsStr>| part.unwrap_or_default().to_string_lossy().into_owned();
-        let extension = self.path.extension().map(|extension| format!(".{}", extension.to_string_lossy()));
+        let extension =
+            self.path.extension().map(|extension| format!(".{}", extension.to_string_lossy()));
         (format!("{}-", text(self.path.file_stem())), extension.unwrap_or_default())
     }
 
@@ -66,7 +67,8 @@ impl LogFile {
         old.sort_unstable_by(|a, b| b.cmp(a));
         for (newer, path) in old.iter().enumerate() {
             let age = || fs::metadata(path).ok()?.modified().ok()?.elapsed().ok();
-            let is_outdated = rotation.max_age.is_some_and(|max| age().is_some_and(|age| age > max));
+            let is_outdated =
+                rotation.max_age.is_some_and(|max| age().is_some_and(|age| age > max));
             if is_outdated || rotation.max_backups.is_some_and(|max| newer >= max) {
                 fs::remove_file(path)?;
             }
@@ -102,8 +104,9 @@ fn now() -> String {
 }
 
 fn is_time(text: &str) -> bool {
-    let fits =
-        |(found, wanted): (u8, u8)| if wanted == b'0' { found.is_ascii_digit() } else { found == wanted };
+    let fits = |(found, wanted): (u8, u8)| {
+        if wanted == b'0' { found.is_ascii_digit() } else { found == wanted }
+    };
     text.len() == TIME.len() && text.bytes().zip(TIME.bytes()).all(fits)
 }
 
@@ -113,8 +116,9 @@ mod tests {
 
     fn names(directory: &Path) -> Vec<String> {
         let entries = fs::read_dir(directory).expect("a directory");
-        let mut names: Vec<_> =
-            entries.map(|entry| entry.expect("a file").file_name().into_string().expect("text")).collect();
+        let mut names: Vec<_> = entries
+            .map(|entry| entry.expect("a file").file_name().into_string().expect("text"))
+            .collect();
         names.sort_unstable();
         names
     }
@@ -137,7 +141,10 @@ mod tests {
         assert_eq!((names.len(), old.len()), (6, 2), "{names:?}");
         assert_eq!(fs::read_to_string(&path).expect("the file"), "line 8\n");
         let newest = old.last().expect("old files");
-        assert_eq!(fs::read_to_string(directory.path().join(newest)).expect("an old file"), "line 7\n");
+        assert_eq!(
+            fs::read_to_string(directory.path().join(newest)).expect("an old file"),
+            "line 7\n"
+        );
     }
 
     #[test]

@@ -18,7 +18,12 @@ where
     S: Subscriber + for<'a> LookupSpan<'a>,
     N: for<'a> FormatFields<'a> + 'static,
 {
-    fn format_event(&self, _: &FmtContext<'_, S, N>, mut line: Writer<'_>, event: &Event<'_>) -> fmt::Result {
+    fn format_event(
+        &self,
+        _: &FmtContext<'_, S, N>,
+        mut line: Writer<'_>,
+        event: &Event<'_>,
+    ) -> fmt::Result {
         let mut fields = Fields(Map::new());
         event.record(&mut fields);
         let place = event.metadata();
@@ -26,7 +31,11 @@ where
         let caller = Value::from(format!("{file}:{}", place.line().unwrap_or(0)));
         write!(line, r#"{{"level":"{}","ts":""#, place.level().as_str().to_ascii_lowercase())?;
         SystemTime.format_time(&mut line)?;
-        write!(line, r#"","caller":{caller},"msg":{}"#, fields.0.remove("message").unwrap_or_default())?;
+        write!(
+            line,
+            r#"","caller":{caller},"msg":{}"#,
+            fields.0.remove("message").unwrap_or_default()
+        )?;
         for (name, value) in fields.0 {
             write!(line, ",{}:{value}", Value::from(name))?;
         }

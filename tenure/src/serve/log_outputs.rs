@@ -46,14 +46,17 @@ pub(super) fn outputs(list: &str, rotation: Option<&str>) -> Result<Vec<Output>,
     let is_file = |name: &&str| !["default", "stderr", "stdout"].contains(name);
     let files = names.iter().copied().filter(is_file).count();
     if rotation.is_some() && (files > 1 || files == 0 && names.len() == 1) {
-        return Err("--log-outputs requires a single file path when --enable-log-rotation is set".to_owned());
+        return Err("--log-outputs requires a single file path when --enable-log-rotation is set"
+            .to_owned());
     }
     let rotation = rotation.map(read_rotation).transpose()?;
     let output = |name| match name {
         "default" | "stderr" => Ok(Output::Stderr),
         "stdout" => Ok(Output::Stdout),
         "" => Err("--log-outputs: empty file name".to_owned()),
-        "systemd/journal" => Err("--log-outputs: to log to the systemd journal, use `stderr`".to_owned()),
+        "systemd/journal" => {
+            Err("--log-outputs: to log to the systemd journal, use `stderr`".to_owned())
+        }
         path => Ok(Output::File { path: path.into(), rotation }),
     };
     names.into_iter().map(output).collect()
@@ -62,19 +65,24 @@ pub(super) fn outputs(list: &str, rotation: Option<&str>) -> Result<Vec<Output>,
 /// As in Go, the case of a key does not matter, and an unknown one is ignored.
 fn read_rotation(json: &str) -> Result<Rotation, String> {
     let invalid = |why: &str| format!("--log-rotation-config-json: {why}");
-    let settings: Value = serde_json::from_str(json).map_err(|error| invalid(&error.to_string()))?;
+    let settings: Value =
+        serde_json::from_str(json).map_err(|error| invalid(&error.to_string()))?;
     let settings = settings.as_object().ok_or_else(|| invalid("expected an object"))?;
     let mut rotation = Rotation { file_bytes: DEFAULT_MIB << 20, max_age: None, max_backups: None };
     for (key, value) in settings {
         // Zero is the default, and negative numbers have no meaning.
         let number = || {
-            let number = value.as_i64().ok_or_else(|| invalid(&format!("{key} must be a whole number")))?;
+            let number =
+                value.as_i64().ok_or_else(|| invalid(&format!("{key} must be a whole number")))?;
             Ok::<_, String>(u64::try_from(number).ok().filter(|number| *number > 0))
         };
         match key.to_ascii_lowercase().as_str() {
-            "maxsize" => rotation.file_bytes = number()?.unwrap_or(DEFAULT_MIB).saturating_mul(1 << 20),
+            "maxsize" => {
+                rotation.file_bytes = number()?.unwrap_or(DEFAULT_MIB).saturating_mul(1 << 20)
+            }
             "maxage" => {
-                rotation.max_age = number()?.map(|days| Duration::from_secs(days.saturating_mul(86_400)));
+                rotation.max_age =
+                    number()?.map(|days| Duration::from_secs(days.saturating_mul(86_400)));
             }
             "maxbackups" => rotation.max_backups = number()?.map(|count| count as usize),
             "localtime" | "compress" if *value != Value::Bool(false) => {
@@ -122,7 +130,9 @@ mod tests {
         let day = Some(Duration::from_hours(24));
         let few = Rotation { file_bytes: 5 << 20, max_age: day, max_backups: Some(3) };
         assert_eq!(rotation(r#"{"MaxSize":5,"maxage":1,"maxbackups":3}"#), few);
-        for json in ["", "x", "[]", r#"{"maxsize":"5"}"#, r#"{"maxsize":1.5}"#, r#"{"compress":true}"#] {
+        for json in
+            ["", "x", "[]", r#"{"maxsize":"5"}"#, r#"{"maxsize":1.5}"#, r#"{"compress":true}"#]
+        {
             assert!(outputs("a", Some(json)).is_err(), "{json}");
         }
         for list in ["default", "stderr", "a,b"] {

@@ -61,7 +61,9 @@ impl Outputs {
                 Output::Stdout => Box::new(io::stdout()),
                 Output::File { path, rotation } => {
                     let file = LogFile::open(path, *rotation);
-                    Box::new(file.with_context(|| format!("--log-outputs: cannot open {}", path.display()))?)
+                    Box::new(file.with_context(|| {
+                        format!("--log-outputs: cannot open {}", path.display())
+                    })?)
                 }
             })
         };

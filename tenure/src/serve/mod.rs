@@ -80,7 +80,9 @@ fn main_logged(arguments: &ServeArguments, log: &Log) -> ExitCode {
                 // As in etcd: tells the supervisor that a restart cannot succeed.
                 Some(
                     ServeError::Stopped(StopError::Removed { .. })
-                    | ServeError::Start(StartError::Refused { fault: IdentityFault::Removed(_), .. }),
+                    | ServeError::Start(StartError::Refused {
+                        fault: IdentityFault::Removed(_), ..
+                    }),
                 ) => ExitCode::SUCCESS,
                 Some(ServeError::Config(_)) => ExitCode::from(BAD_COMMAND_LINE),
                 _ => ExitCode::FAILURE,
@@ -99,7 +101,8 @@ fn run(arguments: &ServeArguments, log: &Log) -> anyhow::Result<()> {
     runtime.block_on(arguments.discovery.discover(&mut config))?;
     let stop_with_stdin = arguments.stop_with_stdin;
     let result = runtime.block_on(async {
-        let stop = shutdown::requested(stop_with_stdin, log.clone()).context("cannot listen for signals")?;
+        let stop = shutdown::requested(stop_with_stdin, log.clone())
+            .context("cannot listen for signals")?;
         tenure_server::serve(config, Box::pin(stop), notify::systemd(), log.on_level.clone())
             .await
             .map_err(anyhow::Error::from)

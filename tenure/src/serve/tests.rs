@@ -22,7 +22,8 @@ const BASE: [&str; 7] = [
 /// Parses the flags as for a new member.
 fn read(words: &str) -> Result<(), String> {
     let words = words.replace("{c}", "1").replace("{p}", "2");
-    let words = words.split(' ').filter(|word| !word.is_empty()).map(|word| word.replace("\\x20", " "));
+    let words =
+        words.split(' ').filter(|word| !word.is_empty()).map(|word| word.replace("\\x20", " "));
     let is_variable =
         |word: &String| word.starts_with(|c: char| c.is_ascii_uppercase()) && word.contains('=');
     let (variables, flags): (Vec<String>, Vec<String>) = words.partition(is_variable);
@@ -41,8 +42,10 @@ fn parse(all: Vec<OsString>, environment: Vec<(OsString, OsString)>) -> Result<(
     command.build();
     let rewritten = arguments::rewrite(&mut command, all, environment, |_| false);
     let rewritten = rewritten.map_err(|error| error.to_string())?;
-    let matches = command.try_get_matches_from(rewritten.words).map_err(|error| error.to_string())?;
-    let arguments = ServeArguments::from_arg_matches(&matches).map_err(|error| error.to_string())?;
+    let matches =
+        command.try_get_matches_from(rewritten.words).map_err(|error| error.to_string())?;
+    let arguments =
+        ServeArguments::from_arg_matches(&matches).map_err(|error| error.to_string())?;
     let config = arguments.config().map_err(|error| error.to_string())?;
     config.check().and_then(|()| config.check_beginning()).map_err(|error| error.to_string())
 }

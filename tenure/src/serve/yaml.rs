@@ -49,9 +49,12 @@ impl Loader<'_> {
         }
         let (value, anchor) = match self.parser.next_token().map_err(|error| error.to_string())?.0 {
             Event::StreamStart | Event::DocumentStart | Event::Nothing => (self.node(depth)?, 0),
-            Event::StreamEnd | Event::DocumentEnd | Event::SequenceEnd | Event::MappingEnd => (None, 0),
+            Event::StreamEnd | Event::DocumentEnd | Event::SequenceEnd | Event::MappingEnd => {
+                (None, 0)
+            }
             Event::Alias(anchor) => {
-                let (value, height) = self.anchors.get(&anchor).ok_or("an anchor contains itself")?;
+                let (value, height) =
+                    self.anchors.get(&anchor).ok_or("an anchor contains itself")?;
                 self.deepest += height;
                 (Some(value.clone()), 0)
             }
@@ -89,7 +92,9 @@ impl Loader<'_> {
             let sources = if let Value::List(sources) = value { sources } else { [value].into() };
             // Of several mappings, the first one counts.
             for source in sources.iter().rev() {
-                let Value::Map(source) = source else { return Err("`<<` needs a mapping".to_owned()) };
+                let Value::Map(source) = source else {
+                    return Err("`<<` needs a mapping".to_owned());
+                };
                 map.extend(source.iter().map(|(key, value)| (key.clone(), value.clone())));
             }
         }
@@ -110,11 +115,14 @@ fn resolve(text: &str) -> Value {
         _ => {}
     }
     let digits = text.replace('_', "");
-    let is_numeric = text.starts_with(|first: char| first.is_ascii_digit() || "+-.".contains(first));
-    let integer =
-        || go::signed(&digits).map(i128::from).or_else(|| go::unsigned(&digits, 64).map(i128::from));
+    let is_numeric =
+        text.starts_with(|first: char| first.is_ascii_digit() || "+-.".contains(first));
+    let integer = || {
+        go::signed(&digits).map(i128::from).or_else(|| go::unsigned(&digits, 64).map(i128::from))
+    };
     let float = || digits.parse().ok().filter(|number: &f64| number.is_finite());
-    let number = is_numeric.then(|| integer().map(Value::Integer).or_else(|| float().map(Value::Float)));
+    let number =
+        is_numeric.then(|| integer().map(Value::Integer).or_else(|| float().map(Value::Float)));
     number.flatten().unwrap_or_else(|| Value::Text(text.into()))
 }
 
@@ -165,7 +173,8 @@ mod tests {
     #[test]
     fn nesting_is_limited_also_through_aliases() {
         let chain = |length| {
-            (1..length).fold("- &a0 0".to_owned(), |text, at| text + &format!("\n- &a{at} [*a{}]", at - 1))
+            (1..length)
+                .fold("- &a0 0".to_owned(), |text, at| text + &format!("\n- &a{at} [*a{}]", at - 1))
         };
         assert!(parse(&chain(MAX_DEPTH - 2)).is_ok());
         assert!(parse(&chain(MAX_DEPTH + 2)).is_err());

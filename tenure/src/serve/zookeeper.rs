@@ -65,13 +65,18 @@ impl std::fmt::Debug for SaslUsers {
 }
 
 fn addresses(text: &str) -> Result<Addresses, String> {
-    text.split(',').filter(|it| !it.is_empty()).map(str::parse).collect::<Result<_, _>>().map(Addresses)
+    text.split(',')
+        .filter(|it| !it.is_empty())
+        .map(str::parse)
+        .collect::<Result<_, _>>()
+        .map(Addresses)
 }
 
 /// ZooKeeper's documentation gives `jute.maxbuffer` in hexadecimal.
 fn request_bytes(text: &str) -> Result<u32, &'static str> {
-    let bytes =
-        text.strip_prefix("0x").map_or_else(|| text.parse(), |digits| u32::from_str_radix(digits, 16));
+    let bytes = text
+        .strip_prefix("0x")
+        .map_or_else(|| text.parse(), |digits| u32::from_str_radix(digits, 16));
     bytes
         .ok()
         .filter(|bytes| (128 << 10..=16 << 20).contains(bytes))
@@ -79,8 +84,8 @@ fn request_bytes(text: &str) -> Result<u32, &'static str> {
 }
 
 fn scheme(name: &str) -> Result<Scheme, &'static str> {
-    let scheme =
-        Scheme::named(name.trim().as_bytes()).filter(|it| ![Scheme::World, Scheme::Super].contains(it));
+    let scheme = Scheme::named(name.trim().as_bytes())
+        .filter(|it| ![Scheme::World, Scheme::Super].contains(it));
     scheme.ok_or("expected sasl, x509, digest or ip")
 }
 
@@ -102,7 +107,11 @@ impl ZooKeeperArguments {
             super_users: self.zookeeper_super_user.clone(),
             any_sasl_user: self.zookeeper_any_sasl_user.clone(),
             required_schemes: self.zookeeper_require_auth.clone(),
-            allowed_words: self.zookeeper_4lw_whitelist.iter().map(|word| word.trim().to_owned()).collect(),
+            allowed_words: self
+                .zookeeper_4lw_whitelist
+                .iter()
+                .map(|word| word.trim().to_owned())
+                .collect(),
             ..Options::default()
         }
     }

@@ -49,7 +49,9 @@ async fn save(file: &Path) -> (u32, i64) {
     }
     client.compact(10).await.expect("a compaction");
     let hash = client.hash_kv(0).await.expect("a hash");
-    for words in ["user add root:secret", "role add root", "user grant-role root root", "auth enable"] {
+    for words in
+        ["user add root:secret", "role add root", "user grant-role root root", "auth enable"]
+    {
         let words: Vec<&str> = words.split(' ').chain(["--endpoints", &endpoint]).collect();
         run(&words).await.expect("it is done");
     }
@@ -158,7 +160,8 @@ async fn a_damaged_snapshot_is_refused_and_nothing_is_created() {
         let (file, data) = (directory.path().join("bad.db"), directory.path().join("data"));
         fs::write(&file, bytes).expect("a file");
         let paths = [&file, &data].map(|path| path.to_str().expect("text"));
-        let error = run(&["snapshot", "restore", paths[0], "--data-dir", paths[1]]).await.expect_err(said);
+        let error =
+            run(&["snapshot", "restore", paths[0], "--data-dir", paths[1]]).await.expect_err(said);
         assert!(error.contains(said), "{error}");
         assert!(!data.exists(), "{said}");
     }
@@ -173,7 +176,8 @@ async fn a_restore_that_was_interrupted_does_not_start_empty() {
     for missing in [&["snap", "wal"][..], &["snap"]] {
         let mut cluster = Cluster::of(1, &[]);
         restore(&cluster, &[file.to_str().expect("text")]).await;
-        for path in missing.iter().map(|name| cluster.members[0].data_dir.join("member").join(name)) {
+        for path in missing.iter().map(|name| cluster.members[0].data_dir.join("member").join(name))
+        {
             fs::remove_dir_all(&path).or_else(|_| fs::remove_file(&path)).expect("it exists");
         }
         for (flags, times) in [(&[][..], 1), (&["--force-new-cluster"], 2)] {
@@ -195,12 +199,14 @@ async fn a_restore_that_was_interrupted_does_not_start_empty() {
 #[ignore = "slow"]
 async fn a_joined_member_rejects_a_founder_restored_from_a_different_snapshot() {
     let directory = TempDir::new().expect("a directory");
-    let files =
-        ["old.db", "new.db"].map(|name| directory.path().join(name).to_str().expect("text").to_owned());
+    let files = ["old.db", "new.db"]
+        .map(|name| directory.path().join(name).to_str().expect("text").to_owned());
     let source = Cluster::with_flags(1, &[]).await;
     for file in &files {
         source.members[0].client().put("k", file).await.expect("a put");
-        run(&["snapshot", "save", file, "--endpoints", &source.endpoints()]).await.expect("a snapshot");
+        run(&["snapshot", "save", file, "--endpoints", &source.endpoints()])
+            .await
+            .expect("a snapshot");
     }
     let mut cluster = Cluster::of(5, &[crate::cluster::DEFAULT_TIMEOUT]);
     restore(&cluster, &[&files[1], &files[1], &files[1], &files[0]]).await;

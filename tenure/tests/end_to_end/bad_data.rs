@@ -35,7 +35,10 @@ async fn a_directory_of_a_later_version_is_refused() {
     let later = SmallFile { magic: b"TENUREID", version: 3 };
     fs::write(&path, later.encode(b"what version 2 cannot know")).expect("a write");
     let said = refused(&mut cluster, 0).await;
-    assert!(said.contains("format version 3") && said.contains("use the version that wrote it"), "{said}");
+    assert!(
+        said.contains("format version 3") && said.contains("use the version that wrote it"),
+        "{said}"
+    );
     let mut damaged = original.clone();
     damaged[20] ^= 1;
     fs::write(&path, &damaged).expect("a write");
@@ -54,17 +57,23 @@ async fn damage_in_the_log_is_refused_by_file_and_offset() {
     }
     cluster.members[0].kill();
     let directory = cluster.members[0].data_dir.join("member/wal");
-    let segment = fs::read_dir(&directory).expect("the log").map(|entry| entry.expect("an entry").path());
-    let segment = segment
-        .filter(|path| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("segment-")));
+    let segment =
+        fs::read_dir(&directory).expect("the log").map(|entry| entry.expect("an entry").path());
+    let segment = segment.filter(|path| {
+        path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("segment-"))
+    });
     let segment = segment.min().expect("a segment");
     let original = fs::read(&segment).expect("the segment");
     let mut damaged = original.clone();
-    let position = original.windows(100).position(|window| window == [b'v'; 100]).expect("the first value");
+    let position =
+        original.windows(100).position(|window| window == [b'v'; 100]).expect("the first value");
     damaged[position] ^= 1;
     fs::write(&segment, &damaged).expect("a write");
     let said = refused(&mut cluster, 0).await;
-    assert!(said.contains(" is damaged at byte ") && said.contains(&segment.display().to_string()), "{said}");
+    assert!(
+        said.contains(" is damaged at byte ") && said.contains(&segment.display().to_string()),
+        "{said}"
+    );
     fs::write(&segment, &original).expect("a write");
     cluster.start().await;
     assert_eq!(client.range("k", "l").await.expect("a range").len(), 20, "nothing was cut off");

@@ -2,7 +2,9 @@
 
 use prost::Message;
 use tenure_api::pb::etcdserverpb::request_op::Request;
-use tenure_api::pb::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
+use tenure_api::pb::etcdserverpb::{
+    DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
+};
 use tonic::{Code, Status};
 
 use crate::client::Client;
@@ -12,11 +14,16 @@ use crate::process::resident_bytes;
 const MAX_REQUEST_BYTES: usize = 1_572_864;
 
 fn put_of(key: &str, value_bytes: usize) -> PutRequest {
-    PutRequest { key: key.to_owned().into(), value: vec![b'v'; value_bytes].into(), ..PutRequest::default() }
+    PutRequest {
+        key: key.to_owned().into(),
+        value: vec![b'v'; value_bytes].into(),
+        ..PutRequest::default()
+    }
 }
 
 fn txn_of(requests: impl IntoIterator<Item = Request>) -> TxnRequest {
-    let success = requests.into_iter().map(|request| RequestOp { request: Some(request) }).collect();
+    let success =
+        requests.into_iter().map(|request| RequestOp { request: Some(request) }).collect();
     TxnRequest { success, ..TxnRequest::default() }
 }
 
@@ -45,7 +52,11 @@ async fn a_request_without_a_key_is_refused() {
     let text = "etcdserver: key is not provided";
     assert_refused(kv.put(put_of("", 1)).await, Code::InvalidArgument, text);
     assert_refused(kv.range(RangeRequest::default()).await, Code::InvalidArgument, text);
-    assert_refused(kv.delete_range(DeleteRangeRequest::default()).await, Code::InvalidArgument, text);
+    assert_refused(
+        kv.delete_range(DeleteRangeRequest::default()).await,
+        Code::InvalidArgument,
+        text,
+    );
     let txn = txn_of([Request::RequestPut(put_of("a", 1)), Request::RequestPut(put_of("", 1))]);
     assert_refused(kv.txn(txn).await, Code::InvalidArgument, text);
     assert_unharmed(&client).await;
@@ -92,7 +103,8 @@ async fn a_request_that_expands_in_memory_is_refused_by_its_length() {
     let client = cluster.members[0].client();
     let id = cluster.members[0].process().id();
     // Empty operations: two bytes each.
-    let request = TxnRequest { success: vec![RequestOp::default(); 8 << 20], ..TxnRequest::default() };
+    let request =
+        TxnRequest { success: vec![RequestOp::default(); 8 << 20], ..TxnRequest::default() };
     let before = resident_bytes(id);
     let status = client.kv.clone().txn(request).await.expect_err("16 MiB");
     assert_eq!(status.code(), Code::ResourceExhausted, "{status}");

@@ -16,7 +16,11 @@ fn refused(flags: &[&str], environment: &[(&str, &str)]) -> String {
 fn failed(flags: &[&str], environment: &[(&str, &str)], exit_code: i32) -> String {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut command = tenure();
-    command.arg("serve").args(flags).envs(environment.iter().copied()).current_dir(directory.path());
+    command
+        .arg("serve")
+        .args(flags)
+        .envs(environment.iter().copied())
+        .current_dir(directory.path());
     let Output { status, stdout, stderr } = command.output().expect("it starts");
     let said = String::from_utf8(stderr).expect("text");
     assert_eq!(status.code(), Some(exit_code), "{flags:?}: {said}");
@@ -33,7 +37,10 @@ fn invalid_flags_are_named_in_the_error() {
         (&["--frobnicate"][..], "flag provided but not defined: -frobnicate"),
         (&["positional"], "\"positional\" is not a valid flag"),
         (&["--name"], "flag needs an argument: --name"),
-        (&["--memory-mlock"], "--memory-mlock=true asks for a feature of etcd that Tenure does not support"),
+        (
+            &["--memory-mlock"],
+            "--memory-mlock=true asks for a feature of etcd that Tenure does not support",
+        ),
         (&["--config-file", "/does/not/exist"], "/does/not/exist: No such file"),
         (
             &["--heartbeat-interval", "soon"],
@@ -70,7 +77,10 @@ fn invalid_flags_are_named_in_the_error() {
             &["--listen-client-urls", url],
             "--advertise-client-urls is required when --listen-client-urls is set",
         ),
-        (&["--election-timeout", "499"], "should be at least as 5 times as --heartbeat-interval[100ms]"),
+        (
+            &["--election-timeout", "499"],
+            "should be at least as 5 times as --heartbeat-interval[100ms]",
+        ),
         (&["--election-timeout", "50001"], "--election-timeout[50001ms] is too long"),
         (&["--max-txn-ops", "0"], "--max-txn-ops must be at least 1"),
         (
@@ -97,16 +107,23 @@ fn invalid_flags_are_named_in_the_error() {
 #[test]
 fn a_variable_that_contradicts_a_flag_is_refused() {
     let said = refused(&["--name", "a"], &[("ETCD_NAME", "b")]);
-    assert!(said.contains("conflicting environment variable is shadowed by corresponding command-line flag"));
+    assert!(said.contains(
+        "conflicting environment variable is shadowed by corresponding command-line flag"
+    ));
 }
 
 #[test]
 fn startup_errors_use_the_json_log_format() {
-    let said =
-        refused(&["--log-format=json", "--max-txn-ops=0", "--max-wals=5"], &[("ETCD_FROBNICATE", "1")]);
-    let lines: Vec<serde_json::Value> =
-        said.lines().map(|line| serde_json::from_str(line).expect("every line is an object")).collect();
-    let levels: Vec<_> = lines.iter().map(|line| line["level"].as_str().expect("a level")).collect();
+    let said = refused(
+        &["--log-format=json", "--max-txn-ops=0", "--max-wals=5"],
+        &[("ETCD_FROBNICATE", "1")],
+    );
+    let lines: Vec<serde_json::Value> = said
+        .lines()
+        .map(|line| serde_json::from_str(line).expect("every line is an object"))
+        .collect();
+    let levels: Vec<_> =
+        lines.iter().map(|line| line["level"].as_str().expect("a level")).collect();
     assert_eq!(levels, ["warn", "warn", "error"]);
     assert_eq!(lines[0]["msg"], "unrecognized environment variable ETCD_FROBNICATE");
     assert_eq!(lines[2]["msg"], "--max-txn-ops must be at least 1");
@@ -116,7 +133,8 @@ fn startup_errors_use_the_json_log_format() {
 fn a_port_in_use_is_reported() {
     let port = free_ports(3);
     let _taken = TcpListener::bind(("127.0.0.1", port)).expect("it was free");
-    let [taken, free, other] = [port, port + 1, port + 2].map(|port| format!("http://127.0.0.1:{port}"));
+    let [taken, free, other] =
+        [port, port + 1, port + 2].map(|port| format!("http://127.0.0.1:{port}"));
     let serve = |client_url: &str, peer_url: &str| {
         failed(
             &[
@@ -147,7 +165,8 @@ fn an_unreadable_data_directory_is_not_taken_for_an_empty_one() {
     // Unlike a missing permission, a symbolic link to itself also stops root.
     std::os::unix::fs::symlink("member", directory.path().join("member")).expect("a link");
     let (data_dir, port) = (directory.path().to_str().expect("text"), free_ports(3));
-    let [client, own, other] = [port, port + 1, port + 2].map(|port| format!("http://127.0.0.1:{port}"));
+    let [client, own, other] =
+        [port, port + 1, port + 2].map(|port| format!("http://127.0.0.1:{port}"));
     let flags = [
         format!("--data-dir={data_dir}"),
         format!("--listen-client-urls={client}"),
@@ -181,9 +200,14 @@ async fn a_second_process_on_the_same_data_is_refused() {
 async fn the_environment_configures_a_member() {
     let mut cluster = Cluster::of(1, &["--max-wals", "5", "--auto-tls=false"]);
     let mut command = cluster.command(0);
-    command.env("ETCD_MAX_TXN_OPS", "1").env("TENURE_LOG_LEVEL", "debug").env("ETCD_UNHEARD_OF", "x");
+    command
+        .env("ETCD_MAX_TXN_OPS", "1")
+        .env("TENURE_LOG_LEVEL", "debug")
+        .env("ETCD_UNHEARD_OF", "x");
     cluster.members[0].launch(command);
     cluster.healthy().await;
     cluster.members[0].await_log("WARN unrecognized environment variable ETCD_UNHEARD_OF").await;
-    cluster.members[0].await_log("WARN --max-wals is a setting of etcd that has no effect here").await;
+    cluster.members[0]
+        .await_log("WARN --max-wals is a setting of etcd that has no effect here")
+        .await;
 }

@@ -7,8 +7,8 @@ use tenure_api::pb::etcdserverpb::kv_client::KvClient;
 use tenure_api::pb::etcdserverpb::lease_client::LeaseClient;
 use tenure_api::pb::etcdserverpb::maintenance_client::MaintenanceClient;
 use tenure_api::pb::etcdserverpb::{
-    AlarmMember, AlarmRequest, CompactionRequest, HashKvRequest, HashRequest, PutRequest, RangeRequest,
-    StatusRequest, StatusResponse,
+    AlarmMember, AlarmRequest, CompactionRequest, HashKvRequest, HashRequest, PutRequest,
+    RangeRequest, StatusRequest, StatusResponse,
 };
 use tenure_api::pb::mvccpb::KeyValue;
 use tokio::time::Instant;
@@ -23,7 +23,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Whether a request failed because of an election, and was certainly not executed.
 pub(crate) fn was_not_executed(status: &Status) -> bool {
-    matches!(ApiError::from_message(status.message()), Some(ApiError::NoLeader | ApiError::LeaderChanged))
+    matches!(
+        ApiError::from_message(status.message()),
+        Some(ApiError::NoLeader | ApiError::LeaderChanged)
+    )
 }
 
 /// Makes a call, and repeats it as long as it [`was_not_executed`].
@@ -93,7 +96,10 @@ impl Client {
     pub(crate) async fn range(&self, start: &str, end: &str) -> Result<Vec<KeyValue>, Status> {
         let (key, range_end) = (start.to_owned().into(), end.to_owned().into());
         let request = RangeRequest { key, range_end, ..RangeRequest::default() };
-        Ok(retried(|| async { self.kv.clone().range(request.clone()).await }).await?.into_inner().kvs)
+        Ok(retried(|| async { self.kv.clone().range(request.clone()).await })
+            .await?
+            .into_inner()
+            .kvs)
     }
 
     pub(crate) async fn compact(&self, revision: i64) -> Result<(), Status> {
@@ -107,13 +113,17 @@ impl Client {
 
     /// The hash of the keys and their history up to a revision.
     pub(crate) async fn hash_kv(&self, revision: i64) -> Result<(u32, i64), Status> {
-        let response = self.maintenance.clone().hash_kv(HashKvRequest { revision }).await?.into_inner();
+        let response =
+            self.maintenance.clone().hash_kv(HashKvRequest { revision }).await?.into_inner();
         Ok((response.hash, response.compact_revision))
     }
 
     /// Lists alarms, raises or disarms one.
     pub(crate) async fn alarm(&self, request: AlarmRequest) -> Result<Vec<AlarmMember>, Status> {
-        Ok(retried(|| async { self.maintenance.clone().alarm(request).await }).await?.into_inner().alarms)
+        Ok(retried(|| async { self.maintenance.clone().alarm(request).await })
+            .await?
+            .into_inner()
+            .alarms)
     }
 
     /// The hash of the whole state.

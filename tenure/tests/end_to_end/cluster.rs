@@ -95,8 +95,11 @@ impl Cluster {
         let members: Vec<_> = (0..count)
             .map(|position| Member::new(directory.path(), position + 1, ports + 2 * position))
             .collect();
-        let mut all_flags =
-            vec!["--initial-cluster".to_owned(), initial_cluster(&members), LONG_TIMEOUT.to_owned()];
+        let mut all_flags = vec![
+            "--initial-cluster".to_owned(),
+            initial_cluster(&members),
+            LONG_TIMEOUT.to_owned(),
+        ];
         // Of a flag that is repeated, the last one counts.
         all_flags.extend(flags.iter().map(|&flag| flag.to_owned()));
         let is_in_use = watch_over(directory.path().to_owned());
@@ -122,8 +125,12 @@ impl Cluster {
         let (all, mut command) = (initial_cluster(&self.members), self.command(position));
         let member = &mut self.members[position];
         if let Some(simulated) = &member.simulated {
-            member.task =
-                Some(simulated.start(&member.name, [member.client_port, member.peer_port], all, joins));
+            member.task = Some(simulated.start(
+                &member.name,
+                [member.client_port, member.peer_port],
+                all,
+                joins,
+            ));
             return;
         }
         if joins {
@@ -166,7 +173,8 @@ impl Cluster {
 
     /// `--endpoints` of all members.
     pub(crate) fn endpoints(&self) -> String {
-        let endpoints = self.members.iter().map(|member| format!("127.0.0.1:{}", member.client_port));
+        let endpoints =
+            self.members.iter().map(|member| format!("127.0.0.1:{}", member.client_port));
         endpoints.collect::<Vec<_>>().join(",")
     }
 
@@ -175,7 +183,9 @@ impl Cluster {
         let agreed = eventually("all members follow one leader", async || {
             let mut position = None;
             let mut leaders = Vec::new();
-            for (at, member) in self.members.iter().enumerate().filter(|(_, member)| member.is_running()) {
+            for (at, member) in
+                self.members.iter().enumerate().filter(|(_, member)| member.is_running())
+            {
                 let status = member.client().status().await.ok()?;
                 if status.header?.member_id == status.leader {
                     position = Some(at);
@@ -197,7 +207,8 @@ impl Cluster {
                 let state = (client.hash_kv(0).await.ok()?, client.hash().await.ok()?);
                 let status = client.status().await.ok()?;
                 // Hashes can only be compared if the state did not change meanwhile.
-                let stood_still = status.raft_applied_index == before && status.raft_index == before;
+                let stood_still =
+                    status.raft_applied_index == before && status.raft_index == before;
                 all.push(stood_still.then_some((before, state))?);
             }
             all.windows(2).all(|pair| pair[0].0 == pair[1].0).then_some(())?;
@@ -205,7 +216,10 @@ impl Cluster {
             Some((all[0].0, states))
         });
         let (applied, state) = unless_exited(&self.members, states).await;
-        assert!(state.windows(2).all(|pair| pair[0] == pair[1]), "hashes at {applied} differ: {state:?}");
+        assert!(
+            state.windows(2).all(|pair| pair[0] == pair[1]),
+            "hashes at {applied} differ: {state:?}"
+        );
     }
 }
 
@@ -255,7 +269,8 @@ fn watch_over(directory: PathBuf) -> mpsc::Sender<()> {
 
 /// What all members have logged.
 fn logs(directory: &Path) -> String {
-    let files = std::fs::read_dir(directory).into_iter().flatten().flatten().map(|file| file.path());
+    let files =
+        std::fs::read_dir(directory).into_iter().flatten().flatten().map(|file| file.path());
     let logs = files.filter(|path| path.extension().is_some_and(|extension| extension == "log"));
     let texts = logs.filter_map(|path| {
         let text = std::fs::read_to_string(&path).ok()?;
@@ -333,7 +348,11 @@ impl Member {
     pub(crate) async fn await_log(&self, text: &str) {
         eventually(&format!("{} logs {text:?}", self.name), async || {
             let (has_exited, has_logged) = (self.has_exited(), self.log().contains(text));
-            assert!(has_logged || !has_exited, "{} has exited, and has not logged {text:?}", self.name);
+            assert!(
+                has_logged || !has_exited,
+                "{} has exited, and has not logged {text:?}",
+                self.name
+            );
             has_logged.then_some(())
         })
         .await;
@@ -355,7 +374,8 @@ impl Member {
 
     async fn serves(&self) {
         let client = self.client();
-        eventually(&format!("{} serves", self.name), async || client.get("health").await.ok()).await;
+        eventually(&format!("{} serves", self.name), async || client.get("health").await.ok())
+            .await;
     }
 
     /// `kill -9`.
@@ -387,7 +407,7 @@ impl Member {
 #[should_panic(expected = "n2 has exited")]
 async fn a_test_fails_at_once_when_its_member_exits() {
     let mut cluster = Cluster::of(2, &[]);
-    let _taken =
-        std::net::TcpListener::bind(("127.0.0.1", cluster.members[1].client_port)).expect("a free port");
+    let _taken = std::net::TcpListener::bind(("127.0.0.1", cluster.members[1].client_port))
+        .expect("a free port");
     cluster.start().await;
 }

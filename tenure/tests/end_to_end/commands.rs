@@ -33,13 +33,19 @@ fn tenure_at(endpoints: &str, words: &[&str], input: &str) -> String {
 
 #[test]
 fn a_closed_output_is_not_an_error() {
-    for words in [&["completions", "bash"][..], &["sim", "--seed", "7", "--short", "--seconds", "1"]] {
+    for words in
+        [&["completions", "bash"][..], &["sim", "--seed", "7", "--short", "--seconds", "1"]]
+    {
         let mut command = tenure();
         command.args(words).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().expect("it starts");
         drop(child.stdout.take());
         let Output { status, stderr, .. } = child.wait_with_output().expect("it ends");
-        assert!(status.success() && stderr.is_empty(), "{words:?}: {}", String::from_utf8_lossy(&stderr));
+        assert!(
+            status.success() && stderr.is_empty(),
+            "{words:?}: {}",
+            String::from_utf8_lossy(&stderr)
+        );
     }
 }
 
@@ -51,26 +57,40 @@ async fn every_member_serves_every_request() {
     for (number, at) in endpoints.iter().enumerate() {
         let key = format!("key{number}");
         assert_eq!(tenure_at(at, &["put", &key, "one"], ""), "OK\n");
-        assert_eq!(tenure_at(at, &["put", &key, "two", "--prev-kv"], ""), format!("OK\n{key}\none\n"));
+        assert_eq!(
+            tenure_at(at, &["put", &key, "two", "--prev-kv"], ""),
+            format!("OK\n{key}\none\n")
+        );
         for other in &endpoints {
             assert_eq!(tenure_at(other, &["get", &key], ""), format!("{key}\ntwo\n"), "by {other}");
         }
-        let txn = format!("value(\"{key}\") = \"two\"\n\nput {key} three\nget {key}\n\nget {key}\n\n");
+        let txn =
+            format!("value(\"{key}\") = \"two\"\n\nput {key} three\nget {key}\n\nget {key}\n\n");
         assert_eq!(tenure_at(at, &["txn"], &txn), format!("SUCCESS\n\nOK\n\n{key}\nthree\n"));
         assert_eq!(tenure_at(at, &["txn"], &txn), format!("FAILURE\n\n{key}\nthree\n"));
         assert_eq!(tenure_at(at, &["del", &key], ""), "1\n");
         // Four writes a round, after the empty store's revision 1.
         let revision = (4 * (number + 1)).to_string();
-        assert_eq!(tenure_at(at, &["compact", &revision], ""), format!("compacted revision {revision}\n"));
-        assert_eq!(tenure_at(at, &["get", &key, "--rev", &revision], ""), format!("{key}\nthree\n"));
+        assert_eq!(
+            tenure_at(at, &["compact", &revision], ""),
+            format!("compacted revision {revision}\n")
+        );
+        assert_eq!(
+            tenure_at(at, &["get", &key, "--rev", &revision], ""),
+            format!("{key}\nthree\n")
+        );
     }
     let hashes = tenure_at(&cluster.endpoints(), &["hash"], "");
-    let hashes: Vec<_> = hashes.lines().map(|line| line.split_once(", ").expect("two columns").1).collect();
+    let hashes: Vec<_> =
+        hashes.lines().map(|line| line.split_once(", ").expect("two columns").1).collect();
     assert_eq!(hashes.len(), 3);
     assert!(hashes.windows(2).all(|pair| pair[0] == pair[1]), "{hashes:?}");
     let members = tenure_at(&endpoints[0], &["members"], "");
     for member in &cluster.members {
-        assert!(members.contains(&format!("started, {}, {}", member.name, member.peer_url())), "{members}");
+        assert!(
+            members.contains(&format!("started, {}, {}", member.name, member.peer_url())),
+            "{members}"
+        );
     }
     cluster.assert_equal().await;
 }
@@ -79,11 +99,17 @@ async fn every_member_serves_every_request() {
 fn bench_fails_early_if_the_etcd_binary_is_missing() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut command = tenure();
-    command.args(["bench", "failover", "--etcd-binary", "no-such-program"]).current_dir(directory.path());
+    command
+        .args(["bench", "failover", "--etcd-binary", "no-such-program"])
+        .current_dir(directory.path());
     let Output { status, stderr, .. } = command.output().expect("it starts");
     let said = String::from_utf8_lossy(&stderr);
     assert!(!status.success() && said.contains("there is no program at no-such-program"), "{said}");
-    assert_eq!(std::fs::read_dir(directory.path()).expect("the directory").count(), 0, "something was left");
+    assert_eq!(
+        std::fs::read_dir(directory.path()).expect("the directory").count(),
+        0,
+        "something was left"
+    );
 }
 
 #[tokio::test]
@@ -95,7 +121,9 @@ async fn etcdctl_variables_affect_only_client_commands() {
         run(command, "")
     };
     assert_eq!(with("TENURE_DIAL_TIMEOUT", "1s", &["put", "k", "v"]), "OK\n");
-    for (value, expected) in [("true", "\\x6b\n\\x76\n"), ("1", "\\x6b\n\\x76\n"), ("false", "k\nv\n")] {
+    for (value, expected) in
+        [("true", "\\x6b\n\\x76\n"), ("1", "\\x6b\n\\x76\n"), ("false", "k\nv\n")]
+    {
         assert_eq!(with("ETCDCTL_HEX", value, &["get", "k"]), expected);
     }
     with("ETCDCTL_HEX", "true", &["serve", "--help"]);
@@ -156,7 +184,10 @@ async fn the_keys_of_a_lease_may_exceed_the_default_message_size() {
     for letter in ["a", "b", "c", "d", "e"] {
         attach(&client, &letter.repeat(1 << 20), lease).await;
     }
-    assert!(tenure_at(&cluster.endpoints(), &["lease", "timetolive", "1", "--keys"], "").len() > 5 << 20);
+    assert!(
+        tenure_at(&cluster.endpoints(), &["lease", "timetolive", "1", "--keys"], "").len()
+            > 5 << 20
+    );
 }
 
 #[tokio::test]
@@ -182,7 +213,10 @@ async fn commands_under_a_lock_run_one_after_the_other() {
     }
     assert_eq!(tenure_at(&endpoints[0], &["get", "n", "--print-value-only"], ""), "6\n");
     // As in etcdctl, options before `--` are those of `lock`, also after the name. `tenure_at` appends one.
-    assert_eq!(tenure_at(&endpoints[0], &["lock", "n", "--ttl", "30", "echo", "held"], ""), "held\n");
+    assert_eq!(
+        tenure_at(&endpoints[0], &["lock", "n", "--ttl", "30", "echo", "held"], ""),
+        "held\n"
+    );
     assert_eq!(tenure_at(&endpoints[0], &["lease", "list"], ""), "found 0 leases\n");
 }
 
@@ -192,8 +226,8 @@ async fn commands_under_a_lock_run_one_after_the_other() {
 async fn a_command_under_a_lock_is_stopped_when_its_lease_may_have_expired() {
     let mut cluster = Cluster::with_default_timeout().await;
     let hanging = (cluster.leader().await + 1) % 3;
-    let endpoints =
-        [0, 1, 2].map(|next| format!("127.0.0.1:{}", cluster.members[(hanging + next) % 3].client_port));
+    let endpoints = [0, 1, 2]
+        .map(|next| format!("127.0.0.1:{}", cluster.members[(hanging + next) % 3].client_port));
     let directory = tempfile::tempdir().expect("a temporary directory");
     let lock = |arguments: &[&str], endpoints: &str| {
         let mut command = tenure();
@@ -208,7 +242,10 @@ async fn a_command_under_a_lock_is_stopped_when_its_lease_may_have_expired() {
 
     cluster.members[hanging].process().signal(Signal::STOP);
     let status = cut_off.ended().await;
-    assert_eq!((status.code(), cut_off.log().as_str()), (Some(1), "begun\nError: session expired\n"));
+    assert_eq!(
+        (status.code(), cut_off.log().as_str()),
+        (Some(1), "begun\nError: session expired\n")
+    );
     // Its lease would have ended before.
     let client = cluster.members[(hanging + 1) % 3].client();
     assert_eq!(client.range("other/", "other0").await.expect("a range").len(), 1);
@@ -246,7 +283,8 @@ async fn an_interactive_watch_takes_one_line_after_the_other() {
     command.args(["watch", "-i", "--endpoints", &cluster.endpoints()]);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().expect("it starts");
-    let (mut input, output) = (child.stdin.take().expect("a pipe"), child.stdout.take().expect("a pipe"));
+    let (mut input, output) =
+        (child.stdin.take().expect("a pipe"), child.stdout.take().expect("a pipe"));
     let mut output = BufReader::new(output).lines().map(|line| line.expect("text"));
     let mut say = |line: &str| writeln!(input, "{line}").expect("it reads");
     say("what?\nwatch 'a b' --rev 2");

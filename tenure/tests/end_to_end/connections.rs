@@ -57,7 +57,9 @@ async fn too_low_descriptor_limit_is_reported_at_startup() {
     assert_eq!(cluster.members[0].ended().await.code(), Some(1));
     let log = cluster.members[0].log();
     assert!(
-        log.contains("this process may open 100 files and sockets, and a member needs at least 192"),
+        log.contains(
+            "this process may open 100 files and sockets, and a member needs at least 192"
+        ),
         "{log}"
     );
 }
@@ -76,8 +78,10 @@ async fn port_probes_are_not_logged_and_repeated_rejections_only_once() {
         let _ = noise.read_to_end(&mut Vec::new()).await;
     }
     let line = "rejected connection on peer endpoint";
-    let log =
-        eventually("a line", async || Some(cluster.members[0].log()).filter(|log| log.contains(line))).await;
+    let log = eventually("a line", async || {
+        Some(cluster.members[0].log()).filter(|log| log.contains(line))
+    })
+    .await;
     assert_eq!(log.matches(line).count(), 1, "{log}");
     cluster.healthy().await;
 }
@@ -93,7 +97,8 @@ async fn requests_cancelled_during_a_pause_do_not_affect_others() {
             .body(())
             .expect("a request");
         let mut sender = sender.clone().ready().await.expect("the connection is there");
-        let (response, mut body) = sender.send_request(request, false).expect("the connection is there");
+        let (response, mut body) =
+            sender.send_request(request, false).expect("the connection is there");
         body.send_data(message, true).expect("the connection is there");
         (response, body)
     };

@@ -53,13 +53,18 @@ impl Console {
 async fn the_console_uses_tls_and_credentials_only_with_its_secret() {
     let directory = TempDir::new().expect("a directory");
     let mut cluster = Cluster::of(1, &[]);
-    let command =
-        encrypted(&cluster, 0, &["--auto-tls", "--peer-auto-tls", "--bcrypt-cost=4"].map(str::to_owned));
+    let command = encrypted(
+        &cluster,
+        0,
+        &["--auto-tls", "--peer-auto-tls", "--bcrypt-cost=4"].map(str::to_owned),
+    );
     cluster.members[0].launch(command);
     let port = cluster.members[0].client_port;
     let trusting = ["--insecure-skip-tls-verify".to_owned()];
-    eventually("it serves", async || run(port, &["put", "a", "secret"], &trusting).await.ok()).await;
-    for words in ["user add root:pass", "role add root", "user grant-role root root", "auth enable"] {
+    eventually("it serves", async || run(port, &["put", "a", "secret"], &trusting).await.ok())
+        .await;
+    for words in ["user add root:pass", "role add root", "user grant-role root root", "auth enable"]
+    {
         run(port, &words.split(' ').collect::<Vec<_>>(), &trusting).await.expect("it is done");
     }
 

@@ -50,15 +50,20 @@ impl Backup {
 
     async fn await_revision(&self, revision: i64) -> String {
         let has_it = |list: &String| list.contains(&format!(" to {revision}\n"));
-        eventually("the backup has the revision", async || self.run(&["list"]).await.ok().filter(has_it))
-            .await
+        eventually("the backup has the revision", async || {
+            self.run(&["list"]).await.ok().filter(has_it)
+        })
+        .await
     }
 
     /// Restores a cluster of three, and starts it. Returns it with the point.
     async fn restore(&self, mut target: String) -> (Cluster, String) {
         let mut cluster = self.cluster(3);
-        let all: Vec<_> =
-            cluster.members.iter().map(|member| format!("{}={}", member.name, member.peer_url())).collect();
+        let all: Vec<_> = cluster
+            .members
+            .iter()
+            .map(|member| format!("{}={}", member.name, member.peer_url()))
+            .collect();
         for member in &cluster.members {
             let (data_dir, url, all) =
                 (member.data_dir.to_str().expect("text"), member.peer_url(), all.join(","));
@@ -76,20 +81,27 @@ impl Backup {
                 .run(&[&["restore", "--to", &target], &flags[..]].concat())
                 .await
                 .expect("it is restored");
-            said.trim().rsplit(' ').next().expect("the point for the others").clone_into(&mut target);
+            said.trim()
+                .rsplit(' ')
+                .next()
+                .expect("the point for the others")
+                .clone_into(&mut target);
         }
         cluster.start().await;
         (cluster, target)
     }
 
     fn objects(&self, kind: &str) -> Vec<PathBuf> {
-        let timelines =
-            fs::read_dir(self.path("bucket")).expect("the bucket").map(|it| it.expect("an entry").path());
+        let timelines = fs::read_dir(self.path("bucket"))
+            .expect("the bucket")
+            .map(|it| it.expect("an entry").path());
         let objects = timelines
             .flat_map(|it| fs::read_dir(it).expect("a timeline"))
             .map(|it| it.expect("an entry").path());
         let mut objects: Vec<_> = objects
-            .filter(|path| path.file_name().is_some_and(|it| it.to_string_lossy().starts_with(kind)))
+            .filter(|path| {
+                path.file_name().is_some_and(|it| it.to_string_lossy().starts_with(kind))
+            })
             .collect();
         objects.sort();
         objects
@@ -117,8 +129,10 @@ async fn restoring_twice_never_reuses_a_revision_or_term() {
     let list = backup.await_revision(client.put("key0", "too late").await.expect("a put")).await;
     assert_eq!(list.lines().count(), 2, "the election has left no gap:\n{list}");
     assert!(cluster.members[(leader + 1) % 3].metric("tenure_backup_age_seconds", "").await < 30);
-    let (keys, status) =
-        (client.range("key1", "kez").await.expect("the keys"), client.status().await.expect("a status"));
+    let (keys, status) = (
+        client.range("key1", "kez").await.expect("the keys"),
+        client.status().await.expect("a status"),
+    );
     let (mut highest, mut target) = ((wanted + 1, status.raft_term), wanted.to_string());
     for _ in 0..2 {
         drop(cluster);
@@ -149,10 +163,13 @@ async fn an_unrestorable_target_reports_the_nearest_point_and_leaves_no_files() 
     cluster.start().await;
     backup.await_revision(1).await;
     for value in ["first secret", "second secret"] {
-        backup.await_revision(cluster.members[0].client().put("key", value).await.expect("a put")).await;
+        backup
+            .await_revision(cluster.members[0].client().put("key", value).await.expect("a put"))
+            .await;
     }
     drop(cluster);
-    let has_secret = |path: &PathBuf| fs::read(path).expect("an object").windows(6).any(|it| it == b"secret");
+    let has_secret =
+        |path: &PathBuf| fs::read(path).expect("an object").windows(6).any(|it| it == b"secret");
     assert!(!backup.objects("").iter().any(has_secret));
     let (data_dir, other_key) = (backup.path("data"), backup.path("other"));
     let fails = async |flags: &[&str], expected: &str| {
@@ -164,17 +181,26 @@ async fn an_unrestorable_target_reports_the_nearest_point_and_leaves_no_files() 
         .await;
         let error = error.expect_err(expected);
         assert!(error.contains(expected), "{error}");
-        assert_eq!(fs::read_dir(backup.directory.path()).expect("a directory").count(), 3, "{error}");
+        assert_eq!(
+            fs::read_dir(backup.directory.path()).expect("a directory").count(),
+            3,
+            "{error}"
+        );
         error
     };
     fs::write(&other_key, "f".repeat(64)).expect("a file");
-    fails(&["--to=latest", "--backup-key-file", &other_key], "encrypted with a key that was not given").await;
+    fails(
+        &["--to=latest", "--backup-key-file", &other_key],
+        "encrypted with a key that was not given",
+    )
+    .await;
     fails(&["--to=2020-01-01T00:00:00Z"], "The nearest point after it is").await;
     fails(&["--to=4"], "The nearest point before it is").await;
     fails(&["--to=0"], "revisions begin at 1").await;
     fails(&["--to=ab@1", "--timeline=cd"], "is not in --timeline").await;
 
-    let is_of_the_last_put = |path: &&PathBuf| path.to_string_lossy().contains("-0000000000000003000");
+    let is_of_the_last_put =
+        |path: &&PathBuf| path.to_string_lossy().contains("-0000000000000003000");
     let object = backup.objects("log").iter().find(is_of_the_last_put).expect("an object").clone();
     let mut bytes = fs::read(&object).expect("an object");
     bytes[70] ^= 1;
@@ -203,7 +229,8 @@ async fn verify_fails_on_a_gap_between_two_ranges_and_the_leader_reports_it() {
     backup.run(&["verify", "--record"]).await.expect("it is intact");
 
     let has_first_put = |path: &&PathBuf| path.to_string_lossy().contains("-0000000000000002000");
-    fs::remove_file(backup.objects("log").iter().find(has_first_put).expect("an object")).expect("a file");
+    fs::remove_file(backup.objects("log").iter().find(has_first_put).expect("an object"))
+        .expect("a file");
     // The leader notices, and begins a second range. A restart spares the wait for its next listing.
     cluster.members[0].kill();
     cluster.start().await;
@@ -217,8 +244,12 @@ async fn verify_fails_on_a_gap_between_two_ranges_and_the_leader_reports_it() {
 
 #[tokio::test]
 async fn a_backup_needs_a_key_unless_explicitly_unencrypted() {
-    let error = run(&["serve", "--backup-url=file:///nonexistent"]).await.expect_err("there is no key");
-    assert!(error.contains("--backup-key-file") && error.contains("--backup-unencrypted"), "{error}");
+    let error =
+        run(&["serve", "--backup-url=file:///nonexistent"]).await.expect_err("there is no key");
+    assert!(
+        error.contains("--backup-key-file") && error.contains("--backup-unencrypted"),
+        "{error}"
+    );
 }
 
 #[tokio::test]
@@ -228,7 +259,9 @@ async fn a_bucket_that_was_emptied_is_noticed_and_filled_again() {
     cluster.start().await;
     backup.await_revision(1).await;
     fs::rename(backup.path("bucket"), backup.path("gone")).expect("it is there");
-    backup.await_revision(cluster.members[0].client().put("key", "value").await.expect("a put")).await;
+    backup
+        .await_revision(cluster.members[0].client().put("key", "value").await.expect("a put"))
+        .await;
     assert!(cluster.members[0].metric("tenure_backup_gaps_total", "").await > 0);
 }
 
@@ -272,7 +305,8 @@ async fn keys_are_restored_in_transactions_within_the_clusters_limits() {
     }
     backup.await_revision(15).await;
     let values = async |flags: &[&str]| {
-        let words = [&["restore", "--to=11", "--prefix=a/", "--endpoints", &endpoints], flags].concat();
+        let words =
+            [&["restore", "--to=11", "--prefix=a/", "--endpoints", &endpoints], flags].concat();
         backup.run(&words).await.expect("it is done");
         let pairs = client.range("a", "c").await.expect("the keys");
         ["old", "new"].map(|value| pairs.iter().filter(|pair| pair.value == value).count())

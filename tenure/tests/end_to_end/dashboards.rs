@@ -31,17 +31,22 @@ fn queries(value: &Value) -> Vec<String> {
 
 /// The metrics in a query: its words, without functions, operators, labels and ranges.
 fn metrics(query: &str) -> BTreeSet<String> {
-    let mut rest: String =
-        query.split_inclusive(['}', ']']).filter_map(|part| part.split(['{', '[']).next()).collect();
+    let mut rest: String = query
+        .split_inclusive(['}', ']'])
+        .filter_map(|part| part.split(['{', '[']).next())
+        .collect();
     while let Some((before, labels)) = rest.split_once(" by (") {
         let (_, after) = labels.split_once(')').expect("a list of labels ends");
         rest = format!("{before}{after}");
     }
     let rest = rest.replace(" (", "(");
-    let words = rest.split_inclusive(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
-    let is_name =
-        |word: &&str| word.starts_with(|first: char| first.is_ascii_lowercase()) && !word.ends_with('(');
-    let without_end = |word: &str| word.trim_end_matches(|end: char| !end.is_ascii_alphanumeric()).to_owned();
+    let words =
+        rest.split_inclusive(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
+    let is_name = |word: &&str| {
+        word.starts_with(|first: char| first.is_ascii_lowercase()) && !word.ends_with('(')
+    };
+    let without_end =
+        |word: &str| word.trim_end_matches(|end: char| !end.is_ascii_alphanumeric()).to_owned();
     let is_operator = |word: &String| word == "and" || word == "or";
     words.filter(is_name).map(without_end).filter(|word| !is_operator(word)).collect()
 }
@@ -50,7 +55,10 @@ fn metrics(query: &str) -> BTreeSet<String> {
 fn the_metrics_of_a_query_are_found() {
     for (query, expected) in [
         ("sum by (code) (rate(a_total{x=\"b (c)\"}[5m])) > 0.05 * b", vec!["a_total", "b"]),
-        ("histogram_quantile(0.9, sum by (le) (rate(a_bucket[$__rate_interval])))", vec!["a_bucket"]),
+        (
+            "histogram_quantile(0.9, sum by (le) (rate(a_bucket[$__rate_interval])))",
+            vec!["a_bucket"],
+        ),
         ("scalar(max(a{x=\"y\"})) - b{x=\"y\"}", vec!["a", "b"]),
         ("a / (b > 0) > 0.8", vec!["a", "b"]),
         ("a > 0 or b > 0 and time() - c < 9", vec!["a", "b", "c"]),
@@ -63,7 +71,8 @@ fn the_metrics_of_a_query_are_found() {
 async fn every_metric_of_the_dashboard_and_the_alerts_is_exported() {
     let dashboard = serde_json::from_str(&packaged("grafana/tenure.json")).expect("JSON");
     let rules = packaged("prometheus/tenure.rules.yml");
-    let rules = rules.lines().filter_map(|line| line.trim().strip_prefix("expr: ")).map(str::to_owned);
+    let rules =
+        rules.lines().filter_map(|line| line.trim().strip_prefix("expr: ")).map(str::to_owned);
     let queries: Vec<String> = queries(&dashboard).into_iter().chain(rules).collect();
     assert!(queries.len() > 20, "{queries:?}");
 
@@ -72,13 +81,17 @@ async fn every_metric_of_the_dashboard_and_the_alerts_is_exported() {
     let cluster = Cluster::with_flags(1, &[&url, "--backup-unencrypted"]).await;
     let (status, text) = get(cluster.members[0].client_port, "/metrics").await;
     assert_eq!(status, 200);
-    let exported: BTreeSet<&str> = text.lines().filter_map(|line| line.split(['{', ' ']).next()).collect();
+    let exported: BTreeSet<&str> =
+        text.lines().filter_map(|line| line.split(['{', ' ']).next()).collect();
     for query in queries {
         let metrics = metrics(&query);
         assert!(!metrics.is_empty(), "no metric in {query}");
         for metric in metrics {
             // Prometheus itself says whether a member answers.
-            assert!(metric == "up" || exported.contains(&*metric), "{metric} in {query} is not in {text}");
+            assert!(
+                metric == "up" || exported.contains(&*metric),
+                "{metric} in {query} is not in {text}"
+            );
         }
     }
 }

@@ -25,8 +25,10 @@ impl Dev {
         let log_path = directory.join("output");
         let before = std::fs::read_to_string(&log_path).unwrap_or_default().len();
         let process = Process::start(command, &log_path);
-        eventually("somebody leads", async || process.log()[before..].contains(" leads term ").then_some(()))
-            .await;
+        eventually("somebody leads", async || {
+            process.log()[before..].contains(" leads term ").then_some(())
+        })
+        .await;
         Dev { process, base_port }
     }
 
@@ -38,7 +40,10 @@ impl Dev {
     fn member_id(&self, name: &str) -> i32 {
         let log = self.process.log();
         let start = format!("  {name}  pid ");
-        let line = log.lines().rfind(|line| line.starts_with(&start)).expect("the output names the member");
+        let line = log
+            .lines()
+            .rfind(|line| line.starts_with(&start))
+            .expect("the output names the member");
         let id = line[start.len()..].split_whitespace().next().expect("a number");
         id.parse().expect("a number")
     }
@@ -65,8 +70,8 @@ async fn dev_serves_stops_and_starts_again_on_the_same_data() {
     dev.process.signal(Signal::TERM);
     assert!(dev.process.ended().await.success(), "{}", dev.process.log());
     for name in ["n1", "n2", "n3"] {
-        let log =
-            std::fs::read_to_string(directory.path().join("data").join(name).join("log")).expect("a log");
+        let log = std::fs::read_to_string(directory.path().join("data").join(name).join("log"))
+            .expect("a log");
         assert!(log.trim_end().ends_with("stopped"), "{log}");
     }
 }
@@ -92,7 +97,10 @@ async fn a_dead_member_is_reported_and_restarted_only_on_request() {
     let port = free_ports(9);
     let mut dev = Dev::start(directory.path(), port, &[]).await;
     dev.kill_member("n2");
-    eventually("the death is reported", async || dev.process.log().contains("n2 died").then_some(())).await;
+    eventually("the death is reported", async || {
+        dev.process.log().contains("n2 died").then_some(())
+    })
+    .await;
     assert!(dev.process.log().contains("n2/log"), "where its log is: {}", dev.process.log());
     eventually("the others serve", async || dev.client(0).put("k", "v").await.ok()).await;
     dev.process.signal(Signal::INT);

@@ -37,9 +37,16 @@ fn serve_dns(members: Vec<u16>, endpoints: Vec<u16>) -> String {
             for &port in ports {
                 let target = Name::new_unchecked("localhost");
                 let record = RData::SRV(SRV { priority: 0, weight: 0, port, target });
-                response.answers.push(ResourceRecord::new(Name::new_unchecked(&name), CLASS::IN, 60, record));
+                response.answers.push(ResourceRecord::new(
+                    Name::new_unchecked(&name),
+                    CLASS::IN,
+                    60,
+                    record,
+                ));
             }
-            socket.send_to(&response.build_bytes_vec().expect("a packet"), client).expect("it is open");
+            socket
+                .send_to(&response.build_bytes_vec().expect("a packet"), client)
+                .expect("it is open");
         }
     });
     address
@@ -49,7 +56,8 @@ fn serve_dns(members: Vec<u16>, endpoints: Vec<u16>) -> String {
 async fn a_domain_lists_the_members_and_the_endpoints() {
     let directory = tempfile::tempdir().expect("a directory");
     let first_port = free_ports(6);
-    let ports = |offset: u16| (0..3).map(|number| first_port + 2 * number + offset).collect::<Vec<_>>();
+    let ports =
+        |offset: u16| (0..3).map(|number| first_port + 2 * number + offset).collect::<Vec<_>>();
     let (client_ports, peer_ports) = (ports(0), ports(1));
     let dns = serve_dns(peer_ports.clone(), client_ports.clone());
     let serve = |number: usize, flags: &[&str]| -> Command {
@@ -73,12 +81,16 @@ async fn a_domain_lists_the_members_and_the_endpoints() {
     let client = |words: &str| -> Output {
         let mut command = tenure();
         command.env("TENURE_TEST_DNS", &dns).args(words.split(' '));
-        command.args(["--discovery-srv=a.test", "--discovery-srv-name=east"]).output().expect("it starts")
+        command
+            .args(["--discovery-srv=a.test", "--discovery-srv-name=east"])
+            .output()
+            .expect("it starts")
     };
     let list = eventually("all members are listed by their own names", async || {
         let Output { status, stdout, .. } = client("member list --insecure-discovery");
         let list = String::from_utf8(stdout).expect("text");
-        let are_known = ["n0", "n1", "n2"].iter().all(|name| list.contains(&format!(", started, {name}, ")));
+        let are_known =
+            ["n0", "n1", "n2"].iter().all(|name| list.contains(&format!(", started, {name}, ")));
         (status.success() && are_known).then_some(list)
     })
     .await;
@@ -98,13 +110,18 @@ async fn a_domain_lists_the_members_and_the_endpoints() {
     let said = String::from_utf8_lossy(&stderr);
     assert!(!status.success() && said.contains("ignoring discovered insecure endpoint"), "{said}");
 
-    let unknown_peer =
-        serve(0, &["--discovery-srv=a.test", "--name=x", "--initial-advertise-peer-urls=http://localhost:1"])
-            .env("TENURE_TEST_DNS", &dns)
-            .output()
-            .expect("it starts");
+    let unknown_peer = serve(
+        0,
+        &["--discovery-srv=a.test", "--name=x", "--initial-advertise-peer-urls=http://localhost:1"],
+    )
+    .env("TENURE_TEST_DNS", &dns)
+    .output()
+    .expect("it starts");
     let said = String::from_utf8_lossy(&unknown_peer.stderr);
-    assert!(said.contains("--discovery-srv: cannot find local etcd member \"x\" in SRV records"), "{said}");
+    assert!(
+        said.contains("--discovery-srv: cannot find local etcd member \"x\" in SRV records"),
+        "{said}"
+    );
 }
 
 #[tokio::test]

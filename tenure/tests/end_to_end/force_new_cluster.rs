@@ -54,7 +54,8 @@ async fn add_again(cluster: &mut Cluster, at: &str, position: usize) {
 #[ignore = "slow"]
 async fn a_survivor_continues_with_everything_and_others_join_it() {
     let mut cluster =
-        Cluster::with_flags(3, &["--bcrypt-cost", "4", "--snapshot-count", "100", DEFAULT_TIMEOUT]).await;
+        Cluster::with_flags(3, &["--bcrypt-cost", "4", "--snapshot-count", "100", DEFAULT_TIMEOUT])
+            .await;
     let leader = cluster.leader().await;
     let (survivor, other) = ((leader + 1) % 3, (leader + 2) % 3);
     let at = endpoint(&cluster, survivor);
@@ -126,10 +127,14 @@ async fn a_lost_member_unknown_to_the_survivor_is_rejected() {
     assert!(cluster.members[2].terminate().await.success());
     let (added, _) = add(&mut cluster, 0, &["--learner"]).await;
     cluster.launch_joining(added);
-    let (at, put) = (endpoint(&cluster, added), cluster.members[0].client().put("key", "value").await);
+    let (at, put) =
+        (endpoint(&cluster, added), cluster.members[0].client().put("key", "value").await);
     put.expect("a put");
     let read = async || {
-        ask(&at, &["get", "key", "--consistency=s"]).await.ok().filter(|said| said.contains("value"))
+        ask(&at, &["get", "key", "--consistency=s"])
+            .await
+            .ok()
+            .filter(|said| said.contains("value"))
     };
     eventually("it has caught up", read).await;
     for position in [0, 1, added] {
@@ -150,7 +155,10 @@ async fn a_survivor_may_move_to_the_address_of_a_lost_member() {
     fs::rename(&cluster.members[1].data_dir, &cluster.members[0].data_dir).expect("it moves");
     launch_forced(&mut cluster, 0);
     cluster.members[0].healthy().await;
-    assert_eq!(cluster.members[0].client().get("key").await.expect("a read").as_deref(), Some("value"));
+    assert_eq!(
+        cluster.members[0].client().get("key").await.expect("a read").as_deref(),
+        Some("value")
+    );
 }
 
 #[tokio::test]
@@ -158,8 +166,9 @@ async fn members_that_all_have_the_flag_do_not_continue_separately() {
     let mut cluster = Cluster::with_flags(2, &[]).await;
     cluster.members.iter_mut().for_each(Member::kill);
     // A member that is still reading its data is one that listens and does not respond yet.
-    let slow =
-        TcpListener::bind(("127.0.0.1", cluster.members[1].peer_port)).await.expect("the port is free");
+    let slow = TcpListener::bind(("127.0.0.1", cluster.members[1].peer_port))
+        .await
+        .expect("the port is free");
     launch_forced(&mut cluster, 0);
     let _probe = slow.accept().await.expect("it is probed");
     TcpStream::connect(("127.0.0.1", cluster.members[0].peer_port))
@@ -174,7 +183,9 @@ async fn an_empty_cluster_of_wiped_members_stops_when_the_survivor_returns() {
     let original = Cluster::with_flags(1, &[]).await;
     let file = original.members[0].data_dir.join("saved.db");
     let file = file.to_str().expect("text");
-    run(&["snapshot", "save", file, "--endpoints", &original.endpoints()]).await.expect("a snapshot");
+    run(&["snapshot", "save", file, "--endpoints", &original.endpoints()])
+        .await
+        .expect("a snapshot");
     // Restored, so that the wiped members also differ in their initial state.
     let mut cluster = Cluster::of(3, &[DEFAULT_TIMEOUT]);
     restore(&cluster, &[file; 3]).await;
@@ -202,13 +213,17 @@ async fn a_cluster_forced_from_an_old_copy_rejects_members_added_later() {
     let (directory, copy) =
         (cluster.members[0].data_dir.clone(), cluster.members[0].data_dir.with_extension("copy"));
     cluster.members[0].kill();
-    assert!(Command::new("cp").arg("-R").args([&directory, &copy]).status().expect("cp runs").success());
+    assert!(
+        Command::new("cp").arg("-R").args([&directory, &copy]).status().expect("cp runs").success()
+    );
     cluster.start().await;
     let (added, _) = add(&mut cluster, 0, &[]).await;
     cluster.launch_joining(added);
     await_voter(&cluster, added).await;
     cluster.members[0].kill();
-    fs::remove_dir_all(&directory).and_then(|()| fs::rename(&copy, &directory)).expect("it is replaced");
+    fs::remove_dir_all(&directory)
+        .and_then(|()| fs::rename(&copy, &directory))
+        .expect("it is replaced");
     // Not while one of them runs.
     launch_forced(&mut cluster, 0);
     assert_eq!(cluster.members[0].ended().await.code(), Some(1));

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use tenure_api::pb::etcdserverpb::ResponseHeader;
-use tenure_peer::{Frame, FrameDecoder, Handshake, HandshakeReply, Lane, decode_frame, encode_handshake};
+use tenure_peer::{
+    Frame, FrameDecoder, Handshake, HandshakeReply, Lane, decode_frame, encode_handshake,
+};
 use tenure_replica::identity::Hello;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -50,7 +52,8 @@ async fn send(port: u16, bytes: &[u8]) -> Vec<u8> {
         }
         Ok(response)
     };
-    let response = tokio::time::timeout(TIME_LIMIT, exchange).await.expect("the connection is closed");
+    let response =
+        tokio::time::timeout(TIME_LIMIT, exchange).await.expect("the connection is closed");
     response.unwrap_or_else(|error: io::Error| panic!("port {port}: {error}"))
 }
 
@@ -58,7 +61,11 @@ async fn send(port: u16, bytes: &[u8]) -> Vec<u8> {
 async fn assert_unharmed(cluster: &Cluster, term_before: u64) {
     for client in cluster.clients() {
         client.put("k", "v").await.expect("a put");
-        assert_eq!(client.status().await.expect("a status").raft_term, term_before, "there was an election");
+        assert_eq!(
+            client.status().await.expect("a status").raft_term,
+            term_before,
+            "there was an election"
+        );
     }
     cluster.assert_equal().await;
 }
@@ -138,14 +145,17 @@ async fn a_frame_that_claims_four_gibibytes_is_refused_before_it_is_read() {
 async fn unknown_peers_at_the_peer_port_are_told_why_they_are_refused() {
     let cluster = Cluster::of_three().await;
     let term = term(&cluster).await;
-    let member_id = |status: tenure_api::pb::etcdserverpb::StatusResponse| status.header.expect("a header");
+    let member_id =
+        |status: tenure_api::pb::etcdserverpb::StatusResponse| status.header.expect("a header");
     let mut headers = Vec::new();
     for client in cluster.clients() {
         headers.push(member_id(client.status().await.expect("a status")));
     }
     let good = handshake(&headers[0], node(headers[1].member_id), Lane::Urgent);
-    let speaking =
-        |oldest, newest| Handshake { versions: tenure_peer::Versions { oldest, newest }, ..good.clone() };
+    let speaking = |oldest, newest| Handshake {
+        versions: tenure_peer::Versions { oldest, newest },
+        ..good.clone()
+    };
     let with = |hello| Handshake { hello, ..good.clone() };
     for (handshake, expected) in [
         (speaking(98, 99), "no common peer protocol version (98 to 99"),
@@ -162,7 +172,9 @@ async fn unknown_peers_at_the_peer_port_are_told_why_they_are_refused() {
         let mut decoder = FrameDecoder::new();
         decoder.push(&response);
         let frame = decoder.next_frame().expect("a frame").expect("a whole one");
-        let Ok(Frame::HandshakeReply(HandshakeReply { refusal: Some(why), .. })) = decode_frame(frame) else {
+        let Ok(Frame::HandshakeReply(HandshakeReply { refusal: Some(why), .. })) =
+            decode_frame(frame)
+        else {
             panic!("{handshake:?}: no refusal");
         };
         assert!(why.contains(expected), "{why}");
@@ -190,8 +202,11 @@ async fn silent_unknown_peers_do_not_block_members() {
     for _ in 0..UNKNOWN_PEERS {
         unknown_peers.push(TcpStream::connect(("127.0.0.1", port)).await.expect("a connection"));
     }
-    let handshake =
-        handshake(&ResponseHeader { member_id: 2, ..ResponseHeader::default() }, node(1), Lane::Urgent);
+    let handshake = handshake(
+        &ResponseHeader { member_id: 2, ..ResponseHeader::default() },
+        node(1),
+        Lane::Urgent,
+    );
     let mut bytes = BytesMut::new();
     encode_handshake(&handshake, &mut bytes);
     let started = std::time::Instant::now();

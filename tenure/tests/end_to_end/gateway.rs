@@ -15,21 +15,35 @@ use crate::process::resident_bytes;
 async fn begin(port: u16, method: &str, path: &str, headers: &str, body: &str) -> TcpStream {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await.expect("the member listens");
     let length = body.len();
-    let head = format!("{method} {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{headers}");
+    let head =
+        format!("{method} {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{headers}");
     let request = format!("{head}Content-Length: {length}\r\n\r\n{body}");
     stream.write_all(request.as_bytes()).await.expect("it reads");
     stream
 }
 
 /// Returns the status and the body of the response.
-pub(crate) async fn send(port: u16, method: &str, path: &str, headers: &str, body: &str) -> (u16, String) {
+pub(crate) async fn send(
+    port: u16,
+    method: &str,
+    path: &str,
+    headers: &str,
+    body: &str,
+) -> (u16, String) {
     let mut stream = begin(port, method, path, headers, body).await;
     let mut response = String::new();
     stream.read_to_string(&mut response).await.expect("it answers");
     let (head, body) = response.split_once("\r\n\r\n").expect("a head and a body");
     let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
     assert!(head.to_ascii_lowercase().contains("access-control-allow-origin: *"), "{head}");
-    (status, if head.contains("transfer-encoding: chunked") { join_chunks(body) } else { body.to_owned() })
+    (
+        status,
+        if head.contains("transfer-encoding: chunked") {
+            join_chunks(body)
+        } else {
+            body.to_owned()
+        },
+    )
 }
 
 fn join_chunks(mut chunks: &str) -> String {
@@ -91,7 +105,8 @@ async fn large_values_round_trip_and_oversized_requests_are_refused() {
     let (_, read) = post(port, "/v3/kv/range", &json!({ "key": "aw==" })).await;
     assert!(read["kvs"][0]["value"] == value, "the value as it was written");
     let longer = "dmFs".repeat(1_300_000);
-    let (status, refusal) = post(port, "/v3/kv/put", &json!({ "key": "aw==", "value": longer })).await;
+    let (status, refusal) =
+        post(port, "/v3/kv/put", &json!({ "key": "aw==", "value": longer })).await;
     assert_eq!((status, &refusal["code"]), (429, &json!(8)), "{refusal}");
 }
 
@@ -103,7 +118,8 @@ async fn cors_and_host_whitelist_are_enforced() {
     let port = cluster.members[0].client_port;
     let ask = async |method: &str, path: &str, host: &str, origin: &str| {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).await.expect("the member listens");
-        let head = format!("{method} {path} HTTP/1.1\r\nConnection: close\r\nContent-Length: 2\r\n");
+        let head =
+            format!("{method} {path} HTTP/1.1\r\nConnection: close\r\nContent-Length: 2\r\n");
         let request = format!("{head}Host: {host}\r\nOrigin: {origin}\r\n\r\n{{}}");
         stream.write_all(request.as_bytes()).await.expect("it reads");
         let mut response = String::new();
@@ -112,14 +128,27 @@ async fn cors_and_host_whitelist_are_enforced() {
         let allows = format!("access-control-allow-origin: {origin}\r\n");
         (status.expect("a status"), response.to_ascii_lowercase().contains(&allows))
     };
-    for (method, path) in [("GET", "/health"), ("POST", "/v3/cluster/member/list"), ("OPTIONS", "/v3/kv/put")]
+    for (method, path) in
+        [("GET", "/health"), ("POST", "/v3/cluster/member/list"), ("OPTIONS", "/v3/kv/put")]
     {
-        assert_eq!(ask(method, path, "localhost", "http://a.org:8080").await, (200, true), "{path}");
+        assert_eq!(
+            ask(method, path, "localhost", "http://a.org:8080").await,
+            (200, true),
+            "{path}"
+        );
         assert_eq!(ask(method, path, "a.org:2379", "http://b.org").await, (200, false), "{path}");
-        assert_eq!(ask(method, path, "127.0.0.1", "http://a.org:8080").await, (421, false), "{path}");
+        assert_eq!(
+            ask(method, path, "127.0.0.1", "http://a.org:8080").await,
+            (421, false),
+            "{path}"
+        );
     }
     let grpc = "/etcdserverpb.KV/Range";
-    assert_eq!(ask("POST", grpc, "b.org", "http://b.org").await.0, 421, "a page can ask for that too");
+    assert_eq!(
+        ask("POST", grpc, "b.org", "http://b.org").await.0,
+        421,
+        "a page can ask for that too"
+    );
 }
 
 #[tokio::test]
@@ -176,12 +205,14 @@ async fn errors_have_etcds_codes_and_tokens_use_the_authorization_header() {
 async fn a_watch_streams_one_json_line_per_message_without_delay() {
     let cluster = Cluster::with_flags(1, &[]).await;
     let port = cluster.members[0].client_port;
-    let mut watch = begin(port, "POST", "/v3/watch", "", r#"{"create_request":{"key":"aw=="}}"#).await;
+    let mut watch =
+        begin(port, "POST", "/v3/watch", "", r#"{"create_request":{"key":"aw=="}}"#).await;
     let mut seen = String::new();
     let mut await_text = async |text: &str| {
         while !seen.contains(text) {
             let mut chunk = [0; 4096];
-            let length = timeout(Duration::from_mins(1), watch.read(&mut chunk)).await.expect("in time");
+            let length =
+                timeout(Duration::from_mins(1), watch.read(&mut chunk)).await.expect("in time");
             let length = length.expect("it is read");
             assert!(length > 0, "the watch has ended: {seen}");
             seen.push_str(std::str::from_utf8(&chunk[..length]).expect("text"));
@@ -222,7 +253,8 @@ async fn a_range_of_any_size_is_converted_in_bounded_memory() {
     }
     let before_bytes = resident_bytes(member.process().id());
     let (status, range) =
-        post(member.client_port, "/v3/kv/range", &json!({ "key": "aw==", "range_end": "bA==" })).await;
+        post(member.client_port, "/v3/kv/range", &json!({ "key": "aw==", "range_end": "bA==" }))
+            .await;
     assert_eq!((status, &range["count"]), (200, &json!(VALUES.to_string())));
     let (pairs, value) = (range["kvs"].as_array().expect("pairs"), "dnZ2".repeat(333_333));
     assert_eq!(pairs.iter().filter(|pair| pair["value"] == value).count(), VALUES);
@@ -237,12 +269,15 @@ async fn a_request_of_http2_may_end_after_its_response() {
         crate::grpc::connect(cluster.members[0].client_port).await.ready().await.expect("a stream");
     // The member waits only a moment, which a stalled test may miss.
     crate::eventually("a stream is not reset", async || {
-        let request = http::Request::post("http://localhost/v3/kv/put").body(()).expect("a request");
+        let request =
+            http::Request::post("http://localhost/v3/kv/put").body(()).expect("a request");
         let (response, mut body) = connection.send_request(request, false).expect("it is sent");
         body.send_data("{}".into(), false).expect("it is open");
         let response = response.await.expect("a response");
         assert_eq!(response.status(), 400);
-        timeout(Duration::from_millis(100), std::future::poll_fn(|cx| body.poll_reset(cx))).await.err()
+        timeout(Duration::from_millis(100), std::future::poll_fn(|cx| body.poll_reset(cx)))
+            .await
+            .err()
     })
     .await;
 }

@@ -23,8 +23,8 @@ use crate::in_process::dial;
 /// A `RangeRequest` of the key `k`, and the same in gzip.
 const RANGE: [u8; 3] = [0x0a, 0x01, b'k'];
 const RANGE_IN_GZIP: [u8; 23] = [
-    0x1f, 0x8b, 0x08, 0x00, 0x00, 0x00, 0x00, 0x00, 0x02, 0x03, 0xe3, 0x62, 0xcc, 0x06, 0x00, 0x55, 0xd5,
-    0xad, 0x31, 0x03, 0x00, 0x00, 0x00,
+    0x1f, 0x8b, 0x08, 0x00, 0x00, 0x00, 0x00, 0x00, 0x02, 0x03, 0xe3, 0x62, 0xcc, 0x06, 0x00, 0x55,
+    0xd5, 0xad, 0x31, 0x03, 0x00, 0x00, 0x00,
 ];
 
 /// The result of a call.
@@ -56,7 +56,12 @@ async fn call(port: u16, path: &str, headers: &[(&str, &str)], message: &[u8]) -
 }
 
 /// Calls a method with one message. Nothing of the response's body is read yet.
-async fn begin(port: u16, path: &str, headers: &[(&str, &str)], message: &[u8]) -> Response<RecvStream> {
+async fn begin(
+    port: u16,
+    path: &str,
+    headers: &[(&str, &str)],
+    message: &[u8],
+) -> Response<RecvStream> {
     let mut sender = connect(port).await.ready().await.expect("a stream");
     let mut request = Request::post(format!("http://localhost{path}"));
     request = request.header("content-type", "application/grpc").header("te", "trailers");
@@ -85,7 +90,8 @@ async fn finish(response: Response<RecvStream>) -> ClientResponse {
         body.put(data);
     }
     let trailers = incoming.trailers().await.expect("the end of the response").unwrap_or_default();
-    let status = Status::from_header_map(&head.headers).or_else(|| Status::from_header_map(&trailers));
+    let status =
+        Status::from_header_map(&head.headers).or_else(|| Status::from_header_map(&trailers));
     ClientResponse { headers: head.headers, body, status: status.expect("a status") }
 }
 
@@ -109,9 +115,10 @@ async fn grpc_requires_its_content_type_and_http2() {
     let cluster = Cluster::in_process(1, |_| ()).await;
     let port = cluster.members[0].client_port;
     let mut sender = connect(port).await.ready().await.expect("a stream");
-    let request =
-        Request::post("http://localhost/etcdserverpb.KV/Range").header("content-type", "text/plain");
-    let (response, _) = sender.send_request(request.body(()).expect("a request"), true).expect("it is sent");
+    let request = Request::post("http://localhost/etcdserverpb.KV/Range")
+        .header("content-type", "text/plain");
+    let (response, _) =
+        sender.send_request(request.body(()).expect("a request"), true).expect("it is sent");
     assert_eq!(response.await.expect("a response").status(), 404);
 
     let mut stream = dial(port).await.expect("the member listens");
@@ -148,7 +155,8 @@ async fn a_compressed_request_gets_a_compressed_response() {
     assert_eq!((unknown.code(), unknown.message()), (Code::Unimplemented, text));
 
     // A message that is short on the wire and too long in memory.
-    let too_long = PutRequest { key: "k".into(), value: vec![0; 3 << 20].into(), ..PutRequest::default() };
+    let too_long =
+        PutRequest { key: "k".into(), value: vec![0; 3 << 20].into(), ..PutRequest::default() };
     let status = kv.put(too_long).await.expect_err("too long");
     let text = "grpc: received message after decompression larger than max 2097152";
     assert_eq!((status.code(), status.message()), (Code::ResourceExhausted, text));
@@ -192,7 +200,11 @@ async fn a_slowly_read_response_ends_at_its_deadline() {
             Err(error) => break error,
         }
     };
-    assert_eq!(error.reason(), Some(h2::Reason::CANCEL), "which clients report as DEADLINE_EXCEEDED");
+    assert_eq!(
+        error.reason(),
+        Some(h2::Reason::CANCEL),
+        "which clients report as DEADLINE_EXCEEDED"
+    );
     assert!(bytes < VALUE_BYTES, "the rest is not made any more");
 }
 

@@ -43,7 +43,9 @@ async fn probes_and_dashboards_get_their_responses() {
     }
     assert_eq!(get(port, "/nothing").await.0, 404);
 
-    for (_, member) in cluster.members.iter_mut().enumerate().filter(|(position, _)| *position != leader) {
+    for (_, member) in
+        cluster.members.iter_mut().enumerate().filter(|(position, _)| *position != leader)
+    {
         member.kill();
     }
     let sick = serde_json::json!({ "health": "false", "reason": "RAFT NO LEADER" });
@@ -51,6 +53,10 @@ async fn probes_and_dashboards_get_their_responses() {
         (get_json(port, "/health").await == (503, sick.clone())).then_some(())
     })
     .await;
-    assert_eq!(get_json(port, "/health?serializable=true").await, (200, healthy), "alone, it is well");
+    assert_eq!(
+        get_json(port, "/health?serializable=true").await,
+        (200, healthy),
+        "alone, it is well"
+    );
     assert!(get(port, "/metrics").await.1.contains("\netcd_server_has_leader 0\n"));
 }

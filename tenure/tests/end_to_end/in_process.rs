@@ -36,8 +36,13 @@ fn with_world<T>(work: impl FnOnce(&World) -> T) -> T {
     thread_local!(static WORLD: OnceCell<World> = const { OnceCell::new() });
     let new = || {
         let simulation = Simulation::new(1);
-        let log = tracing::subscriber::set_default(tracing_subscriber::fmt().with_test_writer().finish());
-        World { clients: Host::simulated(&simulation.machine([10, 0, 1, 1])), simulation, _log: log }
+        let log =
+            tracing::subscriber::set_default(tracing_subscriber::fmt().with_test_writer().finish());
+        World {
+            clients: Host::simulated(&simulation.machine([10, 0, 1, 1])),
+            simulation,
+            _log: log,
+        }
     };
     WORLD.with(|world| work(world.get_or_init(new)))
 }
@@ -57,8 +62,11 @@ fn address(port: u16) -> Ipv4Addr {
 
 /// Connects to a real or a simulated port.
 pub(crate) async fn dial(port: u16) -> io::Result<Socket> {
-    let host =
-        if port < FIRST_REAL_PORT { with_world(|world| world.clients.clone()) } else { Host::default() };
+    let host = if port < FIRST_REAL_PORT {
+        with_world(|world| world.clients.clone())
+    } else {
+        Host::default()
+    };
     host.connect(&url(port).parse().expect("a URL")).await
 }
 
@@ -89,11 +97,23 @@ impl Simulated {
     /// The machine of a number, and the first of its ports.
     pub(crate) fn new(number: u16, configure: fn(&mut Config)) -> (Simulated, u16) {
         let port = number * PORTS_PER_MACHINE;
-        (Simulated { machine: with_world(|world| world.simulation.machine(address(port))), configure }, port)
+        (
+            Simulated {
+                machine: with_world(|world| world.simulation.machine(address(port))),
+                configure,
+            },
+            port,
+        )
     }
 
     /// Starts the server. `ports` are those for clients and for peers.
-    pub(crate) fn start(&self, name: &str, ports: [u16; 2], initial_cluster: String, joins: bool) -> Task {
+    pub(crate) fn start(
+        &self,
+        name: &str,
+        ports: [u16; 2],
+        initial_cluster: String,
+        joins: bool,
+    ) -> Task {
         let [clients, peers] = ports.map(|port| vec![url(port).parse::<Url>().expect("a URL")]);
         let mut config = Config {
             listen_client_urls: clients.clone(),
@@ -108,7 +128,11 @@ impl Simulated {
         let (terminate, terminated) = oneshot::channel();
         let shutdown = Box::pin(async { _ = terminated.await });
         let server = tenure_server::serve(config, shutdown, Arc::new(|_| ()), Arc::new(|_| ()));
-        Task { machine: self.machine.clone(), terminate: Some(terminate), result: spawn_local(server) }
+        Task {
+            machine: self.machine.clone(),
+            terminate: Some(terminate),
+            result: spawn_local(server),
+        }
     }
 }
 

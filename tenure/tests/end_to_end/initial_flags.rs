@@ -47,7 +47,10 @@ async fn changed_initial_flags_are_ignored_with_a_warning() {
         (&[&advertise, "--initial-cluster-token=second"], &[token]),
         (&["--initial-cluster-token="], &[token]),
         (&[&advertise, &format!("--initial-cluster={own},{more}")], &[cluster_flag]),
-        (&[&advertise, &format!("--initial-cluster={five}"), "--initial-cluster-state=new"], &[cluster_flag]),
+        (
+            &[&advertise, &format!("--initial-cluster={five}"), "--initial-cluster-state=new"],
+            &[cluster_flag],
+        ),
         (
             &[&advertise, &format!("--initial-cluster={five}"), "--initial-cluster-state=existing"],
             &[cluster_flag],
@@ -76,14 +79,22 @@ async fn changed_initial_flags_are_ignored_with_a_warning() {
         let client = cluster.members[0].client();
         assert_eq!(client.get("k").await.expect("a get").as_deref(), Some("v"), "{flags:?}");
         let now = client.status().await.expect("a status").header.expect("a header");
-        assert_eq!((now.cluster_id, now.member_id), (header.cluster_id, header.member_id), "{flags:?}");
+        assert_eq!(
+            (now.cluster_id, now.member_id),
+            (header.cluster_id, header.member_id),
+            "{flags:?}"
+        );
         let said = eventually("the start is logged", async || {
             Some(cluster.members[0].log()[before..].to_owned())
                 .filter(|log| log.contains("ready to serve client"))
         })
         .await;
         for flag in [cluster_flag, token, advertised] {
-            assert_eq!(said.contains(&ignored(flag)), differing.contains(&flag), "{flags:?}: {flag}\n{said}");
+            assert_eq!(
+                said.contains(&ignored(flag)),
+                differing.contains(&flag),
+                "{flags:?}: {flag}\n{said}"
+            );
         }
         let mut list = tenure();
         list.args(["members", "--endpoints", &cluster.endpoints()]);

@@ -66,7 +66,9 @@ async fn kill_of_all_members_at_once_loses_nothing() {
 async fn without_a_quorum_nothing_is_acknowledged() {
     let mut cluster = Cluster::with_default_timeout().await;
     let leader = cluster.leader().await;
-    for (_, member) in cluster.members.iter_mut().enumerate().filter(|(position, _)| *position != leader) {
+    for (_, member) in
+        cluster.members.iter_mut().enumerate().filter(|(position, _)| *position != leader)
+    {
         member.kill();
     }
     let client = cluster.members[leader].client();

@@ -27,7 +27,10 @@ fn requests() -> Vec<(&'static str, Bytes)> {
         of("KV/Compact", &pb::CompactionRequest { revision: 1, physical: false }),
         of("Lease/LeaseGrant", &pb::LeaseGrantRequest { id: 0, ttl: 60 }),
         of("Lease/LeaseLeases", &()),
-        of("Cluster/MemberAdd", &pb::MemberAddRequest { peer_urls: peer_urls.clone(), is_learner: true }),
+        of(
+            "Cluster/MemberAdd",
+            &pb::MemberAddRequest { peer_urls: peer_urls.clone(), is_learner: true },
+        ),
         of("Cluster/MemberRemove", &pb::MemberRemoveRequest { id: 7 }),
         of("Cluster/MemberUpdate", &pb::MemberUpdateRequest { id: 7, peer_urls }),
         of("Cluster/MemberPromote", &pb::MemberPromoteRequest { id: 7 }),
@@ -121,7 +124,8 @@ async fn a_call_does_not_outlast_its_user() {
 
 #[tokio::test(flavor = "local", start_paused = true)]
 async fn a_token_that_expires_between_the_headers_and_the_message_is_refused() {
-    let cluster = Cluster::in_process(1, |config| config.auth_token_ttl = Duration::from_secs(2)).await;
+    let cluster =
+        Cluster::in_process(1, |config| config.auth_token_ttl = Duration::from_secs(2)).await;
     let port = cluster.members[0].client_port;
     enable(port).await;
     let token = sign_in(port, "root", "root's").await.expect("a token");
@@ -135,7 +139,9 @@ async fn a_token_that_expires_between_the_headers_and_the_message_is_refused() {
         connection = connection.ready().await.expect("a stream");
         calls.push((
             message,
-            connection.send_request(request.body(()).expect("a request"), false).expect("it is sent"),
+            connection
+                .send_request(request.body(()).expect("a request"), false)
+                .expect("it is sent"),
         ));
     }
     // Any request with the token would renew it, so this cannot wait for a condition.

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use tenure_api::pb::etcdserverpb::lease_client::LeaseClient;
 use tenure_api::pb::etcdserverpb::{
-    LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest, LeaseRevokeRequest,
-    LeaseTimeToLiveRequest, PutRequest,
+    LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
+    LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest,
 };
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -50,7 +50,8 @@ impl KeepAlive {
     async fn renew(&mut self, id: i64) -> Result<i64, Status> {
         // If the member has stopped, the next response says so.
         let _ = self.requests.send(LeaseKeepAliveRequest { id });
-        let response = tokio::time::timeout(TIME_LIMIT, self.responses.message()).await.expect("in time")?;
+        let response =
+            tokio::time::timeout(TIME_LIMIT, self.responses.message()).await.expect("in time")?;
         Ok(response.expect("a response to each").ttl)
     }
 }
@@ -77,7 +78,8 @@ async fn a_lease_expires_on_time_despite_leader_and_cluster_crashes() {
     .await;
     let lasted = asked.elapsed();
     assert!(lasted >= Duration::from_secs(TTL_S as u64), "it ended after {lasted:?}");
-    let response = retried(|| async { client.lease.clone().lease_leases(LeaseLeasesRequest {}).await });
+    let response =
+        retried(|| async { client.lease.clone().lease_leases(LeaseLeasesRequest {}).await });
     assert_eq!(response.await.expect("a list").into_inner().leases, []);
 }
 
@@ -120,7 +122,8 @@ async fn a_lease_renewed_at_any_member_survives_leader_changes() {
     assert_eq!(value.as_deref(), Some(""));
     eventually("nobody renews it, and it ends", async || {
         let request = LeaseTimeToLiveRequest { id: lease, keys: true };
-        let left = cluster.members[1].client().lease.lease_time_to_live(request).await.ok()?.into_inner();
+        let left =
+            cluster.members[1].client().lease.lease_time_to_live(request).await.ok()?.into_inner();
         assert!(left.ttl == -1 || left.keys == ["leased"]);
         (left.ttl == -1).then_some(())
     })
@@ -136,13 +139,17 @@ async fn invalid_lease_requests_are_refused_as_by_etcd() {
     let refused = |status: Status| (status.code(), status.message().to_owned());
     assert_eq!(grant(&client, 5, 100).await.expect("a lease"), 5);
     let again = grant(&client, 5, 100).await.expect_err("it is there");
-    assert_eq!(refused(again), (Code::FailedPrecondition, "etcdserver: lease already exists".into()));
+    assert_eq!(
+        refused(again),
+        (Code::FailedPrecondition, "etcdserver: lease already exists".into())
+    );
     let too_long = grant(&client, 6, 9_000_000_001).await.expect_err("too long");
     assert_eq!(refused(too_long), (Code::OutOfRange, "etcdserver: too large lease TTL".into()));
     attach(&client, "b", 5).await;
     attach(&client, "a", 5).await;
     let revoke = LeaseRevokeRequest { id: 5 };
-    let revoked = client.lease.clone().lease_revoke(revoke).await.expect("it is there").into_inner();
+    let revoked =
+        client.lease.clone().lease_revoke(revoke).await.expect("it is there").into_inner();
     // Both keys were deleted in one revision.
     assert_eq!(revoked.header.expect("a header").revision, 4);
     assert_eq!(client.range("a", "c").await.expect("a range"), []);

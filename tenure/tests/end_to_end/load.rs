@@ -81,7 +81,8 @@ async fn write(
             break;
         }
         let key = format!("load/{number}/{count:06}");
-        let outcome = match clients[(number + failures) % clients.len()].put_once(&key, &key).await {
+        let outcome = match clients[(number + failures) % clients.len()].put_once(&key, &key).await
+        {
             Ok(revision) => {
                 acknowledged.fetch_add(1, Ordering::Relaxed);
                 Outcome::Acknowledged(revision)
@@ -104,7 +105,9 @@ fn outcome_of(status: &Status) -> Outcome {
 impl Written {
     /// Asserts that a member has all acknowledged writes, none that was refused, and none twice.
     pub(crate) async fn assert_kept(&self, client: &Client) {
-        let pairs = eventually("the member reads", async || client.range("load/", "load0").await.ok()).await;
+        let pairs =
+            eventually("the member reads", async || client.range("load/", "load0").await.ok())
+                .await;
         let mut found = BTreeMap::new();
         for pair in pairs {
             let key = String::from_utf8(pair.key.to_vec()).expect("keys are text");

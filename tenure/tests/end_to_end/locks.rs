@@ -42,7 +42,8 @@ async fn lock(port: u16, name: &'static str, lease: i64) -> Result<(String, i64)
 }
 
 async fn unlock(port: u16, key: &str) -> Result<i64, Status> {
-    let response = locks(port).unlock(UnlockRequest { key: key.to_owned().into() }).await?.into_inner();
+    let response =
+        locks(port).unlock(UnlockRequest { key: key.to_owned().into() }).await?.into_inner();
     Ok(response.header.expect("a header").revision)
 }
 
@@ -53,13 +54,19 @@ async fn claims(client: &Client, name: &str) -> usize {
 
 /// Increments a counter repeatedly, each time under the lock, by a read and a write, which is not safe without it.
 /// Returns how often.
-async fn count(clients: Vec<Client>, ports: Vec<u16>, first: usize, latest_token: Arc<AtomicI64>) -> u64 {
+async fn count(
+    clients: Vec<Client>,
+    ports: Vec<u16>,
+    first: usize,
+    latest_token: Arc<AtomicI64>,
+) -> u64 {
     const TIMES: usize = 8;
     // Each request is sent to another member.
     let turn = AtomicUsize::new(first);
     let next = || turn.fetch_add(1, Ordering::Relaxed) % ports.len();
     for _ in 0..TIMES {
-        let lease = eventually("a lease", async || grant(&clients[next()], 0, LONG_S).await.ok()).await;
+        let lease =
+            eventually("a lease", async || grant(&clients[next()], 0, LONG_S).await.ok()).await;
         let (key, _) =
             eventually("the lock", async || lock(ports[next()], "counter", lease).await.ok()).await;
         let pairs = eventually("a read", async || clients[next()].range(&key, "").await.ok()).await;
@@ -86,8 +93,11 @@ fn fenced_put(lock: &str, token: i64, key: &str, value: &str) -> TxnRequest {
         target_union: Some(TargetUnion::CreateRevision(token)),
         ..Compare::default()
     };
-    let put =
-        PutRequest { key: key.to_owned().into(), value: value.to_owned().into(), ..PutRequest::default() };
+    let put = PutRequest {
+        key: key.to_owned().into(),
+        value: value.to_owned().into(),
+        ..PutRequest::default()
+    };
     let success = vec![RequestOp { request: Some(request_op::Request::RequestPut(put)) }];
     TxnRequest { compare: vec![compare], success, failure: Vec::new() }
 }
@@ -100,7 +110,10 @@ async fn a_counter_under_a_lock_loses_nothing_while_leaders_are_killed() {
     let counters: JoinSet<u64> = JoinSet::new();
     let local = LocalSet::new();
     let counters = (0..4).fold(counters, |mut counters, first| {
-        counters.spawn_local_on(count(cluster.clients(), ports.clone(), first, latest_token.clone()), &local);
+        counters.spawn_local_on(
+            count(cluster.clients(), ports.clone(), first, latest_token.clone()),
+            &local,
+        );
         counters
     });
     let kill_leaders = async {
@@ -148,7 +161,12 @@ async fn a_lock_is_answered_as_by_etcd_or_sooner() {
     eventually("it waits", async || (claims(&client, "l").await == 2).then_some(())).await;
     let expiring = tokio::spawn(lock(ports[2], "l", third));
     eventually("it waits, too", async || (claims(&client, "l").await == 3).then_some(())).await;
-    client.lease.clone().lease_revoke(LeaseRevokeRequest { id: third }).await.expect("it was there");
+    client
+        .lease
+        .clone()
+        .lease_revoke(LeaseRevokeRequest { id: third })
+        .await
+        .expect("it was there");
     let expired = expiring.await.expect("no panic").expect_err("its lease is gone");
     assert_eq!(refused(expired), (Code::Unknown, "mutex: session is expired".into()));
 
@@ -175,7 +193,8 @@ async fn cancelled_lock_requests_do_not_break_mutual_exclusion() {
     let holders = Arc::new(AtomicUsize::new(0));
     let mut clients = JoinSet::new();
     for number in 0..5_usize {
-        let (client, ports, holders) = (cluster.members[0].client(), ports.clone(), holders.clone());
+        let (client, ports, holders) =
+            (cluster.members[0].client(), ports.clone(), holders.clone());
         clients.spawn(async move {
             let lease = grant(&client, 0, LONG_S).await.expect("a lease");
             for attempt in 0..TIMES {
@@ -222,7 +241,8 @@ async fn when_a_leaders_lease_expires_the_next_candidate_leads() {
     let nobody = elections(ports[0]).leader(name.clone()).await.expect_err("nobody leads");
     assert_eq!(refused(nobody), (Code::Unknown, "election: no leader".into()));
 
-    let mut observed = elections(ports[2]).observe(name.clone()).await.expect("a stream").into_inner();
+    let mut observed =
+        elections(ports[2]).observe(name.clone()).await.expect("a stream").into_inner();
     let mut leader_is = async |value: &'static str| {
         let leader = observed.message().await.expect("the stream goes on").expect("and has no end");
         assert_eq!(leader.kv.expect("a pair").value, value);
@@ -241,7 +261,8 @@ async fn when_a_leaders_lease_expires_the_next_candidate_leads() {
     leader_is("one more").await;
     let too_large = Bytes::from(vec![b'v'; 1_600_000]);
     let request = CampaignRequest { name: "e".into(), lease: 2, value: too_large.clone() };
-    let campaigned = elections(ports[1]).campaign(request).await.expect_err("a put would not be taken");
+    let campaigned =
+        elections(ports[1]).campaign(request).await.expect_err("a put would not be taken");
     let request = ProclaimRequest { leader: Some(first.clone()), value: too_large };
     let proclaimed = elections(ports[1]).proclaim(request).await.expect_err("nor this one");
     for status in [campaigned, proclaimed] {
@@ -249,7 +270,12 @@ async fn when_a_leaders_lease_expires_the_next_candidate_leads() {
     }
     let next = tokio::join!(campaign(1, 2, "two"), async {
         eventually("there are two", async || (claims(&client, "e").await == 2).then_some(())).await;
-        client.lease.clone().lease_revoke(LeaseRevokeRequest { id: 1 }).await.expect("it was there");
+        client
+            .lease
+            .clone()
+            .lease_revoke(LeaseRevokeRequest { id: 1 })
+            .await
+            .expect("it was there");
     });
     let second = next.0.expect("its turn has come");
     assert!(second.rev > first.rev, "the fencing token grows");

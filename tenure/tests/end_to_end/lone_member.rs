@@ -45,7 +45,10 @@ async fn a_lone_member_refuses_reads_backups_and_watches_until_caught_up() {
     // What it has shown once, it shows without a quorum too.
     cluster.members[1].kill();
     assert!(local_reads(&cluster.members[0]).await.iter().all(Option::is_none));
-    assert_eq!(client.kv.clone().range(get("k", "", true)).await.expect("a read").into_inner().count, 1);
+    assert_eq!(
+        client.kv.clone().range(get("k", "", true)).await.expect("a read").into_inner().count,
+        1
+    );
 }
 
 /// Its checkpoint covers its whole log, so nothing tells it that the others have enabled authentication.
@@ -54,13 +57,15 @@ async fn a_lone_member_serves_no_keys_with_possibly_stale_auth_state() {
     let mut cluster = Cluster::in_process(3, |config| config.snapshot_count = 1).await;
     cluster.members[0].client().put("k", "v").await.expect("a put");
     let member = &cluster.members[0];
-    let index = async |stage: &str| member.metric("tenure_log_index", &format!("stage=\"{stage}\"")).await;
+    let index =
+        async |stage: &str| member.metric("tenure_log_index", &format!("stage=\"{stage}\"")).await;
     eventually("a checkpoint", async || {
         (index("checkpointed").await == index("appended").await).then_some(())
     })
     .await;
     cluster.members.iter_mut().for_each(Member::kill);
     cluster.launch(0);
-    eventually("it tells its status", async || cluster.members[0].client().status().await.ok()).await;
+    eventually("it tells its status", async || cluster.members[0].client().status().await.ok())
+        .await;
     assert!(local_reads(&cluster.members[0]).await.iter().all(Option::is_some));
 }

@@ -36,13 +36,15 @@ async fn txn(client: &Client, request: TxnRequest) -> Result<bool, Status> {
 }
 
 async fn touch(client: &Client, number: u64) -> Result<(), Status> {
-    let request = PutRequest { key: key(number).into(), ignore_value: true, ..PutRequest::default() };
+    let request =
+        PutRequest { key: key(number).into(), ignore_value: true, ..PutRequest::default() };
     client.kv.clone().put(request).await.map(drop)
 }
 
 async fn await_alarms(client: &Client, expected: &[AlarmType]) {
     let alarms = async || client.alarm(AlarmRequest::default()).await.expect("a list");
-    let are_expected = async || alarms().await.iter().map(AlarmMember::alarm).eq(expected.iter().copied());
+    let are_expected =
+        async || alarms().await.iter().map(AlarmMember::alarm).eq(expected.iter().copied());
     eventually("the alarms", async || are_expected().await.then_some(())).await;
 }
 
@@ -64,12 +66,15 @@ async fn a_write_that_needs_a_lost_value_is_refused_and_apply_continues() {
     cluster.members.iter().for_each(|member| drop(flip_a_bit(member)));
 
     // The record is enough to tell that these differ.
-    assert!(!txn(&client, comparison(CompareResult::Equal, "short".into())).await.expect("a result"));
+    assert!(
+        !txn(&client, comparison(CompareResult::Equal, "short".into())).await.expect("a result")
+    );
     assert!(txn(&client, comparison(CompareResult::NotEqual, value(1))).await.expect("a result"));
 
     // Another write could make this branch the one that is taken.
     let nested = Request::RequestTxn(comparison(CompareResult::Less, "z".into()));
-    let nested = TxnRequest { failure: vec![RequestOp { request: Some(nested) }], ..TxnRequest::default() };
+    let nested =
+        TxnRequest { failure: vec![RequestOp { request: Some(nested) }], ..TxnRequest::default() };
     let (equal, greater, nested, touched) = tokio::join!(
         txn(&client, comparison(CompareResult::Equal, value(0))),
         txn(&client, comparison(CompareResult::Greater, String::new())),
@@ -78,7 +83,10 @@ async fn a_write_that_needs_a_lost_value_is_refused_and_apply_continues() {
     );
     for error in [equal.err(), greater.err(), nested.err(), touched.err()] {
         let error = error.expect("it is refused");
-        assert!(error.code() == Code::Unavailable && error.message().contains("revision 2"), "{error}");
+        assert!(
+            error.code() == Code::Unavailable && error.message().contains("revision 2"),
+            "{error}"
+        );
     }
     touch(&client, 1).await.expect("that value is intact");
     cluster.assert_equal().await;
@@ -93,7 +101,8 @@ async fn a_lost_value_raises_an_alarm_and_backups_and_new_members_omit_it() {
     let (client, endpoints) = (cluster.members[0].client(), cluster.endpoints());
     await_alarms(&client, &[AlarmType::Corrupt]).await;
     let named = "lost the value of key \"k/000\" at revision 2";
-    let is_named = async || client.status().await.expect("a status").errors.iter().any(|it| it == named);
+    let is_named =
+        async || client.status().await.expect("a status").errors.iter().any(|it| it == named);
     eventually("the status names the key", async || is_named().await.then_some(())).await;
     cluster.members[0].await_log("lost the value of key").await;
 
@@ -102,7 +111,10 @@ async fn a_lost_value_raises_an_alarm_and_backups_and_new_members_omit_it() {
     let error = run(&save).await.expect_err("it would lack a key");
     assert!(error.contains("k/000"), "{error}");
     let replace = PutRequest { key: key(0).into(), prev_kv: true, ..PutRequest::default() };
-    assert_eq!(client.kv.clone().put(replace).await.expect_err("no previous value").code(), Code::DataLoss);
+    assert_eq!(
+        client.kv.clone().put(replace).await.expect_err("no previous value").code(),
+        Code::DataLoss
+    );
     let revision = client.put(&key(0), &value(0)).await.expect("the alarm refuses no writes");
     run(&save).await.expect("only history is lost");
     assert_filled(&restored(save[2]).await.members[0].client(), 0).await;
@@ -152,8 +164,9 @@ async fn salvage_saves_all_other_keys_of_a_member_that_cannot_replay_its_log() {
     let client = restored.members[0].client();
     assert_eq!(client.range("last", "last0").await.expect("a read")[0].mod_revision, last);
     assert_eq!(client.get(&key(0)).await.expect("a read").as_deref(), Some("swapped"));
-    let is_deleted =
-        |number| report.lines().any(|line| line.contains(&key(number)) && line.ends_with("deleted the key"));
+    let is_deleted = |number| {
+        report.lines().any(|line| line.contains(&key(number)) && line.ends_with("deleted the key"))
+    };
     assert!(is_deleted(1) && !is_deleted(KEYS - 1), "{report}");
     for number in 1..KEYS {
         let expected = (!is_deleted(number)).then(|| value(number));

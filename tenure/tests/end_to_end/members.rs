@@ -41,14 +41,18 @@ pub(crate) async fn add(cluster: &mut Cluster, at: usize, flags: &[&str]) -> (us
     let (name, urls) = (member.name.clone(), format!("--peer-urls={}", member.peer_url()));
     let words = [&["member", "add", &name, &urls][..], flags].concat();
     let said = ask(&endpoint(cluster, at), &words).await.expect("a new member");
-    assert!(said.contains(&format!("ETCD_NAME=\"{name}\"")) && said.contains("=\"existing\""), "{said}");
+    assert!(
+        said.contains(&format!("ETCD_NAME=\"{name}\"")) && said.contains("=\"existing\""),
+        "{said}"
+    );
     let id = said.split_whitespace().nth(1).expect("the second word is the id");
     (position, id.to_owned())
 }
 
 pub(crate) async fn await_voter(cluster: &Cluster, position: usize) {
     let client = cluster.members[position].client();
-    eventually("it votes", async || client.status().await.ok().filter(|status| !status.is_learner)).await;
+    eventually("it votes", async || client.status().await.ok().filter(|status| !status.is_learner))
+        .await;
 }
 
 /// Ends the load, and checks all running members.
@@ -65,7 +69,8 @@ async fn assert_nothing_lost(cluster: &mut Cluster, load: Load) {
 #[tokio::test]
 async fn a_fourth_member_joins_and_catches_up_under_load() {
     let mut cluster =
-        Cluster::with_flags(3, &["--snapshot-count", "100", "--snapshot-catchup-entries", "10"]).await;
+        Cluster::with_flags(3, &["--snapshot-count", "100", "--snapshot-catchup-entries", "10"])
+            .await;
     let load = Load::start(&cluster.clients());
     load.progress(4 * WRITES).await;
     let follower = (cluster.leader().await + 1) % 3;
@@ -89,7 +94,8 @@ async fn the_leader_is_removed_under_load_and_stops() {
     let leader = cluster.leader().await;
     let id = id_of(&cluster, leader).await;
     let others: Vec<_> = (0..3).filter(|&position| position != leader).collect();
-    let load = Load::start(&others.iter().map(|&at| cluster.members[at].client()).collect::<Vec<_>>());
+    let load =
+        Load::start(&others.iter().map(|&at| cluster.members[at].client()).collect::<Vec<_>>());
     load.progress(WRITES).await;
     let said = ask(&endpoint(&cluster, leader), &["member", "remove", &id]).await.expect("it goes");
     assert!(said.contains("removed from cluster"), "{said}");
@@ -110,7 +116,8 @@ async fn a_follower_that_is_asked_to_remove_itself_answers_and_stops() {
     for gone in [(leader + 1) % 5, (leader + 2) % 5] {
         load.progress(WRITES).await;
         let id = id_of(&cluster, gone).await;
-        let said = ask(&endpoint(&cluster, gone), &["member", "remove", &id]).await.expect("it goes");
+        let said =
+            ask(&endpoint(&cluster, gone), &["member", "remove", &id]).await.expect("it goes");
         assert!(said.contains("removed from cluster"), "{said}");
         assert!(cluster.members[gone].ended().await.success(), "in good order");
     }
@@ -127,7 +134,8 @@ async fn a_member_that_missed_its_removal_is_told_and_stops() {
     cluster.members[gone].kill();
     load.progress(WRITES).await;
     ask(&endpoint(&cluster, leader), &["member", "remove", &id]).await.expect("it goes");
-    let again = ask(&endpoint(&cluster, leader), &["member", "remove", &id]).await.expect_err("it is gone");
+    let again =
+        ask(&endpoint(&cluster, leader), &["member", "remove", &id]).await.expect_err("it is gone");
     assert!(again.contains("etcdserver: member not found"), "{again}");
     cluster.launch(gone);
     assert!(cluster.members[gone].ended().await.success());
@@ -148,7 +156,9 @@ async fn a_wiped_member_is_removed_and_added_again() {
     let at = endpoint(&cluster, leader);
     ask(&at, &["member", "remove", &id]).await.expect("it goes");
     let (name, url) = (cluster.members[wiped].name.clone(), cluster.members[wiped].peer_url());
-    ask(&at, &["member", "add", &name, "--peer-urls", &url]).await.expect("and comes back as another");
+    ask(&at, &["member", "add", &name, "--peer-urls", &url])
+        .await
+        .expect("and comes back as another");
     load.progress(WRITES).await;
     cluster.launch_joining(wiped);
     await_voter(&cluster, wiped).await;
@@ -158,7 +168,8 @@ async fn a_wiped_member_is_removed_and_added_again() {
 
 #[tokio::test]
 async fn a_replacement_does_not_dial_its_own_address_for_its_predecessor() {
-    let mut cluster = Cluster::with_flags(3, &["--snapshot-count=50", "--snapshot-catchup-entries=5"]).await;
+    let mut cluster =
+        Cluster::with_flags(3, &["--snapshot-count=50", "--snapshot-catchup-entries=5"]).await;
     let leader = cluster.leader().await;
     let (wiped, client) = ((leader + 1) % 3, cluster.members[leader].client());
     let id = id_of(&cluster, wiped).await;
@@ -180,7 +191,10 @@ async fn a_replacement_does_not_dial_its_own_address_for_its_predecessor() {
     cluster.healthy().await;
     assert!(cluster.members[wiped].terminate().await.success());
     let log = cluster.members[wiped].log();
-    assert!(!log.lines().any(|line| line.contains("cannot connect") && line.contains(&url)), "{log}");
+    assert!(
+        !log.lines().any(|line| line.contains("cannot connect") && line.contains(&url)),
+        "{log}"
+    );
 }
 
 #[tokio::test]
@@ -193,7 +207,10 @@ async fn a_learner_waits_to_be_promoted_and_takes_the_place_of_a_voter() {
     let load = Load::start(&[cluster.members[leader].client()]);
     let (position, id) = add(&mut cluster, old, &["--learner"]).await;
     let refused = ask(&at, &["member", "promote", &id]).await.expect_err("it does not run yet");
-    assert!(refused.contains("can only promote a learner member which is in sync with leader"), "{refused}");
+    assert!(
+        refused.contains("can only promote a learner member which is in sync with leader"),
+        "{refused}"
+    );
     cluster.launch_joining(position);
     let client = cluster.members[position].client();
     let status = eventually("it answers", async || client.status().await.ok()).await;
@@ -240,7 +257,8 @@ async fn a_server_that_nobody_has_added_does_not_join() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_large_entry_reaches_a_member_that_does_not_know_its_leader_yet() {
-    let mut cluster = Cluster::with_flags(3, &["--max-request-bytes=4000000", DEFAULT_TIMEOUT]).await;
+    let mut cluster =
+        Cluster::with_flags(3, &["--max-request-bytes=4000000", DEFAULT_TIMEOUT]).await;
     assert!(cluster.members[2].terminate().await.success());
     cluster.members[0].client().put("large", &"v".repeat(3_000_000)).await.expect("a put");
     let (added, id) = add(&mut cluster, 0, &["--learner"]).await;

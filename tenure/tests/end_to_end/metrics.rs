@@ -33,7 +33,8 @@ impl Scrape {
     /// The sum of a metric's samples that have this among their labels.
     pub(crate) fn sum(&self, name: &str, labels: &str) -> u64 {
         let samples = self.0.lines().filter_map(|line| line.strip_prefix(name)?.rsplit_once(' '));
-        let samples = samples.filter(|(found, _)| !found.starts_with('_') && found.contains(labels));
+        let samples =
+            samples.filter(|(found, _)| !found.starts_with('_') && found.contains(labels));
         samples.map(|(_, value)| value.parse::<u64>().expect("a number")).sum()
     }
 
@@ -43,7 +44,8 @@ impl Scrape {
             let mut lines = family.lines();
             let (name, help) = lines.next()?.split_once(' ')?;
             let (_, kind) = lines.next()?.rsplit_once(' ')?;
-            let labels = lines.next()?.split(['{', ',']).filter_map(|label| Some(label.split_once('=')?.0));
+            let labels =
+                lines.next()?.split(['{', ',']).filter_map(|label| Some(label.split_once('=')?.0));
             let labels: BTreeSet<&str> = labels.filter(|label| *label != "le").collect();
             Some((name, (kind, Vec::from_iter(labels).join(","), help)))
         });
@@ -53,5 +55,6 @@ impl Scrape {
 
 /// Waits until a sum is at least so large.
 pub(crate) async fn reaches(port: u16, name: &str, labels: &str, least: u64) {
-    eventually(name, async || (Scrape::of(port).await.sum(name, labels) >= least).then_some(())).await;
+    eventually(name, async || (Scrape::of(port).await.sum(name, labels) >= least).then_some(()))
+        .await;
 }

@@ -32,7 +32,8 @@ async fn a_mirror_continues_when_members_on_both_sides_are_killed() {
     let directory = TempDir::new().expect("a directory");
     let (here, there) = (from.endpoints(), to.endpoints());
     let flags = ["--prefix", "a/", "--dest-prefix", "c/"];
-    let mirror = start(&directory, &[&["make-mirror", "--endpoints", &here, &there][..], &flags].concat());
+    let mirror =
+        start(&directory, &[&["make-mirror", "--endpoints", &here, &there][..], &flags].concat());
     await_value(&destination, "c/1", Some("early")).await;
     source.put("a/2", "later").await.expect("a put");
     await_value(&destination, "c/2", Some("later")).await;
@@ -44,7 +45,11 @@ async fn a_mirror_continues_when_members_on_both_sides_are_killed() {
     source.put("a/1", "while it is away").await.expect("a put");
     to.launch(0);
     await_value(&destination, "c/1", Some("while it is away")).await;
-    assert_eq!(destination.range("a", "c").await.expect("a range"), [], "only the prefix is copied");
+    assert_eq!(
+        destination.range("a", "c").await.expect("a range"),
+        [],
+        "only the prefix is copied"
+    );
     assert_eq!(mirror.log(), "");
 }
 
@@ -56,7 +61,8 @@ async fn a_mirror_of_a_quiet_prefix_continues_after_a_compaction_and_a_restart()
     source.put("a/1", "v").await.expect("a put");
     let directory = TempDir::new().expect("a directory");
     let (here, there) = (from.endpoints(), to.endpoints());
-    let mirror = start(&directory, &["make-mirror", "--endpoints", &here, &there, "--prefix", "a/"]);
+    let mirror =
+        start(&directory, &["make-mirror", "--endpoints", &here, &there, "--prefix", "a/"]);
     await_value(&destination, "a/1", Some("v")).await;
     source.put("a/2", "v").await.expect("a put");
     await_value(&destination, "a/2", Some("v")).await;

@@ -36,18 +36,26 @@ async fn at_leader(cluster: &Cluster, what: &str, is_expected: impl Fn(&Scrape) 
 #[cfg_attr(not(target_os = "linux"), ignore = "some metrics are read from /proc")]
 async fn every_etcd_metric_is_exported_or_omitted_with_a_reason() {
     let cluster = Cluster::with_flags(3, &["--metrics=extensive"]).await;
-    let scrape = at_leader(&cluster, "it leads", |it| it.sum("etcd_server_is_leader", "") == 1).await;
+    let scrape =
+        at_leader(&cluster, "it leads", |it| it.sum("etcd_server_is_leader", "") == 1).await;
     let mut ours = scrape.families();
     let mut table = String::new();
     for (name, (kind, labels, help)) in &ours {
-        writeln!(table, "| `{name}` | {kind} | {} | {help} |", labels.replace(',', ", ")).expect("a String");
+        writeln!(table, "| `{name}` | {kind} | {} | {help} |", labels.replace(',', ", "))
+            .expect("a String");
     }
     for line in OF_ETCD.lines().filter(|line| !line.starts_with('#')) {
-        let [name, kind, labels, here] = line.split('\t').collect::<Vec<_>>()[..] else { panic!("{line}") };
+        let [name, kind, labels, here] = line.split('\t').collect::<Vec<_>>()[..] else {
+            panic!("{line}")
+        };
         let found = ours.remove(name).map(|(kind, labels, _)| (kind, labels));
         assert_eq!(found, (here == "the same").then(|| (kind, labels.to_owned())), "{line}");
     }
-    assert!(ours.keys().all(|name| name.starts_with("tenure_")), "etcd lacks some of {:?}", ours.keys());
+    assert!(
+        ours.keys().all(|name| name.starts_with("tenure_")),
+        "etcd lacks some of {:?}",
+        ours.keys()
+    );
 
     let document = std::fs::read_to_string(DOCUMENT).expect("a document");
     let (text, written) = document.split_once(TABLE_HEAD).expect("a table");
@@ -76,7 +84,10 @@ async fn grpc_metrics_count_a_call_as_handled_only_when_it_ends() {
         .map(|what| scrape.sum(&format!("grpc_server_{what}_total"), "etcdserverpb.Watch"));
     assert_eq!(of_watch, [1, 0, 1, 2]);
     for way in ["received", "sent"] {
-        assert!(scrape.sum(&format!("etcd_network_client_grpc_{way}_bytes_total"), "") > 5000, "{way}");
+        assert!(
+            scrape.sum(&format!("etcd_network_client_grpc_{way}_bytes_total"), "") > 5000,
+            "{way}"
+        );
     }
     drop(watcher);
     reaches(port, handled, "etcdserverpb.Watch", 1).await;
@@ -112,8 +123,9 @@ async fn the_log_has_etcds_fields_and_root_changes_its_level() {
     let cluster = Cluster::with_flags(1, &flags).await;
     let (member, port) = (&cluster.members[0], cluster.members[0].client_port);
     let logged = async |text: &str| {
-        let find =
-            async || serde_json::from_str::<Value>(member.log().lines().find(|it| it.contains(text))?).ok();
+        let find = async || {
+            serde_json::from_str::<Value>(member.log().lines().find(|it| it.contains(text))?).ok()
+        };
         eventually(text, find).await
     };
     let revision = member.client().put("k", "v").await.expect("a put");
@@ -126,7 +138,8 @@ async fn the_log_has_etcds_fields_and_root_changes_its_level() {
     enable(port).await;
     let set = async |user: &str, level: &str| {
         let token = sign_in(port, user, &format!("{user}'s")).await.expect("a token");
-        let (header, body) = (format!("Authorization: {token}\r\n"), format!(r#"{{"Level":"{level}"}}"#));
+        let (header, body) =
+            (format!("Authorization: {token}\r\n"), format!(r#"{{"Level":"{level}"}}"#));
         send(port, "PUT", "/config/local/log", &header, &body).await.0
     };
     assert_eq!(send(port, "PUT", "/config/local/log", "", r#"{"Level":"DEBUG"}"#).await.0, 400);
@@ -163,16 +176,20 @@ async fn debug_vars_show_the_command_line_and_member_status() {
 #[tokio::test]
 async fn every_member_counts_the_operations_that_it_applies() {
     let cluster = Cluster::of_three().await;
-    let (put, delete) = (serde_json::json!({ "key": "aw==" }), serde_json::json!({ "key": "bA==" }));
+    let (put, delete) =
+        (serde_json::json!({ "key": "aw==" }), serde_json::json!({ "key": "bA==" }));
     let txn = serde_json::json!({ "success": [{ "request_put": put }, { "request_delete_range": delete }, { "request_range": put }] });
     let counts = async |position: usize| {
         let scrape = Scrape::of(cluster.members[position].client_port).await;
-        ["put", "delete", "txn", "range"].map(|name| scrape.sum(&format!("etcd_mvcc_{name}_total"), ""))
+        ["put", "delete", "txn", "range"]
+            .map(|name| scrape.sum(&format!("etcd_mvcc_{name}_total"), ""))
     };
     let [.., ranges] = counts(0).await;
     for (path, body) in [("put", &put), ("deleterange", &delete), ("txn", &txn), ("range", &put)] {
         assert_eq!(
-            crate::gateway::post(cluster.members[0].client_port, &format!("/v3/kv/{path}"), body).await.0,
+            crate::gateway::post(cluster.members[0].client_port, &format!("/v3/kv/{path}"), body)
+                .await
+                .0,
             200
         );
     }
@@ -191,7 +208,8 @@ async fn a_blocked_log_delays_neither_requests_nor_the_exit_and_dropped_lines_ar
         eventually("a put", async || member.client().put("k", "v").await.ok()).await;
         // Each probe is logged. Together they are more than the pipe and the queue hold.
         for _ in 0..5_000 {
-            let mut stream = TcpStream::connect(("127.0.0.1", member.peer_port)).await.expect("it listens");
+            let mut stream =
+                TcpStream::connect(("127.0.0.1", member.peer_port)).await.expect("it listens");
             stream.shutdown().await.expect("it is open");
             let _ = stream.read_to_end(&mut Vec::new()).await;
         }

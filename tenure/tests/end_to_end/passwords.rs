@@ -8,7 +8,8 @@ use crate::cluster::Cluster;
 use crate::users::{auth, enable, refused, sign_in, with};
 
 /// A bcrypt hash of `secret`, in base64.
-const HASHED: &str = "JDJhJDA0JDhoaDVZVDNENVJnczFMZG9DLjhlOXVNeG5oSUxnMkdqaVFNYk1QcWZzTUR1cEJnc3FremIy";
+const HASHED: &str =
+    "JDJhJDA0JDhoaDVZVDNENVJnczFMZG9DLjhlOXVNeG5oSUxnMkdqaVFNYk1QcWZzTUR1cEJnc3FremIy";
 
 #[tokio::test(flavor = "local", start_paused = true)]
 async fn a_given_hash_is_used_and_a_missing_password_is_not_an_empty_one() {
@@ -30,7 +31,11 @@ async fn a_given_hash_is_used_and_a_missing_password_is_not_an_empty_one() {
         };
         auth(port).user_change_password(with(&root, change)).await.expect("a change");
         for user in [name, "ann"] {
-            assert_eq!(refused(sign_in(port, user, "").await), ApiError::AuthFailed, "{name}: {user}");
+            assert_eq!(
+                refused(sign_in(port, user, "").await),
+                ApiError::AuthFailed,
+                "{name}: {user}"
+            );
             assert_eq!(
                 sign_in(port, user, "secret").await.is_ok(),
                 hashed_password == HASHED,
@@ -45,7 +50,8 @@ async fn a_user_without_a_password_never_gets_one() {
     let cluster = Cluster::in_process(1, |_| ()).await;
     let port = cluster.members[0].client_port;
     let options = Some(UserAddOptions { no_password: true });
-    let add = pb::AuthUserAddRequest { name: "bob".into(), options, ..pb::AuthUserAddRequest::default() };
+    let add =
+        pb::AuthUserAddRequest { name: "bob".into(), options, ..pb::AuthUserAddRequest::default() };
     auth(port).user_add(add).await.expect("a user");
     let change = pb::AuthUserChangePasswordRequest {
         name: "bob".into(),

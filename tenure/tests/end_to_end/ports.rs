@@ -32,10 +32,11 @@ impl Allocator {
         assert!(count < BLOCK_PORTS, "the ports fit into a block");
         loop {
             if self.left.len() < usize::from(count) {
-                let mut firsts =
-                    (0..BLOCKS).map(|step| FIRST_PORT + (first_block + step) % BLOCKS * BLOCK_PORTS);
-                let (first, listener) =
-                    firsts.find_map(|first| Some((first, listen(first)?))).expect("a free block of ports");
+                let mut firsts = (0..BLOCKS)
+                    .map(|step| FIRST_PORT + (first_block + step) % BLOCKS * BLOCK_PORTS);
+                let (first, listener) = firsts
+                    .find_map(|first| Some((first, listen(first)?)))
+                    .expect("a free block of ports");
                 self.blocks.push(listener);
                 self.left = first + 1..first + BLOCK_PORTS;
             }
@@ -61,6 +62,9 @@ fn no_port_is_given_out_twice_also_after_the_last_block() {
     let (mut allocators, mut taken) = ([Allocator::NEW; 2], std::collections::BTreeSet::new());
     for (turn, count) in [1, 2, 3, 6, 9, 10].into_iter().cycle().take(120).enumerate() {
         let first = allocators[turn % 2].take(count, BLOCKS - 1);
-        assert!((first..first + count).all(|port| taken.insert(port)), "{count} ports from {first} on");
+        assert!(
+            (first..first + count).all(|port| taken.insert(port)),
+            "{count} ports from {first} on"
+        );
     }
 }

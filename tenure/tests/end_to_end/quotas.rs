@@ -4,7 +4,9 @@ use std::process::Output;
 
 use tenure_api::pb::etcdserverpb::alarm_request::AlarmAction;
 use tenure_api::pb::etcdserverpb::request_op::Request;
-use tenure_api::pb::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType, PutRequest, RequestOp, TxnRequest};
+use tenure_api::pb::etcdserverpb::{
+    AlarmMember, AlarmRequest, AlarmType, PutRequest, RequestOp, TxnRequest,
+};
 
 use crate::cluster::Cluster;
 use crate::eventually;
@@ -52,7 +54,8 @@ async fn a_full_quota_refuses_only_puts_and_recovers_automatically() {
     let status = cluster.members[2].client().status().await.expect("a status");
     let revision = status.header.expect("a header").revision;
     run(ports[2], &["compact", &revision.to_string()]).await.expect("it is compacted");
-    eventually("puts are accepted again", async || run(ports[0], &["put", "k", "1"]).await.ok()).await;
+    eventually("puts are accepted again", async || run(ports[0], &["put", "k", "1"]).await.ok())
+        .await;
     cluster.members[0].await_log("quota nearly exceeded").await;
 }
 
@@ -84,7 +87,8 @@ async fn an_alarm_that_an_operator_raises_holds_on_all_members_until_it_is_disar
         (AlarmType::Corrupt, "etcdserver: corrupt cluster", Err("etcdserver: corrupt cluster")),
     ] {
         let raised = vec![AlarmMember { member_id: 7, alarm: alarm.into() }];
-        let response = one.alarm(request(AlarmAction::Activate, alarm, 7)).await.expect("it is raised");
+        let response =
+            one.alarm(request(AlarmAction::Activate, alarm, 7)).await.expect("it is raised");
         assert_eq!(response, raised);
         assert_eq!(three.alarm(AlarmRequest::default()).await.expect("a list"), raised);
         let refused = two.put("key", "").await.expect_err("it is refused");
@@ -96,9 +100,13 @@ async fn an_alarm_that_an_operator_raises_holds_on_all_members_until_it_is_disar
         }
         three.get("key").await.expect("it is read");
         // As in etcd, 0 does not stand for all members.
-        assert_eq!(one.alarm(request(AlarmAction::Deactivate, alarm, 0)).await.expect("a response"), []);
+        assert_eq!(
+            one.alarm(request(AlarmAction::Deactivate, alarm, 0)).await.expect("a response"),
+            []
+        );
         two.put("key", "").await.expect_err("it is still refused");
-        let response = one.alarm(request(AlarmAction::Deactivate, alarm, 7)).await.expect("it is disarmed");
+        let response =
+            one.alarm(request(AlarmAction::Deactivate, alarm, 7)).await.expect("it is disarmed");
         assert_eq!(response, raised);
         two.put("key", "").await.expect("it is accepted again");
     }
@@ -108,8 +116,11 @@ async fn an_alarm_that_an_operator_raises_holds_on_all_members_until_it_is_disar
 async fn a_possibly_stale_member_does_not_report_an_empty_alarm_list() {
     let mut cluster = Cluster::with_default_timeout().await;
     cluster.members[2].kill();
-    let raise =
-        AlarmRequest { action: AlarmAction::Activate.into(), member_id: 7, alarm: AlarmType::Corrupt.into() };
+    let raise = AlarmRequest {
+        action: AlarmAction::Activate.into(),
+        member_id: 7,
+        alarm: AlarmType::Corrupt.into(),
+    };
     eventually("it is raised", async || cluster.members[0].client().alarm(raise).await.ok()).await;
     (0..2).for_each(|position| cluster.members[position].kill());
     cluster.launch(2);
@@ -127,7 +138,8 @@ async fn a_possibly_stale_member_does_not_report_an_empty_alarm_list() {
 async fn small_writes_in_flight_do_not_take_the_state_beyond_its_quota() {
     const QUOTA_BYTES: i64 = 4 << 20;
     let cluster =
-        Cluster::in_process(3, |config| config.quota_bytes = Some(QUOTA_BYTES.unsigned_abs())).await;
+        Cluster::in_process(3, |config| config.quota_bytes = Some(QUOTA_BYTES.unsigned_abs()))
+            .await;
     let (client, keys) = (cluster.members[0].client(), ["a", "b", "c", "d"]);
     for key in keys {
         client.put(key, &"v".repeat(200_000)).await.expect("a put");
@@ -142,7 +154,10 @@ async fn small_writes_in_flight_do_not_take_the_state_beyond_its_quota() {
         writes.spawn(async move { kv.txn(TxnRequest { success, ..TxnRequest::default() }).await });
     }
     let refusals: Vec<_> = writes.join_all().await.into_iter().filter_map(Result::err).collect();
-    assert!(refusals.iter().all(|error| error.message().contains("database space exceeded")), "{refusals:?}");
+    assert!(
+        refusals.iter().all(|error| error.message().contains("database space exceeded")),
+        "{refusals:?}"
+    );
     assert_eq!(refusals.len(), 96);
     cluster.assert_equal().await;
     assert!(client.status().await.expect("a status").db_size <= QUOTA_BYTES);

@@ -66,14 +66,16 @@ async fn a_learner_reports_ready_when_it_has_caught_up_and_fails_readyz_until_it
     let path = directory.path().join("notify");
     let socket = UnixDatagram::bind(&path).expect("a socket");
     socket.set_nonblocking(true).expect("a socket's flag");
-    let members = cluster.members.iter().map(|member| format!("{}={}", member.name, member.peer_url()));
+    let members =
+        cluster.members.iter().map(|member| format!("{}={}", member.name, member.peer_url()));
     let members = members.collect::<Vec<_>>().join(",");
     let mut command = cluster.command(position);
     command.args(["--initial-cluster", &members, "--initial-cluster-state", "existing"]);
     command.env("NOTIFY_SOCKET", &path);
     cluster.members[position].launch(command);
 
-    eventually("it is ready", async || take(&socket).filter(|told| told.starts_with("READY=1"))).await;
+    eventually("it is ready", async || take(&socket).filter(|told| told.starts_with("READY=1")))
+        .await;
     let port = cluster.members[position].client_port;
     let (status, body) = eventually("it has caught up", async || {
         let (status, body) = get(port, "/readyz").await;
@@ -82,7 +84,9 @@ async fn a_learner_reports_ready_when_it_has_caught_up_and_fails_readyz_until_it
     .await;
     assert_eq!(status, 503);
     assert!(
-        body.contains("[+]linearizable_read ok\n[-]non_learner failed: not supported for learner\n\n"),
+        body.contains(
+            "[+]linearizable_read ok\n[-]non_learner failed: not supported for learner\n\n"
+        ),
         "{body}"
     );
     assert_eq!(get(port, "/livez").await, (200, "ok\n".to_owned()));
@@ -103,8 +107,7 @@ async fn probes_are_answered_as_by_etcd() {
     let mut cluster = Cluster::with_default_timeout().await;
     let leader = cluster.leader().await;
     let port = cluster.members[leader].client_port;
-    let all =
-        "[+]data_corruption ok\n[+]serializable_read ok\n[+]linearizable_read ok\n[+]non_learner ok\nok\n";
+    let all = "[+]data_corruption ok\n[+]serializable_read ok\n[+]linearizable_read ok\n[+]non_learner ok\nok\n";
     let some = "[+]data_corruption ok\n[+]serializable_read ok\n[+]non_learner ok\nok\n";
     for (path, body) in [
         ("/livez", "ok\n"),
@@ -115,7 +118,10 @@ async fn probes_are_answered_as_by_etcd() {
         ("/readyz?verbose&exclude=linearizable_read&exclude=read_index", some),
         ("/readyz/data_corruption", "ok\n"),
         ("/readyz/serializable_read?verbose", "[+]serializable_read ok\nok\n"),
-        ("/readyz/linearizable_read?exclude=linearizable_read&verbose", "[+]linearizable_read ok\nok\n"),
+        (
+            "/readyz/linearizable_read?exclude=linearizable_read&verbose",
+            "[+]linearizable_read ok\nok\n",
+        ),
         ("/readyz/non_learner", "ok\n"),
     ] {
         assert_eq!(get(port, path).await, (200, body.to_owned()), "{path}");
@@ -123,12 +129,17 @@ async fn probes_are_answered_as_by_etcd() {
     for path in ["/readyz/read_index", "/livez/non_learner", "/readyz/"] {
         assert_eq!(get(port, path).await.0, 404, "{path}");
     }
-    for (_, member) in cluster.members.iter_mut().enumerate().filter(|(position, _)| *position != leader) {
+    for (_, member) in
+        cluster.members.iter_mut().enumerate().filter(|(position, _)| *position != leader)
+    {
         member.kill();
     }
     let (status, body) = get(port, "/readyz").await;
     assert_eq!(status, 503, "{body}");
-    assert!(body.contains("[+]serializable_read ok\n[-]linearizable_read failed: etcdserver: "), "{body}");
+    assert!(
+        body.contains("[+]serializable_read ok\n[-]linearizable_read failed: etcdserver: "),
+        "{body}"
+    );
     assert!(body.ends_with("[+]non_learner ok\n\n"), "{body}");
     assert_eq!(get(port, "/livez").await, (200, "ok\n".to_owned()), "alone, it lives");
 }

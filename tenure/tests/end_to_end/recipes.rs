@@ -9,7 +9,8 @@ use bytes::Bytes;
 use tenure_api::pb::etcdserverpb::{DeleteRangeRequest, LeaseRevokeRequest, PutRequest};
 use tenure_api::session::{SERIAL, SESSION, SessionError};
 use tenure_client::{
-    Barrier, Chain, Client, ClientError, Counter, Election, Lock, Queue, Register, Session, Settings,
+    Barrier, Chain, Client, ClientError, Counter, Election, Lock, Queue, Register, Session,
+    Settings,
 };
 use tokio::task::JoinSet;
 use tonic::Request;
@@ -28,7 +29,10 @@ async fn session(cluster: &Cluster) -> Session {
 }
 
 /// Kills the leader, and starts it again, until the work is done.
-async fn under_killed_leaders<T: Send + 'static>(cluster: &mut Cluster, mut work: JoinSet<T>) -> Vec<T> {
+async fn under_killed_leaders<T: Send + 'static>(
+    cluster: &mut Cluster,
+    mut work: JoinSet<T>,
+) -> Vec<T> {
     let mut done = Vec::new();
     loop {
         let leader = cluster.leader().await;
@@ -144,14 +148,16 @@ async fn z5_readers_see_all_settings_of_one_publication() {
         let settings = settings.clone();
         tokio::spawn(async move {
             for round in 0..20 {
-                let values = (0..COUNT).map(|name| (name.to_string().into(), round.to_string().into()));
+                let values =
+                    (0..COUNT).map(|name| (name.to_string().into(), round.to_string().into()));
                 settings.publish(&writer, &values.collect()).await.expect("a publication");
             }
         })
     };
     let reader = client(&cluster);
     while !publish.is_finished() {
-        let Some(values): Option<BTreeMap<Bytes, Bytes>> = settings.read(&reader).await.expect("a read")
+        let Some(values): Option<BTreeMap<Bytes, Bytes>> =
+            settings.read(&reader).await.expect("a read")
         else {
             continue;
         };
@@ -316,7 +322,8 @@ async fn a_barrier_opens_and_closes_for_all_though_everything_is_compacted() {
 #[ignore = "slow"]
 async fn a_session_expires_locally_when_the_cluster_is_down() {
     let mut cluster = Cluster::with_default_timeout().await;
-    let session = Session::begin(&client(&cluster), Duration::from_secs(2)).await.expect("a session");
+    let session =
+        Session::begin(&client(&cluster), Duration::from_secs(2)).await.expect("a session");
     session.create("mark", "v").await.expect("a response").expect("the key is new");
     for member in &mut cluster.members {
         member.kill();
@@ -347,8 +354,10 @@ async fn an_invalid_session_is_reported_and_nothing_is_executed() {
     let (session, client) = (session(&cluster).await, cluster.members[0].client());
     let put = || PutRequest { key: "k".into(), value: "v".into(), ..PutRequest::default() };
     let refused = |status: tonic::Status| SessionError::of(&status).expect("an error of sessions");
-    let first = client.kv.clone().put(repeatable(put(), &session, "7")).await.expect("a put").into_inner();
-    let again = client.kv.clone().put(repeatable(put(), &session, "7")).await.expect("a put").into_inner();
+    let first =
+        client.kv.clone().put(repeatable(put(), &session, "7")).await.expect("a put").into_inner();
+    let again =
+        client.kv.clone().put(repeatable(put(), &session, "7")).await.expect("a put").into_inner();
     assert_eq!(first, again);
     // Another request with the same number.
     let delete = DeleteRangeRequest { key: "k".into(), ..DeleteRangeRequest::default() };

@@ -38,9 +38,10 @@ async fn a_restart_of_all_continues_with_the_same_data() {
 #[tokio::test(flavor = "local", start_paused = true)]
 async fn a_follower_far_behind_is_sent_a_checkpoint() {
     const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
-    let mut cluster =
-        Cluster::in_process(3, |config| (config.snapshot_count, config.snapshot_catchup_entries) = (100, 10))
-            .await;
+    let mut cluster = Cluster::in_process(3, |config| {
+        (config.snapshot_count, config.snapshot_catchup_entries) = (100, 10)
+    })
+    .await;
     let follower = (cluster.leader().await + 1) % 3;
     let load = Load::start(&cluster.clients());
     load.progress(50).await;
@@ -70,7 +71,8 @@ async fn a_follower_far_behind_is_sent_a_checkpoint() {
 async fn transfers(cluster: &Cluster, leader: usize) -> u64 {
     let mut count = 0;
     for next in [1, 2] {
-        count += cluster.members[(leader + next) % 3].metric("tenure_elections_total", "transfer").await;
+        count +=
+            cluster.members[(leader + next) % 3].metric("tenure_elections_total", "transfer").await;
     }
     count
 }
@@ -116,7 +118,8 @@ async fn a_member_that_stops_lets_requests_in_flight_finish() {
     cluster.start().await;
     for (number, put) in puts.into_iter().enumerate() {
         let kept =
-            eventually("the member reads", async || client.get(&format!("k{number}")).await.ok()).await;
+            eventually("the member reads", async || client.get(&format!("k{number}")).await.ok())
+                .await;
         if put.await.expect("a put does not panic").is_ok() {
             assert_eq!(kept.as_deref(), Some("v"), "put {number} was acknowledged");
         }
@@ -134,6 +137,7 @@ async fn a_new_member_writes_less_than_four_megabytes() {
     })
     .await;
     let counters = std::fs::read_to_string(path).expect("the process is there");
-    let written = counters.lines().find_map(|line| line.strip_prefix("wchar: ")?.parse::<u64>().ok());
+    let written =
+        counters.lines().find_map(|line| line.strip_prefix("wchar: ")?.parse::<u64>().ok());
     assert!(written.is_some_and(|bytes| bytes < 4_000_000), "{counters}");
 }

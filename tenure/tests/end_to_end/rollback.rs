@@ -67,7 +67,10 @@ async fn rolled_back_data_directory_is_refused_with_advice() {
     // Nothing is written meanwhile, but it may have voted.
     assert!(cluster.members[follower].terminate().await.success());
     let said = put_back(&mut cluster, follower, &older).await;
-    assert!(said.contains(ROLLED_BACK) && said.contains("remove this member from the cluster"), "{said}");
+    assert!(
+        said.contains(ROLLED_BACK) && said.contains("remove this member from the cluster"),
+        "{said}"
+    );
     let client = cluster.members[leader].client();
     eventually("the others serve", async || client.put("k", "v").await.ok()).await;
 }
@@ -123,7 +126,10 @@ async fn a_copy_stays_refused_however_often_it_is_started() {
     }
     cluster.launch(1);
     cluster.healthy().await;
-    assert_eq!(cluster.members[2].client().get("last").await.expect("a read").as_deref(), Some("write"));
+    assert_eq!(
+        cluster.members[2].client().get("last").await.expect("a read").as_deref(),
+        Some("write")
+    );
 }
 
 #[tokio::test]

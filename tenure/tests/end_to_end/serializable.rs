@@ -47,8 +47,12 @@ async fn shared_large_range_responses_are_correct_for_each_request() {
             .expect("a put");
     }
     let list = async |revision| {
-        let all =
-            RangeRequest { key: "k".into(), range_end: "l".into(), revision, ..RangeRequest::default() };
+        let all = RangeRequest {
+            key: "k".into(),
+            range_end: "l".into(),
+            revision,
+            ..RangeRequest::default()
+        };
         client.kv.clone().range(all).await.map(tonic::Response::into_inner)
     };
     let alone = list(0).await.expect("a list");

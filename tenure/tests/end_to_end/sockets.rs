@@ -80,7 +80,8 @@ async fn a_cluster_runs_on_unix_sockets_only() {
     let status = members.run("endpoint health --cluster --endpoints unix://n3:1").await;
     assert_eq!(status.matches(" is healthy").count(), 3, "{status}");
 
-    let second_server = members.serve("n1").args(["--data-dir", "other"]).output().expect("it starts");
+    let second_server =
+        members.serve("n1").args(["--data-dir", "other"]).output().expect("it starts");
     let said = String::from_utf8_lossy(&second_server.stderr);
     assert!(said.contains("cannot listen for clients at unix://n1:1"), "{said}");
 
@@ -96,7 +97,10 @@ async fn a_cluster_runs_on_unix_sockets_only() {
     first.signal(Signal::TERM);
     assert!(first.ended().await.success(), "{}", first.log());
     assert!(first.log().contains("serving client traffic address=n1:1"), "{}", first.log());
-    assert!(!members.has("n1:1") && !members.has("n1:2"), "a member that stops removes its sockets");
+    assert!(
+        !members.has("n1:1") && !members.has("n1:2"),
+        "a member that stops removes its sockets"
+    );
     drop((second, third));
 }
 

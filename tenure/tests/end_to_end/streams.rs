@@ -22,7 +22,8 @@ async fn open(
     message: Bytes,
     stays_open: bool,
 ) -> (h2::SendStream<Bytes>, RecvStream) {
-    let request = Request::post(format!("http://localhost{path}")).header("content-type", "application/grpc");
+    let request =
+        Request::post(format!("http://localhost{path}")).header("content-type", "application/grpc");
     let request = request.header("hasleader", "true").body(()).expect("a request");
     let mut connection = connection.clone().ready().await.expect("the connection is open");
     let (response, mut sender) = connection.send_request(request, false).expect("a stream");
@@ -33,8 +34,15 @@ async fn open(
 }
 
 async fn status(mut body: RecvStream) -> Status {
-    while timeout(TIME_LIMIT, body.data()).await.expect("it ends").transpose().expect("no reset").is_some() {}
-    Status::from_header_map(&body.trailers().await.expect("no reset").expect("trailers")).expect("a status")
+    while timeout(TIME_LIMIT, body.data())
+        .await
+        .expect("it ends")
+        .transpose()
+        .expect("no reset")
+        .is_some()
+    {}
+    Status::from_header_map(&body.trailers().await.expect("no reset").expect("trailers"))
+        .expect("a status")
 }
 
 #[tokio::test(flavor = "local", start_paused = true)]

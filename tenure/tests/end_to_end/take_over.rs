@@ -16,7 +16,8 @@ const DATABASE: &str = "member/snap/db";
 
 /// Runs `tenure migrate`; the error is what it has printed.
 fn migrate(command: &str, directory: &Path, more: &[&Path]) -> Result<String, String> {
-    let output = tenure().args(["migrate", command]).arg(directory).args(more).output().expect("it runs");
+    let output =
+        tenure().args(["migrate", command]).arg(directory).args(more).output().expect("it runs");
     let text = |bytes| String::from_utf8(bytes).expect("text");
     if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
 }
@@ -27,12 +28,14 @@ async fn of_etcd(count: u16) -> Cluster {
     cluster.members[0].client().put("k", &"v".repeat(20_000)).await.expect("a put");
     cluster.assert_equal().await;
     let data_dir = cluster.members[0].data_dir.clone();
-    let in_use = migrate("export", &data_dir, &[Path::new("--output"), &data_dir.with_extension("early")]);
+    let in_use =
+        migrate("export", &data_dir, &[Path::new("--output"), &data_dir.with_extension("early")]);
     assert!(in_use.is_err(), "a running member is not exported");
     cluster.members.iter_mut().for_each(crate::cluster::Member::kill);
     for member in &cluster.members {
         let exported = member.data_dir.with_extension("etcd");
-        migrate("export", &member.data_dir, &[Path::new("--output"), &exported]).expect("an export");
+        migrate("export", &member.data_dir, &[Path::new("--output"), &exported])
+            .expect("an export");
         fs::remove_dir_all(&member.data_dir).expect("its data");
         fs::rename(exported, &member.data_dir).expect("the export");
     }
@@ -40,9 +43,14 @@ async fn of_etcd(count: u16) -> Cluster {
 }
 
 fn contents(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
-    let paths = fs::read_dir(directory).expect("a directory").map(|entry| entry.expect("an entry").path());
+    let paths =
+        fs::read_dir(directory).expect("a directory").map(|entry| entry.expect("an entry").path());
     let of = |path: PathBuf| {
-        if path.is_dir() { contents(&path) } else { [(path.clone(), fs::read(path).expect("a file"))].into() }
+        if path.is_dir() {
+            contents(&path)
+        } else {
+            [(path.clone(), fs::read(path).expect("a file"))].into()
+        }
     };
     paths.flat_map(of).collect()
 }
@@ -50,11 +58,18 @@ fn contents(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 /// Adds an entry to the WAL.
 fn append(segment: &mut Vec<u8>, kind: i32, data: &'static [u8]) {
     let mut records = Vec::new();
-    Reader::default().read_segment(&mut &segment[..], &mut |record| records.push(record)).expect("a WAL");
+    Reader::default()
+        .read_segment(&mut &segment[..], &mut |record| records.push(record))
+        .expect("a WAL");
     let Some(Record::Snapshot(last)) = records.last().cloned() else {
         panic!("an export ends with its snapshot")
     };
-    records.push(Record::Entry(Entry { kind, term: last.term, index: last.index + 1, data: data.into() }));
+    records.push(Record::Entry(Entry {
+        kind,
+        term: last.term,
+        index: last.index + 1,
+        data: data.into(),
+    }));
     *segment = encode_segment(&records);
 }
 
@@ -66,9 +81,12 @@ async fn a_cluster_keeps_its_ids_and_etcds_files_until_they_are_removed() {
     let report = migrate("check", &data_dir, &[]).expect("it can be taken over");
     assert!(migrate("cleanup", &data_dir, &[]).is_err() && contents(&data_dir) == before);
     assert!(
-        migrate("check", &data_dir.join("none"), &[]).expect_err("it is missing").contains("No such file")
+        migrate("check", &data_dir.join("none"), &[])
+            .expect_err("it is missing")
+            .contains("No such file")
     );
-    let (other, aside) = (cluster.members[1].data_dir.join(SEGMENT), data_dir.with_extension("wal"));
+    let (other, aside) =
+        (cluster.members[1].data_dir.join(SEGMENT), data_dir.with_extension("wal"));
     fs::rename(data_dir.join(SEGMENT), &aside)
         .and_then(|()| fs::copy(other, data_dir.join(SEGMENT)))
         .expect("a copy");
@@ -78,12 +96,14 @@ async fn a_cluster_keeps_its_ids_and_etcds_files_until_they_are_removed() {
     let client = cluster.members[0].client();
     let header = client.status().await.expect("a status").header.expect("a header");
     assert!(
-        report.contains(&format!("member {:x} of cluster {:x}", header.member_id, header.cluster_id)),
+        report
+            .contains(&format!("member {:x} of cluster {:x}", header.member_id, header.cluster_id)),
         "{report}"
     );
     assert_eq!(client.get("k").await.expect("a get").map(|value| value.len()), Some(20_000));
-    let backup =
-        data_dir.join("member/wal/etcd-backup").join(Path::new(SEGMENT).file_name().expect("a name"));
+    let backup = data_dir
+        .join("member/wal/etcd-backup")
+        .join(Path::new(SEGMENT).file_name().expect("a name"));
     assert_eq!(fs::read(&backup).expect("it is kept"), before[&data_dir.join(SEGMENT)]);
 
     // They are no way to rejoin: neither when they are put back, nor when Tenure's own identity is lost.
@@ -115,7 +135,11 @@ async fn an_unmigratable_directory_is_reported_and_left_unchanged() {
     let data_dir = cluster.members[0].data_dir.clone();
     let cases: [(&str, Option<Damage>, &str); 7] = [
         (SEGMENT, Some(|bytes| bytes[30] ^= 1), "is damaged"),
-        (SEGMENT, Some(|bytes| append(bytes, 2, b"")), "has a type that this version does not support"),
+        (
+            SEGMENT,
+            Some(|bytes| append(bytes, 2, b"")),
+            "has a type that this version does not support",
+        ),
         // The field 77, which no request has.
         (
             SEGMENT,
@@ -128,7 +152,8 @@ async fn an_unmigratable_directory_is_reported_and_left_unchanged() {
         (DATABASE, Some(|bytes| bytes.fill(7)), "not a bbolt database"),
     ];
     for (name, damage, expected) in cases {
-        let (path, original) = (data_dir.join(name), fs::read(data_dir.join(name)).expect("a file"));
+        let (path, original) =
+            (data_dir.join(name), fs::read(data_dir.join(name)).expect("a file"));
         fs::remove_file(&path).expect("a file");
         if let Some(damage) = damage {
             let mut bytes = original.clone();
@@ -136,7 +161,10 @@ async fn an_unmigratable_directory_is_reported_and_left_unchanged() {
             fs::write(&path, bytes).expect("a file");
         }
         let before = contents(&data_dir);
-        assert!(migrate("check", &data_dir, &[]).expect_err(expected).contains(expected), "{expected}");
+        assert!(
+            migrate("check", &data_dir, &[]).expect_err(expected).contains(expected),
+            "{expected}"
+        );
         refuses(&mut cluster, expected).await;
         assert!(contents(&data_dir) == before, "{expected}: the files have changed");
         fs::write(&path, original).expect("a file");
@@ -190,8 +218,11 @@ async fn a_log_of_another_data_directory_or_an_old_copy_is_refused() {
     save.args(["snapshot", "save", "--endpoints", &cluster.endpoints()]).arg(&snapshot);
     assert!(save.output().expect("it runs").status.success());
     cluster.members[0].kill();
-    let copy =
-        std::process::Command::new("cp").arg("-a").arg(data_dir.join("member/wal")).arg(&wal_dir).status();
+    let copy = std::process::Command::new("cp")
+        .arg("-a")
+        .arg(data_dir.join("member/wal"))
+        .arg(&wal_dir)
+        .status();
     assert!(copy.expect("it runs").success());
     launch(&mut cluster);
     cluster.healthy().await;
@@ -215,7 +246,10 @@ async fn a_log_of_another_data_directory_or_an_old_copy_is_refused() {
     assert!(restore(&[&wal_dir]));
     launch(&mut cluster);
     cluster.healthy().await;
-    assert_eq!(cluster.members[0].client().get("k").await.expect("a get").expect("it is there"), "saved");
+    assert_eq!(
+        cluster.members[0].client().get("k").await.expect("a get").expect("it is there"),
+        "saved"
+    );
 }
 
 #[tokio::test]

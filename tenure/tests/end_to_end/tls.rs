@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use rcgen::{
-    BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, IsCa, Issuer, KeyIdMethod,
-    KeyPair, KeyUsagePurpose, RevokedCertParams, SerialNumber, date_time_ymd,
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, IsCa, Issuer,
+    KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SerialNumber, date_time_ymd,
 };
 use tempfile::TempDir;
 use tenure_client::{Client, Credentials};
@@ -43,7 +43,8 @@ impl Authority {
 
     fn issue_for(&self, hosts: &[&str], file: &str, common_name: &str, serial_number: u64) {
         let mut parameters =
-            CertificateParams::new(hosts.iter().map(|&host| host.into()).collect::<Vec<_>>()).expect("names");
+            CertificateParams::new(hosts.iter().map(|&host| host.into()).collect::<Vec<_>>())
+                .expect("names");
         // An earlier common name, as Active Directory writes it. Only the last one counts.
         parameters.distinguished_name = rcgen::DistinguishedName::new();
         parameters.distinguished_name.push(DnType::CustomDnType(vec![2, 5, 4, 3]), "Users");
@@ -78,7 +79,10 @@ impl Authority {
 
 /// `FLAG=DIR/FILE` for each pair.
 fn files(directory: &Path, flags: &[(&str, &str)]) -> Vec<String> {
-    flags.iter().map(|(flag, file)| format!("--{flag}={}", directory.join(file).display())).collect()
+    flags
+        .iter()
+        .map(|(flag, file)| format!("--{flag}={}", directory.join(file).display()))
+        .collect()
 }
 
 /// A member whose both ports are encrypted.
@@ -86,7 +90,8 @@ pub(crate) fn encrypted(cluster: &Cluster, position: usize, flags: &[String]) ->
     let mut command = cluster.command(position);
     let member = &cluster.members[position];
     let url = |port| format!("https://127.0.0.1:{port}");
-    let all = cluster.members.iter().map(|member| format!("{}={}", member.name, url(member.peer_port)));
+    let all =
+        cluster.members.iter().map(|member| format!("{}={}", member.name, url(member.peer_port)));
     command.args(["--initial-cluster", &all.collect::<Vec<_>>().join(",")]);
     for flag in ["listen-client-urls", "advertise-client-urls"] {
         command.arg(format!("--{flag}={}", url(member.client_port)));
@@ -134,7 +139,8 @@ async fn mutual_tls_requires_trusted_certificates_and_maps_common_names_to_users
         ],
     );
     flags.extend(
-        ["--client-cert-auth", "--peer-client-cert-auth", "--peer-cert-allowed-cn=member"].map(Into::into),
+        ["--client-cert-auth", "--peer-client-cert-auth", "--peer-cert-allowed-cn=member"]
+            .map(Into::into),
     );
     let mut cluster = Cluster::of(3, &[]);
     for position in 0..3 {
@@ -147,7 +153,8 @@ async fn mutual_tls_requires_trusted_certificates_and_maps_common_names_to_users
         files(directory, &[("cacert", "clients.pem"), ("cert", &certificate), ("key", &key)])
     };
     for &port in &ports {
-        eventually("it serves", async || run(port, &["get", "health"], &of("ann")).await.ok()).await;
+        eventually("it serves", async || run(port, &["get", "health"], &of("ann")).await.ok())
+            .await;
     }
     assert_eq!(run(ports[0], &["put", "a", "1"], &of("ann")).await.as_deref(), Ok("OK\n"));
     let read = |file: &str| fs::read(directory.join(file)).expect("a file");
@@ -157,12 +164,13 @@ async fn mutual_tls_requires_trusted_certificates_and_maps_common_names_to_users
         key: read("ann.key"),
         ..Credentials::default()
     };
-    let client =
-        Client::with_credentials([format!("127.0.0.1:{}", ports[1])], credentials).expect("a client");
+    let client = Client::with_credentials([format!("127.0.0.1:{}", ports[1])], credentials)
+        .expect("a client");
     assert_eq!(client.get("a").await.expect("a response").expect("a pair").value, "1");
     // Nothing without a certificate, with one of another CA, or to a server of another CA.
     let trusting = files(directory, &[("cacert", "clients.pem")]);
-    let deceived = files(directory, &[("cacert", "others.pem"), ("cert", "ann.pem"), ("key", "ann.key")]);
+    let deceived =
+        files(directory, &[("cacert", "others.pem"), ("cert", "ann.pem"), ("key", "ann.key")]);
     // The server's alert races with the client's first write, so each is tried several times.
     for (flags, reason) in [
         (trusting, "CertificateRequired"),
@@ -180,7 +188,8 @@ async fn mutual_tls_requires_trusted_certificates_and_maps_common_names_to_users
     cluster.members[1].await_log("is signed by an unknown authority").await;
     assert!(cluster.members[1].log().contains("peer sent no certificates"));
     // Without a token, the common name is the user.
-    for words in ["user add root --no-password", "role add root", "user grant-role root root", "auth enable"]
+    for words in
+        ["user add root --no-password", "role add root", "user grant-role root root", "auth enable"]
     {
         let words: Vec<&str> = words.split(' ').collect();
         run(ports[0], &words, &of("root")).await.expect("it is done");
@@ -239,7 +248,8 @@ async fn certificates_and_revocations_are_read_again_when_their_files_change() {
     fs::write(directory.join("server.key"), new_key).expect("a file");
     get("old", "second").await.expect_err("the server has another CA now");
     // Its clients' CA is still the old one.
-    let mixed = files(directory, &[("cacert", "new.pem"), ("cert", "second.pem"), ("key", "second.key")]);
+    let mixed =
+        files(directory, &[("cacert", "new.pem"), ("cert", "second.pem"), ("key", "second.key")]);
     run(port, &["get", "health"], &mixed).await.expect("the new certificate");
     new.issue("third", "third", 9);
     get("new", "third").await.expect_err("it is not trusted yet");
@@ -250,13 +260,16 @@ async fn certificates_and_revocations_are_read_again_when_their_files_change() {
 #[tokio::test]
 async fn auto_tls_works_and_plaintext_gets_no_response() {
     let mut cluster = Cluster::of(3, &[]);
-    let suites = "--cipher-suites=TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305,TLS_AES_128_GCM_SHA256,typo";
+    let suites =
+        "--cipher-suites=TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305,TLS_AES_128_GCM_SHA256,typo";
     let flags = ["--auto-tls", "--peer-auto-tls", suites].map(str::to_owned);
     for position in 0..3 {
         let command = encrypted(&cluster, position, &flags);
         cluster.members[position].launch(command);
     }
-    cluster.members[2].await_log("ignoring unknown or unsupported cipher suites suites=\"typo\"").await;
+    cluster.members[2]
+        .await_log("ignoring unknown or unsupported cipher suites suites=\"typo\"")
+        .await;
     let port = cluster.members[2].client_port;
     let any = ["--insecure-skip-tls-verify".to_owned()];
     eventually("it serves", async || run(port, &["get", "health"], &any).await.ok()).await;
@@ -273,7 +286,9 @@ async fn auto_tls_works_and_plaintext_gets_no_response() {
     eventually("it serves", async || run(port, &["get", "a"], &trusting).await.ok()).await;
     assert_eq!(fs::read(&kept).expect("a file"), before);
     let mut plain = TcpStream::connect(("127.0.0.1", port)).await.expect("it listens");
-    tokio::io::AsyncWriteExt::write_all(&mut plain, b"GET /health HTTP/1.1\r\n\r\n").await.expect("it reads");
+    tokio::io::AsyncWriteExt::write_all(&mut plain, b"GET /health HTTP/1.1\r\n\r\n")
+        .await
+        .expect("it reads");
     let mut response = Vec::new();
     // A reset is an end, too.
     let _ = plain.read_to_end(&mut response).await;
@@ -290,7 +305,10 @@ async fn an_invalid_certificate_is_reported_at_startup() {
     fs::write(directory.join("text.pem"), "hello").expect("a file");
     for (flags, said) in [
         (vec![], "needs a certificate and a key: --cert-file and --key-file, or --auto-tls"),
-        (vec![("cert-file", "one.pem")], "one.pem: a certificate file and a key file must be set together"),
+        (
+            vec![("cert-file", "one.pem")],
+            "one.pem: a certificate file and a key file must be set together",
+        ),
         (vec![("cert-file", "none.pem"), ("key-file", "one.key")], "none.pem: No such file"),
         (
             vec![("cert-file", "text.pem"), ("key-file", "one.key")],
@@ -302,7 +320,11 @@ async fn an_invalid_certificate_is_reported_at_startup() {
         ),
         (vec![("cert-file", "one.pem"), ("key-file", "other.key")], "other.key: "),
         (
-            vec![("cert-file", "one.pem"), ("key-file", "one.key"), ("trusted-ca-file", "none.pem")],
+            vec![
+                ("cert-file", "one.pem"),
+                ("key-file", "one.key"),
+                ("trusted-ca-file", "none.pem"),
+            ],
             "none.pem: No such file",
         ),
     ] {
@@ -324,7 +346,10 @@ async fn one_port_serves_with_and_without_tls_and_may_be_shared_with_another_pro
     let mut cluster = Cluster::of(1, &["--auto-tls", "--socket-reuse-port"]);
     let port = cluster.members[0].client_port;
     let other = tokio::net::TcpSocket::new_v4().expect("a socket");
-    other.set_reuseport(true).and_then(|()| other.bind(([127, 0, 0, 1], port).into())).expect("a free port");
+    other
+        .set_reuseport(true)
+        .and_then(|()| other.bind(([127, 0, 0, 1], port).into()))
+        .expect("a free port");
     let mut command = cluster.command(0);
     command.arg(format!("--listen-client-urls=http://127.0.0.1:{port},https://127.0.0.1:{port}"));
     cluster.members[0].launch(command);
@@ -343,7 +368,10 @@ async fn pair(
     line: Option<&str>,
 ) {
     let mut flags: Vec<String> = flags.iter().map(|&flag| flag.to_owned()).collect();
-    flags.extend(files(directory, &[("peer-cert-file", "member.pem"), ("peer-key-file", "member.key")]));
+    flags.extend(files(
+        directory,
+        &[("peer-cert-file", "member.pem"), ("peer-key-file", "member.key")],
+    ));
     flags.extend(files(directory, peer_files).into_iter().chain(["--auto-tls".to_owned()]));
     let mut cluster = Cluster::of(2, &[]);
     for position in 0..2 {
@@ -355,7 +383,10 @@ async fn pair(
     match line {
         Some(line) => member.await_log(line).await,
         None => drop(
-            eventually("it serves", async || run(member.client_port, &["get", "k"], &any).await.ok()).await,
+            eventually("it serves", async || {
+                run(member.client_port, &["get", "k"], &any).await.ok()
+            })
+            .await,
         ),
     }
 }
@@ -386,8 +417,11 @@ async fn a_member_whose_certificate_the_others_refuse_cannot_force_a_new_cluster
     Authority::new(directory, "others").issue("refused", "member", 2);
     let flags = |name: &str, ca: &str| {
         let (certificate, key) = (format!("{name}.pem"), format!("{name}.key"));
-        let peers =
-            [("peer-cert-file", &*certificate), ("peer-key-file", &key), ("peer-trusted-ca-file", ca)];
+        let peers = [
+            ("peer-cert-file", &*certificate),
+            ("peer-key-file", &key),
+            ("peer-trusted-ca-file", ca),
+        ];
         [files(directory, &peers), vec!["--auto-tls".to_owned()]].concat()
     };
     let mut cluster = Cluster::of(3, &[]);

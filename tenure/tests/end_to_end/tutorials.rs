@@ -15,8 +15,9 @@ const DEV_PORT: u16 = 22379;
 async fn follow(page: &str) {
     let port = free_ports(9);
     let page = page.split(&format!(":{}", DEV_PORT / 100)).collect::<Vec<_>>().join(":@");
-    let page = (0..9)
-        .fold(page, |page, at| page.replace(&format!("@{}", DEV_PORT % 100 + at), &(port + at).to_string()));
+    let page = (0..9).fold(page, |page, at| {
+        page.replace(&format!("@{}", DEV_PORT % 100 + at), &(port + at).to_string())
+    });
     let page = page.replace("$ tenure dev", &format!("$ tenure dev --base-port {port}"));
     let mut steps: Vec<(&str, Vec<&str>)> = Vec::new();
     for block in page.split("```console\n").skip(1) {
@@ -41,8 +42,9 @@ async fn follow(page: &str) {
     for ((command, shown), printed) in steps.iter().zip(shell.log().split(SEPARATOR)) {
         let mut lines = printed.lines();
         for shown in shown {
-            let is_it =
-                |line: &str| shown.strip_prefix('…').map_or(line == *shown, |end| line.ends_with(end));
+            let is_it = |line: &str| {
+                shown.strip_prefix('…').map_or(line == *shown, |end| line.ends_with(end))
+            };
             assert!(lines.any(is_it), "`{command}` does not print {shown:?}:{printed}");
         }
     }

@@ -77,7 +77,8 @@ fn put(member: NodeId, attempt: u64, key: &'static str) -> Bytes {
     for number in [member.as_u64(), 1, attempt] {
         bytes.extend_from_slice(&number.to_le_bytes());
     }
-    let put = PutRequest { key: key.into(), value: "by an unknown peer".into(), ..PutRequest::default() };
+    let put =
+        PutRequest { key: key.into(), value: "by an unknown peer".into(), ..PutRequest::default() };
     Command::put(put).encode(&mut bytes);
     bytes.into()
 }
@@ -93,12 +94,17 @@ async fn an_unknown_peer_cannot_change_the_term_or_write() {
     let mut connections = Vec::new();
     for (header, member) in headers.iter().zip(&cluster.members) {
         let consensus = votes.iter().flat_map(|&term| {
-            let slice = LogSlice::parse(EntryId::new(Index(0), Term(0)), Vec::new()).expect("a slice");
+            let slice =
+                LogSlice::parse(EntryId::new(Index(0), Term(0)), Vec::new()).expect("a slice");
             [
                 Message::RequestVote { last: far, leadership_transfer: true },
                 Message::RequestVote { last: far, leadership_transfer: false },
                 Message::AppendEntries { slice, leader_commit: Index(0) },
-                Message::Heartbeat { commit_index: Index(0), round: Round(0), time: ClusterTime(0) },
+                Message::Heartbeat {
+                    commit_index: Index(0),
+                    round: Round(0),
+                    time: ClusterTime(0),
+                },
                 Message::TimeoutNow,
             ]
             .map(|message| {
@@ -113,7 +119,8 @@ async fn an_unknown_peer_cannot_change_the_term_or_write() {
         for message in consensus.chain([forward]) {
             encode_frame(&message, &mut bytes).expect("it is short");
         }
-        let mut stream = introduce(member.peer_port, header, unknown_peer, Lane::Bulk).await.expect("let in");
+        let mut stream =
+            introduce(member.peer_port, header, unknown_peer, Lane::Bulk).await.expect("let in");
         stream.write_all(&bytes).await.expect("nobody minds");
         connections.push(stream);
     }

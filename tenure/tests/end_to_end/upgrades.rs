@@ -31,7 +31,10 @@ async fn new_features_wait_until_all_members_are_upgraded() {
     cluster.healthy().await;
     for upgraded in 0..3 {
         for (at, client) in cluster.clients().iter().enumerate() {
-            client.put(&format!("k{upgraded}{at}"), "v").await.expect("puts are as old as the first version");
+            client
+                .put(&format!("k{upgraded}{at}"), "v")
+                .await
+                .expect("puts are as old as the first version");
             let refused = grant(client, 0, 60).await.expect_err("not all members know leases");
             assert_eq!(refused.code(), Code::FailedPrecondition, "{refused}");
         }
@@ -49,7 +52,10 @@ async fn new_features_wait_until_all_members_are_upgraded() {
 #[tokio::test]
 async fn an_older_version_refuses_a_log_with_newer_commands() {
     let mut cluster = Cluster::of_three().await;
-    eventually("leases are granted", async || grant(&cluster.members[0].client(), 0, 60).await.ok()).await;
+    eventually("leases are granted", async || {
+        grant(&cluster.members[0].client(), 0, 60).await.ok()
+    })
+    .await;
     let follower = (cluster.leader().await + 1) % 3;
     assert!(cluster.members[follower].terminate().await.success());
     launch_older(&mut cluster, follower);
@@ -68,7 +74,8 @@ async fn assert_recorded_state(files: &Path, data_dir: &str) {
     cluster.launch(0);
     let endpoints = cluster.endpoints();
     let ctl = async |user: &str, words: &[&str]| {
-        run(&[words, &["--endpoints", &endpoints, "--user", &format!("{user}:password")]].concat()).await
+        run(&[words, &["--endpoints", &endpoints, "--user", &format!("{user}:password")]].concat())
+            .await
     };
     eventually("it serves", async || {
         let read = ctl("root", &["get", "key"]).await;
@@ -84,7 +91,10 @@ async fn assert_recorded_state(files: &Path, data_dir: &str) {
     assert!(ctl("root", &["lease", "list"]).await.expect("the leases").contains("found 2 leases"));
     for round in 1..=2 {
         let user = format!("user{round}");
-        assert!(ctl(&user, &["get", "key3"]).await.is_ok() && ctl(&user, &["get", "leased1"]).await.is_err());
+        assert!(
+            ctl(&user, &["get", "key3"]).await.is_ok()
+                && ctl(&user, &["get", "leased1"]).await.is_err()
+        );
         let data = run(&["zk", "--server", &zookeeper, "get", &format!("/node{round}")]).await;
         assert_eq!(data.expect("a znode").trim(), format!("data{round}"));
     }
@@ -98,12 +108,17 @@ async fn the_data_directory_and_the_backup_of_every_release_can_be_opened() {
         let (release, directory) =
             (release.expect("a file").path(), tempfile::tempdir().expect("a directory"));
         let path = |name| directory.path().join(name).to_str().expect("text").to_owned();
-        let unpacked = Command::new("tar").arg("-xzf").arg(&release).current_dir(&directory).status();
+        let unpacked =
+            Command::new("tar").arg("-xzf").arg(&release).current_dir(&directory).status();
         assert!(unpacked.expect("there is tar").success(), "{}", release.display());
         assert_recorded_state(directory.path(), &path("n1")).await;
 
-        let backup =
-            ["--backup-url", &format!("file://{}", path("bucket")), "--backup-key-file", &path("key")];
+        let backup = [
+            "--backup-url",
+            &format!("file://{}", path("bucket")),
+            "--backup-key-file",
+            &path("key"),
+        ];
         run(&[&["backup", "verify"][..], &backup].concat())
             .await
             .expect("its replay gives the recorded hashes");

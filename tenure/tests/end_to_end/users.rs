@@ -55,7 +55,8 @@ pub(crate) async fn enable(port: u16) {
         let grant = pb::AuthUserGrantRoleRequest { user: name.into(), role: role.into() };
         auth.user_grant_role(grant).await.expect("a grant");
     }
-    let perm = Permission { perm_type: Type::Readwrite.into(), key: "a".into(), range_end: "m".into() };
+    let perm =
+        Permission { perm_type: Type::Readwrite.into(), key: "a".into(), range_end: "m".into() };
     let permission = pb::AuthRoleGrantPermissionRequest { name: "some".into(), perm: Some(perm) };
     auth.role_grant_permission(permission).await.expect("a permission");
     auth.auth_enable(pb::AuthEnableRequest {}).await.expect("users are enabled");
@@ -65,15 +66,19 @@ pub(crate) fn put(key: &'static str) -> pb::PutRequest {
     pb::PutRequest { key: key.into(), value: "value".into(), ..pb::PutRequest::default() }
 }
 
-pub(crate) fn get(key: &'static str, range_end: &'static str, serializable: bool) -> pb::RangeRequest {
+pub(crate) fn get(
+    key: &'static str,
+    range_end: &'static str,
+    serializable: bool,
+) -> pb::RangeRequest {
     let (key, range_end) = (key.into(), range_end.into());
     pb::RangeRequest { key, range_end, serializable, ..pb::RangeRequest::default() }
 }
 
 pub(crate) fn refused<T: std::fmt::Debug>(result: Result<T, Status>) -> ApiError {
     let status = result.expect_err("it is refused");
-    let error =
-        ApiError::from_message(status.message()).unwrap_or_else(|| panic!("no error of etcd's: {status}"));
+    let error = ApiError::from_message(status.message())
+        .unwrap_or_else(|| panic!("no error of etcd's: {status}"));
     assert_eq!(status.code(), error.code());
     error
 }
@@ -164,12 +169,20 @@ async fn jwt_tokens_are_valid_on_every_member_until_users_change() {
     for member in &cluster.members {
         let mut kv = member.client().kv;
         assert_eq!(refused(kv.put(with(&ann, put("b"))).await), ApiError::AuthOldRevision);
-        assert_eq!(refused(kv.range(with(&ann, get("b", "", false))).await), ApiError::AuthOldRevision);
+        assert_eq!(
+            refused(kv.range(with(&ann, get("b", "", false))).await),
+            ApiError::AuthOldRevision
+        );
     }
     let ann = sign_in(ports[1], "ann", "ann's").await.expect("another token");
     cluster.members[2].client().kv.put(with(&ann, put("b"))).await.expect("she may again");
     auth(ports[2]).auth_disable(with(&root, pb::AuthDisableRequest {})).await.expect("root may");
-    cluster.members[0].client().kv.put(with("some.old.token", put("z"))).await.expect("nobody looks at it");
+    cluster.members[0]
+        .client()
+        .kv
+        .put(with("some.old.token", put("z")))
+        .await
+        .expect("nobody looks at it");
 }
 
 /// An empty message to every method: without a token nothing is answered but what everybody may know.
@@ -239,7 +252,10 @@ async fn no_call_is_answered_without_a_token() {
                 || status.message() == "\"leader\" field must be provided"
                 || status.message() == ApiError::LeaseNotFound.message()
                 || status.message() == ApiError::EmptyKey.message();
-            assert!(is_invalid || status.message() == ApiError::UserEmpty.message(), "{path}: {status:?}");
+            assert!(
+                is_invalid || status.message() == ApiError::UserEmpty.message(),
+                "{path}: {status:?}"
+            );
             // These services of etcd lose the codes of errors.
             let is_of_claims = ["v3lockpb", "v3electionpb"].contains(&package);
             assert_eq!(status.code() == Code::Unknown, is_of_claims, "{path}: {status:?}");
@@ -248,7 +264,8 @@ async fn no_call_is_answered_without_a_token() {
     assert_eq!(tried, 47);
     let create = pb::WatchCreateRequest { key: "b".into(), ..pb::WatchCreateRequest::default() };
     let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-    let requests = tokio_stream::StreamExt::chain(tokio_stream::once(create), tokio_stream::pending());
+    let requests =
+        tokio_stream::StreamExt::chain(tokio_stream::once(create), tokio_stream::pending());
     let mut watch = WatchClient::new(stream_channel(port));
     let mut responses = watch.watch(requests).await.expect("a stream").into_inner();
     let response = responses.message().await.expect("it goes on").expect("a response");
@@ -265,7 +282,8 @@ async fn no_call_is_answered_without_a_token() {
 /// As in etcd, a token ends when it is not used.
 #[tokio::test(flavor = "local", start_paused = true)]
 async fn an_unused_token_expires() {
-    let cluster = Cluster::in_process(1, |config| config.auth_token_ttl = Duration::from_secs(3)).await;
+    let cluster =
+        Cluster::in_process(1, |config| config.auth_token_ttl = Duration::from_secs(3)).await;
     let port = cluster.members[0].client_port;
     enable(port).await;
     let ann = sign_in(port, "ann", "ann's").await.expect("a token");

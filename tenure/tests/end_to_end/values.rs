@@ -8,7 +8,8 @@ use tenure_api::pb::etcdserverpb::compare::{CompareResult, CompareTarget, Target
 use tenure_api::pb::etcdserverpb::range_request::{SortOrder, SortTarget};
 use tenure_api::pb::etcdserverpb::request_op::Request;
 use tenure_api::pb::etcdserverpb::{
-    Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest,
+    Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
+    WatchCreateRequest,
 };
 use tokio::task::JoinSet;
 use tonic::Code;
@@ -32,7 +33,8 @@ pub(crate) fn key(number: u64) -> String {
 /// Text that does not shrink below a half.
 pub(crate) fn value(seed: u64) -> String {
     let next = |state: &u64| Some(state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1));
-    let words = std::iter::successors(Some(seed), next).skip(2).map(|word| format!("{:08x}", word >> 32));
+    let words =
+        std::iter::successors(Some(seed), next).skip(2).map(|word| format!("{:08x}", word >> 32));
     words.take(VALUE_BYTES / 8).collect()
 }
 
@@ -45,7 +47,8 @@ pub(crate) async fn fill(cluster: &Cluster, seed: u64) -> i64 {
     for member in &cluster.members {
         member.client().get("caught up").await.expect("a read");
         let unsaved = async || member.metric("tenure_memory_bytes", "unsaved").await;
-        eventually("the values are saved", async || (unsaved().await < 512 << 10).then_some(())).await;
+        eventually("the values are saved", async || (unsaved().await < 512 << 10).then_some(()))
+            .await;
     }
     revision
 }
@@ -60,7 +63,8 @@ pub(crate) async fn assert_filled(client: &Client, seed: u64) {
 pub(crate) fn files(member: &Member) -> Vec<PathBuf> {
     let entries = fs::read_dir(member.data_dir.join("member/snap")).expect("a directory");
     let paths = entries.map(|entry| entry.expect("an entry").path());
-    let mut files: Vec<_> = paths.filter(|path| path.extension().is_some_and(|it| it == "data")).collect();
+    let mut files: Vec<_> =
+        paths.filter(|path| path.extension().is_some_and(|it| it == "data")).collect();
     files.sort();
     files
 }
@@ -68,8 +72,11 @@ pub(crate) fn files(member: &Member) -> Vec<PathBuf> {
 /// Damages the first value of the oldest file, which is that of the first key.
 pub(crate) fn flip_a_bit(member: &Member) -> PathBuf {
     let path = files(member).remove(0);
-    let (file, mut byte) = (fs::File::options().read(true).write(true).open(&path).expect("a file"), [0]);
-    file.read_exact_at(&mut byte, 1000).and_then(|()| file.write_all_at(&[byte[0] ^ 4], 1000)).expect("I/O");
+    let (file, mut byte) =
+        (fs::File::options().read(true).write(true).open(&path).expect("a file"), [0]);
+    file.read_exact_at(&mut byte, 1000)
+        .and_then(|()| file.write_all_at(&[byte[0] ^ 4], 1000))
+        .expect("I/O");
     path
 }
 
@@ -102,7 +109,9 @@ async fn a_value_file_without_read_permission_stops_the_start() {
     fs::set_permissions(&path, fs::Permissions::from_mode(0o000)).expect("it is ours");
     if fs::File::open(&path).is_ok() {
         // Root is only denied by files like this write-only one of Linux.
-        fs::remove_file(&path).and_then(|()| symlink("/proc/sys/vm/drop_caches", &path)).expect("a link");
+        fs::remove_file(&path)
+            .and_then(|()| symlink("/proc/sys/vm/drop_caches", &path))
+            .expect("a link");
     }
     cluster.launch(0);
     assert!(!cluster.members[0].ended().await.success());
@@ -135,7 +144,8 @@ async fn every_kind_of_read_finds_its_values_after_a_crash() {
         limit: 1,
         ..RangeRequest::default()
     };
-    let highest = client.kv.clone().range(request).await.expect("a list").into_inner().kvs.remove(0);
+    let highest =
+        client.kv.clone().range(request).await.expect("a list").into_inner().kvs.remove(0);
     assert!(highest.value == (0..KEYS).map(value).max().expect("some"));
 
     let mut watcher = Watcher::open(member.client_port).await.expect("a stream");
@@ -150,7 +160,12 @@ async fn every_kind_of_read_finds_its_values_after_a_crash() {
     }
 
     assert!(!swap(&client, value(0)).await && swap(&client, value(100)).await);
-    let touch = PutRequest { key: key(1).into(), ignore_value: true, prev_kv: true, ..PutRequest::default() };
+    let touch = PutRequest {
+        key: key(1).into(),
+        ignore_value: true,
+        prev_kv: true,
+        ..PutRequest::default()
+    };
     let previous = client.kv.clone().put(touch).await.expect("a put").into_inner().prev_kv;
     assert!(previous.expect("a pair").value == value(101));
     assert!(client.get(&key(1)).await.expect("a read") == Some(value(101)));
@@ -161,15 +176,21 @@ async fn a_compaction_frees_the_files_of_an_idle_cluster() {
     let cluster = Cluster::with_flags(3, SMALL_BUDGET).await;
     fill(&cluster, 0).await;
     let client = cluster.members[0].client();
-    let all_but_one = DeleteRangeRequest { key: key(1).into(), range_end: "k0".into(), prev_kv: true };
+    let all_but_one =
+        DeleteRangeRequest { key: key(1).into(), range_end: "k0".into(), prev_kv: true };
     let deleted = client.kv.clone().delete_range(all_but_one).await.expect("a delete").into_inner();
     assert!(deleted.prev_kvs.iter().zip(1..).all(|(pair, seed)| pair.value == value(seed)));
     client.compact(client.put("last", "").await.expect("a put")).await.expect("a compaction");
     for member in &cluster.members {
         let bytes = || {
-            files(member).iter().filter_map(|path| fs::metadata(path).ok()).map(|it| it.len()).sum::<u64>()
+            files(member)
+                .iter()
+                .filter_map(|path| fs::metadata(path).ok())
+                .map(|it| it.len())
+                .sum::<u64>()
         };
-        eventually("one value is left", async || (bytes() < 2 * VALUE_BYTES as u64).then_some(())).await;
+        eventually("one value is left", async || (bytes() < 2 * VALUE_BYTES as u64).then_some(()))
+            .await;
         assert!(member.client().get(&key(0)).await.expect("a read") == Some(value(0)));
     }
 }
@@ -191,7 +212,8 @@ async fn damaged_and_missing_files_are_repaired_from_the_other_members() {
     cluster.healthy().await;
     let (member, client) = (&cluster.members[1], cluster.members[1].client());
     let repaired = async || member.metric("tenure_repaired_values_total", "").await;
-    eventually("repairs without a read", async || (repaired().await >= KEYS / 2).then_some(())).await;
+    eventually("repairs without a read", async || (repaired().await >= KEYS / 2).then_some(()))
+        .await;
     eventually("a list", async || client.range("k/", "k0").await.ok()).await;
     assert_filled(&client, 0).await;
 
@@ -228,7 +250,10 @@ async fn the_error_for_a_lost_value_names_its_file_and_revision() {
     assert!(error.message().contains(&format!("revision 2 from {name}")), "{error}");
     // The way out.
     assert!(client.get(&key(1)).await.expect("a read") == Some(value(1)));
-    client.compact(client.put(&key(0), &value(0)).await.expect("a put")).await.expect("a compaction");
+    client
+        .compact(client.put(&key(0), &value(0)).await.expect("a put"))
+        .await
+        .expect("a compaction");
     eventually("the file is replaced", async || (!damaged.exists()).then_some(())).await;
     assert_filled(&client, 0).await;
 }
@@ -240,7 +265,9 @@ async fn values_reach_a_restored_cluster_and_its_new_member() {
     let hash = cluster.members[0].client().hash_kv(0).await.expect("a hash");
     let file = cluster.members[0].data_dir.join("saved.db");
     let file = file.to_str().expect("text");
-    run(&["snapshot", "save", file, "--endpoints", &cluster.endpoints()]).await.expect("a snapshot");
+    run(&["snapshot", "save", file, "--endpoints", &cluster.endpoints()])
+        .await
+        .expect("a snapshot");
     let mut restored = Cluster::of(1, SMALL_BUDGET);
     restore(&restored, &[file]).await;
     restored.start().await;
@@ -263,7 +290,10 @@ async fn the_smallest_memory_budget_limits_the_index_on_all_members() {
     cluster.members[2].launch(command);
     let (member, client) = (&cluster.members[0], cluster.members[0].client());
     let limit = async || member.metric("tenure_index_limit_bytes", "").await;
-    eventually("the budget is published", async || (limit().await == (16 << 20) / 3 * 2).then_some(())).await;
+    eventually("the budget is published", async || {
+        (limit().await == (16 << 20) / 3 * 2).then_some(())
+    })
+    .await;
     // Large values do not count, and keys do, twice.
     for number in 0..10 {
         client.put(&key(number), &"v".repeat(1 << 20)).await.expect("a put");
@@ -277,10 +307,12 @@ async fn the_smallest_memory_budget_limits_the_index_on_all_members() {
     assert_eq!(error.message(), "etcdserver: mvcc: database space exceeded");
     assert!((6..=8).contains(&count), "after {count} puts");
     client.get(&key(0)).await.expect("a read");
-    let delete = DeleteRangeRequest { key: "long/".into(), range_end: "long0".into(), prev_kv: false };
+    let delete =
+        DeleteRangeRequest { key: "long/".into(), range_end: "long0".into(), prev_kv: false };
     client.kv.clone().delete_range(delete).await.expect("a delete");
     let delete = DeleteRangeRequest { key: key(0).into(), ..DeleteRangeRequest::default() };
-    let header = client.kv.clone().delete_range(delete).await.expect("a delete").into_inner().header;
+    let header =
+        client.kv.clone().delete_range(delete).await.expect("a delete").into_inner().header;
     client.compact(header.expect("a header").revision).await.expect("a compaction");
     eventually("puts are accepted again", async || client.put("key", "").await.ok()).await;
 }
@@ -292,13 +324,21 @@ async fn a_lost_value_fails_a_sort_in_a_transaction_and_apply_continues() {
     flip_a_bit(&cluster.members[0]);
     let client = cluster.members[0].client();
     let sort_target = SortTarget::Value.into();
-    let sorted =
-        RangeRequest { key: "k/".into(), range_end: "k0".into(), sort_target, ..RangeRequest::default() };
+    let sorted = RangeRequest {
+        key: "k/".into(),
+        range_end: "k0".into(),
+        sort_target,
+        ..RangeRequest::default()
+    };
     let put = PutRequest { key: "written".into(), value: "yes".into(), ..PutRequest::default() };
     let success = [Request::RequestPut(put), Request::RequestRange(sorted)];
     let success = success.map(|request| RequestOp { request: Some(request) }).into();
-    let error =
-        client.kv.clone().txn(TxnRequest { success, ..TxnRequest::default() }).await.expect_err("no sort");
+    let error = client
+        .kv
+        .clone()
+        .txn(TxnRequest { success, ..TxnRequest::default() })
+        .await
+        .expect_err("no sort");
     assert!(error.message().contains("revision 2"), "{error}");
     assert_eq!(client.get("written").await.expect("a read").as_deref(), Some("yes"));
 }
@@ -351,8 +391,10 @@ async fn a_stalled_watcher_is_forced_to_release_deleted_files() {
         targets.any(|target| target.to_string_lossy().ends_with(".data (deleted)"))
     };
     assert!(has_deleted_file());
-    eventually("they are closed", async || (!has_deleted_file() && held_bytes().await == 0).then_some(()))
-        .await;
+    eventually("they are closed", async || {
+        (!has_deleted_file() && held_bytes().await == 0).then_some(())
+    })
+    .await;
 
     // It gets its events without a gap, until the stream ends.
     while let Ok(response) = watcher.next().await {

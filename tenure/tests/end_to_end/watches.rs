@@ -39,8 +39,9 @@ impl Watcher {
     }
 
     pub(crate) async fn next(&mut self) -> Result<WatchResponse, Status> {
-        let response =
-            tokio::time::timeout(TIME_LIMIT, self.responses.message()).await.expect("it speaks in time");
+        let response = tokio::time::timeout(TIME_LIMIT, self.responses.message())
+            .await
+            .expect("it speaks in time");
         response?.ok_or_else(|| Status::unknown("a watch has no end of its own"))
     }
 
@@ -75,7 +76,10 @@ async fn follow(ports: Vec<u16>, first: usize) -> Vec<Change> {
         watcher.create(WatchCreateRequest { progress_notify: true, ..prefix("load", next) });
         while let Ok(response) = watcher.next().await {
             let told = revision(&response);
-            assert!(response.created || told >= next, "nothing is told twice, or of what was not asked for");
+            assert!(
+                response.created || told >= next,
+                "nothing is told twice, or of what was not asked for"
+            );
             assert!(!response.canceled, "{response:?}");
             for event in response.events {
                 let pair = event.kv.expect("an event has a pair");
@@ -118,7 +122,8 @@ async fn watchers_of_every_member_see_each_change_once_while_leaders_are_killed(
     // Each key was written once, so the current keys are the complete history.
     let pairs = client.range("load/", "load0").await.expect("a range");
     let key = |key: &[u8]| String::from_utf8(key.to_vec()).expect("text");
-    let mut history: Vec<Change> = pairs.iter().map(|pair| (key(&pair.key), pair.mod_revision)).collect();
+    let mut history: Vec<Change> =
+        pairs.iter().map(|pair| (key(&pair.key), pair.mod_revision)).collect();
     history.sort_by_key(|&(_, revision)| revision);
     for watcher in watchers {
         let seen = watcher.await.expect("what it is told is in order");
@@ -193,7 +198,10 @@ async fn streams_end_with_a_status_when_their_member_stops() {
     assert!(watcher.expect().await.created);
     assert!(cluster.members[0].terminate().await.success());
     let status = watcher.next().await.expect_err("it has stopped");
-    assert_eq!((status.code(), status.message()), (Code::Unavailable, "etcdserver: server stopped"));
+    assert_eq!(
+        (status.code(), status.message()),
+        (Code::Unavailable, "etcdserver: server stopped")
+    );
 }
 
 #[tokio::test(flavor = "local", start_paused = true)]

@@ -34,8 +34,11 @@ async fn open(port: u16, path: &str, headers: &str) -> Result<Socket, String> {
 }
 
 async fn next(socket: &mut Socket) -> Value {
-    let message =
-        timeout(TIME_LIMIT, socket.next()).await.expect("in time").expect("it is open").expect("a message");
+    let message = timeout(TIME_LIMIT, socket.next())
+        .await
+        .expect("in time")
+        .expect("it is open")
+        .expect("a message");
     serde_json::from_str(message.to_text().expect("text")).expect("a whole object")
 }
 
@@ -49,18 +52,23 @@ async fn a_watch_takes_requests_and_gives_one_message_for_each_response() {
     let cluster = Cluster::with_flags(1, &[]).await;
     let member = &cluster.members[0];
     let mut socket = open(member.client_port, "/v3/watch", "").await.expect("a socket");
-    let created = ask(&mut socket, &json!({ "create_request": { "key": "aw==", "watch_id": 7 } })).await;
+    let created =
+        ask(&mut socket, &json!({ "create_request": { "key": "aw==", "watch_id": 7 } })).await;
     assert_eq!(created["result"]["created"], true);
     for length in [3, 900_000] {
         member.client().put("k", &"v".repeat(length)).await.expect("a put");
-        assert!(next(&mut socket).await["result"]["events"][0]["kv"]["value"] == "dnZ2".repeat(length / 3));
+        assert!(
+            next(&mut socket).await["result"]["events"][0]["kv"]["value"]
+                == "dnZ2".repeat(length / 3)
+        );
     }
     let canceled = ask(&mut socket, &json!({ "cancel_request": { "watch_id": 7 } })).await;
     assert_eq!(canceled["result"]["canceled"], true);
     let streams = async || member.metric("etcd_debugging_mvcc_watch_stream_total", "").await;
     assert_eq!(streams().await, 1);
     drop(socket);
-    eventually("the stream ends with its socket", async || (streams().await == 0).then_some(())).await;
+    eventually("the stream ends with its socket", async || (streams().await == 0).then_some(()))
+        .await;
 }
 
 #[tokio::test]
@@ -79,8 +87,15 @@ async fn the_token_is_a_subprotocol_or_a_cookie_and_foreign_pages_cannot_use_the
     };
     assert_eq!(range(String::new()).await, Ok(false));
     let foreign = "Origin: http://a.org\r\n";
-    assert_eq!(range(format!("{foreign}Sec-WebSocket-Protocol: Bearer, {token}\r\n")).await, Ok(true));
-    assert_eq!(range(format!("Origin: http://localhost\r\nCookie: a=b; token={token}\r\n")).await, Ok(true));
-    let refusal = range(format!("{foreign}Cookie: token={token}\r\n")).await.expect_err("a foreign page");
+    assert_eq!(
+        range(format!("{foreign}Sec-WebSocket-Protocol: Bearer, {token}\r\n")).await,
+        Ok(true)
+    );
+    assert_eq!(
+        range(format!("Origin: http://localhost\r\nCookie: a=b; token={token}\r\n")).await,
+        Ok(true)
+    );
+    let refusal =
+        range(format!("{foreign}Cookie: token={token}\r\n")).await.expect_err("a foreign page");
     assert!(refusal.starts_with("HTTP/1.1 403"), "{refusal}");
 }

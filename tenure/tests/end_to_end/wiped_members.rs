@@ -44,7 +44,11 @@ async fn a_wiped_majority_stays_stopped_even_while_the_intact_member_is_down() {
         (1..3).for_each(|position| cluster.launch(position));
         for member in &mut cluster.members[1..] {
             assert_stops(member).await;
-            assert_eq!(member.log().matches("ready to serve client requests").count(), 1, "before the wipe");
+            assert_eq!(
+                member.log().matches("ready to serve client requests").count(),
+                1,
+                "before the wipe"
+            );
         }
         if has_holder {
             cluster.members[0].kill();
@@ -71,7 +75,8 @@ async fn a_wiped_sole_founder_is_stopped_by_a_member_that_was_added_later() {
     let mut members = ClusterClient::new(channel);
     members.member_add(add).await.expect("it is added");
     cluster.launch_joining(second);
-    eventually("it votes", async || cluster.members[second].client().put("k", "v").await.ok()).await;
+    eventually("it votes", async || cluster.members[second].client().put("k", "v").await.ok())
+        .await;
     wipe(&mut cluster.members[0]);
     cluster.launch(0);
     assert_stops(&mut cluster.members[0]).await;

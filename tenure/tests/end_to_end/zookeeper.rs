@@ -46,11 +46,14 @@ struct Session {
 
 impl Session {
     async fn open(port: u16, timeout_ms: i32, resumes: Option<&Session>) -> Session {
-        let credentials = resumes.map_or_else(|| Bytes::from(vec![0; 12]), |it| it.credentials.clone());
+        let credentials =
+            resumes.map_or_else(|| Bytes::from(vec![0; 12]), |it| it.credentials.clone());
         eventually("a handshake", async || {
             let stream = TcpStream::connect(("127.0.0.1", port)).await.ok()?;
             let mut session = Session { stream, credentials: Bytes::new(), timeout_ms };
-            session.send(&buffer(&[&[0; 12], &timeout_ms.to_be_bytes()[..], &credentials].concat())).await;
+            session
+                .send(&buffer(&[&[0; 12], &timeout_ms.to_be_bytes()[..], &credentials].concat()))
+                .await;
             let mut response = session.frame().await.ok()?.slice(4..);
             Some(Session { timeout_ms: response.get_i32(), credentials: response, ..session })
         })
@@ -102,7 +105,10 @@ async fn writes_in_flight_complete_once_and_in_order_when_the_leader_is_killed()
         }
     }
     for number in 0..1_000 {
-        assert_eq!(session.response().await, (0, buffer(format!("/q/{number:010}").as_bytes()).into()));
+        assert_eq!(
+            session.response().await,
+            (0, buffer(format!("/q/{number:010}").as_bytes()).into())
+        );
     }
 }
 
@@ -134,8 +140,10 @@ async fn a_session_survives_a_restart_of_all_members_and_then_expires_with_its_z
     let mut other = Session::open(port + 1, 40_000, None).await;
     assert_eq!(other.call(&read(EXISTS, "/e0")).await, 0);
     assert_eq!(Session::open(port + 2, 100, Some(&first)).await.timeout_ms, 100);
-    eventually("the znode goes", async || (other.call(&read(EXISTS, "/e0")).await == NO_NODE).then_some(()))
-        .await;
+    eventually("the znode goes", async || {
+        (other.call(&read(EXISTS, "/e0")).await == NO_NODE).then_some(())
+    })
+    .await;
     assert_eq!(Session::open(port, 4_000, Some(&first)).await.timeout_ms, 0, "it has expired");
 }
 
@@ -165,9 +173,12 @@ async fn bad_frames_get_an_error_or_a_closed_connection_and_the_session_continue
         session = Session::open(port, 40_000, Some(&session)).await;
         assert_eq!(session.call(&request(PING, &[])).await, 0);
     }
-    for (word, expected) in
-        [("ruok", "imok"), ("isro", "rw"), ("srvr", "Mode: standalone"), ("mntr", "zk_znode_count\t5\n")]
-    {
+    for (word, expected) in [
+        ("ruok", "imok"),
+        ("isro", "rw"),
+        ("srvr", "Mode: standalone"),
+        ("mntr", "zk_znode_count\t5\n"),
+    ] {
         let (mut stream, mut text) =
             (TcpStream::connect(("127.0.0.1", port)).await.expect("it listens"), String::new());
         stream.write_all(word.as_bytes()).await.expect("it is open");
@@ -189,7 +200,12 @@ async fn a_client_that_reads_nothing_is_closed_or_waits_and_others_are_served() 
     for user in 0..30 {
         let credentials = format!("{user}{}:password", "u".repeat(900));
         assert_eq!(
-            asker.call(&request(100, &[&[0; 4], &buffer(b"digest"), &buffer(credentials.as_bytes())])).await,
+            asker
+                .call(&request(
+                    100,
+                    &[&[0; 4], &buffer(b"digest"), &buffer(credentials.as_bytes())]
+                ))
+                .await,
             0
         );
     }
@@ -197,13 +213,17 @@ async fn a_client_that_reads_nothing_is_closed_or_waits_and_others_are_served() 
     for _ in 0..5_000 {
         assert_eq!(asker.response().await.0, 0);
     }
-    let (mut watcher, path) = (Session::open(port, 40_000, None).await, format!("/{}", "p".repeat(4_000)));
+    let (mut watcher, path) =
+        (Session::open(port, 40_000, None).await, format!("/{}", "p".repeat(4_000)));
     assert_eq!(watcher.call(&request(ADD_WATCH, &[&buffer(b"/"), &[0, 0, 0, 1]])).await, 0);
     assert_eq!(writer.call(&create(&path, b"", 0)).await, 0);
     let member = &mut cluster.members[0];
     eventually("the watcher is closed", async || {
         writer
-            .send(&request(SET_DATA, &[&buffer(path.as_bytes()), &buffer(b""), &[255; 4]]).repeat(200))
+            .send(
+                &request(SET_DATA, &[&buffer(path.as_bytes()), &buffer(b""), &[255; 4]])
+                    .repeat(200),
+            )
             .await;
         for _ in 0..200 {
             assert_eq!(writer.response().await.0, 0);

@@ -17,8 +17,8 @@ fn anchor(heading: &str) -> String {
 
 #[test]
 fn every_link_has_a_target() {
-    let top =
-        ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md"].map(|name| root().join(name));
+    let top = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md"]
+        .map(|name| root().join(name));
     let products = PRODUCTS.map(|product| root().join(product).join("README.md"));
     let mut broken = Vec::new();
     for page in files_below(&root().join("docs")).into_iter().chain(top).chain(products) {
@@ -28,9 +28,12 @@ fn every_link_has_a_target() {
         for link in links.filter(|link| !link.contains("://")) {
             let (file, wanted) = link.split_once('#').unwrap_or((link, ""));
             let target = if file.is_empty() { page.clone() } else { page.with_file_name(file) };
-            let has_heading =
-                |text: String| text.lines().any(|line| line.starts_with('#') && anchor(line) == wanted);
-            if !target.exists() || !wanted.is_empty() && !fs::read_to_string(target).is_ok_and(has_heading) {
+            let has_heading = |text: String| {
+                text.lines().any(|line| line.starts_with('#') && anchor(line) == wanted)
+            };
+            if !target.exists()
+                || !wanted.is_empty() && !fs::read_to_string(target).is_ok_and(has_heading)
+            {
                 broken.push(format!("{}: {link}", page.display()));
             }
         }
@@ -42,11 +45,13 @@ fn every_link_has_a_target() {
 fn the_texts_of_the_troubleshooting_page_are_in_the_source() {
     let sources = rust_files().into_iter().filter(|(file, _)| file.contains("/src/"));
     // Long strings are continued after a backslash.
-    let source: String =
-        sources.map(|(_, text)| text.split("\\\n").map(str::trim_start).collect::<String>()).collect();
+    let source: String = sources
+        .map(|(_, text)| text.split("\\\n").map(str::trim_start).collect::<String>())
+        .collect();
     let source = tenure_server::with_flag_names(&source);
     assert!(!source.contains(" with Options::"), "a message names an option that has no flag");
-    let page = fs::read_to_string(root().join("docs/operate/troubleshooting.md")).expect("the page");
+    let page =
+        fs::read_to_string(root().join("docs/operate/troubleshooting.md")).expect("the page");
     let texts: Vec<&str> =
         page.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next()).collect();
     let missing: Vec<_> = texts.iter().filter(|text| !source.contains(**text)).collect();
@@ -60,11 +65,14 @@ fn the_counts_in_the_readme_are_those_that_the_tests_enforce() {
     let faults = |directory: &str, extension: &str| -> usize {
         let files = files_below(&root().join("tests/planted").join(directory)).into_iter();
         let files = files.filter(|file| file.extension().is_some_and(|it| it == extension));
-        files.map(|file| read(&file).lines().filter(|line| line.starts_with("fault ")).count()).sum()
+        files
+            .map(|file| read(&file).lines().filter(|line| line.starts_with("fault ")).count())
+            .sum()
     };
     let script = read("tests/upstream/run".as_ref());
     let passed = |suite: &str| -> String {
-        let (_, rest) = script.split_once(&format!("\"{suite}\": ")).expect("an entry of MIN_PASSED");
+        let (_, rest) =
+            script.split_once(&format!("\"{suite}\": ")).expect("an entry of MIN_PASSED");
         rest.chars().take_while(char::is_ascii_digit).collect()
     };
     let excluded = read("tests/upstream/excluded/e2e.tsv".as_ref());
@@ -73,7 +81,11 @@ fn the_counts_in_the_readme_are_those_that_the_tests_enforce() {
     for claim in [
         format!("find {} deliberately planted", faults("faults", "fault")),
         format!("not find {} others", faults("faults", "txt")),
-        format!("find {} more, and [misses {}]", faults("servers", "fault"), faults("servers", "txt")),
+        format!(
+            "find {} more, and [misses {}]",
+            faults("servers", "fault"),
+            faults("servers", "txt")
+        ),
         format!("passes {} of", passed("common")),
         format!("and {} end-to-end tests; {excluded} more", passed("e2e")),
         format!("the {} storage tests", passed("kubernetes")),

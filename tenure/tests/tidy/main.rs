@@ -29,8 +29,10 @@ const DETERMINISTIC: [&str; 11] = [
     "lab-models",
 ];
 /// Crates that are published for other programs.
-const REUSABLE: [&str; 12] =
-    ["api", "backup", "client", "disk", "net", "peer", "raft", "replica", "runtime", "testkit", "tls", "wal"];
+const REUSABLE: [&str; 12] = [
+    "api", "backup", "client", "disk", "net", "peer", "raft", "replica", "runtime", "testkit",
+    "tls", "wal",
+];
 /// Sources of time, randomness, hash order, threads, or dependence on one operating system.
 const BANNED: [&str; 14] = [
     "Instant::now",
@@ -71,7 +73,8 @@ const WITH_CLOCK: [&str; 16] = [
 /// The one module of those crates that is a real disk.
 const REAL_DISK: &str = "library/disk/src/real_disk";
 /// These need the speed of hash tables. They never iterate over them, and their hashers have no seed.
-const LOOKUP_TABLES: [&str; 2] = ["lab/sim/src/exhaustive/search.rs", "server/kv/src/values/cache.rs"];
+const LOOKUP_TABLES: [&str; 2] =
+    ["lab/sim/src/exhaustive/search.rs", "server/kv/src/values/cache.rs"];
 /// Sleeps between two runs, to find state machines that read a clock.
 const CLOCK_PROBE: &str = "library/testkit/src/simulation.rs";
 /// A longer file should be split.
@@ -156,7 +159,11 @@ fn deterministic_crates_use_no_clock_randomness_or_hash_order() {
     let mut found = Vec::new();
     for name in DETERMINISTIC {
         for (file, source) in rust_files_below(&crate_directory(name).join("src")) {
-            if [REAL_DISK, CLOCK_PROBE].iter().chain(&LOOKUP_TABLES).any(|exempt| file.starts_with(exempt)) {
+            if [REAL_DISK, CLOCK_PROBE]
+                .iter()
+                .chain(&LOOKUP_TABLES)
+                .any(|exempt| file.starts_with(exempt))
+            {
                 continue;
             }
             for (line, text) in code_lines(&source) {
@@ -173,8 +180,12 @@ fn deterministic_crates_use_no_clock_randomness_or_hash_order() {
 fn only_clients_the_server_and_the_binary_read_a_clock() {
     for name in crates().iter().filter(|name| !WITH_CLOCK.contains(&name.as_str())) {
         for (file, source) in rust_files_below(&crate_directory(name).join("src")) {
-            let reads_clock = |text: &str| text.contains("Instant::now") || text.contains("SystemTime::now");
-            assert!(!code_lines(&source).any(|(_, text)| reads_clock(text)), "{file} reads a clock");
+            let reads_clock =
+                |text: &str| text.contains("Instant::now") || text.contains("SystemTime::now");
+            assert!(
+                !code_lines(&source).any(|(_, text)| reads_clock(text)),
+                "{file} reads a clock"
+            );
         }
     }
 }
@@ -188,7 +199,8 @@ fn clients_need_nothing_but_the_api() {
     for name in FOR_CLIENTS {
         let manifest = fs::read_to_string(crate_directory(name).join("Cargo.toml"));
         for line in manifest.expect("a manifest").lines() {
-            let needed = line.strip_prefix("tenure-").and_then(|rest| rest.split(['.', ' ']).next());
+            let needed =
+                line.strip_prefix("tenure-").and_then(|rest| rest.split(['.', ' ']).next());
             let is_allowed = |needed| name != "api" && FOR_CLIENTS.contains(&needed);
             assert!(needed.is_none_or(is_allowed), "{name} depends on {line}");
         }
@@ -218,7 +230,10 @@ fn reusable_crates_have_an_example_and_cite_nothing_outside_their_package() {
 fn every_crate_forbids_unsafe_code_and_wants_docs() {
     for name in crates() {
         let source = crate_directory(&name).join("src");
-        let top = ["lib.rs", "main.rs"].map(|name| source.join(name)).into_iter().find(|path| path.exists());
+        let top = ["lib.rs", "main.rs"]
+            .map(|name| source.join(name))
+            .into_iter()
+            .find(|path| path.exists());
         let top = top.unwrap_or_else(|| panic!("{} has no lib.rs or main.rs", source.display()));
         let text = fs::read_to_string(&top).expect("source is text");
         for attribute in ["#![forbid(unsafe_code)]", "#![warn(missing_docs)]"] {
@@ -251,13 +266,15 @@ fn every_source_file_starts_with_a_module_comment() {
 fn an_error_names_its_cause_once() {
     let mut found = Vec::new();
     for (file, source) in rust_files() {
-        let lines: Vec<(usize, &str)> = code_lines(&source).map(|(at, line)| (at, line.trim())).collect();
+        let lines: Vec<(usize, &str)> =
+            code_lines(&source).map(|(at, line)| (at, line.trim())).collect();
         for (position, &(line, text)) in lines.iter().enumerate() {
-            let hands_on =
-                (text.starts_with("source: ") && text.ends_with("Error,")) || text.contains("(#[from]");
+            let hands_on = (text.starts_with("source: ") && text.ends_with("Error,"))
+                || text.contains("(#[from]");
             let last_attribute =
                 lines[..position].iter().rev().find(|(_, text)| text.starts_with("#[error("));
-            let is_transparent = last_attribute.is_some_and(|(_, text)| text.contains("transparent"));
+            let is_transparent =
+                last_attribute.is_some_and(|(_, text)| text.contains("transparent"));
             if hands_on && last_attribute.is_some() && !is_transparent {
                 found.push(format!("{file}:{line}: {text}"));
             }
@@ -298,16 +315,22 @@ fn comments_and_documents_are_in_plain_english() {
         }
     };
     for (file, source) in rust_files() {
-        for (at, line) in source.lines().enumerate().filter(|(_, line)| line.trim_start().starts_with("//")) {
+        for (at, line) in
+            source.lines().enumerate().filter(|(_, line)| line.trim_start().starts_with("//"))
+        {
             look(&file, at + 1, line);
         }
     }
     let documents = files_below(&root().join("docs")).into_iter().chain(
-        ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md"].map(|name| root().join(name)),
+        ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md"]
+            .map(|name| root().join(name)),
     );
-    for path in documents.filter(|path| path.extension().is_some_and(|extension| extension == "md")) {
+    for path in documents.filter(|path| path.extension().is_some_and(|extension| extension == "md"))
+    {
         let text = fs::read_to_string(&path).expect("a document is text");
-        text.lines().enumerate().for_each(|(at, line)| look(&path.display().to_string(), at + 1, line));
+        text.lines()
+            .enumerate()
+            .for_each(|(at, line)| look(&path.display().to_string(), at + 1, line));
     }
     assert!(found.is_empty(), "hard to read:\n{}", found.join("\n"));
 }
@@ -339,14 +362,16 @@ fn every_promised_behaviour_has_a_test_named_for_it() {
             if let Some(name) = line.strip_prefix("fn ")
                 && std::mem::take(&mut is_test)
             {
-                let is_number =
-                    |word: &&str| word.len() <= 3 && word.ends_with(|end: char| end.is_ascii_digit());
+                let is_number = |word: &&str| {
+                    word.len() <= 3 && word.ends_with(|end: char| end.is_ascii_digit())
+                };
                 named.extend(name.split('_').take_while(is_number).map(str::to_owned));
             }
         }
     }
-    let wanted =
-        BEHAVIOURS.iter().flat_map(|(letter, numbers)| numbers.clone().map(move |n| format!("{letter}{n}")));
+    let wanted = BEHAVIOURS
+        .iter()
+        .flat_map(|(letter, numbers)| numbers.clone().map(move |n| format!("{letter}{n}")));
     let missing: Vec<String> = wanted.filter(|name| !named.contains(name)).collect();
     assert!(missing.is_empty(), "no test is named for {}", missing.join(", "));
 }

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
-use crate::{PRODUCTS, code_lines, crate_directory, crates, crates_of, root, rust_files, rust_files_below};
+use crate::{
+    PRODUCTS, code_lines, crate_directory, crates, crates_of, root, rust_files, rust_files_below,
+};
 
 const MAX_FILES: usize = 21;
 /// Lists of like things.
@@ -14,10 +16,12 @@ type Path = Vec<String>;
 
 /// What a crate depends on, directly or through our other crates.
 fn dependencies(name: &str) -> BTreeSet<String> {
-    let manifest = fs::read_to_string(crate_directory(name).join("Cargo.toml")).expect("a manifest");
+    let manifest =
+        fs::read_to_string(crate_directory(name).join("Cargo.toml")).expect("a manifest");
     let lines = manifest.lines().skip_while(|line| *line != "[dependencies]").skip(1);
-    let direct =
-        lines.take_while(|line| !line.starts_with('[')).filter_map(|line| line.split(['.', ' ']).next());
+    let direct = lines
+        .take_while(|line| !line.starts_with('['))
+        .filter_map(|line| line.split(['.', ' ']).next());
     let with_theirs = |name: &str| {
         let theirs = name.strip_prefix("tenure-").map(dependencies);
         theirs.into_iter().flatten().chain([name.to_owned()])
@@ -32,10 +36,14 @@ fn no_product_depends_on_a_later_one() {
     for product in PRODUCTS {
         allowed.extend(crates_of(product));
         for name in crates_of(product) {
-            let manifest = fs::read_to_string(crate_directory(&name).join("Cargo.toml")).expect("a manifest");
+            let manifest =
+                fs::read_to_string(crate_directory(&name).join("Cargo.toml")).expect("a manifest");
             let ours = manifest.lines().filter_map(|line| line.strip_prefix("tenure-"));
             for needed in ours.filter_map(|rest| rest.split(['.', ' ']).next()) {
-                assert!(allowed.iter().any(|it| it == needed), "{product}/{name} depends on {needed}");
+                assert!(
+                    allowed.iter().any(|it| it == needed),
+                    "{product}/{name} depends on {needed}"
+                );
             }
         }
     }
@@ -43,16 +51,26 @@ fn no_product_depends_on_a_later_one() {
 
 #[test]
 fn each_product_has_a_readme_and_a_command_for_all_its_crates() {
-    let config = fs::read_to_string(root().join(".cargo/config.toml")).expect("Cargo's configuration");
+    let config =
+        fs::read_to_string(root().join(".cargo/config.toml")).expect("Cargo's configuration");
     for product in PRODUCTS {
         let readme = fs::read_to_string(root().join(product).join("README.md")).expect("a README");
-        assert!(readme.contains(&format!("cargo test-{product}")), "{product}/README.md lacks its command");
+        assert!(
+            readme.contains(&format!("cargo test-{product}")),
+            "{product}/README.md lacks its command"
+        );
         let (_, alias) = config.split_once(&format!("test-{product} = \"\"\"")).expect("an alias");
         let (alias, _) = alias.split_once("\"\"\"").expect("the end of the alias");
         for name in crates_of(product) {
             let package = format!("tenure-{name}");
-            assert!(alias.split_whitespace().any(|word| word == package), "test-{product} lacks {package}");
-            assert!(readme.contains(&format!("]({name})")), "{product}/README.md does not link to {name}");
+            assert!(
+                alias.split_whitespace().any(|word| word == package),
+                "test-{product} lacks {package}"
+            );
+            assert!(
+                readme.contains(&format!("]({name})")),
+                "{product}/README.md does not link to {name}"
+            );
         }
     }
 }
@@ -63,7 +81,9 @@ fn no_wire_protocol_below_the_front_end_and_no_store_below_kv() {
     for name in ["service", "sim"] {
         assert_eq!(wire.iter().find(|it| dependencies(name).contains(**it)), None, "{name}");
     }
-    assert!(!dependencies("kv").contains("prost") && dependencies("service").contains("tenure-store"));
+    assert!(
+        !dependencies("kv").contains("prost") && dependencies("service").contains("tenure-store")
+    );
     for name in ["runtime", "testkit"] {
         assert!(!dependencies(name).contains("tenure-store"), "{name}");
     }
@@ -89,7 +109,9 @@ fn only_the_wiring_knows_the_migration() {
 fn no_source_directory_has_too_many_files() {
     let mut counts = BTreeMap::<String, usize>::new();
     for (file, _) in rust_files().iter().filter(|(file, _)| file.contains("/src/")) {
-        *counts.entry(file.rsplit_once('/').expect("it is in a directory").0.to_owned()).or_default() += 1;
+        *counts
+            .entry(file.rsplit_once('/').expect("it is in a directory").0.to_owned())
+            .or_default() += 1;
     }
     counts.retain(|directory, count| *count > MAX_FILES && !LISTS.contains(&directory.as_str()));
     assert!(counts.is_empty(), "{counts:?}");
@@ -99,7 +121,8 @@ fn no_source_directory_has_too_many_files() {
 fn expand(tree: &str) -> Vec<Path> {
     let (mut paths, mut prefixes, mut path) = (Vec::new(), Vec::<Path>::new(), Path::new());
     for piece in tree.split_inclusive(['{', '}', ',']) {
-        let names = piece.trim_end_matches(['{', '}', ',']).split_whitespace().next().unwrap_or_default();
+        let names =
+            piece.trim_end_matches(['{', '}', ',']).split_whitespace().next().unwrap_or_default();
         path.extend(names.split("::").filter(|name| !name.is_empty()).map(str::to_owned));
         if piece.ends_with('{') {
             prefixes.push(path.clone());
@@ -114,7 +137,9 @@ fn expand(tree: &str) -> Vec<Path> {
 
 /// What a module imports outside its tests, as paths from the root of the crate. Those of other crates lead nowhere.
 fn imports(module: &[String], source: &str) -> Vec<Path> {
-    let lines = code_lines(source).map(|(_, line)| line).take_while(|line| !line.starts_with("mod tests {"));
+    let lines = code_lines(source)
+        .map(|(_, line)| line)
+        .take_while(|line| !line.starts_with("mod tests {"));
     let code = lines.collect::<Vec<_>>().join(" ");
     let trees = code.split("use ").skip(1).filter_map(|rest| rest.split(';').next());
     let absolute = |relative: Path| {
@@ -134,10 +159,12 @@ fn imports(module: &[String], source: &str) -> Vec<Path> {
 
 /// The module that defines an item, behind all re-exports.
 fn resolve(modules: &BTreeMap<Path, Vec<Path>>, path: &[String]) -> Path {
-    let length = (0..=path.len()).rfind(|&length| modules.contains_key(&path[..length])).expect("the root");
+    let length =
+        (0..=path.len()).rfind(|&length| modules.contains_key(&path[..length])).expect("the root");
     let (module, rest) = path.split_at(length);
-    let is_its_source =
-        |import: &&Path| import.last() == rest.first() && import.starts_with(module) && *import != path;
+    let is_its_source = |import: &&Path| {
+        import.last() == rest.first() && import.starts_with(module) && *import != path
+    };
     modules[module]
         .iter()
         .find(is_its_source)
@@ -150,7 +177,9 @@ fn cycles(modules: &BTreeMap<Path, Vec<Path>>) -> BTreeSet<String> {
     for (from, imports) in modules {
         let targets = imports.iter().map(|import| resolve(modules, import));
         edges.extend(
-            targets.filter(|to| !to.starts_with(from) && !from.starts_with(to)).map(|to| (from.clone(), to)),
+            targets
+                .filter(|to| !to.starts_with(from) && !from.starts_with(to))
+                .map(|to| (from.clone(), to)),
         );
     }
     // An edge from a source or to a sink is on no cycle.
@@ -169,8 +198,10 @@ fn cycles(modules: &BTreeMap<Path, Vec<Path>>) -> BTreeSet<String> {
 
 fn modules<'a>(files: impl Iterator<Item = (&'a str, &'a str)>) -> BTreeMap<Path, Vec<Path>> {
     let module = |(file, source): (&str, &str)| {
-        let names =
-            file.trim_end_matches(".rs").split('/').filter(|name| !["lib", "main", "mod"].contains(name));
+        let names = file
+            .trim_end_matches(".rs")
+            .split('/')
+            .filter(|name| !["lib", "main", "mod"].contains(name));
         let path: Path = names.map(str::to_owned).collect();
         let imports = imports(&path, source);
         (path, imports)
@@ -180,8 +211,11 @@ fn modules<'a>(files: impl Iterator<Item = (&'a str, &'a str)>) -> BTreeMap<Path
 
 #[test]
 fn there_is_no_import_cycle() {
-    let example =
-        [("lib.rs", "pub use a::A;"), ("a.rs", "use super::{b::{B, C}, D};"), ("b.rs", "use crate::A;")];
+    let example = [
+        ("lib.rs", "pub use a::A;"),
+        ("a.rs", "use super::{b::{B, C}, D};"),
+        ("b.rs", "use crate::A;"),
+    ];
     assert_eq!(cycles(&modules(example.into_iter())).len(), 2, "one through a re-export is found");
     let mut found = Vec::new();
     for name in crates() {

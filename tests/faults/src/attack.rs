@@ -71,7 +71,14 @@ impl<'a> Attack<'a> {
         tally: &'a mut Tally,
         random: Random,
     ) -> Attack<'a> {
-        Attack { cluster, recorder, tally, random, told_to_stop: BTreeSet::new(), helpers: BTreeMap::new() }
+        Attack {
+            cluster,
+            recorder,
+            tally,
+            random,
+            told_to_stop: BTreeSet::new(),
+            helpers: BTreeMap::new(),
+        }
     }
 
     /// Plays rounds until the time is up.
@@ -105,13 +112,17 @@ impl<'a> Attack<'a> {
     async fn heal(&mut self, round: &Round) -> Result<(), Violation> {
         let gap = Duration::from_micros(self.recorder.longest_gap_us());
         if round.leaves_a_majority(self.cluster.members.len()) && gap > GAP_BOUND {
-            let what = format!("no write was answered for {gap:.1?}, while a majority could work together");
+            let what = format!(
+                "no write was answered for {gap:.1?}, while a majority could work together"
+            );
             return Err(Violation::new(CHECKER_PROGRESS, what));
         }
         let (healed, healed_us) = (Instant::now(), self.recorder.now_us());
         while !self.recorder.has_written_since(healed_us) {
             if healed.elapsed() > HEAL_BOUND {
-                let what = format!("nothing is wrong any more, and no write is answered for {HEAL_BOUND:?}");
+                let what = format!(
+                    "nothing is wrong any more, and no write is answered for {HEAL_BOUND:?}"
+                );
                 return Err(Violation::new(CHECKER_PROGRESS, what));
             }
             self.watch_until(Instant::now() + LOOK).await?;
@@ -248,8 +259,9 @@ impl<'a> Attack<'a> {
     async fn remove(&mut self, at: usize) -> Result<(), Violation> {
         let ports = self.ports();
         let id = operator::id_of(ports[at]).await;
-        let id =
-            id.map_err(|why| Violation::new(CHECKER_PROGRESS, format!("no status of n{}: {why}", at + 1)))?;
+        let id = id.map_err(|why| {
+            Violation::new(CHECKER_PROGRESS, format!("no status of n{}: {why}", at + 1))
+        })?;
         self.told_to_stop.insert(at);
         let removed = operator::remove(&ports, id).await;
         removed.map_err(|why| {
@@ -261,8 +273,9 @@ impl<'a> Attack<'a> {
 
     async fn add(&mut self, at: usize) -> Result<(), Violation> {
         let added = operator::add(&self.ports(), &url(self.cluster.members[at].proxy_port)).await;
-        added
-            .map_err(|why| Violation::new(CHECKER_PROGRESS, format!("n{} cannot be added: {why}", at + 1)))?;
+        added.map_err(|why| {
+            Violation::new(CHECKER_PROGRESS, format!("n{} cannot be added: {why}", at + 1))
+        })?;
         self.cluster.members[at].has_joined = true;
         self.cluster.start(at).map_err(|error| broken(&error))
     }

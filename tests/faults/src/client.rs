@@ -13,7 +13,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Connects to the member at this port. Every request has this time limit; `None` if no process listens there.
 pub(crate) async fn connect(port: u16, timeout: Duration) -> Option<Client> {
-    let stream = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(at(port))).await.ok()?.ok()?;
+    let stream =
+        tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(at(port))).await.ok()?.ok()?;
     stream.set_nodelay(true).ok()?;
     Client::over(stream, timeout, None).await
 }

@@ -70,7 +70,8 @@ impl Cluster {
         };
         let ports = (first..).step_by(usize::from(PORTS_OF_MEMBER));
         let members: Vec<Member> = ports.zip((1..).zip(disks)).map(member).collect();
-        let ports: Vec<_> = members.iter().map(|member| (member.proxy_port, member.peer_port)).collect();
+        let ports: Vec<_> =
+            members.iter().map(|member| (member.proxy_port, member.peer_port)).collect();
         Ok(Cluster { network: Network::start(&ports)?, members, settings })
     }
 
@@ -84,13 +85,21 @@ impl Cluster {
     }
 
     fn command(&self, at: usize) -> Command {
-        let Member { name, client_port, peer_port, proxy_port, disk, has_joined, .. } = &self.members[at];
-        let all = initial_cluster(self.members.iter().map(|member| (&member.name, url(member.proxy_port))));
+        let Member { name, client_port, peer_port, proxy_port, disk, has_joined, .. } =
+            &self.members[at];
+        let all = initial_cluster(
+            self.members.iter().map(|member| (&member.name, url(member.proxy_port))),
+        );
         // If this program is killed, the kernel kills the members too.
         let mut command = tenure_launcher::command("setpriv");
         command.args(["--pdeathsig", "KILL"]).arg(&self.settings.binary).arg("serve");
         command.args(member_flags(name, &disk.data_dir(), &url(*client_port), &url(*peer_port)));
-        command.args(["--initial-cluster", &all, "--initial-advertise-peer-urls", &url(*proxy_port)]);
+        command.args([
+            "--initial-cluster",
+            &all,
+            "--initial-advertise-peer-urls",
+            &url(*proxy_port),
+        ]);
         // Planted faults are switched on only in the members (docs/internals/faults.md).
         command.envs(env::var_os(PLANTED).map(|fault| (PLANTED, fault)));
         if *has_joined {
@@ -108,14 +117,20 @@ impl Cluster {
         loop {
             let member = &mut self.members[at];
             if let Some(how) = member.ended() {
-                return Err(format!("{} ended by itself, {how}:\n{}", member.name, member.log_tail()));
+                return Err(format!(
+                    "{} ended by itself, {how}:\n{}",
+                    member.name,
+                    member.log_tail()
+                ));
             }
             if reads(member.client_port, within.max(LOOK)).await {
                 return Ok(());
             }
             if Instant::now() >= give_up {
                 let (name, log) = (&member.name, member.log_tail());
-                return Err(format!("{name} does not answer a linearizable read within {within:?}:\n{log}"));
+                return Err(format!(
+                    "{name} does not answer a linearizable read within {within:?}:\n{log}"
+                ));
             }
             tokio::time::sleep(LOOK).await;
         }
@@ -167,7 +182,9 @@ impl Member {
 
     /// The whole log of the member, over all starts.
     pub(crate) fn log(&self) -> String {
-        fs::read(&self.log).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()
+        fs::read(&self.log)
+            .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+            .unwrap_or_default()
     }
 
     /// The last lines of it.

@@ -55,7 +55,9 @@ impl Disk {
         while !chunk.is_empty() {
             match ballast.write(&chunk) {
                 Ok(_) => {}
-                Err(error) if error.kind() == io::ErrorKind::StorageFull => chunk.truncate(chunk.len() / 2),
+                Err(error) if error.kind() == io::ErrorKind::StorageFull => {
+                    chunk.truncate(chunk.len() / 2)
+                }
                 Err(error) => return Err(error),
             }
         }

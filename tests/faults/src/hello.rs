@@ -49,7 +49,8 @@ pub(crate) mod tests {
 
     /// The handshake frame of a member with this address.
     pub(crate) fn hello(peer_url: String) -> Vec<u8> {
-        let frame = Frame { handshake: Some(Handshake { peer_urls: vec![peer_url] }) }.encode_to_vec();
+        let frame =
+            Frame { handshake: Some(Handshake { peer_urls: vec![peer_url] }) }.encode_to_vec();
         [&(frame.len() as u32).to_be_bytes()[..], &frame].concat()
     }
 

@@ -27,8 +27,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tenure_workload::{
-    GENERATION, Intensity, LONGEST_TIMEOUT, Load, Operation, Random, Recorder, Violation, generation_at,
-    groups_of, verdict_of,
+    GENERATION, Intensity, LONGEST_TIMEOUT, Load, Operation, Random, Recorder, Violation,
+    generation_at, groups_of, verdict_of,
 };
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
@@ -78,7 +78,9 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
             "--members" => arguments.members = number(&option, &value()?, 1..=9)?,
             "--only" => {
                 let wanted = value()?;
-                arguments.kinds.retain(|kind| wanted.split(',').any(|words| kind.name().contains(words)));
+                arguments
+                    .kinds
+                    .retain(|kind| wanted.split(',').any(|words| kind.name().contains(words)));
                 if arguments.kinds.is_empty() {
                     return Err(format!("no fault has any of these in its name: {wanted}"));
                 }
@@ -90,7 +92,11 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
     Ok(arguments)
 }
 
-fn number<T: FromStr + PartialOrd>(option: &str, word: &str, range: RangeInclusive<T>) -> Result<T, String> {
+fn number<T: FromStr + PartialOrd>(
+    option: &str,
+    word: &str,
+    range: RangeInclusive<T>,
+) -> Result<T, String> {
     let number = word.parse().ok().filter(|number| range.contains(number));
     number.ok_or_else(|| format!("{option} {word}: no number that would do"))
 }
@@ -108,13 +114,16 @@ fn set_up(arguments: &Arguments, directory: &Path, random: &mut Random) -> Resul
     let small = random.between(1, 1.max(arguments.members as u64 - 1)) as usize;
     let order = random.shuffled(arguments.members);
     if !arguments.may_mount {
-        println!("NO DISK WILL BE FILLED: this machine lets nobody mount a small one (tests/faults/run)");
+        println!(
+            "NO DISK WILL BE FILLED: this machine lets nobody mount a small one (tests/faults/run)"
+        );
     }
     let mut disks = Vec::new();
     for at in 0..arguments.members {
         let place = directory.join(format!("n{}", at + 1));
         let is_small = arguments.may_mount && order[..small].contains(&at);
-        let disk = if is_small { Disk::small(place.clone()) } else { Disk::directory(place.clone()) };
+        let disk =
+            if is_small { Disk::small(place.clone()) } else { Disk::directory(place.clone()) };
         disks.push(disk.or_else(|error| {
             eprintln!("cannot mount a small file system: {error}");
             Disk::directory(place).map_err(|error| error.to_string())
@@ -134,7 +143,8 @@ fn set_up(arguments: &Arguments, directory: &Path, random: &mut Random) -> Resul
 async fn run(arguments: Arguments) -> Result<bool, String> {
     let Arguments { minutes, seed, .. } = arguments;
     println!("seed {seed}: {minutes} min of faults");
-    let directory = std::env::temp_dir().join(format!("tenure-faults-{seed}-{}", std::process::id()));
+    let directory =
+        std::env::temp_dir().join(format!("tenure-faults-{seed}-{}", std::process::id()));
     fs::create_dir(&directory).map_err(|error| format!("{}: {error}", directory.display()))?;
     let mut random = Random::new(seed);
     let mut cluster = set_up(&arguments, &directory, &mut random)?;
@@ -155,12 +165,16 @@ async fn run(arguments: Arguments) -> Result<bool, String> {
     }
     match end {
         Ok(()) => {
-            println!("seed {seed}: no violation in {} operations and {minutes} min", operations.len());
+            println!(
+                "seed {seed}: no violation in {} operations and {minutes} min",
+                operations.len()
+            );
             clean_up(cluster, &directory).map(|()| true)
         }
         Err(violation) => {
             println!("seed {seed}: VIOLATION of \"{}\": {}", violation.checker, violation.what);
-            keep(&violation, &operations, &mut cluster, &directory).map_err(|error| error.to_string())?;
+            keep(&violation, &operations, &mut cluster, &directory)
+                .map_err(|error| error.to_string())?;
             println!("the history, the logs and the data are in {}", directory.display());
             println!("the same faults again: tests/faults/run --minutes {minutes} --seed {seed}");
             Ok(false)
@@ -219,7 +233,8 @@ async fn play(
 /// Checks each generation of groups when no client uses it any more, so that a violation ends the run.
 async fn assess_as_it_goes(recorder: Arc<Recorder>, reports: mpsc::UnboundedSender<Violation>) {
     for generation in 0.. {
-        let over_us = (GENERATION * (generation + 1) + LONGEST_TIMEOUT + GENERATION / 2).as_micros() as u64;
+        let over_us =
+            (GENERATION * (generation + 1) + LONGEST_TIMEOUT + GENERATION / 2).as_micros() as u64;
         let wait_us = over_us.saturating_sub(recorder.now_us());
         tokio::time::sleep(Duration::from_micros(wait_us)).await;
         assert!(generation_at(recorder.now_us()) > generation, "its time is over");
@@ -239,7 +254,10 @@ fn keep(
     cluster: &mut Cluster,
     directory: &Path,
 ) -> std::io::Result<()> {
-    fs::write(directory.join("violation.txt"), format!("{}: {}\n", violation.checker, violation.what))?;
+    fs::write(
+        directory.join("violation.txt"),
+        format!("{}: {}\n", violation.checker, violation.what),
+    )?;
     let lines = operations.iter().map(|operation| format!("{operation}\n"));
     fs::write(directory.join("history.txt"), lines.collect::<String>())?;
     for member in &mut cluster.members {

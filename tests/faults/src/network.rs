@@ -79,7 +79,8 @@ impl Wire {
         let mut free_at = self.free_at.lock().unwrap_or_else(PoisonError::into_inner);
         // A task wakes up a little after its time; that must not count as idle time of the link.
         let earliest = Instant::now().checked_sub(OVERSLEPT).unwrap_or(*free_at);
-        *free_at = free_at.max(earliest) + Duration::from_secs_f64(bytes as f64 / bytes_per_s as f64);
+        *free_at =
+            free_at.max(earliest) + Duration::from_secs_f64(bytes as f64 / bytes_per_s as f64);
         *free_at
     }
 }
@@ -122,7 +123,11 @@ fn listen(port: u16) -> io::Result<TcpListener> {
 async fn accept(
     listener: TcpListener,
     member_port: u16,
-    link_of: impl Fn(&[u8]) -> Option<(watch::Receiver<Link>, Arc<Wire>)> + Clone + Send + Sync + 'static,
+    link_of: impl Fn(&[u8]) -> Option<(watch::Receiver<Link>, Arc<Wire>)>
+    + Clone
+    + Send
+    + Sync
+    + 'static,
 ) {
     let mut connections = JoinSet::new();
     loop {
@@ -183,7 +188,11 @@ async fn read_hello(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
     let mut hello = Vec::new();
     loop {
         if stream.read_buf(&mut hello).await? == 0 {
-            return if hello.is_empty() { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(hello) };
+            return if hello.is_empty() {
+                Err(io::ErrorKind::UnexpectedEof.into())
+            } else {
+                Ok(hello)
+            };
         }
         if !hello::is_cut_off(&hello) {
             return Ok(hello);
@@ -203,7 +212,12 @@ type Due = (Instant, Vec<u8>);
 
 /// Carries bytes from one side to the other until one of them closes the connection, as the link allows. The end of
 /// the connection is also forwarded only over an open link.
-async fn pump(reader: OwnedReadHalf, writer: OwnedWriteHalf, link: watch::Receiver<Link>, wire: Arc<Wire>) {
+async fn pump(
+    reader: OwnedReadHalf,
+    writer: OwnedWriteHalf,
+    link: watch::Receiver<Link>,
+    wire: Arc<Wire>,
+) {
     let (queue, on_the_way) = mpsc::channel(MAX_CHUNKS);
     tokio::join!(receive(reader, queue, link.clone(), &wire), deliver(writer, on_the_way, link));
 }
@@ -218,7 +232,8 @@ async fn receive(
     loop {
         let current = *link.borrow_and_update();
         let is_narrow = matches!(current, Link::Narrow { .. });
-        let mut chunk = Vec::with_capacity(if is_narrow { NARROW_CHUNK_BYTES } else { CHUNK_BYTES });
+        let mut chunk =
+            Vec::with_capacity(if is_narrow { NARROW_CHUNK_BYTES } else { CHUNK_BYTES });
         if has_lost && current != Link::Swallowing {
             return;
         }

@@ -25,12 +25,14 @@ pub(crate) async fn id_of(port: u16) -> Result<u64, String> {
 /// Removes a member.
 pub(crate) async fn remove(ports: &[u16], id: u64) -> Result<(), String> {
     // If only the response was lost, the next request is told that there is no such member: that is as good.
-    ask_until_done(ports, ApiError::MemberNotFound, async |client| client.remove_member(id).await).await
+    ask_until_done(ports, ApiError::MemberNotFound, async |client| client.remove_member(id).await)
+        .await
 }
 
 /// Adds a member with this peer address.
 pub(crate) async fn add(ports: &[u16], peer_url: &str) -> Result<(), String> {
-    ask_until_done(ports, ApiError::PeerUrlExist, async |client| client.add_member(peer_url).await).await
+    ask_until_done(ports, ApiError::PeerUrlExist, async |client| client.add_member(peer_url).await)
+        .await
 }
 
 /// Asks one member after the other, until one has done it, or reports that it was done.

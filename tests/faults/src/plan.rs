@@ -129,11 +129,13 @@ impl Round {
     /// service must stay available.
     pub(crate) fn leaves_a_majority(&self, members: usize) -> bool {
         let harmed = self.harmed();
-        let broken: BTreeSet<(usize, usize)> = self.faults.iter().flat_map(Fault::broken_links).collect();
+        let broken: BTreeSet<(usize, usize)> =
+            self.faults.iter().flat_map(Fault::broken_links).collect();
         let works = |set: u32| {
             let of_set: Vec<usize> = (0..members).filter(|at| set & (1 << at) != 0).collect();
             let is_whole = of_set.iter().all(|at| !harmed.contains(at));
-            let mut pairs = of_set.iter().flat_map(|&from| of_set.iter().map(move |&to| (from, to)));
+            let mut pairs =
+                of_set.iter().flat_map(|&from| of_set.iter().map(move |&to| (from, to)));
             of_set.len() > members / 2 && is_whole && pairs.all(|pair| !broken.contains(&pair))
         };
         (0..1_u32 << members).any(works)
@@ -156,7 +158,9 @@ impl Action {
     fn harmed(&self) -> Vec<usize> {
         match self {
             Action::Kill(members) | Action::Pause(members) => members.clone(),
-            Action::Stop(member) | Action::Replace(member) | Action::FillDisk { member, .. } => vec![*member],
+            Action::Stop(member) | Action::Replace(member) | Action::FillDisk { member, .. } => {
+                vec![*member]
+            }
             Action::Links { .. } | Action::Garbage | Action::MoveLeader => Vec::new(),
         }
     }
@@ -165,7 +169,9 @@ impl Action {
 impl Fault {
     fn broken_links(&self) -> Vec<(usize, usize)> {
         match &self.action {
-            Action::Links { links, link: Link::Cut | Link::Stalled | Link::Swallowing } => links.clone(),
+            Action::Links { links, link: Link::Cut | Link::Stalled | Link::Swallowing } => {
+                links.clone()
+            }
             Action::Links { link: Link::Open | Link::Slow(_) | Link::Narrow { .. }, .. }
             | Action::Kill(_)
             | Action::Stop(_)
@@ -180,14 +186,16 @@ impl Fault {
 
 impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let names =
-            |members: &[usize]| members.iter().map(|at| format!("n{}", at + 1)).collect::<Vec<_>>().join(" ");
+        let names = |members: &[usize]| {
+            members.iter().map(|at| format!("n{}", at + 1)).collect::<Vec<_>>().join(" ")
+        };
         match self {
             Action::Kill(members) => write!(f, "kill -9 {}", names(members)),
             Action::Stop(member) => write!(f, "SIGTERM {}", names(&[*member])),
             Action::Pause(members) => write!(f, "SIGSTOP {}", names(members)),
             Action::Links { links, link } => {
-                let link_names = links.iter().map(|(from, to)| format!("n{}→n{}", from + 1, to + 1));
+                let link_names =
+                    links.iter().map(|(from, to)| format!("n{}→n{}", from + 1, to + 1));
                 write!(f, "{link:?} {}", link_names.collect::<Vec<_>>().join(" "))
             }
             Action::FillDisk { member, start_without_space } => {
@@ -214,7 +222,12 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    pub(crate) fn new(random: Random, members: usize, small_disks: Vec<usize>, kinds: Vec<Kind>) -> Plan {
+    pub(crate) fn new(
+        random: Random,
+        members: usize,
+        small_disks: Vec<usize>,
+        kinds: Vec<Kind>,
+    ) -> Plan {
         assert!(!kinds.is_empty(), "there is something to draw from");
         Plan { random, members, small_disks, kinds, deck: Vec::new() }
     }
@@ -230,7 +243,8 @@ impl Plan {
                 break;
             }
             let order = self.victims(leader);
-            let order: Vec<usize> = order.into_iter().filter(|at| !round.harmed().contains(at)).collect();
+            let order: Vec<usize> =
+                order.into_iter().filter(|at| !round.harmed().contains(at)).collect();
             // Otherwise all remaining members have been hit already.
             if let Some(action) = self.action(kind, &order) {
                 let begins = if round.faults.is_empty() { 0 } else { self.random.below(2_000) };
@@ -298,7 +312,10 @@ impl Plan {
             }
             Kind::Bridge => {
                 let other = self.random.pick(&others);
-                Action::Links { links: vec![(first, other), (other, first)], link: self.break_link() }
+                Action::Links {
+                    links: vec![(first, other), (other, first)],
+                    link: self.break_link(),
+                }
             }
             Kind::Split => Action::Links { links: self.all_links(), link: self.break_link() },
             Kind::Slow => {
@@ -307,7 +324,8 @@ impl Plan {
                 } else {
                     Link::Narrow { bytes_per_s: self.random.pick(&NARROW_BYTES_PER_S) }
                 };
-                let links = self.all_links().into_iter().filter(|_| self.random.percent(50)).collect();
+                let links =
+                    self.all_links().into_iter().filter(|_| self.random.percent(50)).collect();
                 Action::Links { links, link }
             }
             Kind::FullDisk => {
@@ -347,7 +365,8 @@ mod tests {
 
     fn round(actions: &[Action]) -> Round {
         let (begins, ends) = (Duration::ZERO, Duration::ZERO);
-        let fault = |action: &Action| Fault { kind: Kind::Kill, action: action.clone(), begins, ends };
+        let fault =
+            |action: &Action| Fault { kind: Kind::Kill, action: action.clone(), begins, ends };
         Round { faults: actions.iter().map(fault).collect() }
     }
 
@@ -374,7 +393,8 @@ mod tests {
         let mut kinds = BTreeSet::new();
         for _ in 0..200 {
             let round = plan.next_round(Some(2));
-            let harmed: Vec<usize> = round.faults.iter().flat_map(|fault| fault.action.harmed()).collect();
+            let harmed: Vec<usize> =
+                round.faults.iter().flat_map(|fault| fault.action.harmed()).collect();
             assert_eq!(harmed.len(), round.harmed().len(), "{round:?}");
             let rough = round.faults.iter().filter(|fault| !fault.kind.is_gentle()).count();
             let has_change = round.faults.iter().any(|fault| fault.kind == Kind::Replace);

@@ -18,7 +18,8 @@ pub(crate) fn run<A>(
         }
     };
     let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build();
-    match runtime.map_err(|error| error.to_string()).and_then(|it| it.block_on(program(arguments))) {
+    match runtime.map_err(|error| error.to_string()).and_then(|it| it.block_on(program(arguments)))
+    {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(why) => {

@@ -30,14 +30,19 @@ impl Tally {
     /// Counts the clients' operations.
     pub(crate) fn count(&mut self, operations: &[Operation]) {
         for operation in operations {
-            let column = operation.was_executed().map_or(2, |was_executed| usize::from(!was_executed));
+            let column =
+                operation.was_executed().map_or(2, |was_executed| usize::from(!was_executed));
             self.operations.entry(operation.kind()).or_default()[column] += 1;
         }
     }
 
     /// Kinds of faults that were requested and never occurred.
     pub(crate) fn missing(&self, wanted: &[Kind]) -> Vec<&'static str> {
-        wanted.iter().filter(|kind| !self.faults.contains_key(kind)).map(|kind| kind.name()).collect()
+        wanted
+            .iter()
+            .filter(|kind| !self.faults.contains_key(kind))
+            .map(|kind| kind.name())
+            .collect()
     }
 }
 
@@ -48,7 +53,11 @@ impl fmt::Display for Tally {
             writeln!(f, "{:<36} {count:>6}  {:>6.1} s", kind.name(), gap.as_secs_f64())?;
         }
         let moved = self.leaders_moved.load(Ordering::Relaxed);
-        writeln!(f, "full disks that a member has met: {}; leaders moved: {moved}", self.full_disks_met)?;
+        writeln!(
+            f,
+            "full disks that a member has met: {}; leaders moved: {moved}",
+            self.full_disks_met
+        )?;
         writeln!(f, "{:<36} {:>8} {:>8} {:>8}", "operation", "answered", "refused", "unknown")?;
         for (name, [answered, refused, unknown]) in &self.operations {
             writeln!(f, "{name:<36} {answered:>8} {refused:>8} {unknown:>8}")?;

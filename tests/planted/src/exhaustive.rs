@@ -24,7 +24,8 @@ pub fn search_all(binary: &Path, faults: &[&Fault]) -> Result<bool, String> {
     if let Some(failure) = search(binary, "")? {
         return Err(format!("WITH NONE SWITCHED ON: {failure}"));
     }
-    let of_core = faults.iter().filter(|fault| fault.edits.iter().all(|edit| edit.in_crate == "raft"));
+    let of_core =
+        faults.iter().filter(|fault| fault.edits.iter().all(|edit| edit.in_crate == "raft"));
     let (mut tried, mut found) = (0, 0);
     for fault in of_core {
         tried += 1;

@@ -49,12 +49,14 @@ pub struct Edit {
 
 /// Reads the faults of every theme, in the order of the names of the files.
 pub fn read_all(directory: &Path) -> Result<Vec<Fault>, String> {
-    let entries =
-        std::fs::read_dir(directory).map_err(|error| format!("{}: {error}", directory.display()))?;
+    let entries = std::fs::read_dir(directory)
+        .map_err(|error| format!("{}: {error}", directory.display()))?;
     let mut paths: Vec<_> = entries.filter_map(|entry| Some(entry.ok()?.path())).collect();
     paths.sort();
     let mut faults: Vec<Fault> = Vec::new();
-    for path in paths.iter().filter(|path| path.extension().is_some_and(|extension| extension == "fault")) {
+    for path in
+        paths.iter().filter(|path| path.extension().is_some_and(|extension| extension == "fault"))
+    {
         for fault in read(path)? {
             if faults.iter().any(|other| other.name == fault.name) {
                 return Err(format!("there are two faults {}", fault.name));
@@ -67,7 +69,8 @@ pub fn read_all(directory: &Path) -> Result<Vec<Fault>, String> {
 
 /// Reads the faults of one file.
 pub fn read(path: &Path) -> Result<Vec<Fault>, String> {
-    let text = std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))?;
+    let text =
+        std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))?;
     let theme = path.file_stem().unwrap_or_default().to_string_lossy();
     parse(&theme, &text).map_err(|why| format!("{}: {why}", path.display()))
 }

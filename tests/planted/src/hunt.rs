@@ -132,7 +132,9 @@ mod tests {
     #[test]
     fn simulator_failure_line_is_parsed() {
         let outcome = parse_failure("seed 17 fails after 3.141592 s: log-matching: 5@2: twice", 11);
-        let Some(Outcome::Caught { checker, cause, seeds }) = outcome else { panic!("{outcome:?}") };
+        let Some(Outcome::Caught { checker, cause, seeds }) = outcome else {
+            panic!("{outcome:?}")
+        };
         assert_eq!((checker.as_str(), cause.as_str(), seeds), ("log-matching", "5@2: twice", 7));
         assert_eq!(parse_failure("17/100 seeds in 3 s", 1), None);
     }

@@ -124,7 +124,8 @@ fn run(arguments: &Arguments) -> Result<bool, String> {
     }
     let began = Instant::now();
     // All faults are planted, even if only some are tested: so every run checks that they still apply.
-    let binary = tree::build(&root, &target_dir(&root), arguments.source, arguments.simulator, &faults)?;
+    let binary =
+        tree::build(&root, &target_dir(&root), arguments.source, arguments.simulator, &faults)?;
     println!("{} faults planted and built in {} s", faults.len(), began.elapsed().as_secs());
     if arguments.build {
         return Ok(true);
@@ -134,19 +135,30 @@ fn run(arguments: &Arguments) -> Result<bool, String> {
     }
     // Not needed when a single fault is tested repeatedly.
     let is_sound = !arguments.only.is_empty() || hunt_nothing(&binary, arguments);
-    let rows: Vec<Row<'_>> = chosen.into_iter().map(|fault| hunt_one(&binary, fault, arguments)).collect();
+    let rows: Vec<Row<'_>> =
+        chosen.into_iter().map(|fault| hunt_one(&binary, fault, arguments)).collect();
     let missed = rows.iter().filter(|row| !matches!(row.outcome, Outcome::Caught { .. })).count();
-    println!("{} of {} caught, in {} s", rows.len() - missed, rows.len(), began.elapsed().as_secs());
+    println!(
+        "{} of {} caught, in {} s",
+        rows.len() - missed,
+        rows.len(),
+        began.elapsed().as_secs()
+    );
     if arguments.write && rows.len() == faults.len() && !arguments.unproven {
-        let page =
-            if arguments.simulator == Simulator::Core { "planted-faults.md" } else { "server-simulation.md" };
+        let page = if arguments.simulator == Simulator::Core {
+            "planted-faults.md"
+        } else {
+            "server-simulation.md"
+        };
         table::write(&root.join("docs/internals").join(page), &table::markdown(&rows))?;
     }
     Ok(is_sound && missed == 0)
 }
 
 fn choose<'a>(faults: &'a [Fault], arguments: &Arguments) -> Result<Vec<&'a Fault>, String> {
-    if let Some(name) = arguments.only.iter().find(|name| faults.iter().all(|fault| fault.name != **name)) {
+    if let Some(name) =
+        arguments.only.iter().find(|name| faults.iter().all(|fault| fault.name != **name))
+    {
         return Err(format!("there is no fault {name}"));
     }
     let is_chosen = |&(at, fault): &(u64, &Fault)| {
@@ -164,7 +176,12 @@ fn target_dir(root: &Path) -> PathBuf {
 fn bounds(simulator: Simulator, from: u64, max_seeds: u64) -> Bounds {
     // Even on the slowest machine a seed takes less.
     let seed_ms = if simulator == Simulator::Core { 100 } else { 5000 };
-    Bounds { simulator, from, max_seeds, time_limit: Duration::from_millis(120_000 + max_seeds * seed_ms) }
+    Bounds {
+        simulator,
+        from,
+        max_seeds,
+        time_limit: Duration::from_millis(120_000 + max_seeds * seed_ms),
+    }
 }
 
 /// The switches themselves must break nothing.
@@ -175,7 +192,9 @@ fn hunt_nothing(binary: &Path, &Arguments { simulator, from, .. }: &Arguments) -
     let seconds = began.elapsed().as_secs_f64();
     match outcome {
         Outcome::Passed => {
-            println!("nothing is seen in {sound_seeds} seeds with none switched on ({seconds:.1} s)");
+            println!(
+                "nothing is seen in {sound_seeds} seeds with none switched on ({seconds:.1} s)"
+            );
         }
         Outcome::Caught { checker, cause, seeds } => {
             println!("WITH NONE SWITCHED ON seed {}: {checker}: {cause}", from + seeds - 1);

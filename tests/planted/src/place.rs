@@ -30,7 +30,8 @@ fn functions(text: &str, name: &str) -> Vec<Range<usize>> {
     for line in text.split_inclusive('\n') {
         let code = line.trim_start();
         let is_it = code.split_once(&sought).is_some_and(|(before, after)| {
-            let is_modifier = |word: &str| matches!(word, "const" | "async") || word.starts_with("pub");
+            let is_modifier =
+                |word: &str| matches!(word, "const" | "async") || word.starts_with("pub");
             before.split_whitespace().all(is_modifier) && after.starts_with(['(', '<'])
         });
         if is_it {
@@ -100,7 +101,10 @@ where
     #[test]
     fn snippet_is_found_only_in_its_function_ignoring_whitespace() {
         assert_eq!(found("step", Some("self.step_down();")), ["self.step_down();"]);
-        assert_eq!(found("other", Some("self.term.min(term)")), ["self.term\n            .min(term)"]);
+        assert_eq!(
+            found("other", Some("self.term.min(term)")),
+            ["self.term\n            .min(term)"]
+        );
         assert!(found("other", Some("self.step_down();")).is_empty());
         assert_eq!(found("step", Some("self.term<term")).len(), 2, "two functions are called so");
         assert!(found("step_down", Some("term")).is_empty());

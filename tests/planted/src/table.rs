@@ -23,7 +23,8 @@ pub struct Row<'a> {
 
 /// The table in Markdown, one row per fault.
 pub fn markdown(rows: &[Row<'_>]) -> String {
-    let mut text = String::from("| fault | what is wrong | caught by | seeds | s |\n|---|---|---|---|---|\n");
+    let mut text =
+        String::from("| fault | what is wrong | caught by | seeds | s |\n|---|---|---|---|---|\n");
     for Row { fault, outcome, took } in rows {
         let seeds = match outcome {
             Outcome::Caught { seeds, .. } => seeds.to_string(),

@@ -137,7 +137,9 @@ pub fn build(
     let status = cargo.current_dir(&tree).env("CARGO_TARGET_DIR", target_dir).status();
     match status {
         Ok(status) if status.success() => Ok(target_dir.join("release").join(binary)),
-        Ok(status) => Err(format!("the planted tree in {} does not build: {status}", tree.display())),
+        Ok(status) => {
+            Err(format!("the planted tree in {} does not build: {status}", tree.display()))
+        }
         Err(error) => Err(format!("cargo: {error}")),
     }
 }
@@ -146,7 +148,9 @@ fn git(root: &Path, arguments: &[&str]) -> Result<Vec<u8>, String> {
     let output = Command::new("git").arg("-C").arg(root).args(arguments).output();
     match output {
         Ok(output) if output.status.success() => Ok(output.stdout),
-        Ok(output) => Err(format!("git {arguments:?}: {}", String::from_utf8_lossy(&output.stderr))),
+        Ok(output) => {
+            Err(format!("git {arguments:?}: {}", String::from_utf8_lossy(&output.stderr)))
+        }
         Err(error) => Err(format!("git: {error}")),
     }
 }
@@ -190,7 +194,9 @@ fn read_tree(root: &Path, source: Source) -> Result<BTreeMap<String, Vec<u8>>, S
         let bytes = match source {
             // A file that was removed since is still in git's list.
             Source::WorkingTree if !root.join(name).exists() => continue,
-            Source::WorkingTree => fs::read(root.join(name)).map_err(|error| format!("{name}: {error}"))?,
+            Source::WorkingTree => {
+                fs::read(root.join(name)).map_err(|error| format!("{name}: {error}"))?
+            }
             Source::Head => git(root, &["show", &format!("HEAD:{name}")])?,
         };
         files.insert(name.to_owned(), bytes);
@@ -232,8 +238,9 @@ pub fn plant(files: &mut BTreeMap<String, Vec<u8>>, faults: &[Fault]) -> Result<
     }
     for name in crates {
         files.insert(format!("{name}/src/planted.rs"), SWITCH.into());
-        let top =
-            files.get_mut(&format!("{name}/src/lib.rs")).ok_or_else(|| format!("{name} is no library"))?;
+        let top = files
+            .get_mut(&format!("{name}/src/lib.rs"))
+            .ok_or_else(|| format!("{name} is no library"))?;
         top.extend_from_slice(b"\nmod planted;\n");
     }
     Ok(())
@@ -243,8 +250,10 @@ pub fn plant(files: &mut BTreeMap<String, Vec<u8>>, faults: &[Fault]) -> Result<
 /// them into its next build.
 fn mark_version(files: &mut BTreeMap<String, Vec<u8>>, mark: &str) -> Result<(), String> {
     let manifest = source(files, "Cargo.toml");
-    let (head, rest) = manifest.split_once("\nversion = \"").ok_or("the workspace has no version")?;
-    let marked = format!("{head}\nversion = \"{}", rest.replacen('"', &format!("+planted-{mark}\""), 1));
+    let (head, rest) =
+        manifest.split_once("\nversion = \"").ok_or("the workspace has no version")?;
+    let marked =
+        format!("{head}\nversion = \"{}", rest.replacen('"', &format!("+planted-{mark}\""), 1));
     files.insert("Cargo.toml".to_owned(), marked.into());
     Ok(())
 }
@@ -254,10 +263,14 @@ fn source(files: &BTreeMap<String, Vec<u8>>, file: &str) -> String {
 }
 
 /// The file and the place of an edit: there must be exactly one such place in the crate. Tests are ignored.
-fn locate(files: &BTreeMap<String, Vec<u8>>, edit: &Edit) -> Result<(String, Range<usize>), String> {
+fn locate(
+    files: &BTreeMap<String, Vec<u8>>,
+    edit: &Edit,
+) -> Result<(String, Range<usize>), String> {
     let Edit { in_crate, function, find, .. } = edit;
     let directory = format!("/{in_crate}/src/");
-    let sources = files.keys().filter(|file| file.contains(&directory) && !file.ends_with("tests.rs"));
+    let sources =
+        files.keys().filter(|file| file.contains(&directory) && !file.ends_with("tests.rs"));
     let mut places = Vec::new();
     for file in sources {
         let text = source(files, file);
@@ -281,7 +294,8 @@ fn keep_simulator_only(files: &mut BTreeMap<String, Vec<u8>>) -> Result<(), Stri
     let (head, _) = text.split_once("[features]").ok_or("the binary has no features")?;
     let head = head.replacen("[package]", "[package]\nautobins = false\nautotests = false", 1);
     *manifest =
-        format!("{head}{DEPENDENCIES}\n[[bin]]\nname = \"{BINARY}\"\npath = \"src/main.rs\"\n").into();
+        format!("{head}{DEPENDENCIES}\n[[bin]]\nname = \"{BINARY}\"\npath = \"src/main.rs\"\n")
+            .into();
     files.insert("tenure/src/main.rs".to_owned(), MAIN.into());
     Ok(())
 }
@@ -326,7 +340,11 @@ fn write_tree(tree: &Path, files: &BTreeMap<String, Vec<u8>>) -> Result<(), Stri
     Ok(())
 }
 
-fn remove_others(tree: &Path, directory: &Path, files: &BTreeMap<String, Vec<u8>>) -> std::io::Result<()> {
+fn remove_others(
+    tree: &Path,
+    directory: &Path,
+    files: &BTreeMap<String, Vec<u8>>,
+) -> std::io::Result<()> {
     if !directory.exists() {
         return Ok(());
     }
@@ -353,10 +371,13 @@ mod tests {
 
     #[test]
     fn edits_apply_independently_and_must_not_overlap() {
-        let planted =
-            apply("abcd", vec![edit("2", 2..3, "b"), edit("1", 1..2, "($it|c)"), edit("0", 0..0, "-")]);
+        let planted = apply(
+            "abcd",
+            vec![edit("2", 2..3, "b"), edit("1", 1..2, "($it|c)"), edit("0", 0..0, "-")],
+        );
         assert_eq!(planted, Ok("-a(b|c)bd".to_owned()));
-        let refused = apply("abc", vec![edit("one", 0..2, ""), edit("other", 1..3, "")]).unwrap_err();
+        let refused =
+            apply("abc", vec![edit("one", 0..2, ""), edit("other", 1..3, "")]).unwrap_err();
         assert!(refused.starts_with("one and other"), "{refused}");
     }
 
@@ -366,7 +387,8 @@ mod tests {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         let files = read_tree(&root, Source::WorkingTree).unwrap();
         let (mut faults, mut misfits) = (Vec::new(), Vec::new());
-        for directory in [Simulator::Core, Simulator::Servers].map(|simulator| root.join(simulator.faults()))
+        for directory in
+            [Simulator::Core, Simulator::Servers].map(|simulator| root.join(simulator.faults()))
         {
             for set in [fault::read_all(&directory), fault::read(&directory.join("unproven.txt"))]
                 .map(Result::unwrap)

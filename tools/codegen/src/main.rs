@@ -24,7 +24,8 @@ fn main() -> ExitCode {
             let checked_in = package.join("src/generated").join(entry.file_name());
             let mut generated = fs::read(entry.path()).expect("a file");
             if checked_in.extension().is_some_and(|it| it == "rs") {
-                generated = without_routers(std::str::from_utf8(&generated).expect("code is text")).into();
+                generated =
+                    without_routers(std::str::from_utf8(&generated).expect("code is text")).into();
             }
             if !only_checks {
                 fs::write(&checked_in, generated).expect("it can be written");
@@ -59,11 +60,14 @@ fn peer(sources: &Path, out: &Path) {
 fn without_routers(mut code: &str) -> String {
     let mut kept = String::new();
     while let Some(at) = code.find("\n    pub trait ") {
-        let (before, rest) = code.split_at(at + code[at..].find("\n    }\n").expect("the trait ends") + 6);
+        let (before, rest) =
+            code.split_at(at + code[at..].find("\n    }\n").expect("the trait ends") + 6);
         let (router, after) = rest.split_at(rest.find("\n}\n").expect("the module ends"));
-        let name = router.lines().find(|line| line.contains("const SERVICE_NAME")).expect("it has a name");
+        let name =
+            router.lines().find(|line| line.contains("const SERVICE_NAME")).expect("it has a name");
         // The trait's comment refers to its router.
-        let (before, comment) = before.rsplit_once(" for use with ").expect("the trait has a comment");
+        let (before, comment) =
+            before.rsplit_once(" for use with ").expect("the trait has a comment");
         kept.extend([before, &comment[comment.find('.').expect("a sentence")..], "\n", name]);
         code = after;
     }

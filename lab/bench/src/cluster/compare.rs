@@ -21,7 +21,11 @@ pub(crate) struct Plan {
 }
 
 /// Runs the plan. Dropping the future kills the members.
-pub(crate) async fn run(plan: &Plan, directory: &Path, figures: &mut Figures) -> Result<(), String> {
+pub(crate) async fn run(
+    plan: &Plan,
+    directory: &Path,
+    figures: &mut Figures,
+) -> Result<(), String> {
     for round in 0..plan.rounds {
         let mut order: Vec<usize> = (0..plan.systems.len()).collect();
         // Neither is always the first.
@@ -33,8 +37,12 @@ pub(crate) async fn run(plan: &Plan, directory: &Path, figures: &mut Figures) ->
             eprintln!("round {} of {}: {}", round + 1, plan.rounds, system.name());
             let directory = directory.join(format!("{}-{round}", system.name()));
             let Plan { base_port, sync_delay, .. } = *plan;
-            let mut cluster =
-                Cluster::start(Origin { system: system.clone(), directory, base_port, sync_delay })?;
+            let mut cluster = Cluster::start(Origin {
+                system: system.clone(),
+                directory,
+                base_port,
+                sync_delay,
+            })?;
             cluster.ready().await?;
             run_gaps(plan.gaps, &mut cluster, &mut figures.book(number, round)).await?;
         }
@@ -47,7 +55,10 @@ async fn run_gaps(gaps: u32, cluster: &mut Cluster, book: &mut Book<'_>) -> Resu
         for blow in Blow::ALL {
             let Noticed { gap, longest_wait } = gap::measure(cluster, blow).await?;
             let [gap_ms, wait_ms] = [gap, longest_wait].map(|time| time.as_secs_f64() * 1e3);
-            eprintln!("  {}: {gap_ms:.0} ms without a write; longest wait: {wait_ms:.0} ms", blow.name());
+            eprintln!(
+                "  {}: {gap_ms:.0} ms without a write; longest wait: {wait_ms:.0} ms",
+                blow.name()
+            );
             book.add(blow.name(), GAP, gap_ms);
             book.add(blow.name(), "longest wait of a request, ms", wait_ms);
         }

@@ -131,7 +131,11 @@ impl Record {
 }
 
 /// The clients, at the members other than `leader`.
-async fn start_probes(cluster: &Cluster, leader: usize, record: &Rc<Record>) -> Result<JoinSet<()>, String> {
+async fn start_probes(
+    cluster: &Cluster,
+    leader: usize,
+    record: &Rc<Record>,
+) -> Result<JoinSet<()>, String> {
     let survivors: Vec<usize> = (0..MEMBERS).filter(|&number| number != leader).collect();
     let mut probes = JoinSet::new();
     for number in 0..CLIENTS {
@@ -146,7 +150,12 @@ async fn start_probes(cluster: &Cluster, leader: usize, record: &Rc<Record>) -> 
 }
 
 /// One client. When it is dropped, it ends, together with its pending writes.
-async fn probe(connection: Connection, mut requests: Requests, delay: Duration, record: Rc<Record>) {
+async fn probe(
+    connection: Connection,
+    mut requests: Requests,
+    delay: Duration,
+    record: Rc<Record>,
+) {
     let connection = Rc::new(connection);
     let mut writes = JoinSet::new();
     let mut ticks = tokio::time::interval_at(tokio::time::Instant::now() + delay, INTERVAL);
@@ -165,7 +174,10 @@ async fn probe(connection: Connection, mut requests: Requests, delay: Duration, 
 }
 
 /// Waits until the gap is certainly over.
-async fn await_gap(struck: Instant, acknowledged: &RefCell<Vec<Instant>>) -> Result<Duration, String> {
+async fn await_gap(
+    struck: Instant,
+    acknowledged: &RefCell<Vec<Instant>>,
+) -> Result<Duration, String> {
     tokio::time::sleep(AFTER).await;
     loop {
         let gap = longest_gap(struck, &acknowledged.borrow());
@@ -187,8 +199,9 @@ struct Gap {
 /// The longest time between two acknowledgements, the second of which came after the fault.
 fn longest_gap(struck: Instant, acknowledged: &[Instant]) -> Option<Gap> {
     let pairs = acknowledged.iter().zip(acknowledged.iter().skip(1));
-    let gaps =
-        pairs.filter(|&(_, &second)| second >= struck).map(|(&first, &second)| (second - first, second));
+    let gaps = pairs
+        .filter(|&(_, &second)| second >= struck)
+        .map(|(&first, &second)| (second - first, second));
     gaps.max_by_key(|&(longest, _)| longest).map(|(longest, ended)| Gap { longest, ended })
 }
 

@@ -66,7 +66,9 @@ impl Origin {
         let mut words = Vec::new();
         let delay = format!("inject=fsync,fdatasync:delay_exit={}", self.sync_delay.as_micros());
         if !self.sync_delay.is_zero() {
-            words.extend(["strace", "-D", "-f", "--seccomp-bpf", "-qqq", "-o", "/dev/null"].map(OsStr::new));
+            words.extend(
+                ["strace", "-D", "-f", "--seccomp-bpf", "-qqq", "-o", "/dev/null"].map(OsStr::new),
+            );
             words.extend(["-e", "trace=fsync,fdatasync", "-e", &delay].map(OsStr::new));
         }
         words.extend(self.system.words());
@@ -131,7 +133,10 @@ impl Cluster {
             };
             for (number, member) in self.members.iter_mut().enumerate() {
                 if let Some(status) = member.as_mut().and_then(Process::exit_status) {
-                    return Err(format!("member m{number} of {} ended: {status}", self.origin.system.name()));
+                    return Err(format!(
+                        "member m{number} of {} ended: {status}",
+                        self.origin.system.name()
+                    ));
                 }
             }
             if Instant::now() > deadline {
@@ -174,10 +179,16 @@ impl Cluster {
 
     async fn status(&self, number: usize) -> Result<pb::StatusResponse, String> {
         let response = self.call(number, Rpc::Status, &pb::StatusRequest::default()).await?;
-        pb::StatusResponse::decode(response).map_err(|error| format!("cannot decode the status: {error}"))
+        pb::StatusResponse::decode(response)
+            .map_err(|error| format!("cannot decode the status: {error}"))
     }
 
-    async fn call(&self, number: usize, rpc: Rpc, message: &impl Message) -> Result<bytes::Bytes, String> {
+    async fn call(
+        &self,
+        number: usize,
+        rpc: Rpc,
+        message: &impl Message,
+    ) -> Result<bytes::Bytes, String> {
         let call = async {
             let connection = Connection::open(&self.endpoint(number)).await?;
             connection.call(rpc, frame(message)).await.map_err(|error| error.to_string())

@@ -63,7 +63,9 @@ pub struct FailoverArguments {
 
 impl FailoverArguments {
     fn systems(&self) -> Result<Vec<System>, String> {
-        let own = || std::env::current_exe().map_err(|error| format!("cannot find this program: {error}"));
+        let own = || {
+            std::env::current_exe().map_err(|error| format!("cannot find this program: {error}"))
+        };
         let tenure = self.tenure_binary.clone().map_or_else(own, Ok)?;
         // Fail now, and not after the first system has been measured for minutes.
         for binary in [Some(&tenure), self.etcd_binary.as_ref()].into_iter().flatten() {

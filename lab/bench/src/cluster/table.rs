@@ -13,7 +13,11 @@ pub(crate) fn text(figures: &Figures) -> String {
     for name in &figures.systems {
         write!(out, "{name:>12}").expect("a string takes everything");
     }
-    out.push_str(if figures.systems.len() == 2 { "       ratio  from round to round\n" } else { "\n" });
+    out.push_str(if figures.systems.len() == 2 {
+        "       ratio  from round to round\n"
+    } else {
+        "\n"
+    });
     let mut work = "";
     for row in &figures.rows {
         if row.work != work {
@@ -84,8 +88,8 @@ pub(crate) fn json(figures: &Figures) -> Value {
 
 fn values(figures: &Figures, row: &Row) -> Value {
     let systems = figures.systems.iter().enumerate();
-    let values =
-        systems.map(|(system, name)| ((*name).to_owned(), json!(row.values(system).collect::<Vec<_>>())));
+    let values = systems
+        .map(|(system, name)| ((*name).to_owned(), json!(row.values(system).collect::<Vec<_>>())));
     Value::Object(values.collect())
 }
 
@@ -100,7 +104,11 @@ mod tests {
             for round in 0..2 {
                 let throughput = 20_000.0 / (1.0 + system as f64) / (1.0 + f64::from(round));
                 figures.book(system, round).add("puts, 64 clients", "throughput, /s", throughput);
-                figures.book(system, round).add("SIGSTOP to the leader", GAP, 500.0 + 500.0 * system as f64);
+                figures.book(system, round).add(
+                    "SIGSTOP to the leader",
+                    GAP,
+                    500.0 + 500.0 * system as f64,
+                );
                 figures.book(system, round).add("SIGSTOP to the leader", "errors", 0.0);
             }
         }
@@ -123,7 +131,10 @@ SIGSTOP to the leader
     #[test]
     fn table_of_one_system_has_no_ratio_column() {
         let text = text(&example(vec!["tenure"]));
-        assert!(text.contains("  throughput, /s                                  15,000\n"), "{text}");
+        assert!(
+            text.contains("  throughput, /s                                  15,000\n"),
+            "{text}"
+        );
         assert!(!text.contains("ratio"), "{text}");
     }
 
@@ -147,9 +158,13 @@ SIGSTOP to the leader
 
     #[test]
     fn numbers_have_commas() {
-        for (value, text) in
-            [(0.0, "0"), (7.25, "7.2"), (99.96, "100.0"), (640.2, "640"), (1_234_567.0, "1,234,567")]
-        {
+        for (value, text) in [
+            (0.0, "0"),
+            (7.25, "7.2"),
+            (99.96, "100.0"),
+            (640.2, "640"),
+            (1_234_567.0, "1,234,567"),
+        ] {
             assert_eq!(number(Some(value)), text);
         }
         assert_eq!(number(None), "-");

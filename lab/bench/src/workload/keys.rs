@@ -27,7 +27,12 @@ pub(crate) struct Keys {
 }
 
 impl Keys {
-    pub(crate) fn new(space: u32, distribution: Distribution, client: usize, clients: usize) -> Keys {
+    pub(crate) fn new(
+        space: u32,
+        distribution: Distribution,
+        client: usize,
+        clients: usize,
+    ) -> Keys {
         Keys { space, distribution, next: client as u64, clients: clients as u64 }
     }
 
@@ -121,7 +126,11 @@ mod tests {
         let share = |rank: usize| f64::from(drawn[rank]) / 1e6;
         // ln(1 + 1/rank) / ln(1001)
         for (rank, expected) in [(0, 0.1003), (1, 0.0587), (2, 0.0416), (99, 0.001_44)] {
-            assert!((share(rank) / expected - 1.0).abs() < 0.1, "rank {rank}: {} {expected}", share(rank));
+            assert!(
+                (share(rank) / expected - 1.0).abs() < 0.1,
+                "rank {rank}: {} {expected}",
+                share(rank)
+            );
         }
         assert!(drawn[999] > 0, "each key is used");
     }

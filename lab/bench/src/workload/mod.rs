@@ -126,8 +126,12 @@ impl Requests {
 
     fn range(&self, number: u32, keys: u32, serializable: bool) -> Request {
         let range_end = if keys == 1 { Bytes::new() } else { after(&key(number + keys - 1)) };
-        let range =
-            pb::RangeRequest { key: key(number), range_end, serializable, ..pb::RangeRequest::default() };
+        let range = pb::RangeRequest {
+            key: key(number),
+            range_end,
+            serializable,
+            ..pb::RangeRequest::default()
+        };
         let expected = Expected::Values(keys as usize * self.values.sizes.least);
         Request { rpc: Rpc::Range, frame: frame(&range), expected }
     }
@@ -140,7 +144,9 @@ impl Requests {
             target_union: Some(compare::TargetUnion::Version(0)),
             ..pb::Compare::default()
         };
-        let put = pb::RequestOp { request: Some(request_op::Request::RequestPut(self.put_request(number))) };
+        let put = pb::RequestOp {
+            request: Some(request_op::Request::RequestPut(self.put_request(number))),
+        };
         let txn = pb::TxnRequest { compare: vec![exists], success: vec![put], failure: Vec::new() };
         Request { rpc: Rpc::Txn, frame: frame(&txn), expected: Expected::Success }
     }
@@ -158,7 +164,12 @@ mod tests {
     use super::*;
 
     fn requests(operation: Operation, space: u32) -> Requests {
-        Requests::new(operation, Keys::new(space, Distribution::Uniform, 0, 1), Values::new(256.into()), 3)
+        Requests::new(
+            operation,
+            Keys::new(space, Distribution::Uniform, 0, 1),
+            Values::new(256.into()),
+            3,
+        )
     }
 
     fn read<M: Message + Default>(request: &Request) -> M {
@@ -172,7 +183,8 @@ mod tests {
     #[test]
     fn puts_stay_in_the_key_space_and_cover_it() {
         let mut requests = requests(Operation::Put, 8);
-        let keys: BTreeSet<Bytes> = (0..200).map(|_| read::<pb::PutRequest>(&requests.next()).key).collect();
+        let keys: BTreeSet<Bytes> =
+            (0..200).map(|_| read::<pb::PutRequest>(&requests.next()).key).collect();
         let expected = (0..8).map(|number| Bytes::from(format!("bench/{number:08}"))).collect();
         assert_eq!(keys, expected);
     }
@@ -182,7 +194,10 @@ mod tests {
         let request = requests(Operation::Put, 1).next();
         let (prefix, message) = request.frame.split_at(5);
         assert_eq!(prefix[0], 0, "not compressed");
-        assert_eq!(u32::from_be_bytes(prefix[1..].try_into().expect("four bytes")) as usize, message.len());
+        assert_eq!(
+            u32::from_be_bytes(prefix[1..].try_into().expect("four bytes")) as usize,
+            message.len()
+        );
         assert_eq!(read::<pb::PutRequest>(&request).value.len(), 256);
     }
 
@@ -200,10 +215,12 @@ mod tests {
         for _ in 0..100 {
             let request = requests.next();
             let range: pb::RangeRequest = read(&request);
-            let keys = (0..12).map(key).filter(|key| range.key <= key && *key < range.range_end).count();
+            let keys =
+                (0..12).map(key).filter(|key| range.key <= key && *key < range.range_end).count();
             assert!(keys == 10 && range.serializable);
             assert!(
-                request.complaint(&respond(2559)).is_some() && request.complaint(&respond(2560)).is_none()
+                request.complaint(&respond(2559)).is_some()
+                    && request.complaint(&respond(2560)).is_none()
             );
             firsts.insert(range.key);
         }

@@ -27,7 +27,8 @@ impl FromStr for Sizes {
 
     fn from_str(text: &str) -> Result<Sizes, String> {
         let (least, most) = text.split_once('-').unwrap_or((text, text));
-        let number = |text: &str| text.parse::<usize>().map_err(|_| format!("'{text}' is not a valid size"));
+        let number =
+            |text: &str| text.parse::<usize>().map_err(|_| format!("'{text}' is not a valid size"));
         let (least, most) = (number(least)?, number(most)?);
         if least > most {
             return Err(format!("{least} is more than {most}"));

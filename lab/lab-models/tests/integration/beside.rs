@@ -27,7 +27,8 @@ const ALL: [(Protocol, usize); 15] = [
 fn troubled(servers: usize, seed: u64) -> Plan {
     let mut state = seed;
     let mut draw = |bound: usize| {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        state =
+            state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (state >> 33) as usize % bound
     };
     let mut steps = Vec::new();
@@ -97,7 +98,10 @@ fn compare(
     steps: &[(u64, Act)],
 ) -> [Option<&'static str>; 2] {
     [vec![], vec![mistake]].map(|mistakes| {
-        protocol.play(&plan(servers, 2_000, &mistakes, steps.to_vec())).verdict.map(|verdict| verdict.rule)
+        protocol
+            .play(&plan(servers, 2_000, &mistakes, steps.to_vec()))
+            .verdict
+            .map(|verdict| verdict.rule)
     })
 }
 
@@ -121,7 +125,8 @@ fn b4_zab_elects_the_newest_log_and_not_the_highest_id() {
 /// One machine dies, and two healthy ones with all the data serve nobody.
 #[test]
 fn f3_an_arbiter_is_a_single_point_of_failure() {
-    let steps = vec![(300, Act::Put(Id(1), 'a')), (400, Act::Crash(Id(0))), (900, Act::Put(Id(1), 'a'))];
+    let steps =
+        vec![(300, Act::Put(Id(1), 'a')), (400, Act::Crash(Id(0))), (900, Act::Put(Id(1), 'a'))];
     let run = Protocol::Arbiter.play(&plan(3, 1_500, &[], steps));
     assert_eq!(responses(&run), ["done", "refused"]);
     assert_eq!(leaders_at(&run, 1_500), []);
@@ -129,7 +134,8 @@ fn f3_an_arbiter_is_a_single_point_of_failure() {
 
 #[test]
 fn f3_without_the_arbiter_a_partition_causes_split_brain() {
-    let steps = [(300, cut_between(3, &[1])), (800, Act::Put(Id(1), 'a')), (800, Act::Put(Id(2), 'a'))];
+    let steps =
+        [(300, cut_between(3, &[1])), (800, Act::Put(Id(1), 'a')), (800, Act::Put(Id(2), 'a'))];
     assert_eq!(
         compare(Protocol::Arbiter, 3, arbiter::NO_ARBITER, &steps),
         [None, Some("one leader at a time")]
@@ -138,8 +144,14 @@ fn f3_without_the_arbiter_a_partition_causes_split_brain() {
 
 #[test]
 fn output_rule_prevents_the_loss_of_acknowledged_writes() {
-    let steps = [(300, Act::Put(Id(1), 'a')), (303, Act::Crash(Id(1))), (900, Act::Get(Id(2), 'a'))];
-    let late = [(299, Act::Cut(vec![(Id(1), Id(2))])), steps[0].clone(), steps[1].clone(), steps[2].clone()];
+    let steps =
+        [(300, Act::Put(Id(1), 'a')), (303, Act::Crash(Id(1))), (900, Act::Get(Id(2), 'a'))];
+    let late = [
+        (299, Act::Cut(vec![(Id(1), Id(2))])),
+        steps[0].clone(),
+        steps[1].clone(),
+        steps[2].clone(),
+    ];
     assert_eq!(
         compare(Protocol::FaultTolerantVm, 3, fault_tolerant_vm::NO_OUTPUT_RULE, &late),
         [None, Some(LOST)]
@@ -148,8 +160,12 @@ fn output_rule_prevents_the_loss_of_acknowledged_writes() {
 
 #[test]
 fn z7_a_chain_needs_a_manager() {
-    let steps = [(300, cut_between(4, &[1])), (800, Act::Put(Id(1), 'a')), (900, Act::Get(Id(3), 'a'))];
-    assert_eq!(compare(Protocol::Chain, 4, chain::NO_MANAGER, &steps), [None, Some("one leader at a time")]);
+    let steps =
+        [(300, cut_between(4, &[1])), (800, Act::Put(Id(1), 'a')), (900, Act::Get(Id(3), 'a'))];
+    assert_eq!(
+        compare(Protocol::Chain, 4, chain::NO_MANAGER, &steps),
+        [None, Some("one leader at a time")]
+    );
     let run = Protocol::Chain.play(&plan(
         4,
         1_500,
@@ -178,7 +194,10 @@ fn two_phase_commit_waits_for_its_coordinator() {
     assert_eq!(responses(&run), ["refused", "refused", "there is no a"]);
     assert!(run.asked[0].known_us > 800_000, "nobody can decide until n1 is back");
     let steps = [(100, Act::Put(Id(0), 'a')), (118, Act::Cut(vec![(Id(0), Id(3))]))];
-    assert_eq!(compare(Protocol::TwoPhase, 4, two_phase::IMPATIENT, &steps), [None, Some("all or nothing")]);
+    assert_eq!(
+        compare(Protocol::TwoPhase, 4, two_phase::IMPATIENT, &steps),
+        [None, Some("all or nothing")]
+    );
 }
 
 #[test]

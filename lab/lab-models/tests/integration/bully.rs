@@ -8,7 +8,8 @@ use crate::common::{cut_between, heal_all, leaders_at, plan, told};
 /// The textbook's example, counted from 0: of 0 to 6, server 6 dies, 4 notices, and 5 takes over.
 #[test]
 fn b1_live_server_with_the_highest_id_takes_over() {
-    let steps = vec![(200, Act::Crash(Id(6))), (250, Act::EndTimer(Id(4))), (600, Act::Start(Id(6)))];
+    let steps =
+        vec![(200, Act::Crash(Id(6))), (250, Act::EndTimer(Id(4))), (600, Act::Start(Id(6)))];
     for mistakes in [vec![], vec![ANY_WINNER]] {
         let run = Protocol::Bully.play(&plan(7, 1_200, &mistakes, steps.clone()));
         assert_eq!(leaders_at(&run, 199), [6]);

@@ -33,7 +33,8 @@ fn paxos_proposer_adopts_a_value_that_may_have_been_chosen() {
 
 #[test]
 fn view_change_keeps_committed_writes() {
-    let steps = vec![(200, Act::Put(Id(1), 'a')), (300, Act::Crash(Id(0))), (700, Act::Get(Id(1), 'a'))];
+    let steps =
+        vec![(200, Act::Put(Id(1), 'a')), (300, Act::Crash(Id(0))), (700, Act::Get(Id(1), 'a'))];
     let run = Protocol::Viewstamped.play(&plan(3, 1_000, &[], steps));
     assert_eq!(responses(&run), ["done", "a=1"]);
     assert_eq!((leaders_at(&run, 299), leaders_at(&run, 1_000)), (vec![0], vec![1]));

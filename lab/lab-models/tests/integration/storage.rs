@@ -19,9 +19,15 @@ fn craq_reads_return_only_values_committed_at_the_tail() {
         (318, Act::Get(Id(3), 'a')),
         (500, Act::Get(Id(1), 'a')),
     ];
-    assert_eq!(responses(&run(Protocol::Craq, 4, &[], &steps)), ["done", "done", "a=1", "a=1", "a=2"]);
+    assert_eq!(
+        responses(&run(Protocol::Craq, 4, &[], &steps)),
+        ["done", "done", "a=1", "a=1", "a=2"]
+    );
     let dirty = run(Protocol::Craq, 4, &[chain::DIRTY], &steps);
-    assert!(dirty.asked[2].known_us < dirty.asked[3].asked_us, "the second read begins after the first");
+    assert!(
+        dirty.asked[2].known_us < dirty.asked[3].asked_us,
+        "the second read begins after the first"
+    );
     assert!(dirty.verdict.is_some());
 }
 
@@ -69,7 +75,10 @@ fn a_replica_that_missed_a_record_is_stale() {
         (1_200, Act::Get(Id(3), 'a')),
     ];
     assert_eq!(responses(&run(Protocol::Gfs, 4, &[], &steps)), ["done", "done", "a=2"]);
-    assert_eq!(responses(&run(Protocol::Gfs, 4, &[gfs::READ_STALE], &steps)), ["done", "done", "a=1"]);
+    assert_eq!(
+        responses(&run(Protocol::Gfs, 4, &[gfs::READ_STALE], &steps)),
+        ["done", "done", "a=1"]
+    );
 }
 
 /// The response to the first client is lost, and its record is appended again, after that of the second client.
@@ -106,9 +115,17 @@ fn q5_data_survives_the_loss_of_a_zone_and_one_more_replica() {
 
 #[test]
 fn a_group_of_coordinators_does_not_block() {
-    let steps = [(300, Act::Put(Id(0), 'b')), (318, Act::Crash(Id(0))), (800, Act::Get(Id(1), 'b'))];
-    assert_eq!(responses(&run(Protocol::TwoPhase, 4, &[], &steps)), ["", "refused"], "it is locked");
-    assert_eq!(responses(&run(Protocol::PaxosCommit, 6, &[], &steps)), ["refused", "there is no b"]);
+    let steps =
+        [(300, Act::Put(Id(0), 'b')), (318, Act::Crash(Id(0))), (800, Act::Get(Id(1), 'b'))];
+    assert_eq!(
+        responses(&run(Protocol::TwoPhase, 4, &[], &steps)),
+        ["", "refused"],
+        "it is locked"
+    );
+    assert_eq!(
+        responses(&run(Protocol::PaxosCommit, 6, &[], &steps)),
+        ["refused", "there is no b"]
+    );
 }
 
 /// n1 has told n3 and n4 its decision, and neither n2 nor the other coordinators.

@@ -17,7 +17,10 @@ pub(super) const SCENE: Scene = Scene {
     numbers: &["F3"],
     source: "Raft lecture of MIT 6.824; GFS, whose one master gives leases",
     captions: &[
-        (0, "n1 is the arbiter: it alone decides who is the primary of two replicas. So two can never lead."),
+        (
+            0,
+            "n1 is the arbiter: it alone decides who is the primary of two replicas. So two can never lead.",
+        ),
         (400, "n2 is the primary. It writes, and answers when n3 has it, too."),
         (500, "The arbiter dies. n2 and n3 are well, hear each other, and have all data."),
         (

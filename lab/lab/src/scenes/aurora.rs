@@ -29,7 +29,12 @@ pub(super) const SCENE: Scene = Scene {
             "Three copies, of which two must have a write, would be cheaper. Then a zone and one more leave one copy, which may have missed the last write.",
         ),
     ],
-    settings: Settings { members: 6, length: 1_200, protocol: Some(Protocol::Quorums), ..Settings::USUAL },
+    settings: Settings {
+        members: 6,
+        length: 1_200,
+        protocol: Some(Protocol::Quorums),
+        ..Settings::USUAL
+    },
     script: "150 put n1 a, 300 power n5, 300 power n6, 400 put n1 b, 600 power n4, 700 put n1 c, 900 start n4, 1000 get n2 b",
     facts,
 };

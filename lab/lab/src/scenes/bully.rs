@@ -43,6 +43,9 @@ fn facts(run: &Recording) -> Vec<Fact> {
             "n5 has noticed, and n6 has taken over",
             run.told("n5 hears no leader") < run.told("n6 hears nobody above it"),
         ),
-        Fact::new("In the end all follow n7 again", (1..=7).all(|member| run.last_state(member).term == 7)),
+        Fact::new(
+            "In the end all follow n7 again",
+            (1..=7).all(|member| run.last_state(member).term == 7),
+        ),
     ]
 }

@@ -24,7 +24,12 @@ pub(super) const SCENE: Scene = Scene {
         (700, "n7 refuses to write, and n4 does it."),
         (1000, "The network heals. n7 is the highest, asks for followers, and n4 gives way."),
     ],
-    settings: Settings { members: 7, length: 1_300, protocol: Some(Protocol::Bully), ..Settings::USUAL },
+    settings: Settings {
+        members: 7,
+        length: 1_300,
+        protocol: Some(Protocol::Bully),
+        ..Settings::USUAL
+    },
     script: SCRIPT,
     facts,
 };

@@ -8,7 +8,8 @@ use crate::scene::Scene;
 use crate::settings::Settings;
 
 /// What happens here, and to Raft in `raft_split`.
-pub(super) const SCRIPT: &str = "20 timeout n7, 300 split n5 n6 n7, 700 put n7 a, 750 put n4 b, 1000 heal";
+pub(super) const SCRIPT: &str =
+    "20 timeout n7, 300 split n5 n6 n7, 700 put n7 a, 750 put n4 b, 1000 heal";
 
 pub(super) const SCENE: Scene = Scene {
     name: "bully-split",
@@ -43,6 +44,9 @@ fn facts(run: &Recording) -> Vec<Fact> {
             "Two lead at a time",
             run.verdict.as_ref().is_some_and(|verdict| verdict.checker == "one leader at a time"),
         ),
-        Fact::new("Both have accepted a write", (0..2).all(|number| run.request(number).response == "done")),
+        Fact::new(
+            "Both have accepted a write",
+            (0..2).all(|number| run.request(number).response == "done"),
+        ),
     ]
 }

@@ -25,7 +25,12 @@ pub(super) const SCENE: Scene = Scene {
         ),
         (700, "Writes go on."),
     ],
-    settings: Settings { members: 4, length: 1_000, protocol: Some(Protocol::Chain), ..Settings::USUAL },
+    settings: Settings {
+        members: 4,
+        length: 1_000,
+        protocol: Some(Protocol::Chain),
+        ..Settings::USUAL
+    },
     script: "200 put n2 a, 300 crash n3, 700 put n2 b, 900 get n2 b",
     facts,
 };

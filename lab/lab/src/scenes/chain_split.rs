@@ -18,7 +18,10 @@ pub(super) const SCENE: Scene = Scene {
         (300, "The network breaks around the head."),
         (450, "n2 drops the others, and is head and tail at once. The others drop n2."),
         (700, "n2 writes a=1, and n3 and n4 write a=2. Both clients are told that it is done."),
-        (1000, "Only one of them is right. Give the chain its manager back: switch the mistake off."),
+        (
+            1000,
+            "Only one of them is right. Give the chain its manager back: switch the mistake off.",
+        ),
     ],
     settings: Settings {
         members: 4,

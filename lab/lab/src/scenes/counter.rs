@@ -34,10 +34,17 @@ pub(super) const SCENE: Scene = Scene {
 };
 
 fn facts(run: &Recording) -> Vec<Fact> {
-    let responses: Vec<String> = run.requests.iter().map(|request| request.response.clone()).collect();
+    let responses: Vec<String> =
+        run.requests.iter().map(|request| request.response.clone()).collect();
     let done = responses.iter().filter(|response| response.starts_with("a is")).count();
     vec![
-        Fact::new("Three of the six attempts had to be repeated", responses.len() == 6 && done == 3),
-        Fact::new("The last one was told that the number is 3", run.request(5).response == "a is 3"),
+        Fact::new(
+            "Three of the six attempts had to be repeated",
+            responses.len() == 6 && done == 3,
+        ),
+        Fact::new(
+            "The last one was told that the number is 3",
+            run.request(5).response == "a is 3",
+        ),
     ]
 }

@@ -14,7 +14,10 @@ pub(super) const SCENE: Scene = Scene {
     numbers: &["Q5"],
     source: "Terrace, Freedman: Object Storage on CRAQ (2009)",
     captions: &[
-        (200, "A chain again: n2, n3, n4. A write goes down the chain, and is done when the tail has it."),
+        (
+            200,
+            "A chain again: n2, n3, n4. A write goes down the chain, and is done when the tail has it.",
+        ),
         (
             300,
             "The next write of a is on its way. n3 has it, and the tail not yet. If n3 answered with it, the next read, at the tail, would see the older value.",
@@ -25,7 +28,12 @@ pub(super) const SCENE: Scene = Scene {
             "Now nothing is on its way. n2 and n3 answer at once, without a word to anybody: three times as many reads as in a plain chain.",
         ),
     ],
-    settings: Settings { members: 4, length: 500, protocol: Some(Protocol::Craq), ..Settings::USUAL },
+    settings: Settings {
+        members: 4,
+        length: 500,
+        protocol: Some(Protocol::Craq),
+        ..Settings::USUAL
+    },
     script: "200 put n2 a, 300 put n2 a, 315 get n3 a, 318 get n4 a, 420 get n2 a, 420 get n3 a",
     facts,
 };
@@ -34,7 +42,10 @@ fn facts(run: &Recording) -> Vec<Fact> {
     let response = |request: usize| run.request(request).response;
     let took_us = |request: usize| run.request(request).known_us - run.request(request).asked_us;
     vec![
-        Fact::new("n3 did not tell what the tail lacks", response(2) == "a=1" && response(3) == "a=1"),
+        Fact::new(
+            "n3 did not tell what the tail lacks",
+            response(2) == "a=1" && response(3) == "a=1",
+        ),
         Fact::new(
             "Later all answered at once",
             response(4) == "a=2" && response(5) == "a=2" && took_us(5) < 5_000,

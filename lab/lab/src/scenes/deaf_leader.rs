@@ -22,7 +22,10 @@ pub(super) const SCENE: Scene = Scene {
             "No majority has answered for an election timeout, so n1 gives up. Otherwise it would block the others forever.",
         ),
         (575, "Now the others time out, and elect n2."),
-        (700, "Clients are served again. n1 asks around without end; nobody's response reaches it."),
+        (
+            700,
+            "Clients are served again. n1 asks around without end; nobody's response reaches it.",
+        ),
     ],
     settings: Settings { length: 900, ..Settings::USUAL },
     script: "20 timeout n1, 300 cut n2>n1, 300 cut n3>n1, 320 put n2 a, 700 put n2 b",

@@ -6,7 +6,8 @@ use crate::scene::Scene;
 use crate::settings::Settings;
 
 /// A write, and then the death of the first leader.
-pub(super) const SCRIPT: &str = "20 timeout n1, 200 put n2 a, 300 crash n1, 700 get n2 a, 800 start n1";
+pub(super) const SCRIPT: &str =
+    "20 timeout n1, 200 put n2 a, 300 crash n1, 700 get n2 a, 800 start n1";
 
 pub(super) const SCENE: Scene = Scene {
     name: "failover",
@@ -16,7 +17,10 @@ pub(super) const SCENE: Scene = Scene {
     source: "Raft paper §5.3, §5.4",
     captions: &[
         (0, "n1 becomes leader first."),
-        (200, "A client writes at n2 and is told that it is done: the entry is on the disks of a majority."),
+        (
+            200,
+            "A client writes at n2 and is told that it is done: the entry is on the disks of a majority.",
+        ),
         (300, "The leader dies. Nobody is told; the others only hear nothing any more."),
         (
             497,

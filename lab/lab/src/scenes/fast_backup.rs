@@ -33,13 +33,17 @@ pub(super) const SCENE: Scene = Scene {
 };
 
 fn facts(run: &Recording) -> Vec<Fact> {
-    let refusals = run.moments.iter().filter(|moment| moment.text.starts_with("n1 refuses entries")).count();
+    let refusals =
+        run.moments.iter().filter(|moment| moment.text.starts_with("n1 refuses entries")).count();
     vec![
         Fact::new(
             "n1 had eight wrong entries",
             run.state_at(1, 590).last == 10 && run.told("n1 drops its entries from 3").is_some(),
         ),
         Fact::new("It refused only once", refusals == 1),
-        Fact::new("Its log is the leader's in the end", run.last_state(1).terms == run.last_state(3).terms),
+        Fact::new(
+            "Its log is the leader's in the end",
+            run.last_state(1).terms == run.last_state(3).terms,
+        ),
     ]
 }

@@ -12,7 +12,10 @@ pub(super) const SCENE: Scene = Scene {
     numbers: &["A1", "A2", "A3", "A4", "Z1", "Z3", "Z4"],
     source: "Burrows, “The Chubby lock service”, §2.4",
     captions: &[
-        (150, "Two clients want one lock. Each asks for a lease first: what it claims ends with its lease."),
+        (
+            150,
+            "Two clients want one lock. Each asks for a lease first: what it claims ends with its lease.",
+        ),
         (
             250,
             "Both claim. Client 1 came first, so it has the lock, with the token 2: the revision of its claim.",

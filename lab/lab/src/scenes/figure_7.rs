@@ -47,15 +47,22 @@ pub(super) const SCENE: Scene = Scene {
 
 fn facts(run: &Recording) -> Vec<Fact> {
     /// The rows of the figure.
-    const FIGURE: [&str; 6] = ["111445566", "1114", "11144556666", "111445566677", "1114444", "11122233333"];
+    const FIGURE: [&str; 6] =
+        ["111445566", "1114", "11144556666", "111445566677", "1114444", "11122233333"];
     // The terms of a member's log when n1 had won.
     let terms = |member: usize| -> String {
         let state = run.state_at(member, 1_407);
-        (1..=state.last).filter_map(|index| state.term_at(index)).map(|term| term.to_string()).collect()
+        (1..=state.last)
+            .filter_map(|index| state.term_at(index))
+            .map(|term| term.to_string())
+            .collect()
     };
     vec![
         Fact::new("The leader had the log of the figure", terms(1) == "1114455666"),
-        Fact::new("The six others had those of its rows (a) to (f)", [2, 3, 5, 6, 4, 7].map(terms) == FIGURE),
+        Fact::new(
+            "The six others had those of its rows (a) to (f)",
+            [2, 3, 5, 6, 4, 7].map(terms) == FIGURE,
+        ),
         Fact::new(
             "All logs are equal in the end",
             (2..=7).all(|member| run.last_state(member).terms == run.last_state(1).terms),

@@ -26,9 +26,19 @@ pub(super) const SCENE: Scene = Scene {
             640,
             "(d) n1 dies, n5 returns. Its last entry is of term 2, later than those of n3 and n4: they must vote for it.",
         ),
-        (830, "n5 replaces the entry everywhere. Nothing is broken, since nobody was told that it was done."),
+        (
+            830,
+            "n5 replaces the entry everywhere. Nothing is broken, since nobody was told that it was done.",
+        ),
     ],
-    settings: Settings { members: 5, batch: 1, spread: 400, seed: 2, length: 1_450, ..Settings::USUAL },
+    settings: Settings {
+        members: 5,
+        batch: 1,
+        spread: 400,
+        seed: 2,
+        length: 1_450,
+        ..Settings::USUAL
+    },
     script: "20 timeout n1, 190 cut n1>n3, 190 cut n1>n4, 190 cut n1>n5, 200 put n1 a, 235 crash n1, 300 heal, \
              386 timeout n5, 424 cut n5, 450 crash n5, 460 heal, 470 start n1, 480 timeout n1, 510 timeout n1, \
              570 cut n1>n4, 595 cut n1, 620 crash n1, 630 heal, 640 start n5, 650 timeout n5, 750 timeout n5, 1100 start n1, 1250 get n3 a",
@@ -41,7 +51,10 @@ fn facts(run: &Recording) -> Vec<Fact> {
             "The entry of term 1 was on a majority",
             (1..=3).all(|member| run.state_at(member, 619).term_at(3) == Some(1)),
         ),
-        Fact::new("Nobody took it for committed", (1..=5).all(|member| run.state_at(member, 800).commit < 3)),
+        Fact::new(
+            "Nobody took it for committed",
+            (1..=5).all(|member| run.state_at(member, 800).commit < 3),
+        ),
         Fact::new(
             "It was replaced by one of term 2",
             (1..=5).all(|member| run.last_state(member).term_at(3) == Some(2)),

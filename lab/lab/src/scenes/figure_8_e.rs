@@ -26,7 +26,14 @@ pub(super) const SCENE: Scene = Scene {
         ),
         (900, "Every further leader has a=1. A read finds it."),
     ],
-    settings: Settings { members: 5, batch: 1, spread: 400, seed: 2, length: 1_500, ..Settings::USUAL },
+    settings: Settings {
+        members: 5,
+        batch: 1,
+        spread: 400,
+        seed: 2,
+        length: 1_500,
+        ..Settings::USUAL
+    },
     script: "20 timeout n1, 190 cut n1>n3, 190 cut n1>n4, 190 cut n1>n5, 200 put n1 a, 235 crash n1, 300 heal, \
              386 timeout n5, 424 cut n5, 450 crash n5, 460 heal, 470 start n1, 480 timeout n1, 510 timeout n1, \
              640 crash n1, 650 start n5, 660 timeout n5, 760 timeout n5, 1300 get n3 a",

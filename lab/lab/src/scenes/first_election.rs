@@ -38,7 +38,10 @@ pub(super) const SCENE: Scene = Scene {
 
 fn facts(run: &Recording) -> Vec<Fact> {
     vec![
-        Fact::new("n3 leads term 1", run.last_state(3).role == Role::Leader && run.last_state(3).term == 1),
+        Fact::new(
+            "n3 leads term 1",
+            run.last_state(3).role == Role::Leader && run.last_state(3).term == 1,
+        ),
         Fact::new("No second election was needed", run.told("begins term 2").is_none()),
         Fact::new(
             "The write is committed on all members",

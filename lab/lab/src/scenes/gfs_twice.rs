@@ -26,7 +26,12 @@ pub(super) const SCENE: Scene = Scene {
             "What is a? Records have numbers, and readers ignore copies: it is 2. Let them take copies for new records, below. Tenure's members do this for their clients: see “Send it again: it is done once”.",
         ),
     ],
-    settings: Settings { members: 4, length: 700, protocol: Some(Protocol::Gfs), ..Settings::USUAL },
+    settings: Settings {
+        members: 4,
+        length: 700,
+        protocol: Some(Protocol::Gfs),
+        ..Settings::USUAL
+    },
     script: "200 put n3 a, 230 cut n2>n3, 252 heal n2 n3, 270 put n4 a, 600 get n4 a",
     facts,
 };
@@ -34,7 +39,10 @@ pub(super) const SCENE: Scene = Scene {
 fn facts(run: &Recording) -> Vec<Fact> {
     let texts = run.last_state(4).texts;
     vec![
-        Fact::new("One record is there twice", texts.iter().filter(|text| *text == "a=1").count() == 2),
+        Fact::new(
+            "One record is there twice",
+            texts.iter().filter(|text| *text == "a=1").count() == 2,
+        ),
         Fact::new("The later one of another client still counts", run.request(2).response == "a=2"),
     ]
 }

@@ -35,7 +35,10 @@ fn facts(run: &Recording) -> Vec<Fact> {
             "The entry is committed after its leader's death",
             run.told("entry 3 (a=1) is committed") > Some(300_000),
         ),
-        Fact::new("All members have it", (1..=5).all(|member| run.last_state(member).term_at(3) == Some(1))),
+        Fact::new(
+            "All members have it",
+            (1..=5).all(|member| run.last_state(member).term_at(3) == Some(1)),
+        ),
         Fact::new("The client still does not know", run.request(0).response == "unknown"),
     ]
 }

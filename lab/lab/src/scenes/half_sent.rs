@@ -35,8 +35,14 @@ pub(super) const SCENE: Scene = Scene {
 
 fn facts(run: &Recording) -> Vec<Fact> {
     vec![
-        Fact::new("The entry was on two members", (1..=2).all(|member| run.state_at(member, 299).last == 3)),
-        Fact::new("It has vanished", run.told("n1 drops").is_some() && run.told("n2 drops").is_some()),
+        Fact::new(
+            "The entry was on two members",
+            (1..=2).all(|member| run.state_at(member, 299).last == 3),
+        ),
+        Fact::new(
+            "It has vanished",
+            run.told("n1 drops").is_some() && run.told("n2 drops").is_some(),
+        ),
         Fact::new("Nobody was told that it was done", run.request(0).response == "unknown"),
     ]
 }

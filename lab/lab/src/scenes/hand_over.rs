@@ -28,7 +28,10 @@ pub(super) const SCENE: Scene = Scene {
 
 fn facts(run: &Recording) -> Vec<Fact> {
     vec![
-        Fact::new("n3 leads term 2", run.last_state(3).role == Role::Leader && run.last_state(3).term == 2),
+        Fact::new(
+            "n3 leads term 2",
+            run.last_state(3).role == Role::Leader && run.last_state(3).term == 2,
+        ),
         Fact::new(
             "It took less than 50 ms",
             run.told("n3 leads term 2").is_some_and(|at_us| at_us < 450_000),

@@ -39,7 +39,8 @@ pub(super) const SCENE: Scene = Scene {
 };
 
 fn facts(run: &Recording) -> Vec<Fact> {
-    let count = |words: &str| run.moments.iter().filter(|moment| moment.text.contains(words)).count();
+    let count =
+        |words: &str| run.moments.iter().filter(|moment| moment.text.contains(words)).count();
     vec![
         Fact::new(
             "Six of the herd's ten tries were in vain",

@@ -42,7 +42,10 @@ fn facts(run: &Recording) -> Vec<Fact> {
             "n3 had stopped when n2 got the lease",
             ended.zip(next).is_some_and(|(ended, next)| ended < next),
         ),
-        Fact::new("After the death of n2 nobody had it for a while", run.request(2).response == "refused"),
+        Fact::new(
+            "After the death of n2 nobody had it for a while",
+            run.request(2).response == "refused",
+        ),
         Fact::new("Then n3 had it again", run.request(3).response == "done"),
     ]
 }

@@ -40,6 +40,9 @@ fn facts(run: &Recording) -> Vec<Fact> {
     vec![
         Fact::new("Another member led by then", run.told("leads term 2").is_some()),
         Fact::new("The lease lasted for its two seconds", run.told("mine? → yes").is_some()),
-        Fact::new("It did not begin again with the new leader", run.told("renew → it has ended").is_some()),
+        Fact::new(
+            "It did not begin again with the new leader",
+            run.told("renew → it has ended").is_some(),
+        ),
     ]
 }

@@ -26,7 +26,11 @@ pub(super) const SCENE: Scene = Scene {
             "Its machine comes back at once, and knows nothing. Whoever worked with it has to begin again.",
         ),
     ],
-    settings: Settings { length: 1_100, protocol: Some(Protocol::FaultTolerantVm), ..Settings::USUAL },
+    settings: Settings {
+        length: 1_100,
+        protocol: Some(Protocol::FaultTolerantVm),
+        ..Settings::USUAL
+    },
     script: "200 put n2 a, 300 crash n3, 700 put n2 b, 800 crash n2, 850 start n2, 1000 get n2 b",
     facts,
 };
@@ -37,6 +41,9 @@ fn facts(run: &Recording) -> Vec<Fact> {
             "Both writes were acknowledged",
             (0..2).all(|number| run.request(number).response == "done"),
         ),
-        Fact::new("Nobody has them any more", (1..=3).all(|member| run.last_state(member).last == 0)),
+        Fact::new(
+            "Nobody has them any more",
+            (1..=3).all(|member| run.last_state(member).last == 0),
+        ),
     ]
 }

@@ -40,7 +40,8 @@ fn facts(run: &Recording) -> Vec<Fact> {
         Fact::new(
             "No write was executed twice",
             run.entries.iter().all(|(_, _, text)| {
-                !text.contains('=') || run.entries.iter().filter(|(_, _, other)| other == text).count() == 1
+                !text.contains('=')
+                    || run.entries.iter().filter(|(_, _, other)| other == text).count() == 1
             }),
         ),
     ]

@@ -18,7 +18,10 @@ pub(super) const SCENE: Scene = Scene {
     numbers: &["P1"],
     source: "Liskov, Cowling: Viewstamped Replication Revisited (2012) §4.3",
     captions: &[
-        (90, "n3 is cut off. A client writes, and n1 and n2 have it in their memories: it is done."),
+        (
+            90,
+            "n3 is cut off. A client writes, and n1 and n2 have it in their memories: it is done.",
+        ),
         (
             200,
             "n2 crashes, and is back at once, without its memory. This one makes the mistake of going on as if nothing had been.",
@@ -49,6 +52,9 @@ pub(super) const SCENE: Scene = Scene {
 fn facts(run: &Recording) -> Vec<Fact> {
     vec![
         Fact::new("The write was acknowledged", run.request(0).response == "done"),
-        Fact::new("It is lost", run.request(1).response == "there is no a" && run.verdict.is_some()),
+        Fact::new(
+            "It is lost",
+            run.request(1).response == "there is no a" && run.verdict.is_some(),
+        ),
     ]
 }

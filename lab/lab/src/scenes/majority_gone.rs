@@ -21,7 +21,10 @@ pub(super) const SCENE: Scene = Scene {
             410,
             "They ask again and again whether they would win. Two votes of five never suffice. A majority is one of all members, not of those alive.",
         ),
-        (1000, "One member returns. Three of five: a leader is elected, and the waiting write is done."),
+        (
+            1000,
+            "One member returns. Three of five: a leader is elected, and the waiting write is done.",
+        ),
     ],
     settings: Settings { members: 5, length: 1_450, ..Settings::USUAL },
     script: "20 timeout n1, 200 crash n1, 200 crash n2, 200 crash n3, 300 put n4 a, 1000 start n2",
@@ -32,7 +35,8 @@ fn facts(run: &Recording) -> Vec<Fact> {
     vec![
         Fact::new(
             "Nobody led in between",
-            run.told("leads term 2").is_none_or(|at_us| at_us > 1_000_000) && run.state_at(4, 999).term == 1,
+            run.told("leads term 2").is_none_or(|at_us| at_us > 1_000_000)
+                && run.state_at(4, 999).term == 1,
         ),
         Fact::new(
             "The write was done when a majority was back",

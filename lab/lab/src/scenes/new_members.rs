@@ -40,6 +40,9 @@ fn facts(run: &Recording) -> Vec<Fact> {
             "n1 led until it was no longer a member",
             run.told("n1 no longer leads term 1: it is no longer a member").is_some(),
         ),
-        Fact::new("All writes were done", run.requests.iter().all(|request| request.response == "done")),
+        Fact::new(
+            "All writes were done",
+            run.requests.iter().all(|request| request.response == "done"),
+        ),
     ]
 }

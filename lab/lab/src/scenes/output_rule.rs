@@ -22,8 +22,14 @@ pub(super) const SCENE: Scene = Scene {
             200,
             "This primary answers at once, before its backup has the input. It is faster, and seems to work.",
         ),
-        (300, "An input gets lost on the way to n3. The client is told that it is done, and then n2 dies."),
-        (450, "n3 hears nobody. It sets a flag on the shared disk, so that never two go on, and takes over."),
+        (
+            300,
+            "An input gets lost on the way to n3. The client is told that it is done, and then n2 dies.",
+        ),
+        (
+            450,
+            "n3 hears nobody. It sets a flag on the shared disk, so that never two go on, and takes over.",
+        ),
         (
             900,
             "It has never heard of b. With the output rule, nobody would have been told: switch the mistake off.",
@@ -44,7 +50,9 @@ fn facts(run: &Recording) -> Vec<Fact> {
         Fact::new("The client was told that b is written", run.request(1).response == "done"),
         Fact::new(
             "The backup has taken over without it",
-            run.verdict.as_ref().is_some_and(|verdict| verdict.checker == "nothing acknowledged is lost"),
+            run.verdict
+                .as_ref()
+                .is_some_and(|verdict| verdict.checker == "nothing acknowledged is lost"),
         ),
     ]
 }

@@ -41,6 +41,9 @@ fn facts(run: &Recording) -> Vec<Fact> {
     let is_free = run.request(2).response == "there is no b" && run.request(2).known_us < 1_000_000;
     vec![
         Fact::new("While n1 is dead, b can be read", is_free),
-        Fact::new("In the end all agree", run.verdict.is_none() && run.last_state(1).does == "coordinator"),
+        Fact::new(
+            "In the end all agree",
+            run.verdict.is_none() && run.last_state(1).does == "coordinator",
+        ),
     ]
 }

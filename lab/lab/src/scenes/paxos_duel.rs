@@ -49,7 +49,9 @@ fn facts(run: &Recording) -> Vec<Fact> {
     vec![
         Fact::new(
             "Both have tried at least three times",
-            ["n1 prepares ballot 6", "n2 prepares ballot 5"].iter().all(|text| run.told(text).is_some()),
+            ["n1 prepares ballot 6", "n2 prepares ballot 5"]
+                .iter()
+                .all(|text| run.told(text).is_some()),
         ),
         Fact::new("Nothing is decided", run.requests.iter().all(|request| request.known_us == 0)),
     ]

@@ -39,7 +39,9 @@ fn facts(run: &Recording) -> Vec<Fact> {
         Fact::new("The write was acknowledged", run.request(0).response == "done"),
         Fact::new(
             "A later read has missed it",
-            run.verdict.as_ref().is_some_and(|verdict| verdict.checker == "nothing acknowledged is lost"),
+            run.verdict
+                .as_ref()
+                .is_some_and(|verdict| verdict.checker == "nothing acknowledged is lost"),
         ),
     ]
 }

@@ -24,5 +24,8 @@ pub(super) const SCENE: Scene = Scene {
 };
 
 fn facts(run: &Recording) -> Vec<Fact> {
-    vec![Fact::new("Both writes are done", (0..2).all(|number| run.request(number).response == "done"))]
+    vec![Fact::new(
+        "Both writes are done",
+        (0..2).all(|number| run.request(number).response == "done"),
+    )]
 }

@@ -13,7 +13,10 @@ pub(super) const SCENE: Scene = Scene {
     numbers: &["E10", "M7"],
     source: "Raft paper §3, §5.3",
     captions: &[
-        (390, "Two clients write at different members, almost at the same time. The disks are slow."),
+        (
+            390,
+            "Two clients write at different members, almost at the same time. The disks are slow.",
+        ),
         (
             415,
             "Only the leader proposes. A member that is asked passes the write on to it, and it puts them in order.",
@@ -29,7 +32,8 @@ pub(super) const SCENE: Scene = Scene {
 };
 
 fn facts(run: &Recording) -> Vec<Fact> {
-    let is_done =
-        |request: usize| run.request(request).response == "done" && run.request(request).known_us < 600_000;
+    let is_done = |request: usize| {
+        run.request(request).response == "done" && run.request(request).known_us < 600_000
+    };
     vec![Fact::new("Both writes are done within 200 ms", is_done(0) && is_done(1))]
 }

@@ -38,7 +38,8 @@ fn facts(run: &Recording) -> Vec<Fact> {
         ),
         Fact::new(
             "The event came before the new half",
-            run.told("event Deleted /ready").is_some_and(|at_us| Some(at_us) < run.told("get /b → new")),
+            run.told("event Deleted /ready")
+                .is_some_and(|at_us| Some(at_us) < run.told("get /b → new")),
         ),
     ]
 }

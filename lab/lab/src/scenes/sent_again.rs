@@ -18,7 +18,10 @@ pub(super) const SCENE: Scene = Scene {
         ),
         (200, "It asks the leader n1 to write a=2. The entry reaches the others."),
         (230, "n1 dies before it can answer. Was it done? The client cannot know."),
-        (453, "n3 leads now. It has the entry, and commits it with its own. Then another client writes a=3."),
+        (
+            453,
+            "n3 leads now. It has the entry, and commits it with its own. Then another client writes a=3.",
+        ),
         (
             700,
             "Client 7 asks again. The log now contains a=2 twice, and the second time changes nothing: the response is that of the first time.",
@@ -36,6 +39,9 @@ fn facts(run: &Recording) -> Vec<Fact> {
         Fact::new("The client had no response", run.request(1).response == "unknown"),
         Fact::new("It was told later that it is done", run.request(3).response == "done"),
         Fact::new("The write is in the log twice", times == 2),
-        Fact::new("It was executed once: the newer one is still there", run.request(4).response == "a=3"),
+        Fact::new(
+            "It was executed once: the newer one is still there",
+            run.request(4).response == "a=3",
+        ),
     ]
 }

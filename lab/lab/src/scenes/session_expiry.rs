@@ -15,7 +15,10 @@ pub(super) const SCENE: Scene = Scene {
             150,
             "Client 1 begins a session of one second at n2, and takes a lock: an ephemeral znode. Client 2 watches it from n3.",
         ),
-        (500, "Pings renew the session through the log, so whichever member leads next knows of them."),
+        (
+            500,
+            "Pings renew the session through the log, so whichever member leads next knows of them.",
+        ),
         (
             700,
             "The leader dies. The connections to n2 and n3 stay open, and the new leader gives each session its whole timeout again.",

@@ -25,7 +25,11 @@ pub(super) const SCENE: Scene = Scene {
             "Neither may answer its clients: the one thing that could decide is gone. A flag has to be replicated, too, and that takes a majority.",
         ),
     ],
-    settings: Settings { length: 1_100, protocol: Some(Protocol::FaultTolerantVm), ..Settings::USUAL },
+    settings: Settings {
+        length: 1_100,
+        protocol: Some(Protocol::FaultTolerantVm),
+        ..Settings::USUAL
+    },
     script: "250 put n2 a, 300 crash n1, 500 cut n2 n3, 900 put n2 b, 950 put n3 b",
     facts,
 };
@@ -33,6 +37,9 @@ pub(super) const SCENE: Scene = Scene {
 fn facts(run: &Recording) -> Vec<Fact> {
     vec![
         Fact::new("Before, the write was done", run.request(0).response == "done"),
-        Fact::new("Now nobody answers", run.request(1).known_us == 0 && run.request(2).response != "done"),
+        Fact::new(
+            "Now nobody answers",
+            run.request(1).known_us == 0 && run.request(2).response != "done",
+        ),
     ]
 }

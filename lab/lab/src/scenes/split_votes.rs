@@ -12,7 +12,10 @@ pub(super) const SCENE: Scene = Scene {
     numbers: &["E3", "E5"],
     source: "Raft paper §5.2, §9.3",
     captions: &[
-        (0, "Here all election timeouts are equal: 150 ms. In the first scene, chance kept them apart."),
+        (
+            0,
+            "Here all election timeouts are equal: 150 ms. In the first scene, chance kept them apart.",
+        ),
         (
             150,
             "All three time out at once, and each begins term 1 with a vote for itself. One vote a term: nobody can get a second one.",
@@ -21,7 +24,10 @@ pub(super) const SCENE: Scene = Scene {
             190,
             "Term 1 has no leader, and never will. Each waits for a random time again, and one is the first.",
         ),
-        (275, "Term 2 has a leader. In the settings below a spread of 150 ms would have saved a term."),
+        (
+            275,
+            "Term 2 has a leader. In the settings below a spread of 150 ms would have saved a term.",
+        ),
     ],
     settings: Settings { spread: 0, length: 500, ..Settings::USUAL },
     script: "",

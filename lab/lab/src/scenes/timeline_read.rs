@@ -17,7 +17,10 @@ pub(super) const SCENE: Scene = Scene {
             330,
             "Spinnaker lets clients choose. A timeline read asks the nearest member, here n3, for what it has. n3 does not know yet that a=2 is committed: it says a=1.",
         ),
-        (336, "A strong read at the same member has to wait for word from the leader. It sees a=2."),
+        (
+            336,
+            "A strong read at the same member has to wait for word from the leader. It sees a=2.",
+        ),
         (
             450,
             "The next timeline read at n3 sees a=2. All members execute the same writes in the same order, so one member never goes back.",

@@ -18,7 +18,10 @@ pub(super) const SCENE: Scene = Scene {
     numbers: &[],
     source: "Gray: Notes on Data Base Operating Systems (1978)",
     captions: &[
-        (100, "n1 coordinates. It asks all to prepare, each says yes, and then all commit: all or nothing."),
+        (
+            100,
+            "n1 coordinates. It asks all to prepare, each says yes, and then all commit: all or nothing.",
+        ),
         (300, "The next transaction. All get ready, and lock what it touches."),
         (318, "n1 dies while their responses are on the way."),
         (
@@ -31,7 +34,12 @@ pub(super) const SCENE: Scene = Scene {
         ),
         (1000, "n1 is back. It finds no decision on its disk, so there was none: all abort."),
     ],
-    settings: Settings { members: 4, length: 1_600, protocol: Some(Protocol::TwoPhase), ..Settings::USUAL },
+    settings: Settings {
+        members: 4,
+        length: 1_600,
+        protocol: Some(Protocol::TwoPhase),
+        ..Settings::USUAL
+    },
     script: SCRIPT,
     facts,
 };

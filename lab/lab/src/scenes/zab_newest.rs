@@ -15,7 +15,10 @@ pub(super) const SCENE: Scene = Scene {
     source: "Junqueira, Reed, Serafini: Zab (2011)",
     captions: &[
         (0, "n5 leads, as in Bully. Each leader has an epoch of its own."),
-        (200, "n5 dies. The others compare their logs, which are equal, and then their numbers: n4 leads."),
+        (
+            200,
+            "n5 dies. The others compare their logs, which are equal, and then their numbers: n4 leads.",
+        ),
         (500, "A client writes, and is told that it is done. n5 has missed it."),
         (700, "n4 dies, and n5 comes back: the highest number, with the oldest log."),
         (
@@ -27,7 +30,12 @@ pub(super) const SCENE: Scene = Scene {
             "The write is still there. Let them elect by number alone, below, and see what happens to it.",
         ),
     ],
-    settings: Settings { members: 5, length: 1_350, protocol: Some(Protocol::Zab), ..Settings::USUAL },
+    settings: Settings {
+        members: 5,
+        length: 1_350,
+        protocol: Some(Protocol::Zab),
+        ..Settings::USUAL
+    },
     script: "20 timeout n5, 200 crash n5, 500 put n4 a, 700 crash n4, 720 start n5, 1200 get n5 a",
     facts,
 };

@@ -14,7 +14,10 @@ pub(super) const SCENE: Scene = Scene {
         (150, "Client 1 is connected to the leader n1, and client 2 to n3."),
         (420, "n3 stops hearing the leader. Client 1 sets /a to new, which n1 and n2 commit."),
         (500, "Client 2 reads from n3's own tree. That is fast, and stale."),
-        (540, "It sends a sync, and the same read behind it. Both wait: the sync has to go through the log."),
+        (
+            540,
+            "It sends a sync, and the same read behind it. Both wait: the sync has to go through the log.",
+        ),
         (600, "n3 catches up, and the read returns the new value."),
     ],
     settings: Settings { length: 900, ..Settings::USUAL },

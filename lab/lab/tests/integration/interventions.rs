@@ -5,7 +5,11 @@ use tenure_lab::{Order, Recording, play};
 /// Three members and a spare machine; n1 leads.
 fn after(steps: &str) -> Recording {
     let steps = format!("20 timeout n1, {steps}");
-    let order = Order::parse([("scene", "bench"), ("set", "members:3,spares:1,length:3000"), ("do", &steps)]);
+    let order = Order::parse([
+        ("scene", "bench"),
+        ("set", "members:3,spares:1,length:3000"),
+        ("do", &steps),
+    ]);
     let run = play(&order.expect("it can be played"));
     assert!(run.verdict.is_none(), "{steps}: {:?}", run.verdict);
     run
@@ -24,7 +28,8 @@ fn link_fault_affects_one_direction_until_healed() {
     for (verb, is_sign) in signs {
         let run = after(&format!("300 {verb} n1>n2, 2500 heal"));
         let is_seen = |link, from_us| {
-            let flights = run.flights.iter().filter(|it| (it.from, it.to) == link && it.left_us > from_us);
+            let flights =
+                run.flights.iter().filter(|it| (it.from, it.to) == link && it.left_us > from_us);
             let times: Vec<_> = flights.map(|flight| (flight.left_us, flight.arrives_us)).collect();
             times.windows(2).any(|pair| is_sign([pair[0], pair[1]]))
         };

@@ -21,7 +21,11 @@ fn every_scene_shows_what_it_claims() {
             assert!(fact.holds, "{}: {}", scene.name, fact.text);
         }
         let times = scene.captions.iter().map(|(at_ms, _)| *at_ms);
-        assert!(times.clone().is_sorted() && times.max() < Some(scene.settings.length), "{}", scene.name);
+        assert!(
+            times.clone().is_sorted() && times.max() < Some(scene.settings.length),
+            "{}",
+            scene.name
+        );
     }
 }
 
@@ -47,7 +51,11 @@ fn behaviours_without_a_scene_are_listed_in_the_docs() {
     let open = laboratory.lines().find_map(|line| line.strip_prefix("No scene yet: "));
     let listed: BTreeSet<&str> =
         open.into_iter().flat_map(|open| open.trim_end_matches('.').split(", ")).collect();
-    assert_eq!(listed, all.difference(&shown).copied().collect(), "the list in docs/internals/laboratory.md");
+    assert_eq!(
+        listed,
+        all.difference(&shown).copied().collect(),
+        "the list in docs/internals/laboratory.md"
+    );
 }
 
 #[test]

@@ -69,7 +69,8 @@ impl History {
         let mut head = None;
         while !cluster.is_over.get() {
             let client = cluster.connect().await;
-            while !cluster.is_over.get() && self.write(cluster, &client, &mut head).await.is_some() {
+            while !cluster.is_over.get() && self.write(cluster, &client, &mut head).await.is_some()
+            {
                 cluster.pause(if cluster.percent(2) { 8000 } else { 600 }).await;
             }
             sleep(RETRY).await;
@@ -92,11 +93,15 @@ impl History {
         self.0.borrow_mut().push(Write { parent: *head, sent_at: cluster.now(), result: None });
         let request = transaction(cluster, *head, number);
         let mut response = client.in_time(client.kv().txn(request)).await.ok()?;
-        let Response::ResponseRange(range) = response.responses.pop()?.response? else { return None };
-        let pairs = range.kvs.into_iter().map(|pair| (pair.key, pair.value, pair.mod_revision)).collect();
+        let Response::ResponseRange(range) = response.responses.pop()?.response? else {
+            return None;
+        };
+        let pairs =
+            range.kvs.into_iter().map(|pair| (pair.key, pair.value, pair.mod_revision)).collect();
         *head = head_of(&pairs);
         if response.succeeded {
-            let result = Acknowledged { at: cluster.now(), revision: response.header?.revision, pairs };
+            let result =
+                Acknowledged { at: cluster.now(), revision: response.header?.revision, pairs };
             self.0.borrow_mut()[number].result = Some(result.into());
         }
         Some(response.succeeded)
@@ -119,7 +124,10 @@ fn transaction(cluster: &Cluster, parent: Head, number: usize) -> TxnRequest {
     let key = format!("{DIRECTORY}/{}", random.below(6));
     let width = random.pick(&[20, 20, 900]);
     let change = if random.percent(15) {
-        Request::RequestDeleteRange(DeleteRangeRequest { key: key.into(), ..DeleteRangeRequest::default() })
+        Request::RequestDeleteRange(DeleteRangeRequest {
+            key: key.into(),
+            ..DeleteRangeRequest::default()
+        })
     } else {
         Request::RequestPut(put(&key, &format!("{number:<width$}")))
     };
@@ -141,7 +149,8 @@ pub(super) fn head_of(pairs: &Pairs) -> Head {
 /// The directory in a restored state. A value that cannot be read is empty.
 pub(super) fn pairs_of(state: &Snapshot) -> Pairs {
     let bounds = list(DIRECTORY);
-    let request = RangeRequest { key: bounds.key, range_end: bounds.range_end, ..RangeRequest::default() };
+    let request =
+        RangeRequest { key: bounds.key, range_end: bounds.range_end, ..RangeRequest::default() };
     let pairs = state.range(&request).expect("the latest revision").kvs.into_iter();
     pairs.map(|pair| (pair.key, pair.value.read().unwrap_or_default(), pair.mod_revision)).collect()
 }

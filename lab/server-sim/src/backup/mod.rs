@@ -61,8 +61,11 @@ impl Backup {
                 keys.insert(0, OTHER_KEY);
                 keys.truncate(random.pick(&[1, 2]));
             }
-            let bucket =
-                if differs(Feature::DifferingBucket) { FaultyBucket::new(0) } else { cluster.bucket.clone() };
+            let bucket = if differs(Feature::DifferingBucket) {
+                FaultyBucket::new(0)
+            } else {
+                cluster.bucket.clone()
+            };
             let archive = bucket.used_by(server.index).archive(&keys);
             server.backup.replace(Some(BackupConfig { archive, settings, max_log_bytes }));
         }
@@ -106,11 +109,15 @@ impl Backup {
     /// The time that a server reports as verified is covered by a point that restores.
     async fn check_status(&self) {
         let metrics = scrape(&self.cluster, self.cluster.any_member()).await.unwrap_or_default();
-        let Some(&claimed_s) = metrics.get("tenure_backup_restorable_timestamp_seconds") else { return };
-        if self.is_misconfigured() || self.has_any(&[Feature::WrongClocks, Feature::DeletedObjects]) {
+        let Some(&claimed_s) = metrics.get("tenure_backup_restorable_timestamp_seconds") else {
+            return;
+        };
+        if self.is_misconfigured() || self.has_any(&[Feature::WrongClocks, Feature::DeletedObjects])
+        {
             return;
         }
-        let newest_us = self.view().await.ranges().map(|range| range.last.time.0).max().unwrap_or(0);
+        let newest_us =
+            self.view().await.ranges().map(|range| range.last.time.0).max().unwrap_or(0);
         let is_honest = claimed_s as u64 * 1_000_000 <= newest_us + self.skew_us();
         self.cluster.report.require(is_honest, "status-is-honest", || {
             format!("a server reports {claimed_s} s, and the backup ends at {newest_us} µs")
@@ -201,7 +208,10 @@ impl Backup {
                 }
             }
         };
-        self.cluster.report.within(LIVENESS_BOUND, "status-is-honest", "a gap is reported", reported).await;
+        self.cluster
+            .report
+            .within(LIVENESS_BOUND, "status-is-honest", "a gap is reported", reported)
+            .await;
     }
 
     /// The last checks, when all faults have ended.

@@ -50,10 +50,16 @@ impl Backup {
     /// A cluster that was rolled back leaves its old timeline alone, if it can see that timeline's end.
     fn check_fork(&self, view: &View<'_>, timeline: Timeline) {
         let may_fork = self.cluster.has_occurred(Event::Mistake(Mistake::CopyToSpare))
-            || self.has_any(&[Feature::BucketFlaky, Feature::BucketTearing, Feature::DifferingBucket]);
-        self.cluster.report.require(may_fork || !view.has_forked(timeline), "timelines-are-apart", || {
-            format!("the timeline {timeline} has two branches")
-        });
+            || self.has_any(&[
+                Feature::BucketFlaky,
+                Feature::BucketTearing,
+                Feature::DifferingBucket,
+            ]);
+        self.cluster.report.require(
+            may_fork || !view.has_forked(timeline),
+            "timelines-are-apart",
+            || format!("the timeline {timeline} has two branches"),
+        );
     }
 
     /// An upload may be torn, but then it does not count as verified.
@@ -62,7 +68,9 @@ impl Backup {
             && let Some(verified) = view.verified(timeline)
             && let Err(error) = view.restore(None, Target::Point(verified.point)).await
         {
-            self.cluster.report.fail("status-is-honest", format!("{verified} is verified: {error}"));
+            self.cluster
+                .report
+                .fail("status-is-honest", format!("{verified} is verified: {error}"));
         }
     }
 
@@ -77,7 +85,9 @@ impl Backup {
         match &result {
             Ok(restored) => self.check_pairs(restored),
             Err(error) if self.is_excused(error) => {}
-            Err(error) => self.cluster.report.fail("listing-is-honest", format!("{listed}: {error}")),
+            Err(error) => {
+                self.cluster.report.fail("listing-is-honest", format!("{listed}: {error}"))
+            }
         }
         result.ok()
     }
@@ -87,7 +97,10 @@ impl Backup {
         let known = restored.head.and_then(|head| self.history.get(head).result);
         let is_equal = known.is_none_or(|known| known.pairs == restored.pairs);
         self.cluster.report.require(is_equal, "restore-equals-history", || {
-            format!("{} has other keys than the response to write {:?}", restored.moment, restored.head)
+            format!(
+                "{} has other keys than the response to write {:?}",
+                restored.moment, restored.head
+            )
         });
     }
 
@@ -95,18 +108,20 @@ impl Backup {
         let Some(restored) = self.restore_listed(view, base).await else { return };
         let revision = restored.state.revision();
         self.cluster.report.require(revision == revision_of(base), "listing-is-honest", || {
-            format!("the base {base} has revision {revision}, and is listed with {}", revision_of(base))
+            format!(
+                "the base {base} has revision {revision}, and is listed with {}",
+                revision_of(base)
+            )
         });
     }
 
     fn promise(&self, restored: &Restored) {
         let Some(head) = restored.head else { return };
         let written_at = self.history.get(head).sent_at;
-        let has_odd_member_uploaded = self
-            .cluster
-            .bucket
-            .since_upload_by(self.odd_member)
-            .is_some_and(|since| since.as_micros() as u64 <= self.cluster.now().0 - written_at.0);
+        let has_odd_member_uploaded =
+            self.cluster.bucket.since_upload_by(self.odd_member).is_some_and(|since| {
+                since.as_micros() as u64 <= self.cluster.now().0 - written_at.0
+            });
         let is_short = has_odd_member_uploaded && self.has_any(&[Feature::DifferingRetention]);
         let retention = if is_short { SHORT_RETENTION } else { self.settings.retention };
         self.promises.borrow_mut().push(Promise {
@@ -162,8 +177,10 @@ impl Backup {
         for _ in 0..3 {
             bucket.damage();
         }
-        let result =
-            View::new(&self.cluster, bucket).await.restore(None, Target::Point(end.moment.point)).await;
+        let result = View::new(&self.cluster, bucket)
+            .await
+            .restore(None, Target::Point(end.moment.point))
+            .await;
         let differs = result.is_ok_and(|restored| restored.state_hash != end.state_hash);
         self.cluster.report.require(!differs, "restore-never-guesses", || {
             format!("with damaged objects, {} restores to another state", end.moment)
@@ -173,14 +190,20 @@ impl Backup {
     async fn check_revision(&self, view: &View<'_>, range: &Range, end: &Restored) {
         let listed = revision_of(range.first)..=revision_of(range.last);
         let writes = self.history.ancestors(end.head);
-        let writes = writes.filter_map(|number| Some((number, self.history.get(number).result?.revision)));
+        let writes =
+            writes.filter_map(|number| Some((number, self.history.get(number).result?.revision)));
         let writes: Vec<_> = writes.filter(|(_, revision)| listed.contains(revision)).collect();
         if writes.is_empty() {
             return;
         }
         let (number, revision) = self.cluster.split_random().pick(&writes);
-        let what = match view.restore(Some(range.last.point.timeline), revision_target(revision)).await {
-            Ok(restored) if restored.head == Some(number) && restored.state.revision() == revision => {
+        let what = match view
+            .restore(Some(range.last.point.timeline), revision_target(revision))
+            .await
+        {
+            Ok(restored)
+                if restored.head == Some(number) && restored.state.revision() == revision =>
+            {
                 return self.check_pairs(&restored);
             }
             Ok(restored) => format!("restores to write {:?}, not {number}", restored.head),
@@ -200,7 +223,8 @@ impl Backup {
         let time = Timestamp(self.cluster.now().0 - random.below(max_age_us));
         let timeline = range.last.point.timeline;
         let is_explicit = random.percent(70);
-        let restored = match view.restore(is_explicit.then_some(timeline), Target::Time(time)).await {
+        let restored = match view.restore(is_explicit.then_some(timeline), Target::Time(time)).await
+        {
             Ok(restored) => restored,
             Err(ArchiveError::AmbiguousTime { earliest, .. }) => {
                 return self.check_ambiguity(view, time, earliest).await;
@@ -212,18 +236,20 @@ impl Backup {
                     || view.has_forked(timeline)
                     || self.skew_us() > 0
                     || self.has_any(&[Feature::WrongClocks]);
-                return report.require(may_fail, "listing-is-honest", || format!("{time}: {error}"));
+                return report
+                    .require(may_fail, "listing-is-honest", || format!("{time}: {error}"));
             }
         };
         self.check_cluster(view, &restored);
         self.check_pairs(&restored);
         let margin_us = self.skew_us() + ROUNDING_US;
         self.check_not_after(&restored, time);
-        let is_earlier =
-            |&number: &usize| self.history.get(number).result.is_some_and(|it| it.at.0 + margin_us < time.0);
+        let is_earlier = |&number: &usize| {
+            self.history.get(number).result.is_some_and(|it| it.at.0 + margin_us < time.0)
+        };
         let needed = self.history.ancestors(end.head).find(is_earlier);
-        let is_complete =
-            restored.moment.point.timeline != timeline || self.history.contains(restored.head, needed);
+        let is_complete = restored.moment.point.timeline != timeline
+            || self.history.contains(restored.head, needed);
         report.require(is_complete, "restore-not-before-target", || {
             format!("{time} restores to {}, without the earlier write {needed:?}", restored.moment)
         });
@@ -242,7 +268,10 @@ impl Backup {
         let limit_us = time.0 + self.skew_us() + ROUNDING_US;
         let is_late = restored.head.is_some_and(|head| self.history.get(head).sent_at.0 > limit_us);
         self.cluster.report.require(!is_late, "restore-not-after-target", || {
-            format!("{time} restores to {}, with the later write {:?}", restored.moment, restored.head)
+            format!(
+                "{time} restores to {}, with the later write {:?}",
+                restored.moment, restored.head
+            )
         });
     }
 }

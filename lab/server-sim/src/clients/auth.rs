@@ -113,10 +113,14 @@ async fn send(client: &Client, change: Change<'_>) -> Result<(), Status> {
             }
             Change::GrantPermission => {
                 let perm_type = permission::Type::Readwrite.into();
-                let perm = Some(Permission { perm_type, key: SECRET.into(), ..Permission::default() });
-                auth.role_grant_permission(pb::AuthRoleGrantPermissionRequest { name: text(SECRET), perm })
-                    .await
-                    .map(drop)
+                let perm =
+                    Some(Permission { perm_type, key: SECRET.into(), ..Permission::default() });
+                auth.role_grant_permission(pb::AuthRoleGrantPermissionRequest {
+                    name: text(SECRET),
+                    perm,
+                })
+                .await
+                .map(drop)
             }
             Change::AddUser(name, password) => {
                 let request = pb::AuthUserAddRequest {
@@ -127,11 +131,17 @@ async fn send(client: &Client, change: Change<'_>) -> Result<(), Status> {
                 auth.user_add(request).await.map(drop)
             }
             Change::GrantRole(user, role) => auth
-                .user_grant_role(pb::AuthUserGrantRoleRequest { user: text(user), role: text(role) })
+                .user_grant_role(pb::AuthUserGrantRoleRequest {
+                    user: text(user),
+                    role: text(role),
+                })
                 .await
                 .map(drop),
             Change::RevokeRole(name) => auth
-                .user_revoke_role(pb::AuthUserRevokeRoleRequest { name: text(name), role: text(SECRET) })
+                .user_revoke_role(pb::AuthUserRevokeRoleRequest {
+                    name: text(name),
+                    role: text(SECRET),
+                })
                 .await
                 .map(drop),
             Change::DeleteUser(name) => {
@@ -157,7 +167,8 @@ async fn probe(client: &Client, probe: Probe, key: &'static str) -> Result<(), S
     match probe {
         Probe::Put => client.in_time(client.kv().put(put(key, ""))).await.map(drop),
         Probe::Get | Probe::SerializableGet => {
-            let request = RangeRequest { serializable: probe == Probe::SerializableGet, ..get(key) };
+            let request =
+                RangeRequest { serializable: probe == Probe::SerializableGet, ..get(key) };
             client.in_time(client.kv().range(request)).await.map(drop)
         }
         Probe::MemberList => {
@@ -168,7 +179,10 @@ async fn probe(client: &Client, probe: Probe, key: &'static str) -> Result<(), S
             let request = WatchCreateRequest { key: key.into(), ..WatchCreateRequest::default() };
             let (_requests, mut responses) = watches::open(client, request).await?;
             let first = timeout(TIMEOUT, responses.message()).await.unwrap_or(Ok(None))?;
-            first.filter(|first| !first.canceled).map(drop).ok_or_else(|| Status::cancelled("no watch"))
+            first
+                .filter(|first| !first.canceled)
+                .map(drop)
+                .ok_or_else(|| Status::cancelled("no watch"))
         }
     }
 }
@@ -177,15 +191,19 @@ impl Administrator {
     /// Repeats a change until it is made. Returns whether no attempt may still be on its way.
     async fn make(&self, change: Change<'_>) -> bool {
         use ApiError::{
-            LeaderChanged, NoLeader, RoleAlreadyExist, RoleNotGranted, UserAlreadyExist, UserNotFound,
+            LeaderChanged, NoLeader, RoleAlreadyExist, RoleNotGranted, UserAlreadyExist,
+            UserNotFound,
         };
         let mut is_certain = true;
         let attempt = async |client: Client| {
             let Err(status) = send(&client, change).await else { return Some(()) };
             let error = error_of(&status);
             is_certain &= matches!(error, Some(NoLeader | LeaderChanged)) || is_denial(&status);
-            matches!(error, Some(RoleAlreadyExist | UserAlreadyExist | RoleNotGranted | UserNotFound))
-                .then_some(())
+            matches!(
+                error,
+                Some(RoleAlreadyExist | UserAlreadyExist | RoleNotGranted | UserNotFound)
+            )
+            .then_some(())
         };
         self.cluster.insist(attempt).await;
         tracing::info!("administrator: {change:?}");
@@ -203,8 +221,9 @@ impl Administrator {
         let (client, asked_at) =
             (cluster.dialer.anonymous(cluster.any_member(), TIMEOUT).await?, Instant::now());
         let token = log_in(&client, user, PASSWORD).await;
-        let is_refused =
-            |status: &Status| is_denial(status) || error_of(status) == Some(ApiError::AuthNotEnabled);
+        let is_refused = |status: &Status| {
+            is_denial(status) || error_of(status) == Some(ApiError::AuthNotEnabled)
+        };
         cluster.report.require(!token.as_ref().is_err_and(is_refused), CHECKER, || {
             format!("{user} cannot log in: {token:?}")
         });
@@ -216,12 +235,15 @@ impl Administrator {
         let (token, issued_at) = self.add_user(user).await?;
         let report = &cluster.report;
         for server in cluster.shuffled() {
-            let Some(client) = cluster.dialer.anonymous(server.index, TIMEOUT / 4).await else { continue };
+            let Some(client) = cluster.dialer.anonymous(server.index, TIMEOUT / 4).await else {
+                continue;
+            };
             let (client, kind) =
                 (client.with_token(Some(&token)), self.random.pick(&[Probe::Get, Probe::Put]));
             let result = probe(&client, kind, SECRET).await;
             // After an election, a member with a wrong clock takes a token for an old one.
-            let may_be_old = issued_at.elapsed() > TOKEN_TTL / 2 || cluster.plan.has(Feature::WrongClocks);
+            let may_be_old =
+                issued_at.elapsed() > TOKEN_TTL / 2 || cluster.plan.has(Feature::WrongClocks);
             let holds = may_be_old || !result.as_ref().is_err_and(is_denial);
             report.require(holds, CHECKER, || {
                 format!("{} denies {user} a {kind:?}: {result:?}", server.name())
@@ -235,8 +257,11 @@ impl Administrator {
         if let Some(client) = &client {
             // The same contents with another signature.
             let forged = format!("{}.{}", token.split('.').next()?, "A".repeat(43));
-            let is_denied = probe(&client.with_token(Some(&forged)), Probe::Get, SECRET).await.is_err();
-            report.require(is_denied, CHECKER, || "a token without a signature is accepted".to_owned());
+            let is_denied =
+                probe(&client.with_token(Some(&forged)), Probe::Get, SECRET).await.is_err();
+            report.require(is_denied, CHECKER, || {
+                "a token without a signature is accepted".to_owned()
+            });
             report.require(log_in(client, user, "wrong").await.is_err(), CHECKER, || {
                 "a wrong password is accepted".to_owned()
             });
@@ -250,7 +275,9 @@ impl Administrator {
         self.denied.push(Some(token));
         if !matches!(change, Change::RevokeRole(_)) {
             let is_denied = log_in(&client?, user, PASSWORD).await.is_err();
-            report.require(is_denied, CHECKER, || format!("the old password is accepted after {change:?}"));
+            report.require(is_denied, CHECKER, || {
+                format!("the old password is accepted after {change:?}")
+            });
         }
         Some(())
     }
@@ -270,12 +297,19 @@ impl Administrator {
         let kinds = [Probe::Get, Probe::Put, Probe::SerializableGet, Probe::Watch, local, local];
         let kind = self.random.pick(&kinds[..if at < self.shown[server.index] { 6 } else { 2 }]);
         let was_healthy = server.is_healthy.get();
-        let client =
-            cluster.dialer.anonymous(server.index, TIMEOUT * 2).await?.with_token(self.denied[at].as_deref());
+        let client = cluster
+            .dialer
+            .anonymous(server.index, TIMEOUT * 2)
+            .await?
+            .with_token(self.denied[at].as_deref());
         let is_denied = probe(&client, kind, SECRET).await.is_err();
         let who = if at == 0 { "no token" } else { "a token without the permission" };
         let what = || format!("{} grants a {kind:?} with {who}", server.name());
-        cluster.report.require(is_denied || !was_healthy || !server.is_healthy.get(), CHECKER, what);
+        cluster.report.require(
+            is_denied || !was_healthy || !server.is_healthy.get(),
+            CHECKER,
+            what,
+        );
         Some(())
     }
 
@@ -291,8 +325,10 @@ impl Administrator {
         let slow_call = async {
             let mut grpc = tonic::client::Grpc::new(client.grpc());
             grpc.ready().await.map_err(|_| Status::new(Code::Unavailable, "not connected"))?;
-            let (path, codec) =
-                (PathAndQuery::from_static("/etcdserverpb.KV/Range"), tonic_prost::ProstCodec::default());
+            let (path, codec) = (
+                PathAndQuery::from_static("/etcdserverpb.KV/Range"),
+                tonic_prost::ProstCodec::default(),
+            );
             grpc.client_streaming::<_, RangeRequest, RangeResponse, _>(
                 Request::new(ReceiverStream::new(messages)),
                 path,
@@ -305,13 +341,15 @@ impl Administrator {
             let _ = message.send(get(SECRET)).await;
         };
         let (response, ()) = tokio::join!(slow_call, send_late);
-        cluster.report.require(response.is_err(), CHECKER, || "a slow call outlasts its token".to_owned());
+        cluster
+            .report
+            .require(response.is_err(), CHECKER, || "a slow call outlasts its token".to_owned());
         for server in &cluster.servers {
             let Some(client) = connect(server.index).await else { continue };
             let is_denied = probe(&client, Probe::Get, SECRET).await.is_err();
-            cluster
-                .report
-                .require(is_denied, CHECKER, || format!("{} accepts an expired token", server.name()));
+            cluster.report.require(is_denied, CHECKER, || {
+                format!("{} accepts an expired token", server.name())
+            });
         }
     }
 }

@@ -42,7 +42,10 @@ pub(crate) async fn scrape(cluster: &Cluster, member: usize) -> Option<BTreeMap<
     let samples: BTreeMap<_, _> =
         samples.filter_map(|(name, value)| Some((name.to_owned(), value.parse().ok()?))).collect();
     // The response may have been cut off.
-    HELD.into_iter().chain(["tenure_max_clients"]).all(|name| samples.contains_key(name)).then_some(samples)
+    HELD.into_iter()
+        .chain(["tenure_max_clients"])
+        .all(|name| samples.contains_key(name))
+        .then_some(samples)
 }
 
 /// Opens connections without using them, and asks for large responses without reading them.
@@ -51,7 +54,9 @@ pub(super) async fn be_greedy(cluster: Rc<Cluster>) {
     for number in 0..LARGE_VALUES {
         let request = put(&format!("large/{number}"), &"x".repeat(LARGE_VALUE_BYTES));
         cluster
-            .insist(async |client: Client| client.in_time(client.kv().put(request.clone())).await.ok())
+            .insist(async |client: Client| {
+                client.in_time(client.kv().put(request.clone())).await.ok()
+            })
             .await;
     }
     while !cluster.is_epoch_over.get() {
@@ -66,23 +71,30 @@ pub(super) async fn be_greedy(cluster: Rc<Cluster>) {
             for _ in 0..5 {
                 let mut kv = client.kv();
                 let mut call = Box::pin(async move { kv.range(list("large")).await });
-                calls.extend(timeout(Duration::from_millis(1), &mut call).await.is_err().then_some(call));
+                calls.extend(
+                    timeout(Duration::from_millis(1), &mut call).await.is_err().then_some(call),
+                );
             }
         }
         cluster.pause(5000).await;
         if let Some(samples) = scrape(&cluster, member).await {
             let (clients, limit) = (samples["tenure_clients"], samples["tenure_max_clients"]);
-            cluster
-                .report
-                .require(clients <= limit, CHECKER, || format!("{clients} clients, with a limit of {limit}"));
+            cluster.report.require(clients <= limit, CHECKER, || {
+                format!("{clients} clients, with a limit of {limit}")
+            });
         }
         // It reads one of the responses after all.
         if let Some(call) = calls.pop()
             && let Ok(Ok(response)) = timeout(TIMEOUT, call).await
         {
-            let lengths: Vec<usize> = response.into_inner().kvs.iter().map(|pair| pair.value.len()).collect();
+            let lengths: Vec<usize> =
+                response.into_inner().kvs.iter().map(|pair| pair.value.len()).collect();
             let what = || format!("a large response has values of {lengths:?} bytes");
-            cluster.report.require(lengths == [LARGE_VALUE_BYTES; LARGE_VALUES], "large-responses", what);
+            cluster.report.require(
+                lengths == [LARGE_VALUE_BYTES; LARGE_VALUES],
+                "large-responses",
+                what,
+            );
         }
     }
 }
@@ -100,9 +112,10 @@ pub(crate) async fn check_released(cluster: &Cluster) {
             }
             if Instant::now() > give_up {
                 let what = held.flatten().unwrap_or("no metrics");
-                return cluster
-                    .report
-                    .fail(CHECKER, format!("{} has no clients, and still has {what}", server.name()));
+                return cluster.report.fail(
+                    CHECKER,
+                    format!("{} has no clients, and still has {what}", server.name()),
+                );
             }
             sleep(TIMEOUT).await;
         }

@@ -42,7 +42,8 @@ enum End {
 /// Keeps a cache until the run is over.
 pub(crate) async fn run(cluster: Rc<Cluster>) {
     loop {
-        let mut cache = cluster.insist(async |client: Client| Cache::list(&cluster, &client).await).await;
+        let mut cache =
+            cluster.insist(async |client: Client| Cache::list(&cluster, &client).await).await;
         loop {
             match cache.follow(&cluster, &cluster.connect().await).await {
                 Some(End::Done) => return,
@@ -56,7 +57,8 @@ pub(crate) async fn run(cluster: Rc<Cluster>) {
 /// Counts the disasters that no client can notice, after which the operator restarts the clients.
 /// The revisions of a new timeline come from the wall clock, so with a wrong clock they may fall.
 fn undetectable_losses(cluster: &Cluster) -> u32 {
-    let recoveries = if cluster.plan.has(Feature::WrongClocks) { cluster.recoveries.get() } else { 0 };
+    let recoveries =
+        if cluster.plan.has(Feature::WrongClocks) { cluster.recoveries.get() } else { 0 };
     cluster.rollbacks.get() + recoveries
 }
 
@@ -72,7 +74,8 @@ impl Cache {
     async fn follow(&mut self, cluster: &Cluster, client: &Client) -> Option<End> {
         let RangeRequest { key, range_end, .. } = list(DIRECTORY);
         let start_revision = self.revision + 1;
-        let request = WatchCreateRequest { key, range_end, start_revision, ..WatchCreateRequest::default() };
+        let request =
+            WatchCreateRequest { key, range_end, start_revision, ..WatchCreateRequest::default() };
         let (_requests, mut responses) = watches::open(client, request).await.ok()?;
         loop {
             let is_last_write = cluster.is_over.get();

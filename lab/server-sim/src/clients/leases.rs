@@ -66,16 +66,20 @@ async fn keep_alive(cluster: &Cluster, mut client: Client, lease: &mut Lease) ->
         let exists = if is_renewal {
             renew(&client, lease.id).await
         } else {
-            client.in_time(client.kv().range(get(&key))).await.ok().map(|response| response.count > 0)
+            client
+                .in_time(client.kv().range(get(&key)))
+                .await
+                .ok()
+                .map(|response| response.count > 0)
         };
         match exists {
             Some(true) if is_renewal => lease.promised_until = sent_at + TTL,
             Some(true) => {}
             Some(false) => {
                 let left = lease.promised_until - Instant::now();
-                cluster
-                    .report
-                    .require(left.is_zero(), "lease-not-early", || format!("{key} is gone {left:?} early"));
+                cluster.report.require(left.is_zero(), "lease-not-early", || {
+                    format!("{key} is gone {left:?} early")
+                });
             }
             None => client = cluster.connect().await,
         }
@@ -95,8 +99,11 @@ async fn lock(cluster: &Cluster, client: &Client, lease: &Lease, holder: &Holder
     let request = LockRequest { name: "leased/lock".into(), lease: lease.id };
     let is_locked = client.in_time(LockClient::new(client.grpc()).lock(request)).await.is_ok();
     if is_locked && Instant::now() < lease.promised_until {
-        let other = holder.replace(Some(lease.promised_until)).filter(|&until| Instant::now() < until);
-        cluster.report.require(other.is_none(), "lock-exclusive", || "two clients hold the lock".to_owned());
+        let other =
+            holder.replace(Some(lease.promised_until)).filter(|&until| Instant::now() < until);
+        cluster
+            .report
+            .require(other.is_none(), "lock-exclusive", || "two clients hold the lock".to_owned());
         cluster.pause(600).await;
         holder.set(holder.get().filter(|&until| until != lease.promised_until));
     }
@@ -108,8 +115,10 @@ async fn lock(cluster: &Cluster, client: &Client, lease: &Lease, holder: &Holder
 
 /// Repeats each put of a session on any member until it has a response. The key's version counts the executions.
 pub(super) async fn write_once(cluster: Rc<Cluster>) {
-    let session =
-        cluster.insist(async |client: Client| grant(&client, Duration::from_hours(1)).await).await.id;
+    let session = cluster
+        .insist(async |client: Client| grant(&client, Duration::from_hours(1)).await)
+        .await
+        .id;
     let key = format!("once/{}", cluster.epoch.get());
     let (mut serial, mut client) = (1, cluster.connect().await);
     while !cluster.is_epoch_over.get() {

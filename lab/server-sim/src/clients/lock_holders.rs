@@ -10,7 +10,9 @@ use std::time::Duration;
 
 use tenure_api::pb::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use tenure_api::pb::etcdserverpb::request_op::Request;
-use tenure_api::pb::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
+use tenure_api::pb::etcdserverpb::{
+    Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest,
+};
 use tenure_workload::Client;
 use tokio::time::{Instant, sleep};
 
@@ -52,7 +54,11 @@ pub(super) async fn run<S: Session>(cluster: Rc<Cluster>) {
     tokio::join!(compete(0), compete(1));
 }
 
-async fn use_session<S: Session>(cluster: &Cluster, client: usize, holders: &Holders) -> Option<()> {
+async fn use_session<S: Session>(
+    cluster: &Cluster,
+    client: usize,
+    holders: &Holders,
+) -> Option<()> {
     let rollbacks = cluster.rollbacks.get();
     let mut session = S::open(cluster).await?;
     let mut is_holder = false;
@@ -81,9 +87,16 @@ async fn use_session<S: Session>(cluster: &Cluster, client: usize, holders: &Hol
         holders.borrow_mut().insert(client, sent_at + TTL);
         let count = holders.borrow().values().filter(|&&until| until > Instant::now()).count();
         let since_recovery = cluster.recovered_at.get().map_or(Duration::ZERO, |at| at.elapsed());
-        cluster.report.require(count <= 1 || since_recovery <= TTL, "one-holder-after-recovery", || {
-            format!("two {} clients hold one lock {since_recovery:?} after the recovery", S::PROTOCOL)
-        });
+        cluster.report.require(
+            count <= 1 || since_recovery <= TTL,
+            "one-holder-after-recovery",
+            || {
+                format!(
+                    "two {} clients hold one lock {since_recovery:?} after the recovery",
+                    S::PROTOCOL
+                )
+            },
+        );
         // A holder whose lock may have been lost keeps it for long enough to be caught.
         let may_release = !has_lost_contact || since_recovery > 2 * TTL;
         if may_release && cluster.percent(40) {

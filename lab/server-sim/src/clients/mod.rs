@@ -61,9 +61,15 @@ pub(crate) fn start(cluster: &Rc<Cluster>, revision: i64) -> Clients {
     if cluster.uses(Feature::Leases) {
         let holder = Rc::default();
         for _ in 0..3 {
-            tasks.push(("all leases expire", spawn_local(leases::run(cluster.clone(), Rc::clone(&holder)))));
+            tasks.push((
+                "all leases expire",
+                spawn_local(leases::run(cluster.clone(), Rc::clone(&holder))),
+            ));
         }
-        tasks.push(("a repeated write gets its response", spawn_local(leases::write_once(cluster.clone()))));
+        tasks.push((
+            "a repeated write gets its response",
+            spawn_local(leases::write_once(cluster.clone())),
+        ));
     }
     if cluster.uses(Feature::ZooKeeper) {
         let version = Rc::default();

@@ -9,7 +9,11 @@ use tenure_workload::Client;
 use crate::cluster::{Cluster, LIVENESS_BOUND, error_of, get, put};
 
 /// Writes a new key on one member, and reads the one that was last acknowledged on any.
-pub(super) async fn run(cluster: Rc<Cluster>, member: usize, acknowledged: Rc<RefCell<Option<String>>>) {
+pub(super) async fn run(
+    cluster: Rc<Cluster>,
+    member: usize,
+    acknowledged: Rc<RefCell<Option<String>>>,
+) {
     let mut refused = Vec::new();
     for number in 0.. {
         if cluster.is_epoch_over.get() {
@@ -20,13 +24,17 @@ pub(super) async fn run(cluster: Rc<Cluster>, member: usize, acknowledged: Rc<Re
         let latest = acknowledged.borrow().clone();
         if let Some(key) = latest.filter(|_| cluster.percent(50)) {
             let is_missing = exists(&client, &key).await == Some(false);
-            cluster
-                .report
-                .require(!is_missing, "read-sees-writes", || format!("n{} does not have {key}", member + 1));
+            cluster.report.require(!is_missing, "read-sees-writes", || {
+                format!("n{} does not have {key}", member + 1)
+            });
             continue;
         }
         let key = format!("patient/{}/{member}/{number}", cluster.epoch.get());
-        match client.in_time(client.kv().put(put(&key, ""))).await.map_err(|status| error_of(&status)) {
+        match client
+            .in_time(client.kv().put(put(&key, "")))
+            .await
+            .map_err(|status| error_of(&status))
+        {
             Ok(_) => *acknowledged.borrow_mut() = Some(key),
             Err(Some(ApiError::NoLeader | ApiError::LeaderChanged)) => refused.push(key),
             Err(_) => {}

@@ -11,7 +11,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use tenure_api::pb::etcdserverpb::watch_client::WatchClient;
 use tenure_api::pb::etcdserverpb::watch_request::RequestUnion;
-use tenure_api::pb::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse};
+use tenure_api::pb::etcdserverpb::{
+    WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
+};
 use tenure_api::pb::mvccpb::KeyValue;
 use tenure_workload::{Client, Operation, written_pairs};
 use tokio::sync::mpsc;
@@ -39,21 +41,24 @@ impl Events {
         let claims = self.0.borrow();
         let mut by_revision = BTreeMap::<i64, &[KeyValue]>::new();
         for claim in claims.iter().filter(|claim| claim.prefix.is_empty()) {
-            let revisions = claim.changes.chunk_by(|one, next| one.mod_revision == next.mod_revision);
+            let revisions =
+                claim.changes.chunk_by(|one, next| one.mod_revision == next.mod_revision);
             by_revision.extend(revisions.map(|changes| (changes[0].mod_revision, changes)));
         }
         for Claim { prefix, revisions, changes } in claims.iter() {
             for (revision, all) in by_revision.range(revisions.clone()) {
                 let expected = all.iter().filter(|pair| pair.key.starts_with(prefix.as_bytes()));
-                let is_equal = expected.eq(changes.iter().filter(|pair| pair.mod_revision == *revision));
+                let is_equal =
+                    expected.eq(changes.iter().filter(|pair| pair.mod_revision == *revision));
                 report.require(is_equal, "watch-reliable", || {
                     format!("two watchers differ at revision {revision}")
                 });
             }
         }
         for (revision, key, value) in operations.iter().flat_map(written_pairs) {
-            let is_shown =
-                |changes: &&[KeyValue]| changes.iter().any(|pair| pair.key == key && pair.value == value);
+            let is_shown = |changes: &&[KeyValue]| {
+                changes.iter().any(|pair| pair.key == key && pair.value == value)
+            };
             let what = || format!("revision {revision} lacks the event of its put");
             report.require(by_revision.get(&revision).is_none_or(is_shown), "watch-reliable", what);
         }
@@ -66,8 +71,10 @@ pub(super) async fn open(
     request: WatchCreateRequest,
 ) -> Result<(mpsc::Sender<WatchRequest>, Streaming<WatchResponse>), Status> {
     let (requests, queue) = mpsc::channel(4);
-    let _ = requests.try_send(WatchRequest { request_union: Some(RequestUnion::CreateRequest(request)) });
-    let responses = client.in_time(WatchClient::new(client.grpc()).watch(ReceiverStream::new(queue))).await?;
+    let _ = requests
+        .try_send(WatchRequest { request_union: Some(RequestUnion::CreateRequest(request)) });
+    let responses =
+        client.in_time(WatchClient::new(client.grpc()).watch(ReceiverStream::new(queue))).await?;
     Ok((requests, responses))
 }
 
@@ -99,11 +106,13 @@ impl Watcher {
     /// Reads one stream until it fails, or the watcher moves on.
     async fn follow(&mut self, client: &Client) -> Option<()> {
         let cluster = self.cluster.clone();
-        let write =
-            async || Some(client.in_time(client.kv().put(put("watched", ""))).await.ok()?.header?.revision);
+        let write = async || {
+            Some(client.in_time(client.kv().put(put("watched", ""))).await.ok()?.header?.revision)
+        };
         // A watch from now on must not show a write that the client has its response to.
         let written = if cluster.percent(25) { Some(write().await?) } else { None };
-        let (key, range_end) = if self.prefix.is_empty() { ("\0", "\0") } else { (self.prefix, ":") };
+        let (key, range_end) =
+            if self.prefix.is_empty() { ("\0", "\0") } else { (self.prefix, ":") };
         let request = WatchCreateRequest {
             key: Bytes::from_static(key.as_bytes()),
             range_end: Bytes::from_static(range_end.as_bytes()),
@@ -125,13 +134,18 @@ impl Watcher {
                 let progress = RequestUnion::ProgressRequest(WatchProgressRequest {});
                 let _ = requests.try_send(WatchRequest { request_union: Some(progress) });
             }
-            let Ok(response) = timeout(Duration::from_secs(1), responses.message()).await else { continue };
+            let Ok(response) = timeout(Duration::from_secs(1), responses.message()).await else {
+                continue;
+            };
             let response = response.ok()??;
             let revision = response.header?.revision;
             if response.canceled {
                 let (compacted, next) = (response.compact_revision, self.next);
-                let what =
-                    || format!("a watch at revision {next} is cancelled by a compaction at {compacted}");
+                let what = || {
+                    format!(
+                        "a watch at revision {next} is cancelled by a compaction at {compacted}"
+                    )
+                };
                 cluster.report.require(compacted == 0 || compacted > next, "watch-reliable", what);
                 // A forced new cluster jumps to a much higher revision, which changes no key.
                 let has_jumped = compacted - next > i64::from(u32::MAX);
@@ -141,7 +155,9 @@ impl Watcher {
                 self.take(revision, response);
             } else if let Some(written) = written {
                 let what = || {
-                    format!("a watch begins after revision {revision}, and its client has written {written}")
+                    format!(
+                        "a watch begins after revision {revision}, and its client has written {written}"
+                    )
                 };
                 cluster.report.require(revision >= written, "watch-created", what);
                 self.next = revision + 1;
@@ -153,13 +169,18 @@ impl Watcher {
     /// Checks and records events, or a progress notification for `revision`.
     fn take(&mut self, revision: i64, response: WatchResponse) {
         let (report, next) = (&self.cluster.report, self.next);
-        let changes: Vec<KeyValue> = response.events.into_iter().filter_map(|event| event.kv).collect();
+        let changes: Vec<KeyValue> =
+            response.events.into_iter().filter_map(|event| event.kv).collect();
         let mut revisions: Vec<i64> = changes.iter().map(|pair| pair.mod_revision).collect();
         revisions.dedup();
         let last = revisions.last().copied().unwrap_or(revision);
-        let what =
-            || format!("a watch at revision {next} gets events of {revisions:?}, and has reached {last}");
-        let is_ordered = revisions.is_sorted() && revisions.first().is_none_or(|&first| first >= next);
+        let what = || {
+            format!(
+                "a watch at revision {next} gets events of {revisions:?}, and has reached {last}"
+            )
+        };
+        let is_ordered =
+            revisions.is_sorted() && revisions.first().is_none_or(|&first| first >= next);
         report.require(is_ordered, "watch-ordered", what);
         report.require(
             !self.prefix.is_empty() || revisions.iter().copied().eq(next..=last),
@@ -167,7 +188,11 @@ impl Watcher {
             what,
         );
         if last >= next {
-            self.events.0.borrow_mut().push(Claim { prefix: self.prefix, revisions: next..=last, changes });
+            self.events.0.borrow_mut().push(Claim {
+                prefix: self.prefix,
+                revisions: next..=last,
+                changes,
+            });
             self.next = last + 1;
         }
     }

@@ -195,7 +195,11 @@ impl Client {
             let session = self.session.take()?;
             let is_fenced = session.forced_clusters != self.cluster.forced_clusters.get();
             let is_early = Instant::now() < session.promised_until && !is_fenced;
-            self.require(!is_early, "session-not-early", "a session has expired before its timeout");
+            self.require(
+                !is_early,
+                "session-not-early",
+                "a session has expired before its timeout",
+            );
             return None;
         }
         let password = get_bytes(&mut response);
@@ -236,7 +240,11 @@ impl Client {
                     6..8 => batch.extend([Request::Sync, Request::GetShared(floor)]),
                     8..10 => {
                         batch.push(Request::GetShared(
-                            if self.cluster.uses(Feature::LinearizableZnodeReads) { floor } else { 0 },
+                            if self.cluster.uses(Feature::LinearizableZnodeReads) {
+                                floor
+                            } else {
+                                0
+                            },
                         ));
                     }
                     _ => batch.push(Request::GetProtected),
@@ -315,10 +323,13 @@ impl Client {
                 );
                 session.has_own_node = true;
             }
-            (Request::SetOwn(number), 0) => (session.written, connection.has_written) = (*number, true),
+            (Request::SetOwn(number), 0) => {
+                (session.written, connection.has_written) = (*number, true)
+            }
             (Request::GetOwn, 0) => {
                 let found = get_bytes(&mut body).get_u64();
-                let holds = found == session.written || found > session.written && !connection.has_written;
+                let holds =
+                    found == session.written || found > session.written && !connection.has_written;
                 self.require(
                     holds,
                     "session-order",
@@ -326,7 +337,8 @@ impl Client {
                 );
             }
             (Request::SetShared | Request::GetShared(_), 0) => {
-                let floor = if let Request::GetShared(floor) = request { Some(*floor) } else { None };
+                let floor =
+                    if let Request::GetShared(floor) = request { Some(*floor) } else { None };
                 floor.map(|_| get_bytes(&mut body));
                 let version = get_version(&mut body);
                 self.require(
@@ -351,7 +363,9 @@ impl Client {
             | (Request::GetProtected, NO_AUTH)
             | (Request::Exists(_), 0 | NO_NODE) => {}
             // Its own znode goes with its session.
-            (Request::GetOwn | Request::SetOwn(_), NO_NODE) if Instant::now() >= session.promised_until => {
+            (Request::GetOwn | Request::SetOwn(_), NO_NODE)
+                if Instant::now() >= session.promised_until =>
+            {
                 return None;
             }
             (_, NO_NODE | NO_AUTH) => {

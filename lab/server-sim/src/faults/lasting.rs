@@ -32,7 +32,10 @@ pub(crate) async fn skew_clocks(cluster: Rc<Cluster>) {
         let server = leader.unwrap_or_else(|| cluster.servers[cluster.any_member()].clone());
         let offset = Duration::from_hours(random.pick(&[1, 48, 8 * 24, 35 * 24]));
         let is_ahead = random.percent(50);
-        tracing::info!("fault: the clock of {} is off by {offset:?}, ahead: {is_ahead}", server.name());
+        tracing::info!(
+            "fault: the clock of {} is off by {offset:?}, ahead: {is_ahead}",
+            server.name()
+        );
         cluster.note(Event::Feature(Feature::WrongClocks));
         if is_ahead {
             server.machine.set_clock_ahead(offset);
@@ -81,7 +84,9 @@ pub(crate) async fn damage_values(cluster: Rc<Cluster>) {
         let value = Bytes::from(random.noise(FRAGILE_BYTES));
         let request = PutRequest { value: value.clone(), ..put(FRAGILE_KEY, "") };
         cluster
-            .insist(async |client: Client| client.in_time(client.kv().put(request.clone())).await.ok())
+            .insist(async |client: Client| {
+                client.in_time(client.kv().put(request.clone())).await.ok()
+            })
             .await;
 
         let mut intact = cluster.shuffled();
@@ -104,10 +109,13 @@ fn damage(cluster: &Cluster, server: &Server, value: &[u8]) -> bool {
         for name in disk.names().iter().filter(|name| name.contains(".data")) {
             let content = disk.content(name).unwrap_or_default();
             // Damage in the dictionary, which follows the values, would cost the whole file.
-            let footer = content.last_chunk::<FOOTER_BYTES>().and_then(|footer| footer.first_chunk());
+            let footer =
+                content.last_chunk::<FOOTER_BYTES>().and_then(|footer| footer.first_chunk());
             let values = footer.and_then(|end| content.get(..u32::from_le_bytes(*end) as usize));
-            if let Some(offset) =
-                values.unwrap_or_default().windows(pattern.len()).position(|window| window == pattern)
+            if let Some(offset) = values
+                .unwrap_or_default()
+                .windows(pattern.len())
+                .position(|window| window == pattern)
             {
                 tracing::info!("fault: a value is damaged in {name} of {}", server.name());
                 cluster.note(Event::Feature(Feature::DamagedValues));
@@ -122,7 +130,8 @@ fn damage(cluster: &Cluster, server: &Server, value: &[u8]) -> bool {
 /// "Put or delete their keys, and compact."
 async fn discard_damaged_values(cluster: &Cluster) {
     let discard = async |client: Client| {
-        let request = DeleteRangeRequest { key: FRAGILE_KEY.into(), ..DeleteRangeRequest::default() };
+        let request =
+            DeleteRangeRequest { key: FRAGILE_KEY.into(), ..DeleteRangeRequest::default() };
         client.in_time(client.kv().delete_range(request)).await.ok()?;
         // The event at the compact revision stays readable, and a watcher may ask for its old value.
         let response = client.in_time(client.kv().put(put("compacted", ""))).await.ok()?;

@@ -50,7 +50,10 @@ pub(crate) async fn maybe_crash_all(cluster: &Cluster) {
 pub(crate) async fn leader(cluster: &Cluster) -> Option<Rc<Server>> {
     for server in cluster.shuffled() {
         let Some(client) = cluster.dialer.root(server.index, RETRY).await else { continue };
-        if client.status().await.is_ok_and(|it| it.header.is_some_and(|header| header.member_id == it.leader))
+        if client
+            .status()
+            .await
+            .is_ok_and(|it| it.header.is_some_and(|header| header.member_id == it.leader))
         {
             return Some(server);
         }
@@ -60,7 +63,8 @@ pub(crate) async fn leader(cluster: &Cluster) -> Option<Rc<Server>> {
 
 async fn inject_one(cluster: &Cluster, fault: Fault, random: &mut Random) {
     let mut others = cluster.shuffled();
-    let leader = if fault == Fault::MoveLeader || random.percent(40) { leader(cluster).await } else { None };
+    let leader =
+        if fault == Fault::MoveLeader || random.percent(40) { leader(cluster).await } else { None };
     let server = leader.unwrap_or_else(|| others[0].clone());
     others.retain(|other| other.index != server.index);
     let (simulation, machine) = (&cluster.simulation, &server.machine);
@@ -75,7 +79,9 @@ async fn inject_one(cluster: &Cluster, fault: Fault, random: &mut Random) {
                 .iter()
                 .for_each(|server| server.interrupt(kill, cluster.time_up_to(MAX_DOWNTIME_MS)));
         }
-        Fault::Restart => server.interrupt(Signal::Terminate, cluster.time_up_to(MAX_DOWNTIME_MS / 4)),
+        Fault::Restart => {
+            server.interrupt(Signal::Terminate, cluster.time_up_to(MAX_DOWNTIME_MS / 4))
+        }
         Fault::Isolate => others.iter().for_each(|other| simulation.cut(machine, &other.machine)),
         Fault::CutLink => simulation.cut(machine, &others[0].machine),
         Fault::CutClients => simulation.cut(machine, &cluster.client_machine),
@@ -87,11 +93,16 @@ async fn inject_one(cluster: &Cluster, fault: Fault, random: &mut Random) {
         }
         Fault::FillDisk => {
             server.has_disk_fault.set(true);
-            machine.directories().values().for_each(|disk| disk.set_capacity_bytes(Some(disk.used_bytes())));
+            machine
+                .directories()
+                .values()
+                .for_each(|disk| disk.set_capacity_bytes(Some(disk.used_bytes())));
         }
         Fault::FailDisk => {
             server.has_disk_fault.set(true);
-            for disk in machine.directories().values().filter(|_| random.percent(50)).collect::<Vec<_>>() {
+            for disk in
+                machine.directories().values().filter(|_| random.percent(50)).collect::<Vec<_>>()
+            {
                 disk.fail_power_after(random.below(12));
             }
         }

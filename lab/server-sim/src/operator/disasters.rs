@@ -21,7 +21,8 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    add_all, announce, await_rejection, despite_faults, force, let_members_meet, replace, start, stop, wipe,
+    add_all, announce, await_rejection, despite_faults, force, let_members_meet, replace, start,
+    stop, wipe,
 };
 use crate::backup::Backup;
 use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY, TIMEOUT, get, put};
@@ -136,7 +137,11 @@ impl Recovery {
     fn floor(&self) -> (i64, u64) {
         let (revision, term) = self.highest.get();
         let is_from_clock = revision > i64::from(u32::MAX);
-        if is_from_clock && self.cluster.plan.has(Feature::WrongClocks) { (0, 0) } else { (revision, term) }
+        if is_from_clock && self.cluster.plan.has(Feature::WrongClocks) {
+            (0, 0)
+        } else {
+            (revision, term)
+        }
     }
 
     async fn check_history(self: Rc<Self>, server: Rc<Server>) {
@@ -146,7 +151,8 @@ impl Recovery {
             let Some(found) = self.history_at(&server).await else { continue };
             let may_have_changed = expected != self.expected.borrow()[server.index];
             let holds = may_have_changed || expected.is_none() || found.as_deref() == expected;
-            let what = || format!("{} serves the history {found:?}, not {expected:?}", server.name());
+            let what =
+                || format!("{} serves the history {found:?}, not {expected:?}", server.name());
             self.cluster.report.require(holds, "history-kept", what);
         }
     }
@@ -160,8 +166,10 @@ impl Recovery {
         let shown = (header.revision, header.raft_term);
         self.highest.update(|highest| (highest.0.max(shown.0), highest.1.max(shown.1)));
         // A directory that was wiped since may belong to an empty cluster.
-        let is_judged = response.count > 0 && directory == server.directory.get() && server.is_healthy.get();
-        let what = || format!("{} shows the revision and term {shown:?} after {floor:?}", server.name());
+        let is_judged =
+            response.count > 0 && directory == server.directory.get() && server.is_healthy.get();
+        let what =
+            || format!("{} shows the revision and term {shown:?} after {floor:?}", server.name());
         let holds = !is_judged || shown.0 > floor.0 && shown.1 > floor.1;
         self.cluster.report.require(holds, "numbers-never-repeat", what);
         Some(response.kvs.first().map(|pair| String::from_utf8_lossy(&pair.value).into_owned()))
@@ -176,11 +184,13 @@ impl Recovery {
     /// Writes the key, when only one cluster runs.
     async fn name_history(&self, name: &'static str) {
         let Recovery { cluster, .. } = self;
-        let running: Vec<_> = cluster.servers.iter().filter(|server| server.is_started()).cloned().collect();
+        let running: Vec<_> =
+            cluster.servers.iter().filter(|server| server.is_started()).cloned().collect();
         self.expect(&running, None);
         cluster.settle().await;
-        let write =
-            cluster.insist(async |client: Client| client.in_time(client.kv().put(put(KEY, name))).await.ok());
+        let write = cluster.insist(async |client: Client| {
+            client.in_time(client.kv().put(put(KEY, name))).await.ok()
+        });
         cluster.report.within(LIVENESS_BOUND, "service-resumes", "a write", write).await;
         cluster.settle().await;
         self.expect(&running, Some(name));
@@ -192,7 +202,8 @@ impl Recovery {
         let spare = &self.cluster.spare;
         spare.replace_data(Some(&server.copy_data()));
         let options = Options::new("backup", DATA_DIR, "").host(Host::simulated(&spare.machine));
-        let state = read_stopped(&options, Kv::default().salvaging()).expect("a copy can be read").state;
+        let state =
+            read_stopped(&options, Kv::default().salvaging()).expect("a copy can be read").state;
         snapshot_file(&state.machine().salvaged().state, 1)
     }
 
@@ -305,7 +316,9 @@ impl Recovery {
             histories.extend(self.history_at(server).await);
         }
         let is_split = histories.windows(2).any(|pair| pair[0] != pair[1]);
-        cluster.report.require(!is_split, "one-cluster", || format!("one cluster serves {histories:?}"));
+        cluster
+            .report
+            .require(!is_split, "one-cluster", || format!("one cluster serves {histories:?}"));
         let mut servers = servers.to_vec();
         servers.swap(0, 1 + usize::from(cluster.percent(50)));
         self.force(&servers[0]).await;
@@ -371,7 +384,9 @@ impl Recovery {
         for server in servers {
             serving.extend(cluster.serves(server).await.then(|| server.name()));
         }
-        cluster.report.require(serving.len() <= 1, "one-cluster", || format!("{serving:?} each go on alone"));
+        cluster
+            .report
+            .require(serving.len() <= 1, "one-cluster", || format!("{serving:?} each go on alone"));
 
         // "Start this member without it, and then with it."
         stop(servers).await;

@@ -27,7 +27,8 @@ pub(crate) async fn bootstrap(cluster: &Cluster, how: Bootstrap) {
             }
             start(cluster, &servers).await;
             sleep(Duration::from_secs(8)).await;
-            if faults::leader(cluster).await.is_some_and(|leader| leader.index == servers[2].index) {
+            if faults::leader(cluster).await.is_some_and(|leader| leader.index == servers[2].index)
+            {
                 servers.swap(0, 2);
             }
             servers[2].stop().await;
@@ -95,7 +96,11 @@ pub(crate) async fn make(cluster: &Cluster, mistake: Mistake) {
             await_rejection(cluster, misplaced).await;
             // "Start each member on its own directory."
             stop(misplaced).await;
-            let own = if mistake == Mistake::Swap { [second.copy_data(), first.copy_data()] } else { copies };
+            let own = if mistake == Mistake::Swap {
+                [second.copy_data(), first.copy_data()]
+            } else {
+                copies
+            };
             for (server, copy) in misplaced.iter().zip(&own) {
                 server.replace_data(Some(copy));
                 server.is_healthy.set(true);

@@ -94,8 +94,11 @@ async fn remove(cluster: &Cluster, server: &Server) {
     let peer_url = url(server.index, PEER_PORT).to_string();
     let remove = async |client: Client| {
         let request = MemberListRequest { linearizable: true };
-        let members =
-            client.in_time(ClusterClient::new(client.grpc()).member_list(request)).await.ok()?.members;
+        let members = client
+            .in_time(ClusterClient::new(client.grpc()).member_list(request))
+            .await
+            .ok()?
+            .members;
         match members.iter().find(|member| member.peer_urls.contains(&peer_url)) {
             Some(member) => client.remove_member(member.id).await.ok(),
             None => Some(()),

@@ -34,7 +34,11 @@ impl fmt::Display for Violation {
 pub(crate) type Verdict<T = ()> = Result<T, Violation>;
 
 /// Returns a violation found by `checker`, unless the rule holds. The cause is only computed if it does not.
-pub(crate) fn require(checker: &'static str, holds: bool, cause: impl FnOnce() -> String) -> Verdict {
+pub(crate) fn require(
+    checker: &'static str,
+    holds: bool,
+    cause: impl FnOnce() -> String,
+) -> Verdict {
     if holds { Ok(()) } else { Err(Violation { checker, cause: cause() }) }
 }
 

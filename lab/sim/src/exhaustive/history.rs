@@ -29,10 +29,18 @@ impl History {
         }
         self.match_log(id, &after.log)?;
         if after.node.role() == RoleKind::Leader {
-            let log =
-                || after.log.iter().map(|entry| entry.id).take_while(|entry| entry.term < term).collect();
+            let log = || {
+                after
+                    .log
+                    .iter()
+                    .map(|entry| entry.id)
+                    .take_while(|entry| entry.term < term)
+                    .collect()
+            };
             let (leader, _) = self.leaders.entry(term).or_insert_with(|| (id, log()));
-            require("election-safety", *leader == id, || format!("{leader} and {id} lead term {term}"))?;
+            require("election-safety", *leader == id, || {
+                format!("{leader} and {id} lead term {term}")
+            })?;
             let led = before.node.role() == RoleKind::Leader && before.node.current_term() == term;
             require("leader-append-only", !led || after.log.starts_with(&before.log), || {
                 format!("{id} has changed its log")
@@ -46,7 +54,9 @@ impl History {
         for &(read, Index(index)) in &output.ready_reads {
             let needed = self.reads.remove(&(id, read)).unwrap_or_default();
             require("read-sees-committed", index as usize >= needed, || {
-                format!("{id} may read at {index}, and {needed} entries were committed when the read began")
+                format!(
+                    "{id} may read at {index}, and {needed} entries were committed when the read began"
+                )
             })?;
         }
         Ok(())
@@ -77,10 +87,13 @@ impl History {
 
     fn check_completeness(&self) -> Verdict {
         for (&term, (leader, log)) in &self.leaders {
-            let lacked = self.committed.iter().find(|(entry, since)| *since < term && !log.contains(entry));
+            let lacked =
+                self.committed.iter().find(|(entry, since)| *since < term && !log.contains(entry));
             if let Some((entry, since)) = lacked {
                 let cause = || {
-                    format!("{leader} leads term {term} without {entry}, which was committed in term {since}")
+                    format!(
+                        "{leader} leads term {term} without {entry}, which was committed in term {since}"
+                    )
                 };
                 return require("leader-completeness", false, cause);
             }

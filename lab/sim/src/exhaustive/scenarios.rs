@@ -1,8 +1,8 @@
 //! The scenarios: where each search begins, and its bounds. Servers are numbered from 1.
 
 use tenure_raft::{
-    ClusterTime, Configuration, Entry, EntryId, Envelope, HardState, Index, Message, NodeId, Payload,
-    Restored, Term,
+    ClusterTime, Configuration, Entry, EntryId, Envelope, HardState, Index, Message, NodeId,
+    Payload, Restored, Term,
 };
 
 use super::server::{Input, Output, Server};
@@ -74,8 +74,10 @@ impl Scenario {
         };
         let led = |scenario| Scenario { first_leader: Some(1), ..scenario };
         // Figure 8 (b), with three servers: n1 has led term 1 and n3 term 2, and neither has replicated its entry.
-        let figure_8 =
-            |scenario| Scenario { disks: vec![disk(2, &[1]), disk(2, &[]), disk(2, &[2])], ..scenario };
+        let figure_8 = |scenario| Scenario {
+            disks: vec![disk(2, &[1]), disk(2, &[]), disk(2, &[2])],
+            ..scenario
+        };
         // n4 replaces n2 and n3, so that the old and the new majority can be disjoint.
         let change = || allow(1, Change(voters(&[1, 4])), &[1]);
         let joint = |scenario| Scenario {
@@ -90,8 +92,12 @@ impl Scenario {
         let apart: &[(u64, u64)] = &[(1, 3)];
         let reads = |times, servers| vec![allow(1, Timeout, &[3]), allow(times, Read, servers)];
         let crash = |servers| allow(1, Crash, servers);
-        let writes =
-            vec![allow(1, Propose, &[1]), allow(1, Heartbeat, &[1]), allow(1, Timeout, &[3]), crash(&[1, 2])];
+        let writes = vec![
+            allow(1, Propose, &[1]),
+            allow(1, Heartbeat, &[1]),
+            allow(1, Timeout, &[3]),
+            crash(&[1, 2]),
+        ];
         let replacement = |servers| vec![change(), allow(1, Timeout, servers)];
         vec![
             Scenario {
@@ -106,7 +112,11 @@ impl Scenario {
             Scenario {
                 slow_disks: &[1, 2, 3],
                 cut: apart,
-                ..new("election-with-crashes", 2, with(with(rivals(), crash(&[1, 2, 3])), crash(&[2])))
+                ..new(
+                    "election-with-crashes",
+                    2,
+                    with(with(rivals(), crash(&[1, 2, 3])), crash(&[2])),
+                )
             },
             Scenario {
                 cut: apart,
@@ -133,12 +143,19 @@ impl Scenario {
                 ..led(new(
                     "read-index",
                     2,
-                    with(with(reads(2, &[1, 2, 3]), allow(1, Propose, &[1])), allow(1, LoseQuorum, &[1])),
+                    with(
+                        with(reads(2, &[1, 2, 3]), allow(1, Propose, &[1])),
+                        allow(1, LoseQuorum, &[1]),
+                    ),
                 ))
             },
             Scenario {
                 cut: &[(2, 4)],
-                ..joint(new("joint-change", 2, with(replacement(&[2, 3, 4]), allow(1, Propose, &[1]))))
+                ..joint(new(
+                    "joint-change",
+                    2,
+                    with(replacement(&[2, 3, 4]), allow(1, Propose, &[1])),
+                ))
             },
         ]
     }

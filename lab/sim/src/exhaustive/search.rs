@@ -126,7 +126,8 @@ pub fn search(scenario: &Scenario) -> Result<Explored, Counterexample> {
     })?;
     model.has_begun = true;
     model.steps.clear();
-    let allowed: Vec<Id> = scenario.allowances.iter().map(|it| model.inputs.id(it.input.clone())).collect();
+    let allowed: Vec<Id> =
+        scenario.allowances.iter().map(|it| model.inputs.id(it.input.clone())).collect();
     let sync = model.inputs.id(Input::Sync);
     // Each state, with the state, the server and the input that led to it.
     let mut queue = vec![(first, (0, 0, 0))];
@@ -134,11 +135,19 @@ pub fn search(scenario: &Scenario) -> Result<Explored, Counterexample> {
     let (mut at, mut transitions, mut choices) = (0, 0, Vec::new());
     while let Some(&(state, _)) = queue.get(at) {
         choices.clear();
-        choices
-            .extend(model.networks.get(state.network).iter().map(|&input| (model.receiver(input), input, 0)));
+        choices.extend(
+            model
+                .networks
+                .get(state.network)
+                .iter()
+                .map(|&input| (model.receiver(input), input, 0)),
+        );
         choices.extend((0..scenario.disks.len()).map(|server| (server, sync, 0)));
-        for (shift, (allowance, &input)) in (0..).step_by(4).zip(scenario.allowances.iter().zip(&allowed)) {
-            let servers = allowance.servers.iter().filter(|_| state.used >> shift & 0xf < allowance.times);
+        for (shift, (allowance, &input)) in
+            (0..).step_by(4).zip(scenario.allowances.iter().zip(&allowed))
+        {
+            let servers =
+                allowance.servers.iter().filter(|_| state.used >> shift & 0xf < allowance.times);
             choices.extend(servers.map(|&number| (number - 1, input, 1 << shift)));
         }
         for &(server, input, cost) in &choices {
@@ -150,7 +159,8 @@ pub fn search(scenario: &Scenario) -> Result<Explored, Counterexample> {
                     queue.extend(seen.insert(next).then_some((next, origin)));
                 }
                 Err(violation) => {
-                    let earlier = |&(from, ..): &(u32, u8, Id)| (from > 0).then(|| queue[from as usize].1);
+                    let earlier =
+                        |&(from, ..): &(u32, u8, Id)| (from > 0).then(|| queue[from as usize].1);
                     let words = |(_, server, input): (u32, u8, Id)| {
                         format!("n{} {}", server + 1, model.inputs.get(input))
                     };
@@ -163,14 +173,20 @@ pub fn search(scenario: &Scenario) -> Result<Explored, Counterexample> {
         }
         at += 1;
     }
-    let commit_indexes = model.servers.values.iter().map(|server| server.node.log().commit_index().0);
-    Ok(Explored { states: queue.len(), transitions, most_committed: commit_indexes.max().unwrap_or(0) })
+    let commit_indexes =
+        model.servers.values.iter().map(|server| server.node.log().commit_index().0);
+    Ok(Explored {
+        states: queue.len(),
+        transitions,
+        most_committed: commit_indexes.max().unwrap_or(0),
+    })
 }
 
 impl Model<'_> {
     /// The state after the scenario's prologue.
     fn first_state(&mut self) -> Verdict<State> {
-        let (network, history) = (self.networks.id(Vec::new()), self.histories.id(History::default()));
+        let (network, history) =
+            (self.networks.id(Vec::new()), self.histories.id(History::default()));
         let mut state = State { servers: [0; MAX_SERVERS], network, history, used: 0 };
         for (slot, server) in state.servers.iter_mut().zip(self.scenario.servers()) {
             *slot = self.servers.id(server);
@@ -180,8 +196,12 @@ impl Model<'_> {
         state = self.next(state, leader - 1, timeout)?.unwrap_or(state);
         let mut delivered = Vec::new();
         loop {
-            let new =
-                self.networks.get(state.network).iter().copied().find(|input| !delivered.contains(input));
+            let new = self
+                .networks
+                .get(state.network)
+                .iter()
+                .copied()
+                .find(|input| !delivered.contains(input));
             let before = state;
             for server in 0..self.scenario.disks.len() {
                 state = self.next(state, server, sync)?.unwrap_or(state);
@@ -212,7 +232,11 @@ impl Model<'_> {
             history
         } else {
             let mut history = History::clone(&self.histories.get(state.history));
-            history.record(&self.servers.get(before), &self.servers.get(step.after), &step.output)?;
+            history.record(
+                &self.servers.get(before),
+                &self.servers.get(step.after),
+                &step.output,
+            )?;
             let history = self.histories.id(history);
             self.records.insert(key, history);
             history
@@ -234,14 +258,15 @@ impl Model<'_> {
         let (mut server, what) = (Server::clone(&self.servers.get(before)), self.inputs.get(input));
         let output = catch_unwind(AssertUnwindSafe(|| server.step(&what)))
             .map_err(|panic| Violation::of_panic(&*panic))?;
-        let step =
-            output.filter(|output| self.scenario.is_within_bounds(&server, output)).map(|mut output| {
+        let step = output.filter(|output| self.scenario.is_within_bounds(&server, output)).map(
+            |mut output| {
                 let sent = std::mem::take(&mut output.sent)
                     .into_iter()
                     .filter(|sent| !self.has_begun || self.scenario.carries(sent));
                 let sent = sent.map(|envelope| self.inputs.id(Input::Deliver(envelope))).collect();
                 Rc::new(Step { after: self.servers.id(server), sent, output })
-            });
+            },
+        );
         self.steps.insert((before, input), step.clone());
         Ok(step)
     }

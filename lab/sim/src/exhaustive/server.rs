@@ -4,8 +4,8 @@ use std::fmt;
 
 use bytes::Bytes;
 use tenure_raft::{
-    Configuration, Effect, Entry, Envelope, Index, Message, Node, NodeId, Options, ReadId, Restored,
-    RoleKind, Time, Write, invariants,
+    Configuration, Effect, Entry, Envelope, Index, Message, Node, NodeId, Options, ReadId,
+    Restored, RoleKind, Time, Write, invariants,
 };
 
 /// What may happen to a server.
@@ -91,18 +91,23 @@ impl Server {
                 self.wait_until(self.node.next_deadline());
             }
             Input::Heartbeat if leads => self.wait_until(self.node.next_deadline()),
-            Input::LoseQuorum if leads => self.wait_until(self.now.after(options().election_timeout_us)),
+            Input::LoseQuorum if leads => {
+                self.wait_until(self.now.after(options().election_timeout_us))
+            }
             Input::Timeout | Input::Heartbeat | Input::LoseQuorum => return None,
             Input::Propose => drop(self.node.propose(self.now, Bytes::from_static(b"x")).ok()?),
             Input::Read => output.begun_read = Some(self.node.read_index(self.now).ok()?),
-            Input::Change(target) => drop(self.node.change_membership(self.now, target, true).ok()?),
+            Input::Change(target) => {
+                drop(self.node.change_membership(self.now, target, true).ok()?)
+            }
             Input::Sync if self.writes.is_empty() => return None,
             Input::Sync => self.sync(&mut output),
             Input::Crash => {
                 self.starts += 1;
                 self.writes.clear();
                 (self.now, self.log) = (Time(0), self.disk.entries.clone());
-                self.node = Node::new(self.node.id(), options(), self.starts, self.disk.clone(), self.now);
+                self.node =
+                    Node::new(self.node.id(), options(), self.starts, self.disk.clone(), self.now);
             }
         }
         let was_writing = !self.writes.is_empty();
@@ -117,9 +122,12 @@ impl Server {
     fn deliver(&mut self, envelope: &Envelope) {
         // A follower refuses to vote for a while after it has received from its leader. Here that while is always over:
         // a refusal is no different from a loss.
-        let asks_for_vote = matches!(envelope.message, Message::PreVote { .. } | Message::RequestVote { .. });
-        if let Some(leader) =
-            self.node.leader_id().filter(|_| asks_for_vote && envelope.term >= self.node.current_term())
+        let asks_for_vote =
+            matches!(envelope.message, Message::PreVote { .. } | Message::RequestVote { .. });
+        if let Some(leader) = self
+            .node
+            .leader_id()
+            .filter(|_| asks_for_vote && envelope.term >= self.node.current_term())
             && self.node.role() == RoleKind::Follower
         {
             self.node.on_unreachable(self.now, leader);
@@ -158,7 +166,9 @@ impl Server {
                 }
                 Effect::ReadReady { read, index } => output.ready_reads.push((read, index)),
                 Effect::ReadFailed { .. } | Effect::Event(_) => {}
-                effect => panic!("the model has no snapshots, and all entries are in memory: {effect}"),
+                effect => {
+                    panic!("the model has no snapshots, and all entries are in memory: {effect}")
+                }
             }
         }
         self.node.reseed(0);

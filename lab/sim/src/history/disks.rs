@@ -118,7 +118,9 @@ impl DurableLog {
 
     /// A checkpoint of another member, whose last entry is not in this log, replaces all of it.
     fn give_way_to(&mut self, checkpoint: EntryId) {
-        if checkpoint.index > self.start.index && self.term_at(checkpoint.index) != Some(checkpoint.term) {
+        if checkpoint.index > self.start.index
+            && self.term_at(checkpoint.index) != Some(checkpoint.term)
+        {
             self.apply(&Change::Reset { start: checkpoint });
         }
     }
@@ -126,7 +128,8 @@ impl DurableLog {
     /// Whether the same entries were found, except for compacted ones: a compaction need not survive.
     pub(crate) fn is_in(&self, recovered: &Recovered) -> bool {
         let above = self.start.index.max(recovered.start.index);
-        let mut found = recovered.entries.iter().map(|entry| entry.id).filter(|id| id.index > above);
+        let mut found =
+            recovered.entries.iter().map(|entry| entry.id).filter(|id| id.index > above);
         self.hard_state == recovered.hard_state
             && self.last() == recovered.last()
             && found.all(|id| self.term_at(id.index) == Some(id.term))

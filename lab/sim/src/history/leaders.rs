@@ -20,7 +20,8 @@ pub(crate) struct Leaders {
 pub(crate) fn inherited_by(node: &Node, term: Term) -> EntryId {
     let log = node.log();
     let own = |index: &Index| log.term_at(*index) == Some(term);
-    let before = (log.start().index.0..=log.last_index().0).rev().map(Index).find(|index| !own(index));
+    let before =
+        (log.start().index.0..=log.last_index().0).rev().map(Index).find(|index| !own(index));
     let before = before.unwrap_or(log.start().index);
     EntryId { index: before, term: log.term_at(before).unwrap_or_default() }
 }

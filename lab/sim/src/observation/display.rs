@@ -36,7 +36,9 @@ impl fmt::Display for Observation<'_> {
             Observation::UnknownPeerSpoke { member, from, message, .. } => {
                 write!(f, "an unknown peer: {}", ShownMessage { from, to: member.id(), message })
             }
-            Observation::Disconnected { member, peer } => write!(f, "{member} lost its connection to {peer}"),
+            Observation::Disconnected { member, peer } => {
+                write!(f, "{member} lost its connection to {peer}")
+            }
             Observation::Raft { member, event } => write!(f, "{member:?} {event}"),
             Observation::Committed { entry, content, .. } => {
                 write!(f, "{entry} is committed: {}", Shown(content))
@@ -48,7 +50,10 @@ impl fmt::Display for Observation<'_> {
                 write!(f, "c{client} {operation} {action:?}: {response:?}")
             }
             Observation::WatchBegun { watcher, member, keys: [first, last], next, .. } => {
-                write!(f, "w{watcher} → {member} watches keys {first} to {last} from revision {next} on")
+                write!(
+                    f,
+                    "w{watcher} → {member} watches keys {first} to {last} from revision {next} on"
+                )
             }
             Observation::WatchTold { watcher, response } => {
                 write!(f, "w{watcher} is told {:?} up to {:?}", response.body, response.revision)
@@ -56,17 +61,25 @@ impl fmt::Display for Observation<'_> {
             Observation::ZooKeeper { client, connection, member, traffic } => {
                 write!(f, "z{client} #{connection} {member} {traffic:?}")
             }
-            Observation::LeaseAsked { member, action, .. } => write!(f, "a client → {member} {action:?}"),
+            Observation::LeaseAsked { member, action, .. } => {
+                write!(f, "a client → {member} {action:?}")
+            }
             Observation::LeaseCompleted { member, request, reply } => {
                 write!(f, "{member} answers {request:?} about a lease: {reply:?}")
             }
-            Observation::Accepted { member, operation, .. } => write!(f, "{member} takes {operation}"),
+            Observation::Accepted { member, operation, .. } => {
+                write!(f, "{member} takes {operation}")
+            }
             Observation::Rejected { operation } => write!(f, "{operation} finds nobody"),
-            Observation::Answered { member, operation, .. } => write!(f, "{member} answers {operation}"),
+            Observation::Answered { member, operation, .. } => {
+                write!(f, "{member} answers {operation}")
+            }
             Observation::Handled { member } | Observation::Settled { member, .. } => {
                 write!(f, "{member:?} is done")
             }
-            Observation::UnknownPeerIgnored { member } => write!(f, "{member:?} ignores the unknown peer"),
+            Observation::UnknownPeerIgnored { member } => {
+                write!(f, "{member:?} ignores the unknown peer")
+            }
             Observation::LogJobBegun { .. }
             | Observation::LogJobWaits { .. }
             | Observation::LogJobDone { .. }
@@ -86,7 +99,9 @@ impl fmt::Display for Observation<'_> {
             | Observation::MembersProposed { .. }
             | Observation::Recycled { .. } => fmt_operator(self, f),
             Observation::FaultsEnded { .. } => write!(f, "the time of faults is over"),
-            Observation::MachinesHealed { are_all: true, .. } => write!(f, "all members are healed"),
+            Observation::MachinesHealed { are_all: true, .. } => {
+                write!(f, "all members are healed")
+            }
             Observation::MachinesHealed { machines, .. } => {
                 write!(f, "members {machines:?} (from 0) are healed")
             }
@@ -105,7 +120,9 @@ fn fmt_job(observation: &Observation<'_>, f: &mut fmt::Formatter<'_>) -> fmt::Re
         }
         Observation::LogJobWaits { member } => write!(f, "{member} log waits for space"),
         Observation::LogJobDone { member } => write!(f, "{member} log is done"),
-        Observation::ApplyBegun { member, takes_us } => write!(f, "{member} executes, for {takes_us} us"),
+        Observation::ApplyBegun { member, takes_us } => {
+            write!(f, "{member} executes, for {takes_us} us")
+        }
         Observation::CheckpointJobBegun { member, job, takes_us } => {
             write!(f, "{member:?} checkpoints begin {}, for {takes_us} us", ShownCheckpointJob(job))
         }
@@ -131,7 +148,9 @@ fn fmt_process(observation: &Observation<'_>, f: &mut fmt::Formatter<'_>) -> fmt
         | Observation::DamageFound { member, error: Some(error) } => {
             write!(f, "{member} cannot start: {error}")
         }
-        Observation::RecoveryInterrupted { member } => write!(f, "{member} cannot start: it crashes again"),
+        Observation::RecoveryInterrupted { member } => {
+            write!(f, "{member} cannot start: it crashes again")
+        }
         Observation::DamageFound { member, error: None } => {
             write!(f, "{member} cannot start: the others know another directory of it")
         }
@@ -166,7 +185,9 @@ impl fmt::Display for Fault<'_> {
         match self {
             Fault::Paused { lasts_us } => write!(f, "is paused for {lasts_us} us"),
             Fault::Resumed => write!(f, "goes on"),
-            Fault::DiskStalled { disk, lasts_us } => write!(f, "disk stalls: {disk:?} for {lasts_us} us"),
+            Fault::DiskStalled { disk, lasts_us } => {
+                write!(f, "disk stalls: {disk:?} for {lasts_us} us")
+            }
             Fault::DiskFails { disk, fault } => write!(f, "disk will fail: {disk:?}, {fault:?}"),
             Fault::DiskFilled { lasts_us } => write!(f, "disk is full for {lasts_us} us"),
             Fault::DiskHasSpace => write!(f, "disk has space"),
@@ -238,7 +259,9 @@ impl fmt::Display for ShownCheckpointJob<'_> {
             CheckpointJob::Store { snapshot, chunk } => {
                 write!(f, "store {}{chunk}", snapshot.last_included)
             }
-            CheckpointJob::Install { snapshot, .. } => write!(f, "install {}", snapshot.last_included),
+            CheckpointJob::Install { snapshot, .. } => {
+                write!(f, "install {}", snapshot.last_included)
+            }
             CheckpointJob::Reserve { bytes } => write!(f, "reserve {bytes}"),
             CheckpointJob::Scrub => write!(f, "scrub"),
             CheckpointJob::ServeRepair { to, .. } => write!(f, "serve a repair for {to}"),

@@ -46,7 +46,8 @@ impl Hash for Observation<'_> {
                 put(&[member.id().as_u64(), store.applied_index(), store.state_hash().0]);
             }
             Observation::LogJobBegun { member, job, takes_us } => {
-                let entries = if let LogJob::Write { entries, .. } = job { entries.len() } else { 0 };
+                let entries =
+                    if let LogJob::Write { entries, .. } = job { entries.len() } else { 0 };
                 put(&[member.as_u64(), takes_us, entries as u64]);
                 discriminant(job).hash(state);
             }
@@ -85,7 +86,9 @@ impl Hash for Observation<'_> {
             Observation::LeaseAsked { member, request, action } => {
                 put(&[member.as_u64(), request.0, action.id() as u64]);
             }
-            Observation::LeaseCompleted { member, request, .. } => put(&[member.as_u64(), request.0]),
+            Observation::LeaseCompleted { member, request, .. } => {
+                put(&[member.as_u64(), request.0])
+            }
             Observation::Rejected { operation } => put(&[u64::from(operation.0)]),
             Observation::Completed { client, operation, response, .. } => {
                 put(&[client as u64, u64::from(operation.0), number_of(response)]);
@@ -145,9 +148,9 @@ fn number_of(response: ClientResponse) -> u64 {
 
 fn number_in(fault: Fault<'_>) -> u64 {
     match fault {
-        Fault::Paused { lasts_us } | Fault::DiskStalled { lasts_us, .. } | Fault::DiskFilled { lasts_us } => {
-            lasts_us
-        }
+        Fault::Paused { lasts_us }
+        | Fault::DiskStalled { lasts_us, .. }
+        | Fault::DiskFilled { lasts_us } => lasts_us,
         Fault::DiskFails { fault, .. } => fault.after,
         Fault::ClockChanged { rate_ppm, jump_us } => rate_ppm ^ jump_us,
         Fault::Link { to, how } => to.as_u64() << 3 | how.map_or(0, |how| how as u64 + 1),
@@ -172,20 +175,30 @@ pub(crate) fn hash_message<H: Hasher>(message: &PeerMessage, state: &mut H) {
         PeerMessage::ForwardProbe(question) => {
             [question.term.0, question.oldest_attempt, question.attempts.len() as u64]
         }
-        PeerMessage::ForwardMissing(lacked) => [lacked.term.0, lacked.boot, lacked.attempts.len() as u64],
-        PeerMessage::ChangeMembers(asked) => [asked.boot, asked.number.0, asked.change.id().as_u64()],
+        PeerMessage::ForwardMissing(lacked) => {
+            [lacked.term.0, lacked.boot, lacked.attempts.len() as u64]
+        }
+        PeerMessage::ChangeMembers(asked) => {
+            [asked.boot, asked.number.0, asked.change.id().as_u64()]
+        }
         PeerMessage::MembersChanged(changed) => [changed.boot, changed.number.0, 0],
         PeerMessage::DiskSpace { is_short } => [u64::from(*is_short), 0, 0],
         PeerMessage::LogHash(report) => [report.term.0, report.applied.index.0, report.hash],
         PeerMessage::StateHash { index, hash } => [*index, *hash, 0],
-        PeerMessage::ExtendTimers(message) => [message.boot, message.number.0, message.command.len() as u64],
-        PeerMessage::ExtendTimersReply(reply) => [reply.number.0, reply.voted_term.0, reply.led_term.0],
+        PeerMessage::ExtendTimers(message) => {
+            [message.boot, message.number.0, message.command.len() as u64]
+        }
+        PeerMessage::ExtendTimersReply(reply) => {
+            [reply.number.0, reply.voted_term.0, reply.led_term.0]
+        }
         PeerMessage::StateReport(_) | PeerMessage::StateQuery(_) | PeerMessage::Repair(_) => {
             [message.size_bytes() as u64, 0, 0]
         }
-        PeerMessage::Acknowledged(said) => {
-            [said.term.0, said.members.len() as u64, said.members.iter().map(|(_, index)| index.0).sum()]
-        }
+        PeerMessage::Acknowledged(said) => [
+            said.term.0,
+            said.members.len() as u64,
+            said.members.iter().map(|(_, index)| index.0).sum(),
+        ],
     };
     put_all(&facts, state);
 }
@@ -194,15 +207,21 @@ fn facts_of(message: &Message) -> [u64; 2] {
     match message {
         Message::PreVote { proposed_term, last } => [proposed_term.0, last.index.0],
         Message::PreVoteReply { proposed_term, granted } => [proposed_term.0, u64::from(*granted)],
-        Message::RequestVote { last, leadership_transfer } => [last.index.0, u64::from(*leadership_transfer)],
+        Message::RequestVote { last, leadership_transfer } => {
+            [last.index.0, u64::from(*leadership_transfer)]
+        }
         Message::RequestVoteReply { granted } => [u64::from(*granted), 0],
         Message::AppendEntries { slice, leader_commit } => [slice.last().index.0, leader_commit.0],
         Message::AppendEntriesReply(AppendReply::Accepted { match_index }) => [match_index.0, 0],
-        Message::AppendEntriesReply(AppendReply::Rejected { prev, hint }) => [prev.index.0, 1 + hint.index.0],
+        Message::AppendEntriesReply(AppendReply::Rejected { prev, hint }) => {
+            [prev.index.0, 1 + hint.index.0]
+        }
         Message::Heartbeat { commit_index, round, time: _ } => [commit_index.0, round.0],
         Message::HeartbeatReply { round } => [round.0, 0],
         Message::CommitNotice { commit_index } => [commit_index.0, 0],
-        Message::InstallSnapshot { snapshot, chunk } => [snapshot.last_included.index.0, chunk.offset],
+        Message::InstallSnapshot { snapshot, chunk } => {
+            [snapshot.last_included.index.0, chunk.offset]
+        }
         Message::InstallSnapshotReply { reply, .. } => match reply {
             SnapshotReply::Received { next_offset, above } => [*next_offset, above.0],
             SnapshotReply::Missing { next_offset, above } => [!*next_offset, above.0],

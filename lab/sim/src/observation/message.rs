@@ -31,10 +31,18 @@ impl fmt::Display for ShownMessage<'_> {
                 self.from, self.to
             ),
             PeerMessage::ForwardProbe(ForwardProbe { term, boot, attempts, .. }) => {
-                write!(f, "{} → {} ForwardProbe for {term} boot {boot} {attempts:?}", self.from, self.to)
+                write!(
+                    f,
+                    "{} → {} ForwardProbe for {term} boot {boot} {attempts:?}",
+                    self.from, self.to
+                )
             }
             PeerMessage::ForwardMissing(ForwardMissing { term, boot, attempts }) => {
-                write!(f, "{} → {} ForwardMissing for {term} boot {boot} {attempts:?}", self.from, self.to)
+                write!(
+                    f,
+                    "{} → {} ForwardMissing for {term} boot {boot} {attempts:?}",
+                    self.from, self.to
+                )
             }
             PeerMessage::ChangeMembers(asked) => {
                 write!(f, "{} → {} ChangeMembers {:?}", self.from, self.to, asked.change)
@@ -66,10 +74,18 @@ impl fmt::Display for ShownMessage<'_> {
             }
             PeerMessage::ExtendTimersReply(reply) => {
                 let (number, voted, led) = (reply.number.0, reply.voted_term, reply.led_term);
-                write!(f, "{} → {} ExtendTimersReply #{number} voted {voted} led {led}", self.from, self.to)
+                write!(
+                    f,
+                    "{} → {} ExtendTimersReply #{number} voted {voted} led {led}",
+                    self.from, self.to
+                )
             }
             PeerMessage::LogHash(report) => {
-                write!(f, "{} → {} log {:016x} up to {}", self.from, self.to, report.hash, report.applied)
+                write!(
+                    f,
+                    "{} → {} log {:016x} up to {}",
+                    self.from, self.to, report.hash, report.applied
+                )
             }
             PeerMessage::StateHash { index, hash } => {
                 write!(f, "{} → {} state {hash:016x} after entry {index}", self.from, self.to)

@@ -17,7 +17,8 @@ use tenure_disk::{Crash, Fault as DiskFault};
 use tenure_kv::Kv;
 use tenure_raft::{ChangeError, ClusterTime, Configuration, EntryId, Event, NodeId};
 use tenure_replica::{
-    ChangeFailure, Changed, CheckpointDone, CheckpointJob, LogJob, MemberChange, PeerMessage, RequestId,
+    ChangeFailure, Changed, CheckpointDone, CheckpointJob, LogJob, MemberChange, PeerMessage,
+    RequestId,
 };
 use tenure_store::Caller;
 use tenure_store::watch::WatchResponse;

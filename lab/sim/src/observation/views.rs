@@ -87,9 +87,8 @@ impl MemberError {
     pub fn io_error(&self) -> Option<&io::Error> {
         match self {
             MemberError::Data(error) => error.io_error(),
-            MemberError::Identity(IdentityError::Io { source, .. }) | MemberError::Directory(source) => {
-                Some(source)
-            }
+            MemberError::Identity(IdentityError::Io { source, .. })
+            | MemberError::Directory(source) => Some(source),
             MemberError::Identity(_) => None,
         }
     }

@@ -173,12 +173,17 @@ impl Action {
         let command = match self {
             Action::Put { key } => Command::put(put(key, true)),
             Action::PutTwo { first, second } => Command::txn(TxnRequest {
-                success: vec![RequestOp::Put(put(first, false)), RequestOp::Put(put(second, false))],
+                success: vec![
+                    RequestOp::Put(put(first, false)),
+                    RequestOp::Put(put(second, false)),
+                ],
                 ..TxnRequest::default()
             }),
             Action::CompareTwo { keys: [first, second], expected } => {
-                let compare =
-                    [expected[0].of([first; 2], value_bytes), expected[1].of([second; 2], value_bytes)];
+                let compare = [
+                    expected[0].of([first; 2], value_bytes),
+                    expected[1].of([second; 2], value_bytes),
+                ];
                 // Nested or not, comparisons see the state before the transaction.
                 let inner = TxnRequest {
                     compare: compare.to_vec(),
@@ -188,7 +193,10 @@ impl Action {
                 Command::txn(TxnRequest {
                     compare: compare.into(),
                     success: vec![RequestOp::Put(put(first, false)), RequestOp::Txn(inner)],
-                    failure: vec![RequestOp::Range(range_of(first)), RequestOp::Range(range_of(second))],
+                    failure: vec![
+                        RequestOp::Range(range_of(first)),
+                        RequestOp::Range(range_of(second)),
+                    ],
                 })
             }
             Action::PutIf { key, other, expected } => Command::txn(TxnRequest {
@@ -204,7 +212,10 @@ impl Action {
             Action::CompareSome { first, last, expected } => Command::txn(TxnRequest {
                 compare: vec![expected.of([first, last], value_bytes)],
                 success: vec![RequestOp::Put(put(first, false)), RequestOp::Range(range_of(first))],
-                failure: vec![RequestOp::Range(RangeRequest { range_end: end_of(last), ..range_of(first) })],
+                failure: vec![RequestOp::Range(RangeRequest {
+                    range_end: end_of(last),
+                    ..range_of(first)
+                })],
             }),
             Action::Touch { key, other } => {
                 // A missing key must be detected before anything is written.
@@ -214,7 +225,8 @@ impl Action {
                     prev_kv: true,
                     ..PutRequest::default()
                 };
-                let inner = TxnRequest { success: vec![RequestOp::Put(keep)], ..TxnRequest::default() };
+                let inner =
+                    TxnRequest { success: vec![RequestOp::Put(keep)], ..TxnRequest::default() };
                 Command::txn(TxnRequest {
                     success: vec![
                         RequestOp::Put(put(other, false)),

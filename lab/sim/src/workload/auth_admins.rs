@@ -35,7 +35,13 @@ pub(crate) struct AuthAdmins {
 impl AuthAdmins {
     pub(crate) fn new(users: usize, keys: u8, random: Random) -> AuthAdmins {
         // There is always a next key.
-        AuthAdmins { users, keys: keys.min(MAX_KEYS - 1), random, pace: Pace::default(), changes: 0 }
+        AuthAdmins {
+            users,
+            keys: keys.min(MAX_KEYS - 1),
+            random,
+            pace: Pace::default(),
+            changes: 0,
+        }
     }
 
     /// When the next change is made; `None` in a run without users.
@@ -70,7 +76,9 @@ impl AuthAdmins {
             return UserCommand::GrantRole { user: ROOT.to_owned(), role: ROOT.to_owned() };
         }
         if !users.is_enabled() && self.random.chance(ENABLES_PPM) {
-            return UserCommand::Enable { secret: self.random.next_u64().to_be_bytes().to_vec().into() };
+            return UserCommand::Enable {
+                secret: self.random.next_u64().to_be_bytes().to_vec().into(),
+            };
         }
         if users.is_enabled() && self.random.chance(DISABLES_PPM) {
             return UserCommand::Disable;
@@ -81,8 +89,12 @@ impl AuthAdmins {
     /// Adds what is missing, and sometimes takes away what there is.
     fn draw_of_user(&mut self, users: &Users) -> UserCommand {
         let (name, role) = (self.user(), self.role());
-        let Some(user) = users.user(&name) else { return UserCommand::AddUser { name, password: None } };
-        let Some(permissions) = users.role(&role) else { return UserCommand::AddRole { name: role } };
+        let Some(user) = users.user(&name) else {
+            return UserCommand::AddUser { name, password: None };
+        };
+        let Some(permissions) = users.role(&role) else {
+            return UserCommand::AddRole { name: role };
+        };
         match self.random.below(12) {
             0 => UserCommand::DeleteUser { name },
             1 => UserCommand::DeleteRole { name: role },
@@ -95,7 +107,11 @@ impl AuthAdmins {
             6 | 7 if !permissions.is_empty() => {
                 let Permission { key, range_end, .. } =
                     &permissions[self.random.below(permissions.len() as u64) as usize];
-                UserCommand::RevokePermission { role, key: key.clone(), range_end: range_end.clone() }
+                UserCommand::RevokePermission {
+                    role,
+                    key: key.clone(),
+                    range_end: range_end.clone(),
+                }
             }
             _ if !user.roles.contains(&role) => UserCommand::GrantRole { user: name, role },
             _ => UserCommand::GrantPermission { role, permission: self.permission() },
@@ -111,11 +127,14 @@ impl AuthAdmins {
     }
 
     fn permission(&mut self) -> Permission {
-        let (reads, writes) = self.random.pick(&[(true, false), (false, true), (true, true), (true, true)]);
+        let (reads, writes) =
+            self.random.pick(&[(true, false), (false, true), (true, true), (true, true)]);
         let last = u64::from(self.keys) - 1;
         let first = self.random.below(last + 1);
         let (key, range_end) = match self.random.below(8) {
-            0 => (Bytes::from_static(FIRST_KEY.as_bytes()), Bytes::from_static(KEYS_END.as_bytes())),
+            0 => {
+                (Bytes::from_static(FIRST_KEY.as_bytes()), Bytes::from_static(KEYS_END.as_bytes()))
+            }
             1 => (name_of(first as u8), Bytes::from_static(b"\0")),
             2..5 => (name_of(first as u8), Bytes::new()),
             _ => {

@@ -43,7 +43,8 @@ impl Badge {
         if client.is_multiple_of(ROOT_EVERY) {
             return Badge::root();
         }
-        let shows = [Shows::Credential, Shows::AuthRevision, Shows::Certificate][client / ROOT_EVERY % 3];
+        let shows =
+            [Shows::Credential, Shows::AuthRevision, Shows::Certificate][client / ROOT_EVERY % 3];
         Badge { name: user_name(client % users), shows, proof: None }
     }
 

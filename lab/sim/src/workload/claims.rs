@@ -48,7 +48,8 @@ impl LockStep {
             LockStep::Look => return None,
             LockStep::Claim => lock::enqueue(NAME, lease, Bytes::new()),
             LockStep::Write { token } => {
-                let (key, value) = (Bytes::from_static(PROTECTED.as_bytes()), token.to_string().into());
+                let (key, value) =
+                    (Bytes::from_static(PROTECTED.as_bytes()), token.to_string().into());
                 lock::if_held(
                     claim,
                     token,
@@ -83,8 +84,8 @@ impl LockStep {
 /// The claim of a lease in a state, if there is one.
 pub(crate) fn place_of(lease: i64, state: &Snapshot) -> Option<QueuePosition> {
     let first = |request| state.range(&request).ok()?.kvs.pop();
-    let token =
-        first(RangeRequest { key: lock::key(NAME, lease), ..RangeRequest::default() })?.create_revision;
+    let token = first(RangeRequest { key: lock::key(NAME, lease), ..RangeRequest::default() })?
+        .create_revision;
     Some(QueuePosition { token, is_first: first(lock::predecessor(NAME, token)).is_none() })
 }
 
@@ -101,7 +102,8 @@ mod tests {
 
     #[test]
     fn every_step_is_recognized_by_its_command() {
-        for step in [LockStep::Claim, LockStep::Write { token: 9 }, LockStep::Release { token: 9 }] {
+        for step in [LockStep::Claim, LockStep::Write { token: 9 }, LockStep::Release { token: 9 }]
+        {
             let command = step.to_command(7).expect("it writes");
             assert_eq!(LockStep::of(&command), Some((7, step)));
         }

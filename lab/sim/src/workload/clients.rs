@@ -171,7 +171,8 @@ impl Clients {
             number
         });
         let client = &mut self.each[number];
-        (client.member, client.purpose, client.waiting) = (member, Purpose::Errand(action), Waiting::Idle);
+        (client.member, client.purpose, client.waiting) =
+            (member, Purpose::Errand(action), Waiting::Idle);
         number
     }
 
@@ -186,7 +187,9 @@ impl Clients {
 
     fn sent(&self, name: u16) -> Option<usize> {
         let lease = FIRST_SENT_SESSION + i64::from(name);
-        self.each.iter().position(|client| client.session.is_some_and(|session| session.lease == lease))
+        self.each
+            .iter()
+            .position(|client| client.session.is_some_and(|session| session.lease == lease))
     }
 
     /// The responses to these are not needed any more.
@@ -213,7 +216,8 @@ impl Clients {
             Waiting::Again(operation) => (operation, self.operations.again(operation)),
             Waiting::Idle => {
                 let action = self.next_action(client)?;
-                let session = self.each[client].session.as_mut().filter(|session| session.is_granted);
+                let session =
+                    self.each[client].session.as_mut().filter(|session| session.is_granted);
                 let serial = session.map(|session| {
                     session.serial += 1;
                     (session.lease, session.serial)
@@ -223,13 +227,20 @@ impl Clients {
         };
         let it = &mut self.each[client];
         it.waiting = Waiting::ClientResponse(operation);
-        Some(Request { operation, action: self.operations.action(operation), command, member: it.member })
+        Some(Request {
+            operation,
+            action: self.operations.action(operation),
+            command,
+            member: it.member,
+        })
     }
 
     /// The next operation of a client, and its member; `None` if the client is done.
     fn next_action(&mut self, client: usize) -> Option<Action> {
         match self.each[client].purpose {
-            Purpose::ProbeDelete => return Some(Action::DeleteSome { first: 0, last: MAX_KEYS - 1 }),
+            Purpose::ProbeDelete => {
+                return Some(Action::DeleteSome { first: 0, last: MAX_KEYS - 1 });
+            }
             Purpose::ProbeCompact => {
                 return Some(Action::Compact { revision: self.each[client].seen_revision });
             }
@@ -254,11 +265,19 @@ impl Clients {
         let old = |random: &mut Random| random.between(1, seen.seen_revision.max(1) as u64) as i64;
         Some(match kind_of(&self.plan.weights, random) {
             // Here a user may lack only the permission to compare, or only that for the other branch.
-            Kind::CompareTwo | Kind::PutTwo if keys > 1 && self.has_users && random.chance(AGAIN_PPM) => {
+            Kind::CompareTwo | Kind::PutTwo
+                if keys > 1 && self.has_users && random.chance(AGAIN_PPM) =>
+            {
                 let other = another(key, keys, random);
-                Action::PutIf { key, other, expected: expectation(seen.seen[usize::from(other)], random) }
+                Action::PutIf {
+                    key,
+                    other,
+                    expected: expectation(seen.seen[usize::from(other)], random),
+                }
             }
-            Kind::PutTwo if keys > 1 => Action::PutTwo { first: key, second: another(key, keys, random) },
+            Kind::PutTwo if keys > 1 => {
+                Action::PutTwo { first: key, second: another(key, keys, random) }
+            }
             Kind::Touch if keys > 1 => Action::Touch { key, other: another(key, keys, random) },
             Kind::CompareTwo if keys > 1 => {
                 let keys = [key, another(key, keys, random)];
@@ -357,8 +376,10 @@ impl Clients {
             }
         }
         // A probe only tests whether a member responds: it does not wait long.
-        let is_load =
-            matches!(self.each[client].purpose, Purpose::Load | Purpose::GivenUp | Purpose::Answered);
+        let is_load = matches!(
+            self.each[client].purpose,
+            Purpose::Load | Purpose::GivenUp | Purpose::Answered
+        );
         Some(if is_load { think_us } else { think_us.min(PROBE_AGAIN_US) })
     }
 
@@ -371,7 +392,9 @@ impl Clients {
 
     /// Whether no client waits for any of these members.
     pub(crate) fn are_idle(&self, members: &[usize]) -> bool {
-        self.each.iter().all(|client| client.waiting == Waiting::Idle || !members.contains(&client.member))
+        self.each
+            .iter()
+            .all(|client| client.waiting == Waiting::Idle || !members.contains(&client.member))
     }
 }
 

@@ -35,7 +35,9 @@ impl Expected {
     pub(crate) fn fits(self, current: Option<KeyState>) -> bool {
         let (there, given) = match self.side {
             Side::ModRevision(revision) => (current.map_or(0, |pair| pair.mod_revision), revision),
-            Side::CreateRevision(revision) => (current.map_or(0, |pair| pair.create_revision), revision),
+            Side::CreateRevision(revision) => {
+                (current.map_or(0, |pair| pair.create_revision), revision)
+            }
             Side::Version(version) => (current.map_or(0, |pair| pair.version), version),
             Side::Writer(writer) => match current {
                 Some(pair) => (i64::from(pair.writer.0), i64::from(writer.0)),
@@ -71,16 +73,27 @@ mod tests {
 
     #[test]
     fn comparisons_have_the_stored_value_on_the_left() {
-        let pair = KeyState { writer: OperationId(5), create_revision: 2, mod_revision: 7, version: 3 };
+        let pair =
+            KeyState { writer: OperationId(5), create_revision: 2, mod_revision: 7, version: 3 };
         let fits = |relation, side| Expected { relation, side }.fits(Some(pair));
         for (less, equal, greater) in [
             (Side::ModRevision(8), Side::ModRevision(7), Side::ModRevision(6)),
             (Side::CreateRevision(3), Side::CreateRevision(2), Side::CreateRevision(1)),
             (Side::Version(4), Side::Version(3), Side::Version(2)),
-            (Side::Writer(OperationId(6)), Side::Writer(OperationId(5)), Side::Writer(OperationId(4))),
+            (
+                Side::Writer(OperationId(6)),
+                Side::Writer(OperationId(5)),
+                Side::Writer(OperationId(4)),
+            ),
         ] {
-            assert_eq!([less, equal, greater].map(|side| fits(Relation::Less, side)), [true, false, false]);
-            assert_eq!([less, equal, greater].map(|side| fits(Relation::Equal, side)), [false, true, false]);
+            assert_eq!(
+                [less, equal, greater].map(|side| fits(Relation::Less, side)),
+                [true, false, false]
+            );
+            assert_eq!(
+                [less, equal, greater].map(|side| fits(Relation::Equal, side)),
+                [false, true, false]
+            );
             assert_eq!(
                 [less, equal, greater].map(|side| fits(Relation::Greater, side)),
                 [false, false, true]
@@ -91,6 +104,9 @@ mod tests {
             );
         }
         assert!(Expected { relation: Relation::Equal, side: Side::Version(0) }.fits(None));
-        assert!(!Expected { relation: Relation::NotEqual, side: Side::Writer(OperationId(1)) }.fits(None));
+        assert!(
+            !Expected { relation: Relation::NotEqual, side: Side::Writer(OperationId(1)) }
+                .fits(None)
+        );
     }
 }

@@ -6,8 +6,8 @@ use tenure_store::KeyValue;
 
 /// The names of the keys; a run uses the first few.
 const KEYS: [&str; 16] = [
-    "key-00", "key-01", "key-02", "key-03", "key-04", "key-05", "key-06", "key-07", "key-08", "key-09",
-    "key-10", "key-11", "key-12", "key-13", "key-14", "key-15",
+    "key-00", "key-01", "key-02", "key-03", "key-04", "key-05", "key-06", "key-07", "key-08",
+    "key-09", "key-10", "key-11", "key-12", "key-13", "key-14", "key-15",
 ];
 /// All keys lie from here…
 pub(crate) const FIRST_KEY: &str = "key-";

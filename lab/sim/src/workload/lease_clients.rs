@@ -67,7 +67,9 @@ impl LeaseAction {
     /// The command; `None` for a read, and for a renewal, which is not a command by itself.
     pub(crate) fn to_command(self) -> Option<Command> {
         match self {
-            LeaseAction::Grant { id, ttl_s } => Some(Command::Leases(LeaseCommand::Grant { id, ttl_s })),
+            LeaseAction::Grant { id, ttl_s } => {
+                Some(Command::Leases(LeaseCommand::Grant { id, ttl_s }))
+            }
             LeaseAction::Revoke { id } => Some(Command::Leases(LeaseCommand::Revoke { id })),
             LeaseAction::Renew { .. } => None,
             LeaseAction::Lock { id, step } => step.to_command(id),
@@ -144,7 +146,9 @@ impl LeaseClients {
                 return Some(LeaseAction::Renew { id });
             }
             let step = match *next {
-                LockStep::Write { token } if self.random.chance(RELEASES_PPM) => LockStep::Release { token },
+                LockStep::Write { token } if self.random.chance(RELEASES_PPM) => {
+                    LockStep::Release { token }
+                }
                 step => step,
             };
             // Until a release is acknowledged it may still be in flight, and is retried.
@@ -172,7 +176,9 @@ impl LeaseClients {
 
     /// A client has read the claims.
     pub(crate) fn on_claims(&mut self, lease_client: usize, id: i64, own: Option<QueuePosition>) {
-        let Some(held) = self.each[lease_client].as_mut().filter(|held| held.id == id) else { return };
+        let Some(held) = self.each[lease_client].as_mut().filter(|held| held.id == id) else {
+            return;
+        };
         if held.next == LockStep::Look {
             held.next = match own {
                 // The claim was not executed, or is on its way.

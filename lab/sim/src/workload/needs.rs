@@ -33,13 +33,16 @@ impl Action {
             Action::Touch { key, other } => vec![write(other), write(key), read(key)],
             Action::Delete { key: last } | Action::DeleteSome { last, .. } => {
                 let first = if let Action::DeleteSome { first, .. } = self { first } else { last };
-                let delete = |writes| Need { writes, key: name_of(first), end: end_of_delete(last, id) };
+                let delete =
+                    |writes| Need { writes, key: name_of(first), end: end_of_delete(last, id) };
                 vec![delete(true), delete(false)]
             }
             Action::Get { key } | Action::GetStale { key } => vec![read(key)],
             Action::GetAll | Action::GetSome { .. } | Action::GetOld { .. } => {
-                let (key, end) =
-                    (Bytes::from_static(FIRST_KEY.as_bytes()), Bytes::from_static(KEYS_END.as_bytes()));
+                let (key, end) = (
+                    Bytes::from_static(FIRST_KEY.as_bytes()),
+                    Bytes::from_static(KEYS_END.as_bytes()),
+                );
                 vec![Need { writes: false, key, end }]
             }
             // Only `root` may do that.

@@ -1,7 +1,8 @@
 //! The results that simulated clients receive: the responses of the store, as far as the checkers examine them.
 
 use tenure_store::{
-    Event, EventKind, KeyResponse, KeyValue, RangeResponse, Rejection, Response, ResponseOp, TxnResponse,
+    Event, EventKind, KeyResponse, KeyValue, RangeResponse, Rejection, Response, ResponseOp,
+    TxnResponse,
 };
 
 use super::action::Action;
@@ -163,7 +164,9 @@ pub(crate) fn outcome_of(
         }
         (Action::CompareTwo { .. }, Response::Keys(KeyResponse::Txn(txn))) => {
             let current = match &txn.responses[..] {
-                [ResponseOp::Put(_), ResponseOp::Txn(inner)] if txn.succeeded && inner.succeeded => {
+                [ResponseOp::Put(_), ResponseOp::Txn(inner)]
+                    if txn.succeeded && inner.succeeded =>
+                {
                     matches!(inner.responses[..], [ResponseOp::Put(_)]).then_some([None, None])?
                 }
                 [ResponseOp::Range(first), ResponseOp::Range(second)] if !txn.succeeded => {
@@ -184,16 +187,23 @@ pub(crate) fn outcome_of(
         }
         (Action::CompareSome { first, .. }, Response::Keys(KeyResponse::Txn(txn))) => {
             let (kvs, (count, mod_revisions)) = match &txn.responses[..] {
-                [ResponseOp::Put(_), ResponseOp::Range(range)] if txn.succeeded => (&range.kvs, (0, 0)),
+                [ResponseOp::Put(_), ResponseOp::Range(range)] if txn.succeeded => {
+                    (&range.kvs, (0, 0))
+                }
                 [ResponseOp::Range(range)] if !txn.succeeded => (&range.kvs, sum_of(&range.kvs)?),
                 _ => return None,
             };
-            let first = kvs.first().and_then(pair_of).filter(|(key, _)| *key == first).map(|(_, pair)| pair);
+            let first = kvs
+                .first()
+                .and_then(pair_of)
+                .filter(|(key, _)| *key == first)
+                .map(|(_, pair)| pair);
             let TxnResponse { revision, succeeded, .. } = *txn;
             Some(Outcome::SwappedSome { revision, succeeded, first, count, mod_revisions })
         }
         (Action::Touch { .. }, Response::Keys(KeyResponse::Txn(txn))) => {
-            let [ResponseOp::Put(_), ResponseOp::Txn(inner), ResponseOp::Range(range)] = &txn.responses[..]
+            let [ResponseOp::Put(_), ResponseOp::Txn(inner), ResponseOp::Range(range)] =
+                &txn.responses[..]
             else {
                 return None;
             };
@@ -209,7 +219,11 @@ pub(crate) fn outcome_of(
         }
         (Action::DeleteSome { .. }, Response::Keys(KeyResponse::DeleteRange(delete))) => {
             let ((count, mod_revisions), revision) = (sum_of(&delete.prev_kvs)?, delete.revision);
-            (delete.deleted == count).then_some(Outcome::DeletedSome { revision, count, mod_revisions })
+            (delete.deleted == count).then_some(Outcome::DeletedSome {
+                revision,
+                count,
+                mod_revisions,
+            })
         }
         _ => None,
     }
@@ -225,7 +239,9 @@ pub(crate) fn view_of(response: &RangeResponse) -> Option<Seen> {
 /// Parses a change in the history; `None` if no client made it.
 pub(crate) fn change_of(event: &Event) -> Option<Change> {
     match event.kind {
-        EventKind::Put => pair_of(&event.kv).map(|(key, pair)| (pair.mod_revision, key, Some(pair))),
+        EventKind::Put => {
+            pair_of(&event.kv).map(|(key, pair)| (pair.mod_revision, key, Some(pair)))
+        }
         EventKind::Delete => Some((event.kv.mod_revision, key_of(&event.kv.key)?, None)),
     }
 }
@@ -250,16 +266,30 @@ mod tests {
         let mut store = Store::new();
         let mut run = |action, number| execute(&mut store, action, number);
         let pair = |writer, mod_revision, version| {
-            Some(KeyState { writer: OperationId(writer), create_revision: 2, mod_revision, version })
+            Some(KeyState {
+                writer: OperationId(writer),
+                create_revision: 2,
+                mod_revision,
+                version,
+            })
         };
         let put = run(Action::Put { key: 3 }, 7);
         assert_eq!(put, Outcome::Put { revision: 2, previous: None });
         let equal = |side| Expected { relation: Relation::Equal, side };
-        let swap = |revision| Action::CompareAndSwap { key: 3, expected: equal(Side::ModRevision(revision)) };
+        let swap = |revision| Action::CompareAndSwap {
+            key: 3,
+            expected: equal(Side::ModRevision(revision)),
+        };
         let swapped = run(swap(2), 8);
-        assert_eq!(swapped, Outcome::Swapped { revision: 3, succeeded: true, current: pair(8, 3, 2) });
+        assert_eq!(
+            swapped,
+            Outcome::Swapped { revision: 3, succeeded: true, current: pair(8, 3, 2) }
+        );
         let missed = run(swap(2), 9);
-        assert_eq!(missed, Outcome::Swapped { revision: 3, succeeded: false, current: pair(8, 3, 2) });
+        assert_eq!(
+            missed,
+            Outcome::Swapped { revision: 3, succeeded: false, current: pair(8, 3, 2) }
+        );
         let swap_two = |version| Action::CompareTwo {
             keys: [3, 4],
             expected: [equal(Side::ModRevision(3)), equal(Side::Version(version))],
@@ -278,7 +308,10 @@ mod tests {
             expected: [equal(Side::ModRevision(5)), equal(Side::Writer(OperationId(12)))],
         };
         let swapped = run(swap_two, 14);
-        assert_eq!(swapped, Outcome::SwappedTwo { revision: 6, succeeded: true, current: [None, None] });
+        assert_eq!(
+            swapped,
+            Outcome::SwappedTwo { revision: 6, succeeded: true, current: [None, None] }
+        );
         let all = store.snapshot().range(&Action::GetAll.to_range().unwrap()).unwrap();
         let Seen { revision, pairs, count, .. } = view_of(&all).unwrap();
         assert_eq!((revision, count, pairs.len(), pairs[0].0, pairs[1].0), (6, 2, 2, 1, 2));
@@ -288,7 +321,8 @@ mod tests {
             target: SortTarget::Key,
             order: SortOrder::Descend,
         };
-        let some = store.snapshot().range(&Action::GetSome { selection }.to_range().unwrap()).unwrap();
+        let some =
+            store.snapshot().range(&Action::GetSome { selection }.to_range().unwrap()).unwrap();
         let Seen { pairs, count, more, .. } = view_of(&some).unwrap();
         assert_eq!((count, pairs.len(), pairs[0].0, more), (2, 1, 2, true));
     }
@@ -300,9 +334,11 @@ mod tests {
         let touch = Action::Touch { key: 1, other: 2 };
         assert_eq!(run(touch, 1), Outcome::NothingToKeep { revision: 1 });
         run(Action::Put { key: 1 }, 2);
-        let kept = KeyState { writer: OperationId(2), create_revision: 2, mod_revision: 2, version: 1 };
+        let kept =
+            KeyState { writer: OperationId(2), create_revision: 2, mod_revision: 2, version: 1 };
         let touched = KeyState { mod_revision: 3, version: 2, ..kept };
-        let expected = Outcome::Touched { revision: 3, previous: Some(kept), current: Some(touched) };
+        let expected =
+            Outcome::Touched { revision: 3, previous: Some(kept), current: Some(touched) };
         assert_eq!(run(touch, 3), expected);
         let are_written = |relation, writer| Action::CompareSome {
             first: 1,
@@ -310,11 +346,23 @@ mod tests {
             expected: Expected { relation, side: Side::Writer(OperationId(writer)) },
         };
         let first = Some(touched);
-        let differ =
-            Outcome::SwappedSome { revision: 3, succeeded: false, first, count: 2, mod_revisions: 6 };
+        let differ = Outcome::SwappedSome {
+            revision: 3,
+            succeeded: false,
+            first,
+            count: 2,
+            mod_revisions: 6,
+        };
         assert_eq!(run(are_written(Relation::Less, 3), 4), differ);
-        let first = Some(KeyState { writer: OperationId(5), mod_revision: 4, version: 3, ..touched });
-        let fit = Outcome::SwappedSome { revision: 4, succeeded: true, first, count: 0, mod_revisions: 0 };
+        let first =
+            Some(KeyState { writer: OperationId(5), mod_revision: 4, version: 3, ..touched });
+        let fit = Outcome::SwappedSome {
+            revision: 4,
+            succeeded: true,
+            first,
+            count: 0,
+            mod_revisions: 0,
+        };
         assert_eq!(run(are_written(Relation::Less, 4), 5), fit);
     }
 }

@@ -54,7 +54,8 @@ impl ClientResponse {
             | Response::Read { result: Err(Rejection::User(_)), .. } => ClientResponse::Refused,
             Response::Written { result: Err(Rejection::NoSpace), .. } => ClientResponse::NotDone,
             Response::Written { result, revision } => {
-                let pair = outcome_of(action, result, revision).and_then(|outcome| outcome.pair(id));
+                let pair =
+                    outcome_of(action, result, revision).and_then(|outcome| outcome.pair(id));
                 ClientResponse::Done { revision, pair }
             }
             Response::Read { state, result } => {

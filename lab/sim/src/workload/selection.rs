@@ -45,12 +45,22 @@ impl Selection {
             Filter::MinCreate(revision),
             Filter::MaxCreate(revision),
         ];
-        let by =
-            [SortTarget::Key, SortTarget::Version, SortTarget::Create, SortTarget::Mod, SortTarget::Value];
+        let by = [
+            SortTarget::Key,
+            SortTarget::Version,
+            SortTarget::Create,
+            SortTarget::Mod,
+            SortTarget::Value,
+        ];
         let target = random.pick(&by);
         let unsorted = if target == SortTarget::Key { SortOrder::None } else { SortOrder::Ascend };
         let order = random.pick(&[unsorted, SortOrder::Ascend, SortOrder::Descend]);
-        Selection { limit: random.between(0, keys) as u8, filter: random.pick(&filters), target, order }
+        Selection {
+            limit: random.between(0, keys) as u8,
+            filter: random.pick(&filters),
+            target,
+            order,
+        }
     }
 
     /// Applies it to a request for all keys.
@@ -73,7 +83,8 @@ impl Selection {
 
     /// The result of the selection from all key-values, which are sorted by key, and whether there are more.
     pub(crate) fn shows(self, all: Vec<(u8, KeyState)>) -> (Vec<(u8, KeyState)>, bool) {
-        let mut shown: Vec<_> = all.into_iter().filter(|(_, pair)| self.filter.passes(pair)).collect();
+        let mut shown: Vec<_> =
+            all.into_iter().filter(|(_, pair)| self.filter.passes(pair)).collect();
         shown.sort_by(|one, other| match self.order {
             SortOrder::Descend => self.compare(other, one),
             SortOrder::None | SortOrder::Ascend | SortOrder::Unknown => self.compare(one, other),
@@ -86,7 +97,11 @@ impl Selection {
     }
 
     /// Of two equal ones, the one with the smaller key comes first, whatever the order.
-    fn compare(self, (key, pair): &(u8, KeyState), (other_key, other): &(u8, KeyState)) -> Ordering {
+    fn compare(
+        self,
+        (key, pair): &(u8, KeyState),
+        (other_key, other): &(u8, KeyState),
+    ) -> Ordering {
         match self.target {
             SortTarget::Key | SortTarget::Unknown => key.cmp(other_key),
             SortTarget::Version => pair.version.cmp(&other.version),
@@ -122,7 +137,8 @@ mod tests {
             mod_revision,
             version,
         };
-        let all = vec![(0, pair(9, 3, 1)), (1, pair(8, 4, 5)), (2, pair(7, 9, 1)), (3, pair(6, 8, 7))];
+        let all =
+            vec![(0, pair(9, 3, 1)), (1, pair(8, 4, 5)), (2, pair(7, 9, 1)), (3, pair(6, 8, 7))];
         let shown = |limit, filter, target, order| {
             let (pairs, more) = Selection { limit, filter, target, order }.shows(all.clone());
             (pairs.into_iter().map(|(key, _)| key).collect::<Vec<_>>(), more)

@@ -137,7 +137,8 @@ impl ZooKeeperClient {
         let timeout_us = u64::from(self.timeout_ms) * 1000;
         let Some(link) = &self.link else { return (Vec::new(), false) };
         // A handshake may wait for a slow log.
-        let has_timed_out = now_us - link.heard_us > timeout_us * if link.is_open { 2 } else { 6 } / 3;
+        let has_timed_out =
+            now_us - link.heard_us > timeout_us * if link.is_open { 2 } else { 6 } / 3;
         if has_timed_out && self.behavior != Behavior::Scripted {
             return (vec![Frame::Close], true);
         }
@@ -161,7 +162,8 @@ impl ZooKeeperClient {
     }
 
     fn request(&mut self) -> Request {
-        let (path, watch) = (Bytes::from(self.random.pick(&PATHS)), self.random.chance(CERTAIN_PPM * 2 / 3));
+        let (path, watch) =
+            (Bytes::from(self.random.pick(&PATHS)), self.random.chance(CERTAIN_PPM * 2 / 3));
         Request::Read(match self.random.below(20) {
             0..8 => return Request::Write(Write::One(self.op())),
             8..10 => {
@@ -181,15 +183,24 @@ impl ZooKeeperClient {
     }
 
     fn op(&mut self) -> Op {
-        let (path, version) = (Bytes::from(self.random.pick(&PATHS)), self.random.pick(&[-1, -1, -1, 0, 1]));
+        let (path, version) =
+            (Bytes::from(self.random.pick(&PATHS)), self.random.pick(&[-1, -1, -1, 0, 1]));
         let data = Some(Bytes::from(self.random.below(1000).to_string()));
-        let entry =
-            AclEntry { perms: if path == READ_ONLY { perms::READ } else { perms::ALL }, ..AclEntry::OPEN };
+        let entry = AclEntry {
+            perms: if path == READ_ONLY { perms::READ } else { perms::ALL },
+            ..AclEntry::OPEN
+        };
         let acl = Acl::new([entry]);
         match self.random.below(12) {
             0..3 => Op::Create { path, data, acl, kind: Kind::Persistent, is_sequential: false },
             3 => Op::Create { path, data, acl, kind: Kind::Ephemeral(0), is_sequential: false },
-            4 => Op::Create { path: QUEUE.into(), data, acl, kind: Kind::Ephemeral(0), is_sequential: true },
+            4 => Op::Create {
+                path: QUEUE.into(),
+                data,
+                acl,
+                kind: Kind::Ephemeral(0),
+                is_sequential: true,
+            },
             5..8 => Op::Delete { path, version },
             8..11 => Op::SetData { path, data, version },
             _ => Op::Check { path, version },
@@ -206,12 +217,20 @@ impl ZooKeeperClient {
                 (link.is_open, self.session) =
                     (true, session.password.map(|password| (session.id, password)));
                 let [data, exist, child] = self.watches.clone().map(Vec::from_iter);
-                let watches =
-                    SetWatches { zxid: self.last_zxid, data, exist, child, ..SetWatches::default() };
+                let watches = SetWatches {
+                    zxid: self.last_zxid,
+                    data,
+                    exist,
+                    child,
+                    ..SetWatches::default()
+                };
                 let has_any = self.watches.iter().any(|paths| !paths.is_empty());
-                return has_any.then(|| Frame::Request(Request::Read(Read::SetWatches(Box::new(watches)))));
+                return has_any
+                    .then(|| Frame::Request(Request::Read(Read::SetWatches(Box::new(watches)))));
             }
-            Output::Connected(Err(Refusal::Expired)) => (self.session, self.watches) = Default::default(),
+            Output::Connected(Err(Refusal::Expired)) => {
+                (self.session, self.watches) = Default::default()
+            }
             Output::Connected(Err(_)) => {}
             Output::Event { event, path, .. } => {
                 if *event != EventType::ChildrenChanged {
@@ -227,12 +246,17 @@ impl ZooKeeperClient {
                 let (list, path) = match (tag, result) {
                     (
                         Request::Read(
-                            Read::Exists { path, watch: true } | Read::GetData { path, watch: true },
+                            Read::Exists { path, watch: true }
+                            | Read::GetData { path, watch: true },
                         ),
                         Ok(_),
                     ) => (data, path),
-                    (Request::Read(Read::Exists { path, watch: true }), Err(Code::NoNode)) => (exist, path),
-                    (Request::Read(Read::GetChildren { path, watch: true }), Ok(_)) => (child, path),
+                    (Request::Read(Read::Exists { path, watch: true }), Err(Code::NoNode)) => {
+                        (exist, path)
+                    }
+                    (Request::Read(Read::GetChildren { path, watch: true }), Ok(_)) => {
+                        (child, path)
+                    }
                     _ => return None,
                 };
                 list.insert(path.clone());
@@ -262,8 +286,12 @@ impl ZooKeeperAction {
                 write(Op::SetData { path: path.into(), data: Some(data.into()), version: -1 })
             }
             ZooKeeperAction::Delete(path) => write(Op::Delete { path: path.into(), version: -1 }),
-            ZooKeeperAction::Get(path) => Request::Read(Read::GetData { path: path.into(), watch: false }),
-            ZooKeeperAction::Watch(path) => Request::Read(Read::Exists { path: path.into(), watch: true }),
+            ZooKeeperAction::Get(path) => {
+                Request::Read(Read::GetData { path: path.into(), watch: false })
+            }
+            ZooKeeperAction::Watch(path) => {
+                Request::Read(Read::Exists { path: path.into(), watch: true })
+            }
             ZooKeeperAction::Sync => Request::Read(Read::Sync),
         })
     }

@@ -33,7 +33,9 @@ impl Clock {
             return None;
         }
         let ahead_us = u128::from(time.0.saturating_sub(self.shown_us));
-        Some(self.world_us + (ahead_us * u128::from(PPM)).div_ceil(u128::from(self.rate_ppm)) as u64)
+        Some(
+            self.world_us + (ahead_us * u128::from(PPM)).div_ceil(u128::from(self.rate_ppm)) as u64,
+        )
     }
 
     /// Its rate: 1,000,000 is exact.

@@ -76,7 +76,13 @@ impl Disks {
     /// `vouched_bytes` are corrupted: beyond them, corruption cannot be distinguished from an unfinished write (ADR
     /// 4).
     pub(super) fn rot(&self, vouched_bytes: u64, random: &mut Random) -> Option<String> {
-        let disk = random.pick(&[&self.log, &self.log, &self.checkpoints, &self.checkpoints, &self.identity]);
+        let disk = random.pick(&[
+            &self.log,
+            &self.log,
+            &self.checkpoints,
+            &self.checkpoints,
+            &self.identity,
+        ]);
         let mut names = disk.names();
         // See `damage_values`.
         names.retain(|name| !is_value_file(name));
@@ -94,8 +100,9 @@ impl Disks {
         if random.chance(CERTAIN_PPM / 5) {
             // The newest segment of a log is removed only together with all others: for some seconds nothing shows
             // that it existed (ADR 4).
-            let goes =
-                |other: &&String| *other == name || Some(name) == newest && other.starts_with("segment-");
+            let goes = |other: &&String| {
+                *other == name || Some(name) == newest && other.starts_with("segment-")
+            };
             let gone: Vec<&str> = names.iter().filter(goes).map(String::as_str).collect();
             for name in &gone {
                 disk.lose(name);

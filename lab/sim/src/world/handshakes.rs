@@ -11,7 +11,10 @@ impl World {
     pub(super) fn connect(&mut self, from: usize, to: usize) {
         let starts = (self.members[from].start, self.members[to].start);
         let is_reachable = !self.network.is_cut(from, to) && self.members[to].held.is_none();
-        if !is_reachable || from == to || self.connections.insert((from, to), starts) == Some(starts) {
+        if !is_reachable
+            || from == to
+            || self.connections.insert((from, to), starts) == Some(starts)
+        {
             return;
         }
         let hello = self.hello(from, to);

@@ -21,7 +21,9 @@ impl World {
 
     /// Many runs are healed in the middle of a membership change. Returns the time until then.
     pub(crate) fn begin_last_change(&mut self) -> Option<u64> {
-        if self.plan.faults.member_change_us.is_none() || !self.nemesis.random.chance(CERTAIN_PPM / 2) {
+        if self.plan.faults.member_change_us.is_none()
+            || !self.nemesis.random.chance(CERTAIN_PPM / 2)
+        {
             return None;
         }
         self.begin_change(self.leader());

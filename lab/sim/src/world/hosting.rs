@@ -52,7 +52,8 @@ impl World {
                 process.heard_leader.take_if(|(leader, _)| *leader == peer);
                 let id = it.id;
                 self.give_back(member, number_of(peer));
-                self.observers.observe(self.now_us, &Observation::Disconnected { member: id, peer });
+                self.observers
+                    .observe(self.now_us, &Observation::Disconnected { member: id, peer });
             }
         }
         self.wake(member);
@@ -83,7 +84,11 @@ impl World {
         }
         // A member that has broken a rule may emit jobs without end.
         while self.observers.violation().is_none() {
-            match self.members[member].process.as_mut().and_then(|process| process.replica.poll_job()) {
+            match self.members[member]
+                .process
+                .as_mut()
+                .and_then(|process| process.replica.poll_job())
+            {
                 Some(job) => self.on_job(member, job),
                 None if self.serve_zookeeper(member) => {}
                 None => break,
@@ -116,7 +121,8 @@ impl World {
             }
             // As in the server, a lack of space holds up no connection.
             Job::SaveRecord(record) => match record.update(&self.members[member].disks.identity) {
-                Err(error) if !matches!(&error, IdentityError::Io { source, .. } if lacks_space(source)) => {
+                Err(error) if !matches!(&error, IdentityError::Io { source, .. } if lacks_space(source)) =>
+                {
                     self.on_disk_failed(member, &error.into());
                 }
                 _ => self.process(member).replica.on_record_saved(),
@@ -147,7 +153,9 @@ impl World {
             }
             // The replies to its old requests arrive while it counts those to its new ones.
             RaftEvent::BecameCandidate { .. } => self.replay(member),
-            RaftEvent::ConfigurationChanged { .. } if is_leader => self.schedule_targeted_fault(member),
+            RaftEvent::ConfigurationChanged { .. } if is_leader => {
+                self.schedule_targeted_fault(member)
+            }
             _ => {}
         }
     }
@@ -163,7 +171,8 @@ impl World {
             let term = process.replica.node().log().term_at(index).unwrap_or_default();
             let entry = EntryId { index, term };
             let history = &self.observers.history;
-            let (Some(time), Some(payload)) = (history.time_of(entry), history.payload_of(entry)) else {
+            let (Some(time), Some(payload)) = (history.time_of(entry), history.payload_of(entry))
+            else {
                 return;
             };
             let (caller, mut content) = self.clients.operations.content_of(payload);

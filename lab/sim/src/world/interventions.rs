@@ -16,7 +16,10 @@ impl World {
     pub(crate) fn intervene(&mut self, at_us: u64, intervention: Intervention) {
         let machines = self.members.len();
         let is_there = |machine: &usize| *machine < machines;
-        assert!(intervention.machines().iter().all(is_there), "an intervention names existing machines");
+        assert!(
+            intervention.machines().iter().all(is_there),
+            "an intervention names existing machines"
+        );
         self.queue.add(at_us.max(self.now_us), Event::Intervention(Box::new(intervention)));
     }
 
@@ -29,7 +32,9 @@ impl World {
             Intervention::Cut { links } => self.cut_links(links),
             Intervention::Disturb { links, how } => self.disturb(&links, Some(how)),
             Intervention::Heal { links } => self.heal_links(links),
-            Intervention::StallDisk { machine, lasts_us } => self.stall(machine, DiskPart::Log, lasts_us),
+            Intervention::StallDisk { machine, lasts_us } => {
+                self.stall(machine, DiskPart::Log, lasts_us)
+            }
             Intervention::FillDisk { machine, lasts_us } => self.fill(machine, lasts_us),
             Intervention::RotDisk { machine } => self.rot(machine),
             Intervention::Drift { machine, rate_ppm } => self.change_clock(machine, rate_ppm, 0),
@@ -84,7 +89,10 @@ impl World {
     fn disturb(&mut self, links: &[(usize, usize)], how: Option<Disturbance>) {
         for &(from, to) in links {
             if self.network.disturb(from, to, how) {
-                self.show_fault(self.members[from].id, Fault::Link { to: self.members[to].id, how });
+                self.show_fault(
+                    self.members[from].id,
+                    Fault::Link { to: self.members[to].id, how },
+                );
             }
         }
     }

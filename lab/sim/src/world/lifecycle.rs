@@ -15,14 +15,16 @@ impl World {
     pub(super) fn on_disk_failed(&mut self, member: usize, error: &MemberError) {
         let it = &self.members[member];
         if it.disks.has_power_failed() {
-            let Some(ArmedCrash::InChange(crash) | ArmedCrash::BeforeSync(crash)) = it.troubles.armed_crash
+            let Some(ArmedCrash::InChange(crash) | ArmedCrash::BeforeSync(crash)) =
+                it.troubles.armed_crash
             else {
                 panic!("a disk fails like this only when that was planned");
             };
             return self.crash(member, crash);
         }
         let has_reserve = it.disks.is_full();
-        let stopped = Observation::Stopped { member: it.id, error, is_starting: false, has_reserve };
+        let stopped =
+            Observation::Stopped { member: it.id, error, is_starting: false, has_reserve };
         self.observers.observe(self.now_us, &stopped);
         self.crash(member, Crash::Process);
     }
@@ -42,7 +44,8 @@ impl World {
         let start = it.start;
         self.network.forget(member);
         self.watchers.forget(member);
-        self.observers.observe(self.now_us, &Observation::Crashed { member: it.id, crash, is_in_job });
+        self.observers
+            .observe(self.now_us, &Observation::Crashed { member: it.id, crash, is_in_job });
         for Waiter { client, operation } in process.requests.into_values() {
             self.send_response(client, operation, ClientResponse::Unknown);
         }
@@ -94,7 +97,12 @@ impl World {
                     Observation::RecoveryInterrupted { member: id }
                 } else {
                     let has_reserve = it.disks.is_full() && had_space;
-                    Observation::Stopped { member: id, error: &error, is_starting: true, has_reserve }
+                    Observation::Stopped {
+                        member: id,
+                        error: &error,
+                        is_starting: true,
+                        has_reserve,
+                    }
                 };
                 self.observers.observe(self.now_us, &why);
                 it.disks.crash(crash, &mut self.random);
@@ -141,9 +149,11 @@ impl World {
         if it.troubles.crashes_left > 0 {
             it.troubles.crashes_left -= 1;
             let start = it.start;
-            let lives_us = self.network.delay_us() + self.network.delay_us() + self.plan.disks.mean_sync_us;
+            let lives_us =
+                self.network.delay_us() + self.network.delay_us() + self.plan.disks.mean_sync_us;
             let crash = self.nemesis.any_crash();
-            let in_us = self.nemesis.random.pick(&[1, 4, 16]) * self.nemesis.random.exponential(lives_us);
+            let in_us =
+                self.nemesis.random.pick(&[1, 4, 16]) * self.nemesis.random.exponential(lives_us);
             self.add_in(in_us, Event::Crash { member, start, crash });
         }
     }

@@ -53,7 +53,8 @@ impl World {
             return machines;
         }
         for without in self.who_goes_first(&machines) {
-            let smaller: Vec<usize> = machines.iter().copied().filter(|&member| member != without).collect();
+            let smaller: Vec<usize> =
+                machines.iter().copied().filter(|&member| member != without).collect();
             if decides(&in_question, &smaller, self) && self.can_elect(&smaller) {
                 machines = smaller;
             }
@@ -87,8 +88,9 @@ impl World {
         };
         machines.iter().any(|&(candidate, log)| {
             let configuration = self.members[log].in_force();
-            let votes =
-                |voter: NodeId| machines.iter().any(|&(it, its)| it == voter && last_of(its) <= last_of(log));
+            let votes = |voter: NodeId| {
+                machines.iter().any(|&(it, its)| it == voter && last_of(its) <= last_of(log))
+            };
             configuration.is_voter(candidate) && is_quorum(configuration, Quorum::Election, votes)
         })
     }

@@ -94,12 +94,14 @@ impl Clone for Member {
 impl Member {
     pub(super) fn new(number: usize, plan: &Plan, clock: Clock) -> Member {
         let is_first = number < plan.members;
-        let mut first = if is_first { first_configuration(plan.members) } else { Configuration::default() };
+        let mut first =
+            if is_first { first_configuration(plan.members) } else { Configuration::default() };
         if let Some(commit_votes) = plan.first_commit_votes.filter(|_| is_first) {
             let members = plan.members as u64;
             let commit_votes = commit_votes.clamp(1, members);
             let election_votes = (members / 2 + 1).max(members - commit_votes + 1);
-            first.voters = first.voters.with_quorums(Some(Quorums { election_votes, commit_votes }));
+            first.voters =
+                first.voters.with_quorums(Some(Quorums { election_votes, commit_votes }));
         }
         Member {
             id: id_of(number, 0),
@@ -148,7 +150,9 @@ impl Member {
 
     /// Whether the process that has just started has no record of earlier starts.
     pub(super) fn has_forgotten_its_starts(&self) -> bool {
-        self.process.as_ref().is_some_and(|process| process.replica.identity().boot <= self.last_boot)
+        self.process
+            .as_ref()
+            .is_some_and(|process| process.replica.identity().boot <= self.last_boot)
     }
 
     /// The configuration that it uses, or used when it last ran.
@@ -168,14 +172,15 @@ impl Member {
         now_us: u64,
         random: &mut Random,
     ) -> Result<bool, MemberError> {
-        let Disks { identity: identity_disk, log: log_disk, checkpoints: checkpoint_disk } = &self.disks;
+        let Disks { identity: identity_disk, log: log_disk, checkpoints: checkpoint_disk } =
+            &self.disks;
         clear_leftovers(identity_disk)?;
         keep_space(identity_disk)?;
         let found = MemberRecord::load(identity_disk)?;
         tenure_replica::prepare_log(found.is_some(), log_disk.clone(), plan.log)?;
         let drawn = random.next_u64();
-        let mut record =
-            found.unwrap_or_else(|| MemberRecord::new(CLUSTER_ID, self.id, drawn, self.first.clone()));
+        let mut record = found
+            .unwrap_or_else(|| MemberRecord::new(CLUSTER_ID, self.id, drawn, self.first.clone()));
         record.count_start(drawn);
         record.save(identity_disk)?;
         let identity = record.identity;

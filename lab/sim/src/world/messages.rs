@@ -23,7 +23,8 @@ impl World {
         // A sender whose messages are ignored may have been removed, or may not be known as a
         // member yet.
         let is_heard = process.replica.listens_to(now, from, &message);
-        let arrived = Observation::Arrived { member: process.view(now), from, message: &message, is_heard };
+        let arrived =
+            Observation::Arrived { member: process.view(now), from, message: &message, is_heard };
         self.observers.observe(self.now_us, &arrived);
         let leads_in = match &message {
             PeerMessage::Raft(envelope) => match envelope.message {
@@ -38,7 +39,8 @@ impl World {
             if leads_in == Some(node.current_term()) && node.leader_id() == Some(from) {
                 process.heard_leader = Some((from, now));
             }
-            self.observers.observe(self.now_us, &Observation::Handled { member: process.view(now) });
+            self.observers
+                .observe(self.now_us, &Observation::Handled { member: process.view(now) });
         }
         self.wake(member);
     }
@@ -49,8 +51,9 @@ impl World {
         let from = self.members[member].id;
         let way = Way { from: member, to: number_of(to), is_bulk: message.is_bulk() };
         let is_unknown_peer = way.to >= self.members.len();
-        let is_there =
-            !is_unknown_peer && self.members[way.to].process.is_some() && self.members[way.to].id == to;
+        let is_there = !is_unknown_peer
+            && self.members[way.to].process.is_some()
+            && self.members[way.to].id == to;
         if is_there {
             self.connect(member, way.to);
         }
@@ -99,16 +102,21 @@ impl World {
                 Delivery::Arrives { at_us, again_at_us } => {
                     if self.observers.has_listener() {
                         let message = &message;
-                        let departed = Observation::Departed { from, to, message, at_us, again_at_us };
+                        let departed =
+                            Observation::Departed { from, to, message, at_us, again_at_us };
                         self.observers.observe(self.now_us, &departed);
                     }
                     if let Some(again_at_us) = again_at_us {
-                        self.queue.add(again_at_us, Event::Arrival { from, to, message: message.clone() });
+                        self.queue.add(
+                            again_at_us,
+                            Event::Arrival { from, to, message: message.clone() },
+                        );
                     }
                     self.queue.add(at_us, Event::Arrival { from, to, message });
                 }
                 Delivery::Lost => {
-                    self.observers.observe(self.now_us, &Observation::Lost { from, to, message: &message });
+                    self.observers
+                        .observe(self.now_us, &Observation::Lost { from, to, message: &message });
                 }
             }
             if next_us > self.now_us {
@@ -149,7 +157,9 @@ impl World {
 /// Whether the sender waits for a response.
 fn is_question(message: &PeerMessage) -> bool {
     match message {
-        PeerMessage::Forward(_) | PeerMessage::ForwardProbe(_) | PeerMessage::ChangeMembers(_) => true,
+        PeerMessage::Forward(_) | PeerMessage::ForwardProbe(_) | PeerMessage::ChangeMembers(_) => {
+            true
+        }
         PeerMessage::Raft(envelope) => matches!(envelope.message, Message::ReadIndex { .. }),
         PeerMessage::ForwardRefused(_)
         | PeerMessage::ForwardMissing(_)

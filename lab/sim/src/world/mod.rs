@@ -119,7 +119,10 @@ impl World {
             zookeeper: ZooKeeper::new(&plan),
             auth_admins: AuthAdmins::new(plan.users, plan.clients.keys, waiting.split()),
             nemesis,
-            operators: Operators { restartable: (0..plan.members).collect(), ..Operators::default() },
+            operators: Operators {
+                restartable: (0..plan.members).collect(),
+                ..Operators::default()
+            },
             random: random.split(),
             pieces_kept: 0,
             checkpoint_bytes: 0,

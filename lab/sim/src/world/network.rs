@@ -47,7 +47,11 @@ pub(crate) struct Cut {
 }
 
 fn bounds(plan: &NetworkPlan, is_bulk: bool) -> LaneBounds {
-    if is_bulk { LaneBounds { max_bytes: plan.lane_bytes, ..LaneBounds::BULK } } else { LaneBounds::URGENT }
+    if is_bulk {
+        LaneBounds { max_bytes: plan.lane_bytes, ..LaneBounds::BULK }
+    } else {
+        LaneBounds::URGENT
+    }
 }
 
 /// The queue of a link, and the message being transmitted.
@@ -88,9 +92,17 @@ pub(super) struct Network {
 impl Network {
     pub(super) fn new(plan: NetworkPlan, members: usize, random: Random) -> Network {
         let count = members * members;
-        let links =
-            (0..count).map(|_| [false, true].map(|is_bulk| Link::new(bounds(&plan, is_bulk)))).collect();
-        Network { plan, random, members, links, cuts: vec![0; count], disturbances: vec![None; count] }
+        let links = (0..count)
+            .map(|_| [false, true].map(|is_bulk| Link::new(bounds(&plan, is_bulk))))
+            .collect();
+        Network {
+            plan,
+            random,
+            members,
+            links,
+            cuts: vec![0; count],
+            disturbances: vec![None; count],
+        }
     }
 
     /// From now on the randomness takes another course.
@@ -164,16 +176,21 @@ impl Network {
 
     fn disturbed(&mut self, way: Way, delivery: Delivery) -> Delivery {
         let how = self.disturbances[self.link(way.from, way.to)];
-        let (Some(how), Delivery::Arrives { at_us, again_at_us }) = (how, delivery) else { return delivery };
+        let (Some(how), Delivery::Arrives { at_us, again_at_us }) = (how, delivery) else {
+            return delivery;
+        };
         let usual_us = self.plan.min_delay_us + self.plan.mean_extra_delay_us;
         match how {
             Disturbance::Loses if self.random.chance(CERTAIN_PPM / 2) => Delivery::Lost,
             Disturbance::Loses => delivery,
             Disturbance::Delays => Delivery::Arrives { at_us: at_us + 4 * usual_us, again_at_us },
-            Disturbance::Doubles => Delivery::Arrives { at_us, again_at_us: Some(at_us + usual_us) },
-            Disturbance::Reorders => {
-                Delivery::Arrives { at_us: at_us + self.random.below(9 * usual_us + 1), again_at_us }
+            Disturbance::Doubles => {
+                Delivery::Arrives { at_us, again_at_us: Some(at_us + usual_us) }
             }
+            Disturbance::Reorders => Delivery::Arrives {
+                at_us: at_us + self.random.below(9 * usual_us + 1),
+                again_at_us,
+            },
         }
     }
 
@@ -203,7 +220,10 @@ impl Network {
 
     /// Whether no message is queued or in flight.
     pub(super) fn is_idle(&self, now_us: u64) -> bool {
-        self.links.iter().flatten().all(|link| link.lane.is_empty() && link.last_arrival_us <= now_us)
+        self.links
+            .iter()
+            .flatten()
+            .all(|link| link.lane.is_empty() && link.last_arrival_us <= now_us)
     }
 
     fn wire_us(&self, message: &PeerMessage) -> u64 {
@@ -260,14 +280,16 @@ impl Network {
 }
 
 fn delay_us(plan: &NetworkPlan, random: &mut Random) -> u64 {
-    let tail_us = if random.chance(plan.tail_ppm) { random.exponential(plan.mean_tail_us) } else { 0 };
+    let tail_us =
+        if random.chance(plan.tail_ppm) { random.exponential(plan.mean_tail_us) } else { 0 };
     plan.min_delay_us + random.exponential(plan.mean_extra_delay_us) + tail_us
 }
 
 impl Cut {
     /// Any links.
     pub(super) fn of(links: Vec<(usize, usize)>) -> Cut {
-        let shown = links.iter().map(|&(from, to)| format!("{} ⇥ {}", names(&[from]), names(&[to])));
+        let shown =
+            links.iter().map(|&(from, to)| format!("{} ⇥ {}", names(&[from]), names(&[to])));
         Cut { name: shown.collect::<Vec<_>>().join(", "), links }
     }
 
@@ -282,13 +304,17 @@ impl Cut {
     /// Messages from `side` do not reach the others; theirs reach it.
     pub(super) fn muted(members: usize, side: &[usize]) -> Cut {
         let others: Vec<usize> = (0..members).filter(|member| !side.contains(member)).collect();
-        Cut { name: format!("{} ⇥ {}", names(side), names(&others)), links: one_way(side, &others) }
+        Cut {
+            name: format!("{} ⇥ {}", names(side), names(&others)), links: one_way(side, &others)
+        }
     }
 
     /// Messages from the others do not reach `side`.
     pub(super) fn deafened(members: usize, side: &[usize]) -> Cut {
         let others: Vec<usize> = (0..members).filter(|member| !side.contains(member)).collect();
-        Cut { name: format!("{} ⇥ {}", names(&others), names(side)), links: one_way(&others, side) }
+        Cut {
+            name: format!("{} ⇥ {}", names(&others), names(side)), links: one_way(&others, side)
+        }
     }
 
     /// Two sides that reach each other only through `bridge`, which reaches both.
@@ -321,7 +347,8 @@ mod tests {
 
     fn heartbeat() -> PeerMessage {
         let [from, to] = [1, 2].map(|number| NodeId::new(number).unwrap());
-        let message = Message::Heartbeat { commit_index: Index(0), round: Round(0), time: ClusterTime(0) };
+        let message =
+            Message::Heartbeat { commit_index: Index(0), round: Round(0), time: ClusterTime(0) };
         PeerMessage::Raft(Envelope { from, to, term: Term(1), message })
     }
 
@@ -375,12 +402,16 @@ mod tests {
             plan.loss_ppm = 250_000;
             plan.duplication_ppm = 500_000;
         });
-        let fates: Vec<Delivery> = (0..4_000).map(|now_us| send(&mut network, now_us, 0, 1)).collect();
+        let fates: Vec<Delivery> =
+            (0..4_000).map(|now_us| send(&mut network, now_us, 0, 1)).collect();
         let lost = fates.iter().filter(|delivery| **delivery == Delivery::Lost).count();
         let doubled = fates
             .iter()
             .filter(|delivery| matches!(delivery, Delivery::Arrives { again_at_us: Some(_), .. }))
             .count();
-        assert!((900..1_100).contains(&lost) && (1_400..1_600).contains(&doubled), "{lost} and {doubled}");
+        assert!(
+            (900..1_100).contains(&lost) && (1_400..1_600).contains(&doubled),
+            "{lost} and {doubled}"
+        );
     }
 }

@@ -11,8 +11,8 @@ use tenure_kv::{Kv, Renewals, Replica, ValueCache};
 use tenure_raft::{Configuration, EntryId, Event, HardState, Index, NodeId, Term, Time};
 use tenure_replica::record::from_record;
 use tenure_replica::{
-    ApplyDone, Begun, CheckpointJob, CheckpointOutcome, CheckpointWorker, FileId, LogJob, LogWorker,
-    MemberChange, MemberInfo, Notice, RequestId, Started,
+    ApplyDone, Begun, CheckpointJob, CheckpointOutcome, CheckpointWorker, FileId, LogJob,
+    LogWorker, MemberChange, MemberInfo, Notice, RequestId, Started,
 };
 use tenure_store::watch::{Changes, Watches};
 use tenure_store::{HasValues, ValueError};
@@ -117,8 +117,8 @@ impl Workers {
         // A planned fault of the member's disk may hit this reader: it tries again.
         let mut reads = (0..MAX_READS).filter_map(|_| wal.read(first, last, usize::MAX).ok());
         let records = reads.next().expect("what was recovered can be read").into_iter();
-        let entries =
-            records.map(|record| from_record(record).expect("what was recovered was written by us"));
+        let entries = records
+            .map(|record| from_record(record).expect("what was recovered was written by us"));
         Recovered { hard_state, start, entries: entries.collect() }
     }
 }
@@ -234,7 +234,13 @@ impl Process {
     /// The observable state, when its clock shows `clock`.
     pub(super) fn view(&self, clock: Time) -> MemberView<'_> {
         let Process { replica, in_force, heard_leader, hands_over, .. } = self;
-        MemberView { replica, in_force, clock, heard_leader: *heard_leader, hands_over: *hands_over }
+        MemberView {
+            replica,
+            in_force,
+            clock,
+            heard_leader: *heard_leader,
+            hands_over: *hands_over,
+        }
     }
 
     /// Records an event of the member.

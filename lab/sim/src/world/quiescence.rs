@@ -27,13 +27,17 @@ impl World {
     /// Whether all members use one configuration, which is committed and not joint.
     pub(crate) fn is_settled(&self) -> bool {
         let configuration = self.observers.history.configuration();
-        let is_lost = |id: NodeId| self.members.iter().any(|member| member.is_lost && member.id == id);
+        let is_lost =
+            |id: NodeId| self.members.iter().any(|member| member.is_lost && member.id == id);
         // If a member is lost, there may be too few to promote a learner.
         let awaits_nobody = configuration.members().any(is_lost)
             || configuration.learners.values().all(|learner| *learner == Learner::Waits);
         !configuration.is_joint()
             && awaits_nobody
-            && self.committed_members().iter().all(|&member| self.members[member].in_force() == configuration)
+            && self
+                .committed_members()
+                .iter()
+                .all(|&member| self.members[member].in_force() == configuration)
     }
 
     /// The total progress of these machines: grows as long as anything is replicated.
@@ -52,7 +56,8 @@ impl World {
 
     /// How long a message with as many entries as allowed occupies a link.
     pub(crate) fn long_message_us(&self) -> u64 {
-        self.plan.replica.raft.max_append_bytes as u64 * 1_000_000 / self.plan.network.bandwidth_bytes_per_s
+        self.plan.replica.raft.max_append_bytes as u64 * 1_000_000
+            / self.plan.network.bandwidth_bytes_per_s
     }
 
     /// Whether one of these probes has written and read.
@@ -127,7 +132,8 @@ impl World {
 
     /// Whether the change that [`World::move_follower`] asked for is committed.
     pub(crate) fn has_moved(&self, id: NodeId) -> bool {
-        MemberInfo::of(self.observers.history.configuration(), id).peer_urls == peer_urls(id, LAST_ADDRESS)
+        MemberInfo::of(self.observers.history.configuration(), id).peer_urls
+            == peer_urls(id, LAST_ADDRESS)
     }
 
     /// The number of changes that were reported to operators as done.
@@ -150,9 +156,11 @@ impl World {
 
     /// The state of all members, to find out why there is no progress.
     fn describe(&self) -> String {
-        let mut parts = vec![format!("{} is committed", self.observers.history.committed.last_index())];
+        let mut parts =
+            vec![format!("{} is committed", self.observers.history.committed.last_index())];
         parts.extend(self.members.iter().map(describe_member));
-        let waiting = self.clients.each.iter().filter(|client| client.waiting != Waiting::Idle).count();
+        let waiting =
+            self.clients.each.iter().filter(|client| client.waiting != Waiting::Idle).count();
         parts.push(format!("{waiting} clients wait"));
         parts.join("; ")
     }

@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use tenure_kv::Kv;
-use tenure_replica::{ApplyJob, Begun, CheckpointDone, CheckpointJob, LogDone, LogJob, RecoveryError, State};
+use tenure_replica::{
+    ApplyJob, Begun, CheckpointDone, CheckpointJob, LogDone, LogJob, RecoveryError, State,
+};
 use tenure_testkit::{CERTAIN_PPM, Random};
 use tenure_wal::WalError;
 
@@ -26,7 +28,8 @@ impl World {
 
     pub(super) fn start_log_job(&mut self, member: usize) {
         let it = &mut self.members[member];
-        let Some(process) = it.process.as_mut().filter(|process| process.workers.log_running.is_none())
+        let Some(process) =
+            it.process.as_mut().filter(|process| process.workers.log_running.is_none())
         else {
             return;
         };
@@ -34,13 +37,16 @@ impl World {
         let Some(job) = workers.log.pick(&mut workers.log_jobs) else { return };
         let is_overtaking = workers.log.is_waiting();
         let takes_us = match &job {
-            LogJob::Write { .. } | LogJob::Reset { .. } => sync_us(&self.plan.disks, &mut self.random),
+            LogJob::Write { .. } | LogJob::Reset { .. } => {
+                sync_us(&self.plan.disks, &mut self.random)
+            }
             LogJob::Read { .. } | LogJob::Compact { .. } | LogJob::GiveUpSpares => {
                 self.random.below(MAX_CPU_US)
             }
         };
         let takes_us = takes_us.max(it.troubles.log_stalled_until_us.saturating_sub(self.now_us));
-        self.observers.observe(self.now_us, &Observation::LogJobBegun { member: it.id, job: &job, takes_us });
+        self.observers
+            .observe(self.now_us, &Observation::LogJobBegun { member: it.id, job: &job, takes_us });
         let begun = workers.log.begin(job);
         if !is_overtaking && workers.log.is_waiting() {
             self.observers.observe(self.now_us, &Observation::LogJobWaits { member: it.id });
@@ -49,7 +55,12 @@ impl World {
     }
 
     /// A job of the log has begun, or waits for space.
-    fn run_log_job(&mut self, member: usize, begun: Result<Option<Begun>, WalError>, takes_us: u64) {
+    fn run_log_job(
+        &mut self,
+        member: usize,
+        begun: Result<Option<Begun>, WalError>,
+        takes_us: u64,
+    ) {
         let it = &mut self.members[member];
         let Some(process) = &mut it.process else { return };
         match begun {
@@ -150,8 +161,11 @@ impl World {
         let mean_us = self.plan.mean_apply_us;
         // Most are short: if all were long, the cluster would only be slow.
         let is_long = self.random.chance(CERTAIN_PPM / 16);
-        let takes_us =
-            if is_long { self.random.exponential(mean_us).min(LONGEST_APPLY * mean_us) } else { MAX_CPU_US };
+        let takes_us = if is_long {
+            self.random.exponential(mean_us).min(LONGEST_APPLY * mean_us)
+        } else {
+            MAX_CPU_US
+        };
         let it = &mut self.members[member];
         let Some(process) = &mut it.process else { return };
         assert!(process.workers.apply_running.is_none(), "one batch at a time is executed");
@@ -171,7 +185,8 @@ impl World {
         let Some(job) = process.workers.checkpoint_jobs.pop_front() else { return };
         let takes_us = self.checkpoint_job_us(member, &job);
         let it = &mut self.members[member];
-        let takes_us = takes_us.max(it.troubles.checkpoints_stalled_until_us.saturating_sub(self.now_us));
+        let takes_us =
+            takes_us.max(it.troubles.checkpoints_stalled_until_us.saturating_sub(self.now_us));
         let (start, id) = (it.start, it.id);
         let Some(view) = it.view(self.now_us) else { return };
         let begun = Observation::CheckpointJobBegun { member: view, job: &job, takes_us };
@@ -179,7 +194,8 @@ impl World {
         let mut outcome = match self.process(member).workers.checkpoints.run(job) {
             Ok(outcome) => outcome,
             Err(error) => {
-                return self.on_disk_failed(member, &MemberError::Data(RecoveryError::Checkpoint(error)));
+                return self
+                    .on_disk_failed(member, &MemberError::Data(RecoveryError::Checkpoint(error)));
             }
         };
         let is_misread = self.misreads(&mut outcome.done);
@@ -222,7 +238,10 @@ impl World {
         };
         if is_target {
             // The source or the target of the snapshot.
-            let hit = self.leader().filter(|_| self.nemesis.random.chance(CERTAIN_PPM / 2)).unwrap_or(member);
+            let hit = self
+                .leader()
+                .filter(|_| self.nemesis.random.chance(CERTAIN_PPM / 2))
+                .unwrap_or(member);
             self.schedule_targeted_fault(hit);
         }
         match job {
@@ -241,7 +260,8 @@ impl World {
 
 /// How long a sync takes: sometimes a disk stalls, but not for so long that healing the member would not help.
 fn sync_us(disks: &DiskPlan, random: &mut Random) -> u64 {
-    let mean_us = if random.chance(disks.stall_ppm) { disks.mean_stall_us } else { disks.mean_sync_us };
+    let mean_us =
+        if random.chance(disks.stall_ppm) { disks.mean_stall_us } else { disks.mean_sync_us };
     random.exponential(mean_us).min(LONGEST_SYNC * mean_us)
 }
 

@@ -74,7 +74,10 @@ fn a1_a3_z3_while_a_lease_lasts_nobody_else_has_the_lock() {
         plan.faults.pause_us = Some(3 * SECOND_US);
         plan.faults.mean_pause_us = 2 * SECOND_US;
     });
-    assert_reached(&coverage, &[Mark::Paused, Mark::LeaseRenewed, Mark::LeaseEnded, Mark::LockUsed]);
+    assert_reached(
+        &coverage,
+        &[Mark::Paused, Mark::LeaseRenewed, Mark::LeaseEnded, Mark::LockUsed],
+    );
 }
 
 /// Clients forget their leases, and their claims end with them. The one that is next writes with a larger token; so may the

@@ -46,9 +46,11 @@ fn trace_hash_depends_on_the_seed_and_not_on_tracing() {
 #[test]
 fn a_rule_that_is_off_is_not_checked() {
     let hasty = |seed| Plan { progress_within_us: 0, faults_us: 1_000_000, ..Plan::of_seed(seed) };
-    let is_broken =
-        |plan: &Plan| run(plan.clone()).is_err_and(|failure| failure.violation.checker == "progress");
-    let mut plan = (1..100).map(hasty).find(is_broken).expect("nothing can make progress in no time");
+    let is_broken = |plan: &Plan| {
+        run(plan.clone()).is_err_and(|failure| failure.violation.checker == "progress")
+    };
+    let mut plan =
+        (1..100).map(hasty).find(is_broken).expect("nothing can make progress in no time");
     plan.rules_off = vec!["progress"];
     run(plan).unwrap();
 }

@@ -21,7 +21,10 @@ fn fork_at_any_time_gives_the_same_trace() {
         for moment_us in [0, 1_000, 700_000, 1_900_000, 3_999_000, 4_100_000] {
             original.play_until(moment_us).unwrap();
             let fork = original.clone().finish().unwrap();
-            assert_eq!(fork.trace_hash, untouched.trace_hash, "seed {seed}, forked at {moment_us} us");
+            assert_eq!(
+                fork.trace_hash, untouched.trace_hash,
+                "seed {seed}, forked at {moment_us} us"
+            );
             assert_eq!((fork.events, &fork.coverage), (untouched.events, &untouched.coverage));
         }
         // The copies have not affected the original.

@@ -87,7 +87,9 @@ fn l2_resent_write_is_executed_once() {
     let responses = Rc::new(RefCell::new(Vec::new()));
     let listener = Rc::clone(&responses);
     run.listen(Box::new(move |_, observation| {
-        if let Observation::Completed { response: ClientResponse::Done { pair, .. }, .. } = observation {
+        if let Observation::Completed { response: ClientResponse::Done { pair, .. }, .. } =
+            observation
+        {
             listener.borrow_mut().push(pair.map(|pair| (pair.writer.0, pair.version)));
         }
     }));

@@ -63,7 +63,8 @@ fn c4_a_removed_member_stops_and_does_not_disrupt() {
 fn c5_cluster_stays_available_during_membership_changes() {
     let (coverage, answered) = changing(5_000, 30, |plan| {
         let member_change_us = plan.faults.member_change_us;
-        plan.faults = tenure_sim::FaultPlan { member_change_us, ..tenure_sim::FaultPlan::default() };
+        plan.faults =
+            tenure_sim::FaultPlan { member_change_us, ..tenure_sim::FaultPlan::default() };
     });
     assert_reached(&coverage, &[Mark::Joint, Mark::ReadCompleted]);
     assert!(answered > 1_000, "only {answered} operations were answered");

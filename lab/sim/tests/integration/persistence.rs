@@ -61,7 +61,10 @@ fn p2_a_restarted_member_catches_up_by_the_log_or_by_a_checkpoint() {
         (plan.replica.checkpoint_entries, plan.replica.catch_up_entries) = (50, 10);
         plan.replica.raft.max_recent_bytes = 2_000;
     });
-    assert_reached(&coverage, &[Mark::EntriesLoaded, Mark::SnapshotInstalled, Mark::CheckpointExtended]);
+    assert_reached(
+        &coverage,
+        &[Mark::EntriesLoaded, Mark::SnapshotInstalled, Mark::CheckpointExtended],
+    );
 }
 
 /// Without compaction the state grows, and each checkpoint finds only the end changed: some tens of kilobytes after a
@@ -71,7 +74,8 @@ fn p3_checkpoints_cost_in_proportion_to_what_changed_and_bound_the_log() {
     const VALUE_BYTES: usize = 700;
     let (coverage, reports) = play(13_000, 8, |plan| {
         plan.faults_us = 20 * SECOND_US;
-        plan.clients = ClientPlan { think_us: 20_000, value_bytes: VALUE_BYTES, ..plan.clients.clone() };
+        plan.clients =
+            ClientPlan { think_us: 20_000, value_bytes: VALUE_BYTES, ..plan.clients.clone() };
         plan.clients.weights.compact = 0;
         // In each run a checker verifies that the log is never longer than this, plus a bounded part for followers that
         // are behind.
@@ -79,10 +83,14 @@ fn p3_checkpoints_cost_in_proportion_to_what_changed_and_bound_the_log() {
         plan.replica.max_checkpoint_delay = 8;
         plan.replica.max_dead_checkpoint_bytes = 0;
     });
-    assert_reached(&coverage, &[Mark::CheckpointExtended, Mark::SnapshotInstalled, Mark::PowerLost]);
+    assert_reached(
+        &coverage,
+        &[Mark::CheckpointExtended, Mark::SnapshotInstalled, Mark::PowerLost],
+    );
     for report in reports {
         let changed_bytes = 3 * report.committed * VALUE_BYTES as u64;
-        let (written, checkpoints) = (report.checkpoint_bytes, report.coverage.count(Mark::CheckpointTaken));
+        let (written, checkpoints) =
+            (report.checkpoint_bytes, report.coverage.count(Mark::CheckpointTaken));
         assert!(checkpoints > 100, "only {checkpoints} checkpoints");
         // Each byte is written at most as often as the number of checkpoints has binary digits.
         assert!(written < 4 * changed_bytes, "{written} bytes for {changed_bytes}");
@@ -149,6 +157,12 @@ fn l3_read_index_reads_are_never_stale() {
     });
     assert_reached(
         &coverage,
-        &[Mark::ReadCompleted, Mark::LostQuorum, Mark::TransferStarted, Mark::Partitioned, Mark::Paused],
+        &[
+            Mark::ReadCompleted,
+            Mark::LostQuorum,
+            Mark::TransferStarted,
+            Mark::Partitioned,
+            Mark::Paused,
+        ],
     );
 }

@@ -54,7 +54,10 @@ fn a_member_that_is_lost_for_good_is_replaced() {
         plan.faults.disk_loss_us = plan.faults.disk_loss_us.map(|_| 1_000_000);
         plan
     });
-    assert!(coverage.count(Mark::DiskLost) > 0 && coverage.count(Mark::DamageFound) > 0, "{coverage}");
+    assert!(
+        coverage.count(Mark::DiskLost) > 0 && coverage.count(Mark::DamageFound) > 0,
+        "{coverage}"
+    );
 }
 
 #[test]
@@ -64,7 +67,10 @@ fn a_log_that_has_used_up_its_reserve_waits_for_disk_space() {
         (plan.faults.full_disk_us, plan.faults.mean_full_disk_us) = (Some(1_000_000), 10_000_000);
         plan
     });
-    assert!(coverage.count(Mark::LogWaited) > 0 && coverage.count(Mark::NoCheckpoint) > 0, "{coverage}");
+    assert!(
+        coverage.count(Mark::LogWaited) > 0 && coverage.count(Mark::NoCheckpoint) > 0,
+        "{coverage}"
+    );
 }
 
 /// The others compact what a member needs while it is down, so only a snapshot gets it past that entry.
@@ -74,8 +80,11 @@ fn a_member_with_damaged_values_is_repaired_or_sent_a_snapshot() {
         let mut plan = Plan::typical(seed);
         (plan.has_value_files, plan.faults.bad_sectors_ppm) = (true, 300_000);
         (plan.faults.process_crash_us, plan.faults.mean_down_us) = (Some(4_000_000), 4_000_000);
-        (plan.clients.weights.touch, plan.clients.weights.compact, plan.replica.checkpoint_entries) =
-            (30, 10, 20);
+        (
+            plan.clients.weights.touch,
+            plan.clients.weights.compact,
+            plan.replica.checkpoint_entries,
+        ) = (30, 10, 20);
         (plan.replica.catch_up_entries, plan.other_catch_up_entries) = (1_000, 1_000);
         plan
     };
@@ -90,7 +99,10 @@ fn a_member_with_damaged_values_is_repaired_or_sent_a_snapshot() {
 
 #[test]
 fn e7_without_faults_there_is_one_election() {
-    assert!((1..=1_000).all(|seed| Plan::calm(seed).is_calm()), "only what is calm is checked as such");
+    assert!(
+        (1..=1_000).all(|seed| Plan::calm(seed).is_calm()),
+        "only what is calm is checked as such"
+    );
     let coverage = run_seeds(1, 20, 10_000_000, Plan::calm);
     assert!(coverage.count(Mark::Elected) >= 20);
 }
@@ -108,8 +120,11 @@ fn p2_a_member_far_behind_catches_up_under_load() {
     for seed in 1..=5 {
         let mut plan = Plan::typical(seed);
         plan.faults_us = 20_000_000;
-        plan.faults =
-            FaultPlan { process_crash_us: Some(4_000_000), mean_down_us: 8_000_000, ..FaultPlan::default() };
+        plan.faults = FaultPlan {
+            process_crash_us: Some(4_000_000),
+            mean_down_us: 8_000_000,
+            ..FaultPlan::default()
+        };
         plan.network.min_delay_us = 5_000;
         plan.network.in_order = true;
         plan.clients.value_bytes = 700;

@@ -14,7 +14,8 @@ const TIMEOUT_MS: u32 = 4_000;
 /// nothing for two thirds of their timeout.
 fn disconnected(seed: u64, faults: &[Intervention]) -> [bool; 3] {
     let mut plan = Plan::calm(seed);
-    (plan.members, plan.faults_us, plan.clients.count, plan.zookeeper_clients) = (3, 2 * LASTS_US, 0, 0);
+    (plan.members, plan.faults_us, plan.clients.count, plan.zookeeper_clients) =
+        (3, 2 * LASTS_US, 0, 0);
     plan.rules_off.push("calm");
     let mut run = Run::new(plan);
     for client in 0..3 {
@@ -30,7 +31,9 @@ fn disconnected(seed: u64, faults: &[Intervention]) -> [bool; 3] {
     let listener = Rc::clone(&heard_us);
     run.listen(Box::new(move |at_us, observation| {
         if let Observation::ZooKeeper {
-            client, traffic: Traffic::Received(Output::Response { .. }), ..
+            client,
+            traffic: Traffic::Received(Output::Response { .. }),
+            ..
         } = observation
         {
             listener.borrow_mut()[*client].push(at_us);
@@ -39,7 +42,8 @@ fn disconnected(seed: u64, faults: &[Intervention]) -> [bool; 3] {
     run.play_until(end_us).unwrap();
     heard_us.take().map(|mut times| {
         times.sort_unstable();
-        times.len() == 1 || times.windows(2).any(|pair| pair[1] - pair[0] > u64::from(TIMEOUT_MS) * 2_000 / 3)
+        times.len() == 1
+            || times.windows(2).any(|pair| pair[1] - pair[0] > u64::from(TIMEOUT_MS) * 2_000 / 3)
     })
 }
 
@@ -61,8 +65,9 @@ fn pings_get_a_response_while_the_disks_of_a_quorum_stall() {
 fn a_member_stops_responding_if_it_is_cut_off_or_only_its_own_disk_stalls() {
     for machine in 0..3 {
         let expected = [0, 1, 2].map(|client| client == machine);
-        let links =
-            (0..3).filter(|&other| other != machine).flat_map(|other| [(machine, other), (other, machine)]);
+        let links = (0..3)
+            .filter(|&other| other != machine)
+            .flat_map(|other| [(machine, other), (other, machine)]);
         assert_eq!(disconnected(1, &[Intervention::Cut { links: links.collect() }]), expected);
         assert_eq!(disconnected(1, &[stall(machine)]), expected);
     }

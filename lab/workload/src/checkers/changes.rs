@@ -56,7 +56,10 @@ impl<'h> Changes<'h> {
             for seen in &response.seen {
                 // A range delete deletes the existing keys; the others stay absent.
                 if operation.ask.puts(seen.key) || seen.pair.is_some() {
-                    self.changed.entry((operation.group, seen.key)).or_default().insert(response.revision);
+                    self.changed
+                        .entry((operation.group, seen.key))
+                        .or_default()
+                        .insert(response.revision);
                 }
             }
         }
@@ -102,7 +105,9 @@ impl<'h> Changes<'h> {
 
     /// A response shows the newest known pair up to its revision.
     fn check_views(&self, operation: &Operation) -> Result<(), String> {
-        let Some(ClientResponse { revision, wrote, seen }) = operation.response() else { return Ok(()) };
+        let Some(ClientResponse { revision, wrote, seen }) = operation.response() else {
+            return Ok(());
+        };
         // The response to a write shows the previous pair.
         let at = revision - i64::from(*wrote);
         for seen in seen {
@@ -112,7 +117,8 @@ impl<'h> Changes<'h> {
                 return Err(format!("revision {at} shows what was written at {shown}"));
             }
             let changed = self.changed.get(&(operation.group, seen.key));
-            let newer = changed.and_then(|changed| changed.range((Excluded(shown), Included(at))).next());
+            let newer =
+                changed.and_then(|changed| changed.range((Excluded(shown), Included(at))).next());
             if let Some(newer) = newer {
                 let writer = self.writers.get(newer);
                 return Err(format!(

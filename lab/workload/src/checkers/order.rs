@@ -23,7 +23,8 @@ pub(super) fn verdict_of(operations: &[Operation]) -> Result<(), Violation> {
             return Err(Violation::new(CHECKER, what));
         }
         let before = shown.insert(operation.asker.connection, operation);
-        let shown_before = before.and_then(Operation::response).map_or(0, |response| response.revision);
+        let shown_before =
+            before.and_then(Operation::response).map_or(0, |response| response.revision);
         if response.revision < shown_before {
             let before = before.map(ToString::to_string).unwrap_or_default();
             let what = format!("one process went backwards:\n  {before}\n  {operation}");

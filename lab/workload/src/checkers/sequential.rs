@@ -149,7 +149,8 @@ impl State {
 
 /// The revision at which another client has seen the value of an operation.
 fn seen_writes(operations: &[Operation]) -> BTreeMap<u64, i64> {
-    let seen = operations.iter().filter_map(Operation::response).flat_map(|response| &response.seen);
+    let seen =
+        operations.iter().filter_map(Operation::response).flat_map(|response| &response.seen);
     seen.filter_map(|seen| seen.pair).map(|pair| (pair.writer, pair.mod_revision)).collect()
 }
 
@@ -159,8 +160,12 @@ fn history(operations: &[Operation]) -> History<Input, ClientResponse> {
     for operation in operations.iter().filter(|operation| operation.is_linearizable) {
         let &Operation { id, asker, group, ask, called_us, ref outcome, .. } = operation;
         let names_itself = matches!(ask, Ask::Put(_) | Ask::Swap { .. });
-        let input =
-            Input { group, ask, writer: names_itself.then_some(id), seen_at: seen_writes.get(&id).copied() };
+        let input = Input {
+            group,
+            ask,
+            writer: names_itself.then_some(id),
+            seen_at: seen_writes.get(&id).copied(),
+        };
         // A read without a response constrains nothing, and a refused operation had no effect.
         match outcome {
             Outcome::Refused => {}
@@ -181,7 +186,9 @@ pub(super) fn verdict_of(operations: &[Operation]) -> Result<(), Violation> {
     let history = history(operations);
     match check(&Group, &history, MAX_STEPS) {
         Verdict::Linearizable { .. } => Ok(()),
-        Verdict::Violation(violation) => Err(Violation::new(CHECKER, violation.explain(&Group, &history))),
+        Verdict::Violation(violation) => {
+            Err(Violation::new(CHECKER, violation.explain(&Group, &history)))
+        }
         spent @ Verdict::BudgetSpent { .. } => Err(Violation::new(CHECKER, spent.to_string())),
     }
 }

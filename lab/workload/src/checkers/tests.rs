@@ -31,8 +31,16 @@ impl Books {
         let id = self.operations.len() as u64;
         let asker = Asker { client: id, member: 0, connection: id };
         let (called_us, floor, outcome) = (self.now_us, self.floor, Outcome::Unknown);
-        let operation =
-            Operation { id, asker, group: 0, ask, is_linearizable: true, called_us, floor, outcome };
+        let operation = Operation {
+            id,
+            asker,
+            group: 0,
+            ask,
+            is_linearizable: true,
+            called_us,
+            floor,
+            outcome,
+        };
         self.operations.push(operation);
         id
     }

@@ -37,8 +37,9 @@ impl Directory {
             let permit = self.threads.clone().acquire_owned().await.map_err(io::Error::other)?;
             let work = move || {
                 let _permit = permit;
-                work(&path)
-                    .map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
+                work(&path).map_err(|error| {
+                    io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+                })
             };
             tokio::task::spawn_blocking(work).await?
         })
@@ -55,8 +56,12 @@ impl Bucket for Directory {
                 File::open(directory.join(".."))?.sync_all()?;
             }
             // Not truncated: an attempt that has timed out may still be writing the same bytes, and may have renamed the file.
-            let mut file =
-                File::options().write(true).create(true).truncate(false).mode(0o600).open(&temporary)?;
+            let mut file = File::options()
+                .write(true)
+                .create(true)
+                .truncate(false)
+                .mode(0o600)
+                .open(&temporary)?;
             if let Err(error) = file.write_all(&object).and_then(|()| file.sync_all()) {
                 let _ = fs::remove_file(&temporary);
                 return Err(error);
@@ -79,18 +84,16 @@ impl Bucket for Directory {
             let (mut directories, mut objects) = (Vec::from_iter(only), Vec::new());
             if directories.is_empty() {
                 for entry in unless_missing(fs::read_dir(root))?.into_iter().flatten() {
-                    directories.extend(
-                        entry?
-                            .file_name()
-                            .into_string()
-                            .ok()
-                            .filter(|name| name.bytes().all(|it| it.is_ascii_hexdigit() || it == b'-')),
-                    );
+                    directories.extend(entry?.file_name().into_string().ok().filter(|name| {
+                        name.bytes().all(|it| it.is_ascii_hexdigit() || it == b'-')
+                    }));
                 }
             }
             for directory in directories {
                 let files = list_files(&root.join(&directory))?.into_iter();
-                objects.extend(files.map(|(name, bytes)| (format!("{directory}/{}", name.display()), bytes)));
+                objects.extend(
+                    files.map(|(name, bytes)| (format!("{directory}/{}", name.display()), bytes)),
+                );
             }
             Ok(objects)
         })
@@ -127,7 +130,9 @@ fn list_files(directory: &Path) -> io::Result<BTreeMap<OsString, u64>> {
 
 fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
-        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+        Err(error)
+            if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) =>
+        {
             Ok(None)
         }
         result => result.map(Some),

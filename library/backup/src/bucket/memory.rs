@@ -52,7 +52,8 @@ impl Bucket for Memory {
             return Box::pin(std::future::ready(Err(std::io::ErrorKind::PermissionDenied.into())));
         }
         self.respond(|all| {
-            let listed = all.iter().filter(|(name, _)| name.starts_with(directory.unwrap_or_default()));
+            let listed =
+                all.iter().filter(|(name, _)| name.starts_with(directory.unwrap_or_default()));
             Some(listed.map(|(name, object)| (name.clone(), object.len() as u64)).collect())
         })
     }

@@ -42,11 +42,15 @@ pub trait Bucket: Debug + Send + Sync + 'static {
 /// The bucket at a URL. Nothing is requested yet.
 pub(crate) fn open(url: &str) -> Result<Arc<dyn Bucket>, SettingError> {
     match url.split_once("://") {
-        Some(("file", path)) if path.starts_with('/') => Ok(Arc::new(directory::Directory::new(path.into()))),
+        Some(("file", path)) if path.starts_with('/') => {
+            Ok(Arc::new(directory::Directory::new(path.into())))
+        }
         #[cfg(feature = "s3")]
         Some(("s3", location)) => Ok(Arc::new(s3::S3::new(location)?)),
         #[cfg(not(feature = "s3"))]
-        Some(("s3", _)) => Err(SettingError::new("this program was built without the Cargo feature `s3`")),
+        Some(("s3", _)) => {
+            Err(SettingError::new("this program was built without the Cargo feature `s3`"))
+        }
         _ => Err(SettingError::new("the URL must be s3://BUCKET/PREFIX or file:///DIRECTORY")),
     }
 }

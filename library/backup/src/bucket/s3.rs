@@ -13,8 +13,8 @@ use http_body_util::{BodyExt, Limited};
 use hyper_util::rt::TokioIo;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody,
-    HttpService,
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
+    HttpResponseBody, HttpService,
 };
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
@@ -81,13 +81,17 @@ impl S3 {
 /// `object_store` 0.14.2 fails a whole page for one key that is valid in S3 and is not a [`Path`],
 /// such as a key with two slashes in a row. Another program's object must not prevent a restore,
 /// so the page is halved until it has only that key, which is then skipped.
-async fn list_all(store: &impl PaginatedListStore, directory: &Path) -> io::Result<Vec<ObjectMeta>> {
+async fn list_all(
+    store: &impl PaginatedListStore,
+    directory: &Path,
+) -> io::Result<Vec<ObjectMeta>> {
     let prefix = (!directory.is_root()).then(|| format!("{directory}/"));
     let mut options = PaginatedListOptions::default();
     let mut objects = Vec::new();
     loop {
         let max_keys = options.max_keys.unwrap_or(MAX_PAGE_KEYS);
-        let page = timeout(PAGE_TIMEOUT, store.list_paginated(prefix.as_deref(), options.clone())).await;
+        let page =
+            timeout(PAGE_TIMEOUT, store.list_paginated(prefix.as_deref(), options.clone())).await;
         match page.map_err(|_| no_response())? {
             Ok(page) => {
                 objects.extend(page.result.objects);
@@ -111,7 +115,9 @@ async fn list_all(store: &impl PaginatedListStore, directory: &Path) -> io::Resu
 }
 
 fn no_response() -> io::Error {
-    let why = format!("the store has not responded within {PAGE_TIMEOUT:?}; check it, and AWS_ENDPOINT_URL");
+    let why = format!(
+        "the store has not responded within {PAGE_TIMEOUT:?}; check it, and AWS_ENDPOINT_URL"
+    );
     io::Error::new(io::ErrorKind::TimedOut, why)
 }
 
@@ -119,9 +125,9 @@ fn no_response() -> io::Error {
 fn invalid_key(error: &object_store::Error) -> Option<&str> {
     use object_store::path::Error::{BadSegment, EmptySegment};
     match error {
-        object_store::Error::InvalidPath { source: EmptySegment { path } | BadSegment { path, .. } } => {
-            Some(path)
-        }
+        object_store::Error::InvalidPath {
+            source: EmptySegment { path } | BadSegment { path, .. },
+        } => Some(path),
         _ => None,
     }
 }
@@ -147,7 +153,9 @@ fn check_variable(name: &str, value: &str) -> Result<(), SettingError> {
         Ok(Key::AccessKeyId | Key::Token | Key::ContainerCredentialsRelativeUri) => {
             (value.bytes().all(|byte| byte.is_ascii_graphic()), "one word of printable ASCII")
         }
-        Ok(Key::SecretAccessKey) => (!value.contains(char::is_control), "one line of printable text"),
+        Ok(Key::SecretAccessKey) => {
+            (!value.contains(char::is_control), "one line of printable text")
+        }
         _ => return Ok(()),
     };
     if is_valid { Ok(()) } else { Err(SettingError::new(format!("{name} must be {expected}"))) }
@@ -161,7 +169,9 @@ fn is_http_url(text: &str) -> bool {
 
 impl Bucket for S3 {
     fn put<'a>(&'a self, name: &'a str, object: Bytes) -> Pending<'a, ()> {
-        Box::pin(async move { Ok(self.store.put(&self.path(name), object.into()).await.map(drop)?) })
+        Box::pin(
+            async move { Ok(self.store.put(&self.path(name), object.into()).await.map(drop)?) },
+        )
     }
 
     fn get<'a>(&'a self, name: &'a str) -> Pending<'a, Bytes> {
@@ -220,7 +230,8 @@ impl HttpService for Http {
             let url: Url = format!("{scheme}://{host}:{port}").parse().map_err(io::Error::other)?;
             tls::connect(&url, socket::connect(&url).await?, &self.0).await
         };
-        let stream = timeout(CONNECT_TIMEOUT, connect).await.unwrap_or_else(|late| Err(late.into()));
+        let stream =
+            timeout(CONNECT_TIMEOUT, connect).await.unwrap_or_else(|late| Err(late.into()));
         let stream = stream.map_err(|error| HttpError::new(HttpErrorKind::Connect, error))?;
         if let Some(host) =
             uri.authority().and_then(|authority| HeaderValue::from_str(authority.as_str()).ok())
@@ -229,14 +240,17 @@ impl HttpService for Http {
         }
         *request.uri_mut() = uri.path_and_query().cloned().map(Into::into).unwrap_or_default();
         let interrupted = |error| HttpError::new(HttpErrorKind::Interrupted, error);
-        let (mut sender, connection) =
-            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(interrupted)?;
+        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
+            .await
+            .map_err(interrupted)?;
         // The connection is driven here, so that it ends when the request is dropped.
         let exchange = async move {
-            let (head, body) = sender.send_request(request).await.map_err(interrupted)?.into_parts();
+            let (head, body) =
+                sender.send_request(request).await.map_err(interrupted)?.into_parts();
             let body = Limited::new(body, MAX_OBJECT_BYTES as usize).collect().await;
-            let body =
-                body.map_err(|error| HttpError::new(HttpErrorKind::Interrupted, io::Error::other(error)))?;
+            let body = body.map_err(|error| {
+                HttpError::new(HttpErrorKind::Interrupted, io::Error::other(error))
+            })?;
             Ok(HttpResponse::from_parts(head, HttpResponseBody::from(body.to_bytes())))
         };
         tokio::select! {

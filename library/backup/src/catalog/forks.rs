@@ -32,7 +32,11 @@ struct Draft {
 
 impl Archive {
     /// The branches of a timeline. Fails only if a request to the bucket does.
-    pub(crate) async fn branches(&self, listing: &Listing, cache: &mut HashCache) -> io::Result<Vec<Branch>> {
+    pub(crate) async fn branches(
+        &self,
+        listing: &Listing,
+        cache: &mut HashCache,
+    ) -> io::Result<Vec<Branch>> {
         let log: Vec<LogName> = listing.log().copied().collect();
         let mut ends: BTreeSet<State> = log.iter().map(|log| (log.last, log.log_hash)).collect();
         for log in log.iter().filter(|log| log.after < log.last) {
@@ -113,8 +117,9 @@ impl Draft {
             if !self.states.insert((index, hash)) {
                 continue;
             }
-            let ending =
-                all[all.partition_point(|log| log.last < index)..].iter().take_while(|log| log.last == index);
+            let ending = all[all.partition_point(|log| log.last < index)..]
+                .iter()
+                .take_while(|log| log.last == index);
             for log in ending.filter(|log| log.log_hash == hash) {
                 added.push(*log);
                 pending.push((log.after, log.hash_before));

@@ -68,8 +68,9 @@ impl Archive {
     pub async fn catalog(&self) -> Result<Catalog, ArchiveError> {
         let mut branches = Vec::new();
         for listing in Listing::group(self.list(None).await.map_err(ArchiveError::List)?) {
-            branches
-                .extend(self.branches(&listing, &mut HashCache::new()).await.map_err(ArchiveError::List)?);
+            branches.extend(
+                self.branches(&listing, &mut HashCache::new()).await.map_err(ArchiveError::List)?,
+            );
         }
         branches.sort_by_key(|branch| branch.uploaded().time);
         Ok(Catalog { branches })
@@ -81,7 +82,12 @@ impl Archive {
     /// # Errors
     ///
     /// If the bucket refuses the upload.
-    pub async fn record_replay(&self, branch: &Branch, time: Timestamp, is_ok: bool) -> io::Result<()> {
+    pub async fn record_replay(
+        &self,
+        branch: &Branch,
+        time: Timestamp,
+        is_ok: bool,
+    ) -> io::Result<()> {
         let record = ReplayRecord { index: branch.uploaded().point.index, time, is_ok };
         // The name is all there is to it. Some stores do not list empty objects.
         self.put(&Name(branch.directory, Object::Replay(record)).to_string(), "\n".into()).await
@@ -124,7 +130,12 @@ impl Branch {
         self.ranges.iter().rev().find_map(|range| {
             let newest = range.log.iter().rposition(|log| log.has_base)?;
             let hash = range.log[newest].hash_before;
-            Some(range.log[..newest].iter().rfind(|log| log.log_hash == hash)?.moment(self.timeline()))
+            Some(
+                range.log[..newest]
+                    .iter()
+                    .rfind(|log| log.log_hash == hash)?
+                    .moment(self.timeline()),
+            )
         })
     }
 
@@ -135,14 +146,20 @@ impl Branch {
             return vec![Gap { from: self.log[0].earliest, to: end.time }];
         };
         let mut gaps = Vec::new();
-        let now = Lifetime { retention_s: 0, ..self.log.last().map(|log| log.lifetime).unwrap_or_default() };
-        let has_lost_base =
-            |log: &&LogName| log.has_base && log.last < first.first.point.index && !log.lifetime.is_over(now);
+        let now = Lifetime {
+            retention_s: 0,
+            ..self.log.last().map(|log| log.lifetime).unwrap_or_default()
+        };
+        let has_lost_base = |log: &&LogName| {
+            log.has_base && log.last < first.first.point.index && !log.lifetime.is_over(now)
+        };
         if let Some(log) = self.log.iter().find(has_lost_base) {
             gaps.push(Gap { from: log.earliest, to: first.first.time });
         }
         gaps.extend(
-            self.ranges.windows(2).map(|pair| Gap { from: pair[0].last.time, to: pair[1].first.time }),
+            self.ranges
+                .windows(2)
+                .map(|pair| Gap { from: pair[0].last.time, to: pair[1].first.time }),
         );
         if last.last.point.index < end.point.index {
             gaps.push(Gap { from: last.last.time, to: end.time });
@@ -159,11 +176,14 @@ impl Branch {
     /// The last replay, if it has reached entries that the bucket no longer has. No object names its
     /// successor, so this is the only evidence that the newest objects were deleted.
     pub(crate) fn replay_beyond_end(&self) -> Option<ReplayRecord> {
-        self.last_replay.filter(|replay| !self.has_siblings && replay.index > self.uploaded().point.index)
+        self.last_replay
+            .filter(|replay| !self.has_siblings && replay.index > self.uploaded().point.index)
     }
 
     pub(crate) fn range_with(&self, index: u64) -> Option<&Range> {
-        self.ranges.iter().find(|range| (range.first.point.index..=range.last.point.index).contains(&index))
+        self.ranges
+            .iter()
+            .find(|range| (range.first.point.index..=range.last.point.index).contains(&index))
     }
 }
 
@@ -180,8 +200,10 @@ impl Range {
         let mut ranges: Vec<Range> = Vec::new();
         for base in bases {
             if ranges.last().is_none_or(|range| range.last.point.index < base.index) {
-                let run =
-                    runs.iter().rfind(|(after, _)| *after <= base.index).map_or(&[][..], |(_, log)| log);
+                let run = runs
+                    .iter()
+                    .rfind(|(after, _)| *after <= base.index)
+                    .map_or(&[][..], |(_, log)| log);
                 let log = run[run.partition_point(|log| log.last < base.index)..].to_vec();
                 let first = base.moment(directory.timeline);
                 let last = log.last().map_or(first, |log| log.moment(directory.timeline));

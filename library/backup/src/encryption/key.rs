@@ -31,7 +31,8 @@ impl Key {
             Aad::from(associated),
             &mut object[start..],
         );
-        object.extend_from_slice(tag.expect("an object is far below the limit of AES-GCM").as_ref());
+        object
+            .extend_from_slice(tag.expect("an object is far below the limit of AES-GCM").as_ref());
     }
 
     /// Decrypts in place. Returns the length of the content; `None` if the tag is wrong.
@@ -41,7 +42,8 @@ impl Key {
 
     fn derive(&self, salt: &[u8]) -> LessSafeKey {
         let extracted = Salt::new(HKDF_SHA256, salt).extract(&self.secret);
-        let key = extracted.expand(&[b"tenure archive object"], &AES_256_GCM).expect("a key is short");
+        let key =
+            extracted.expand(&[b"tenure archive object"], &AES_256_GCM).expect("a key is short");
         LessSafeKey::new(UnboundKey::from(key))
     }
 }

@@ -20,7 +20,8 @@ impl Archive {
     ) -> Result<Located<'a>, ArchiveError> {
         let named = if let Target::Point(point) = target { Some(point.timeline) } else { timeline };
         let mut branches: Vec<&Branch> = catalog.branches().iter().collect();
-        branches.retain(|branch| [named, timeline].iter().flatten().all(|&it| it == branch.timeline()));
+        branches
+            .retain(|branch| [named, timeline].iter().flatten().all(|&it| it == branch.timeline()));
         if let [only] = branches[..] {
             return self.locate_in(only, target).await;
         }
@@ -35,30 +36,44 @@ impl Archive {
                 Err(_) if matches!(target, Target::Point(_)) => continue,
                 result => result.ok(),
             };
-            let point =
-                if matches!(target, Target::Cursor { .. }) { None } else { found.map(|(_, point)| point) };
-            candidates.push(Candidate { cluster_id: branch.cluster_id(), end: branch.uploaded(), point });
+            let point = if matches!(target, Target::Cursor { .. }) {
+                None
+            } else {
+                found.map(|(_, point)| point)
+            };
+            candidates.push(Candidate {
+                cluster_id: branch.cluster_id(),
+                end: branch.uploaded(),
+                point,
+            });
             located.push(found);
         }
         match located[..] {
             [] => Err(ArchiveError::NotCovered { before: None, after: None }),
             // The branches of a timeline share the states before their fork.
-            [Some(first), ..] if located.iter().all(|it| it.is_some_and(|(_, point)| point == first.1)) => {
+            [Some(first), ..]
+                if located.iter().all(|it| it.is_some_and(|(_, point)| point == first.1)) =>
+            {
                 Ok(first)
             }
             _ => Err(ArchiveError::Ambiguous(candidates)),
         }
     }
 
-    async fn locate_in<'a>(&self, branch: &'a Branch, target: Target) -> Result<Located<'a>, ArchiveError> {
+    async fn locate_in<'a>(
+        &self,
+        branch: &'a Branch,
+        target: Target,
+    ) -> Result<Located<'a>, ArchiveError> {
         let index = match target {
             Target::Latest if branch.replay_beyond_end().is_some() => None,
             Target::Latest => Some(branch.uploaded().point.index),
             Target::Point(point) => Some(point.index),
             Target::Time(time) => self.index_at(branch, time).await?,
             Target::Cursor { first, .. } => {
-                let has_target =
-                    |range: &&Range| !precedes(target, &range.first) && !follows(target, &range.last);
+                let has_target = |range: &&Range| {
+                    !precedes(target, &range.first) && !follows(target, &range.last)
+                };
                 branch.ranges.iter().find(has_target).map(|range| {
                     range
                         .log
@@ -68,12 +83,15 @@ impl Archive {
                 })
             }
         };
-        let Some((index, range)) = index.and_then(|index| Some((index, branch.range_with(index)?))) else {
+        let Some((index, range)) = index.and_then(|index| Some((index, branch.range_with(index)?)))
+        else {
             return Err(not_covered(branch, target));
         };
         let point = self.point_at(branch, index).await?;
         match target {
-            Target::Point(wanted) if wanted.contradicts(point) => Err(ArchiveError::OtherBranch(point)),
+            Target::Point(wanted) if wanted.contradicts(point) => {
+                Err(ArchiveError::OtherBranch(point))
+            }
             Target::Point(wanted) if point.hash.is_none() => Ok((range, wanted)),
             _ => Ok((range, point)),
         }
@@ -82,25 +100,36 @@ impl Archive {
     /// The point at an index. It has no hash if the object with that entry cannot be read.
     async fn point_at(&self, branch: &Branch, index: u64) -> Result<Point, ArchiveError> {
         let timeline = branch.timeline();
-        if let Some(base) = branch.ranges.iter().flat_map(Range::bases).find(|base| base.point.index == index)
+        if let Some(base) =
+            branch.ranges.iter().flat_map(Range::bases).find(|base| base.point.index == index)
         {
             return Ok(base.point);
         }
         let log = branch.range_with(index).map_or(&branch.log, |range| &range.log);
         let hash = self.hash_at(branch.directory, log, index, &mut HashCache::new()).await;
         let unknown = Point { timeline, index, hash: None };
-        Ok(hash.map_err(ArchiveError::List)?.map_or(unknown, |hash| Point::new(timeline, index, hash)))
+        Ok(hash
+            .map_err(ArchiveError::List)?
+            .map_or(unknown, |hash| Point::new(timeline, index, hash)))
     }
 
     /// The last entry at a time; `None` if the time is outside the log or in a gap.
     ///
     /// Times need not ascend, since each leader has its own clock. So every object is considered.
-    async fn index_at(&self, branch: &Branch, time: Timestamp) -> Result<Option<u64>, ArchiveError> {
+    async fn index_at(
+        &self,
+        branch: &Branch,
+        time: Timestamp,
+    ) -> Result<Option<u64>, ArchiveError> {
         let mut cut = Cut { time, certain: None, possible: None };
         let mut unreadable = Vec::new();
         for &name in &branch.log {
             if time < name.earliest || name.latest <= time {
-                cut.add(name.after, name.last, Span { earliest: name.earliest, latest: name.latest });
+                cut.add(
+                    name.after,
+                    name.last,
+                    Span { earliest: name.earliest, latest: name.latest },
+                );
                 continue;
             }
             match self.get_log(branch.directory, name).await {

@@ -68,7 +68,10 @@ impl Plan {
     #[must_use]
     pub fn since(self, time: Timestamp) -> Plan {
         Plan {
-            base: self.range.bases[..=self.base].iter().rposition(|base| base.time <= time).unwrap_or(0),
+            base: self.range.bases[..=self.base]
+                .iter()
+                .rposition(|base| base.time <= time)
+                .unwrap_or(0),
             ..self
         }
     }
@@ -101,7 +104,8 @@ impl Plan {
 
     /// The log objects with entries between the base and the last point.
     fn log(&self) -> Vec<LogName> {
-        let is_needed = |log: &&LogName| log.after.max(self.base().index) < log.last.min(self.last.index);
+        let is_needed =
+            |log: &&LogName| log.after.max(self.base().index) < log.last.min(self.last.index);
         self.range.log.iter().filter(is_needed).copied().collect()
     }
 
@@ -109,11 +113,18 @@ impl Plan {
     fn failure(&self, object: Object, why: ObjectError, reached: Option<Moment>) -> ArchiveError {
         let index = if let Object::Log(log) = object { log.last } else { self.base().index + 1 };
         // With another key or another bucket, the next base may fail just the same.
-        let is_local =
-            !matches!(why, ObjectError::Bucket(_) | ObjectError::WrongKey(_) | ObjectError::NotEncrypted);
+        let is_local = !matches!(
+            why,
+            ObjectError::Bucket(_) | ObjectError::WrongKey(_) | ObjectError::NotEncrypted
+        );
         let after = self.range.bases().find(|base| is_local && base.point.index >= index);
         let name = Name(self.range.directory, object).to_string();
-        ArchiveError::Object { name, why, before: reached.map(Box::new), after: after.map(Box::new) }
+        ArchiveError::Object {
+            name,
+            why,
+            before: reached.map(Box::new),
+            after: after.map(Box::new),
+        }
     }
 }
 
@@ -136,9 +147,10 @@ impl Archive {
     ) -> Result<Point, ArchiveError> {
         options.check().map_err(StartError::from)?;
         if matches!(target, Target::Cursor { .. }) {
-            return Err(
-                StartError::Backup(std::io::Error::other("the target must be a time or a point")).into()
-            );
+            return Err(StartError::Backup(std::io::Error::other(
+                "the target must be a time or a point",
+            ))
+            .into());
         }
         let plan = self.plan(&self.catalog().await?, timeline, target).await?;
         let archive = self.clone();
@@ -149,7 +161,11 @@ impl Archive {
                 ^ u64::from(point.hash.unwrap_or(0))
                 ^ point.index.wrapping_mul(0x9e37_79b9_7f4a_7c15);
             let (disk, founders) = prepare_restore::<M>(&own, InitialState::Restored(id)).await?;
-            archive.replay(&plan, Restore::begin(disk, machine)?, &mut ()).await?.0.finish(founders)?;
+            archive
+                .replay(&plan, Restore::begin(disk, machine)?, &mut ())
+                .await?
+                .0
+                .finish(founders)?;
             Ok(point)
         };
         options.host.off_thread(restore).await
@@ -186,21 +202,24 @@ impl Archive {
         let base = plan.base();
         let log = plan.log();
         let total = base.parts as usize + log.len();
-        let mut replayer = Replayer { replay: restore.load(manifest.snapshot)?, time: base.time, plan };
+        let mut replayer =
+            Replayer { replay: restore.load(manifest.snapshot)?, time: base.time, plan };
         if replayer.differs_from(manifest.state_hash) {
             return Err(plan.failure(Object::Base(base), ObjectError::Diverged, None));
         }
         observer.on_loaded(replayer.replay.state().machine());
 
-        let mut objects =
-            self.download(log.iter().map(|&log| Name(plan.range.directory, Object::Log(log))).collect());
+        let mut objects = self.download(
+            log.iter().map(|&log| Name(plan.range.directory, Object::Log(log))).collect(),
+        );
         let mut failure = None;
         for (at, name) in log.iter().enumerate() {
             if replayer.is_done() || log[at..].iter().all(|log| log.after > replayer.index()) {
                 break;
             }
             let content = objects.next().await.expect("each object has a result");
-            match content.and_then(|content| Log::decode(name, content).ok_or(ObjectError::Damaged)) {
+            match content.and_then(|content| Log::decode(name, content).ok_or(ObjectError::Damaged))
+            {
                 Ok(log) if name.after <= replayer.index() => {
                     replayer.apply(name, log, observer)?;
                     replayer.replay = replayer.replay.limit_memory(plan.max_unsaved_bytes)?;
@@ -219,7 +238,9 @@ impl Archive {
         }
         let reached = replayer.moment();
         match failure {
-            _ if reached.point.contradicts(plan.last) => Err(ArchiveError::OtherBranch(reached.point)),
+            _ if reached.point.contradicts(plan.last) => {
+                Err(ArchiveError::OtherBranch(reached.point))
+            }
             _ if replayer.is_done() && !plan.target.precedes_cursor(reached.cursor) => {
                 Ok((replayer.replay, reached))
             }
@@ -272,8 +293,8 @@ impl Archive {
             );
             return Err(StartError::Backup(std::io::Error::other(why)).into());
         }
-        let mut parts =
-            self.download((0..base.parts).map(|number| Name(directory, base.part(number))).collect());
+        let mut parts = self
+            .download((0..base.parts).map(|number| Name(directory, base.part(number))).collect());
         for number in 0..base.parts {
             let part = parts.next().await.expect("each part has a result");
             restore.push(&part.map_err(|why| plan.failure(base.part(number), why, None))?)?;
@@ -321,14 +342,19 @@ impl<M: StateMachine, D: Disk> Replayer<'_, M, D> {
 
     fn moment(&self) -> Moment {
         Moment {
-            point: Point::new(self.plan.timeline(), self.index(), self.replay.log_hash().unwrap_or(0)),
+            point: Point::new(
+                self.plan.timeline(),
+                self.index(),
+                self.replay.log_hash().unwrap_or(0),
+            ),
             time: self.time,
             cursor: self.replay.cursor(),
         }
     }
 
     fn differs_from(&self, state_hash: Option<u64>) -> bool {
-        let own_hash = self.replay.state().position().and_then(|Position { state_hash, .. }| state_hash);
+        let own_hash =
+            self.replay.state().position().and_then(|Position { state_hash, .. }| state_hash);
         state_hash.zip(own_hash).is_some_and(|(theirs, own)| theirs != own)
     }
 

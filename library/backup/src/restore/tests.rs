@@ -17,12 +17,22 @@ fn lifetime(uptime_s: u64, retention_s: u32) -> Lifetime {
 /// The time, the uptime and the log hash of each state are its index.
 fn base(index: u64) -> BaseName {
     let time = Timestamp(index);
-    BaseName { index, time, log_hash: index, lifetime: lifetime(index, 0), parts: 1, ..BaseName::default() }
+    BaseName {
+        index,
+        time,
+        log_hash: index,
+        lifetime: lifetime(index, 0),
+        parts: 1,
+        ..BaseName::default()
+    }
 }
 
 fn log(after: u64, last: u64) -> LogName {
     let lifetime = lifetime(last, 0);
-    at(last, LogName { after, last, hash_before: after, log_hash: last, lifetime, ..LogName::default() })
+    at(
+        last,
+        LogName { after, last, hash_before: after, log_hash: last, lifetime, ..LogName::default() },
+    )
 }
 
 fn at(time: u64, log: LogName) -> LogName {
@@ -33,15 +43,18 @@ fn timeline(id: u64, bases: &[BaseName], log: &[LogName]) -> Listing {
     let bases = bases.iter().flat_map(|base| [Object::Base(*base), base.part(0)]);
     let objects: BTreeMap<_, _> =
         bases.chain(log.iter().copied().map(Object::Log)).map(|it| (it, 1)).collect();
-    Listing { directory: Directory { timeline: Timeline(id), cluster_id: 1, history_id: id }, objects }
+    Listing {
+        directory: Directory { timeline: Timeline(id), cluster_id: 1, history_id: id },
+        objects,
+    }
 }
 
 fn archive(timelines: &[&Listing]) -> Archive {
     let bucket = Memory::default();
     for Listing { directory, objects } in timelines {
-        bucket
-            .objects()
-            .extend(objects.keys().map(|&object| (Name(*directory, object).to_string(), Bytes::new())));
+        bucket.objects().extend(
+            objects.keys().map(|&object| (Name(*directory, object).to_string(), Bytes::new())),
+        );
     }
     bucket.objects().insert("0/README".to_owned(), Bytes::new());
     Archive::new(Arc::new(bucket), Encryption::none())
@@ -52,7 +65,11 @@ async fn spans(listing: &Listing) -> Vec<(u64, u64)> {
     catalog.ranges().map(|range| (range.first.point.index, range.last.point.index)).collect()
 }
 
-async fn find(archive: &Archive, timeline: Option<u64>, target: Target) -> Result<u64, ArchiveError> {
+async fn find(
+    archive: &Archive,
+    timeline: Option<u64>,
+    target: Target,
+) -> Result<u64, ArchiveError> {
     Ok(archive.plan(&archive.catalog().await?, timeline.map(Timeline), target).await?.last.index)
 }
 
@@ -95,8 +112,10 @@ async fn gaps_before_between_and_after_the_ranges_are_reported() {
         gaps.iter().map(|gap| (gap.from.0, gap.to.0)).collect::<Vec<_>>(),
         [(5, 10), (20, 40), (50, 70)]
     );
-    for (target, nearest) in [(time(30), [Some(20), Some(40)]), (Target::Latest, [Some(50), None])] {
-        let Err(ArchiveError::NotCovered { before, after }) = find(&archive, None, target).await else {
+    for (target, nearest) in [(time(30), [Some(20), Some(40)]), (Target::Latest, [Some(50), None])]
+    {
+        let Err(ArchiveError::NotCovered { before, after }) = find(&archive, None, target).await
+        else {
             panic!("{target:?} is in a gap")
         };
         assert_eq!([before, after].map(|it| it.map(|it| it.point.index)), nearest);
@@ -115,7 +134,9 @@ async fn a_log_that_ends_before_its_last_replay_has_a_gap_and_no_latest_state() 
     let gaps = archive.catalog().await.unwrap().branches()[0].gaps();
     assert_eq!(gaps.iter().map(|gap| (gap.from.0, gap.to.0)).collect::<Vec<_>>(), [(20, 31)]);
     let latest = find(&archive, None, Target::Latest).await;
-    let Err(ArchiveError::NotCovered { before: Some(before), .. }) = latest else { panic!("{latest:?}") };
+    let Err(ArchiveError::NotCovered { before: Some(before), .. }) = latest else {
+        panic!("{latest:?}")
+    };
     assert_eq!(before.point.index, 20);
 }
 
@@ -135,7 +156,8 @@ async fn a_timeline_must_be_named_even_if_only_one_has_the_target() {
 #[tokio::test]
 async fn a_point_names_one_branch_of_a_timeline_that_has_forked() {
     let copy = LogName { log_hash: 99, ..log(20, 30) };
-    let archive = archive(&[&timeline(0, &[base(10)], &[log(10, 20), log(20, 30), copy, log(30, 40)])]);
+    let archive =
+        archive(&[&timeline(0, &[base(10)], &[log(10, 20), log(20, 30), copy, log(30, 40)])]);
     let point = |index, hash| Target::Point(Point { timeline: Timeline(0), index, hash });
     for target in [point(20, None), point(30, Some(30)), point(30, Some(99)), time(25)] {
         assert!(find(&archive, None, target).await.is_ok(), "{target:?}");
@@ -152,7 +174,9 @@ async fn a_point_names_one_branch_of_a_timeline_that_has_forked() {
 async fn a_time_that_two_clocks_have_shown_names_both_candidates() {
     let log = [log(10, 20), log(20, 30), at(1, log(30, 40)), log(40, 50), log(50, 60)];
     let archive = archive(&[&timeline(0, &[base(10)], &log)]);
-    let Err(ArchiveError::AmbiguousTime { earliest, latest }) = find(&archive, None, time(25)).await else {
+    let Err(ArchiveError::AmbiguousTime { earliest, latest }) =
+        find(&archive, None, time(25)).await
+    else {
         panic!("the third leader's clock was behind")
     };
     assert_eq!([earliest.index, latest.index], [20, 40]);
@@ -162,7 +186,8 @@ async fn a_time_that_two_clocks_have_shown_names_both_candidates() {
 
 #[tokio::test]
 async fn a_range_does_not_end_before_the_cursor_of_its_base() {
-    let listing = timeline(0, &[BaseName { cursor: 7, ..base(10) }], &[LogName { cursor: 3, ..log(5, 12) }]);
+    let listing =
+        timeline(0, &[BaseName { cursor: 7, ..base(10) }], &[LogName { cursor: 3, ..log(5, 12) }]);
     assert!(find(&archive(&[&listing]), None, Target::Cursor { first: 7, last: 7 }).await.is_ok());
 }
 
@@ -183,7 +208,12 @@ async fn retention_keeps_every_state_in_the_window_even_if_it_is_interrupted() {
 #[test]
 fn the_oldest_log_is_deleted_before_a_later_base_that_may_still_be_locked() {
     let listing = timeline(0, &[10, 30, 50, 70].map(base), &[log(10, 20), log(20, 100)]);
-    let order = [Object::Base(base(10)), base(10).part(0), Object::Log(log(10, 20)), Object::Base(base(30))];
+    let order = [
+        Object::Base(base(10)),
+        base(10).part(0),
+        Object::Log(log(10, 20)),
+        Object::Base(base(30)),
+    ];
     assert_eq!(listing.expired(lifetime(100, 0), None)[..4], order);
 }
 

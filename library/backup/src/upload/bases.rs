@@ -114,8 +114,10 @@ impl<M: StateMachine> Writer<'_, M> {
         let context = self.context;
         let tail = self.await_tail(|_| true).await;
         let listed = context.list(Some(self.directory)).await?;
-        let own = Listing::group(listed).into_iter().find(|listing| listing.directory == self.directory);
-        let listing = own.unwrap_or(Listing { directory: self.directory, objects: BTreeMap::new() });
+        let own =
+            Listing::group(listed).into_iter().find(|listing| listing.directory == self.directory);
+        let listing =
+            own.unwrap_or(Listing { directory: self.directory, objects: BTreeMap::new() });
         let branches = context.read(context.archive.branches(&listing, &mut survey.hashes)).await?;
         survey.hashes.retain(|&(log, _), _| listing.objects.contains_key(&Object::Log(log)));
         // A machine that was reverted to a snapshot of its memory goes on without an election. Its
@@ -145,7 +147,9 @@ impl<M: StateMachine> Writer<'_, M> {
         // The log of a new timeline lacks a base only until the first one is uploaded.
         let has_gap = branches.first().is_some_and(|it| it.has_had_base() && !it.gaps().is_empty());
         if context.metrics().has_gap.set(has_gap.into()) == 0 && has_gap {
-            tracing::warn!("some states of the continuous backup cannot be restored; its listing has a gap");
+            tracing::warn!(
+                "some states of the continuous backup cannot be restored; its listing has a gap"
+            );
         }
         if had_base && !has_lost_objects && self.progress().base.is_none() {
             context.on_gap("its newest snapshot or the log after it is missing or damaged");
@@ -177,16 +181,18 @@ impl<M: StateMachine> Writer<'_, M> {
         }
         let Some((base, key_id)) = newest.zip(key_id) else {
             progress.base = None;
-            let earlier =
-                branch.and_then(|it| it.ranges.iter().rfind(|range| range.last.point.index < tail.last));
+            let earlier = branch
+                .and_then(|it| it.ranges.iter().rfind(|range| range.last.point.index < tail.last));
             progress.archived.verified_us = earlier.map_or(0, |range| range.last.time.0);
             return Ok(());
         };
         progress.base = listing.base_bytes(&base).map(|bytes| (base, bytes));
-        progress.log_bytes =
-            listing.log_bytes(listing.log().filter(|log| log.after >= base.index && log.last > base.index));
+        progress.log_bytes = listing.log_bytes(
+            listing.log().filter(|log| log.after >= base.index && log.last > base.index),
+        );
         survey.is_base_obsolete = key_id != self.context.archive.encryption.key_id()
-            || failed_replay.is_some_and(|replay| base.index <= replay.index && base.time <= replay.time);
+            || failed_replay
+                .is_some_and(|replay| base.index <= replay.index && base.time <= replay.time);
         Ok(())
     }
 
@@ -196,7 +202,9 @@ impl<M: StateMachine> Writer<'_, M> {
         let settings = &self.context.settings;
         let progress = self.progress();
         let Some((base, base_bytes)) = progress.connected_base() else { return true };
-        let age = Duration::from_millis(self.lifetime().uptime_ms.saturating_sub(base.lifetime.uptime_ms));
+        let age = Duration::from_millis(
+            self.lifetime().uptime_ms.saturating_sub(base.lifetime.uptime_ms),
+        );
         survey.is_base_obsolete
             || age >= settings.base_interval.min(settings.retention)
             || progress.log_bytes >= base_bytes.max(settings.min_log_bytes)
@@ -223,7 +231,10 @@ impl<M: StateMachine> Writer<'_, M> {
     }
 
     /// Returns the base and its size. A checkpoint that lacks damaged data is an error.
-    async fn upload_base(&self, abandoned: &mut Option<BaseId>) -> Result<(BaseName, u64), BackupError> {
+    async fn upload_base(
+        &self,
+        abandoned: &mut Option<BaseId>,
+    ) -> Result<(BaseName, u64), BackupError> {
         let refused = || io::Error::other("the bucket has not stored an object");
         let mut checkpoint = self.context.member.read_checkpoint().await?;
         let CheckpointChunk { snapshot, position, mut chunk } =
@@ -247,7 +258,10 @@ impl<M: StateMachine> Writer<'_, M> {
         loop {
             part.extend_from_slice(&chunk.data);
             if chunk.done || part.len() >= self.context.settings.object_bytes {
-                bytes += self.store(base.part(base.parts), &part, BASE_ATTEMPTS).await.ok_or_else(refused)?;
+                bytes += self
+                    .store(base.part(base.parts), &part, BASE_ATTEMPTS)
+                    .await
+                    .ok_or_else(refused)?;
                 base.parts += 1;
                 part.clear();
             }
@@ -263,7 +277,8 @@ impl<M: StateMachine> Writer<'_, M> {
         // A manifest may take effect although its upload fails.
         *abandoned = None;
         let manifest =
-            Manifest { snapshot, state_hash: position.state_hash, state_machine: M::name() }.encode();
+            Manifest { snapshot, state_hash: position.state_hash, state_machine: M::name() }
+                .encode();
         self.store(Object::Base(base), &manifest, BASE_ATTEMPTS).await.ok_or_else(refused)?;
         Ok((base, bytes))
     }
@@ -278,8 +293,9 @@ impl<M: StateMachine> Writer<'_, M> {
         let deadline = Instant::now() + self.context.settings.idle_interval();
         let runs = expired.chunk_by(|one, next| discriminant(one) == discriminant(next));
         for batch in runs.flat_map(|run| run.chunks(DELETES)).collect::<Vec<_>>() {
-            let deletes =
-                batch.iter().map(|&object| self.context.archive.delete(Name(self.directory, object)));
+            let deletes = batch
+                .iter()
+                .map(|&object| self.context.archive.delete(Name(self.directory, object)));
             // A bucket may refuse deletes, to protect the backup.
             if let Err(error) = try_join_all(deletes).await {
                 return self.context.failed("delete expired objects", &error).await;

@@ -98,7 +98,9 @@ impl<M: StateMachine> Context<M> {
                 let waited = asked_at.elapsed();
                 let clock = ClockSample {
                     term: replica.node().current_term(),
-                    cluster_time: ClusterTime(cluster_time.0.saturating_sub(waited.as_micros() as u64)),
+                    cluster_time: ClusterTime(
+                        cluster_time.0.saturating_sub(waited.as_micros() as u64),
+                    ),
                     time: Timestamp::from_unix(host.unix_time().saturating_sub(waited)),
                 };
                 (replica.node().role() == RoleKind::Leader).then_some(Mark { position, clock })
@@ -112,8 +114,9 @@ impl<M: StateMachine> Context<M> {
 
     /// This member's own state, of which it only knows that the last entry was written by now.
     pub(super) async fn local_mark(&self) -> Option<Mark> {
-        let inspect =
-            |replica: &Replica<M>| Some((replica.position()?.0, replica.node().log().applied_time()));
+        let inspect = |replica: &Replica<M>| {
+            Some((replica.position()?.0, replica.node().log().applied_time()))
+        };
         let (position, cluster_time) = self.member.inspect(inspect).await.ok()??;
         let time = Timestamp::from_unix(self.member.host().unix_time());
         Some(Mark { position, clock: ClockSample { term: Term(0), cluster_time, time } })
@@ -137,7 +140,8 @@ impl<M: StateMachine> Context<M> {
     /// members may be in that position, so each tries once for each index.
     pub(super) async fn decline(&self, index: u64, why: &str) {
         let member = &self.member;
-        let has_successor = member.members().iter().any(|other| other.id != member.id() && !other.is_learner);
+        let has_successor =
+            member.members().iter().any(|other| other.id != member.id() && !other.is_learner);
         let has_tried = self.retries().declined_at.replace(index) == Some(index);
         if has_successor && !has_tried && member.transfer_leadership(None).await.is_ok() {
             tracing::info!(after = index, "transferring leadership: {why}");
@@ -156,13 +160,18 @@ impl<M: StateMachine> Context<M> {
         let limit = self.retries().read_timeout.max(MIN_READ_TIMEOUT);
         let began = Instant::now();
         let result = within(limit, request).await;
-        self.retries().read_timeout = (2 * began.elapsed()).max(limit * 9 / 10).min(MAX_READ_TIMEOUT);
+        self.retries().read_timeout =
+            (2 * began.elapsed()).max(limit * 9 / 10).min(MAX_READ_TIMEOUT);
         result
     }
 
     /// Gives up on a listing that takes twice as long as the one before.
-    pub(super) async fn list(&self, directory: Option<Directory>) -> io::Result<Vec<(String, u64)>> {
-        let limit = self.retries().list_timeout.max(MIN_READ_TIMEOUT).max(self.settings.idle_interval());
+    pub(super) async fn list(
+        &self,
+        directory: Option<Directory>,
+    ) -> io::Result<Vec<(String, u64)>> {
+        let limit =
+            self.retries().list_timeout.max(MIN_READ_TIMEOUT).max(self.settings.idle_interval());
         let began = Instant::now();
         let result = within(limit, self.archive.list(directory)).await;
         self.retries().list_timeout = 2 * began.elapsed();

@@ -43,7 +43,8 @@ impl<M: StateMachine> Writer<'_, M> {
     async fn upload_through(&self, mut tail: Tail, mut mark: Mark) -> Tail {
         loop {
             let Some(next) = self.upload_next(&tail, &mark).await else {
-                self.context.on_gap("this member's log no longer has the entries after the last upload");
+                self.context
+                    .on_gap("this member's log no longer has the entries after the last upload");
                 mark = self.context.mark().await;
                 tail = self.begin_at(&mark);
                 continue;
@@ -87,15 +88,20 @@ impl<M: StateMachine> Writer<'_, M> {
         };
         name.log_hash = log.hash_at(&name, name.last);
         if name.last == mark.index() {
-            assert_eq!(name.log_hash, mark.position.log_hash, "the tail is an ancestor of the applied state");
+            assert_eq!(
+                name.log_hash, mark.position.log_hash,
+                "the tail is an ancestor of the applied state"
+            );
             name.cursor = mark.position.cursor;
             log.state_hash = mark.position.state_hash;
             if mark.is_confirmed() {
                 name.time = close(&mut log, mark.clock);
             }
         }
-        name.earliest = log.entries.iter().map(|(_, span)| span.earliest).fold(name.time, Timestamp::min);
-        name.latest = log.entries.iter().map(|(_, span)| span.latest).fold(name.time, Timestamp::max);
+        name.earliest =
+            log.entries.iter().map(|(_, span)| span.earliest).fold(name.time, Timestamp::min);
+        name.latest =
+            log.entries.iter().map(|(_, span)| span.latest).fold(name.time, Timestamp::max);
 
         let next = Tail { name, clock: log.clock };
         let content = log.encode();

@@ -138,7 +138,8 @@ async fn upload_rest<M: StateMachine>(context: &Context<M>) -> Option<()> {
 
 async fn upload_applied<M: StateMachine>(context: &Context<M>) -> Option<()> {
     let known = Name::parse(&context.archived().await.object);
-    let confirmed = if context.is_leader() { timeout(RETRY / 2, context.mark()).await.ok() } else { None };
+    let confirmed =
+        if context.is_leader() { timeout(RETRY / 2, context.mark()).await.ok() } else { None };
     let start = match known {
         Some(Name(_, Object::Log(log)))
             if confirmed.is_none() && log.last >= context.local_mark().await?.index() =>

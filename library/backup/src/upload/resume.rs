@@ -63,7 +63,9 @@ pub(super) async fn find_start<M: StateMachine>(context: &Context<M>) -> Start {
                 "the backup's URL also has the backup of another cluster; a restore must name its timeline"
             );
         }
-        listings.retain(|listing| listing.directory.history_id == own.history_id && listing.end().is_some());
+        listings.retain(|listing| {
+            listing.directory.history_id == own.history_id && listing.end().is_some()
+        });
         if listings.is_empty() {
             tracing::info!(
                 index = mark.index(),
@@ -72,7 +74,8 @@ pub(super) async fn find_start<M: StateMachine>(context: &Context<M>) -> Start {
             return Start { directory: own, tail: None, uptime_ms: 0 };
         }
         let Some(listing) = own_timeline(context, &listings, known, &mark).await else {
-            let why = "the cluster was rolled back, or no longer has the entries after its last upload";
+            let why =
+                "the cluster was rolled back, or no longer has the entries after its last upload";
             return new_timeline(context, &mark, why);
         };
         match continue_timeline(context, listing, &mark).await {
@@ -94,7 +97,10 @@ pub(super) async fn find_start<M: StateMachine>(context: &Context<M>) -> Start {
 }
 
 /// A start without a gap, after the object that this member has heard of, or else after a listed one.
-pub(super) async fn find_tail<M: StateMachine>(context: &Context<M>, known: Option<Name>) -> Option<Start> {
+pub(super) async fn find_tail<M: StateMachine>(
+    context: &Context<M>,
+    known: Option<Name>,
+) -> Option<Start> {
     let listings = match known {
         Some(known) => Listing::group([(known.to_string(), 0)]),
         None => list(context, None).await,
@@ -162,9 +168,9 @@ async fn own_timeline<'a, M: StateMachine>(
                 // This member may have installed a snapshot, while the others have kept the log.
                 context.decline(end.0, "this member lacks entries that the backup needs").await;
                 // A process that has heard of uploads to the timeline was not rolled back since.
-                return listings
-                    .iter()
-                    .find(|it| it.end() <= Some(end) && known.is_some_and(|name| name.0 == it.directory));
+                return listings.iter().find(|it| {
+                    it.end() <= Some(end) && known.is_some_and(|name| name.0 == it.directory)
+                });
             }
         }
     }
@@ -208,7 +214,8 @@ async fn continue_timeline<M: StateMachine>(
         start.uptime_ms = start.uptime_ms.max(name.lifetime.uptime_ms);
         let state = (name.last, name.log_hash);
         if Some(state) == end || ancestry(context, state, mark).await == Ancestry::Ancestor {
-            start.tail = Some(Tail { name, clock: inherited_sample(context, &name, log, mark).await });
+            start.tail =
+                Some(Tail { name, clock: inherited_sample(context, &name, log, mark).await });
             return Ok(start);
         }
     }
@@ -230,9 +237,10 @@ async fn inherited_sample<M: StateMachine>(
     let last_entry = match log.entries.pop() {
         Some((entry, _)) => Some(entry),
         // The cluster was idle, so the object has no entries.
-        None if (1..=mark.index()).contains(&name.last) => {
-            context.entries(name.last - 1, mark).await.and_then(|entries| entries.into_iter().next())
-        }
+        None if (1..=mark.index()).contains(&name.last) => context
+            .entries(name.last - 1, mark)
+            .await
+            .and_then(|entries| entries.into_iter().next()),
         None => None,
     };
     if last_entry.is_some_and(|entry| matches!(entry.payload, Payload::Command(_))) {

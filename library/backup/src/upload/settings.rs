@@ -60,7 +60,9 @@ impl Settings {
             }
         }
         if !OBJECT_BYTES.contains(&self.object_bytes) {
-            return Err(SettingError::new("Settings::object_bytes must be between 1 KiB and 32 MiB"));
+            return Err(SettingError::new(
+                "Settings::object_bytes must be between 1 KiB and 32 MiB",
+            ));
         }
         Ok(())
     }

@@ -34,9 +34,17 @@ async fn start(cluster: &Cluster, number: u8, archive: &Archive) -> Member<Count
     start_with(cluster, number, archive, Settings::default()).await
 }
 
-async fn start_with(cluster: &Cluster, number: u8, archive: &Archive, settings: Settings) -> Member<Counter> {
-    let options =
-        cluster.options(number).snapshot_entries(8).catch_up_entries(2).max_unarchived_bytes(1 << 30);
+async fn start_with(
+    cluster: &Cluster,
+    number: u8,
+    archive: &Archive,
+    settings: Settings,
+) -> Member<Counter> {
+    let options = cluster
+        .options(number)
+        .snapshot_entries(8)
+        .catch_up_entries(2)
+        .max_unarchived_bytes(1 << 30);
     let member = Member::start(options, Counter::default()).await.unwrap();
     let (archive, uploading) = (archive.clone(), member.clone());
     tokio::spawn(async move { archive.upload(uploading, settings).await });
@@ -80,7 +88,10 @@ async fn a_leader_that_has_installed_a_snapshot_leaves_no_gap() {
     let (restored, mut target) = (Cluster::new(2, 3), Target::Latest);
     for number in 0..3 {
         target = Target::Point(
-            archive.restore(&restored.options(number), Counter::default(), None, target).await.unwrap(),
+            archive
+                .restore(&restored.options(number), Counter::default(), None, target)
+                .await
+                .unwrap(),
         );
     }
     let members = restored.start_all(Counter::default).await.unwrap();
@@ -147,7 +158,10 @@ async fn a_panic_of_the_bucket_raises_an_alert_and_stops_neither_member_nor_back
 async fn a_failed_replay_brings_a_new_base_and_a_restore_falls_back_from_a_damaged_one() {
     let (member, bucket, archive) = single_member().await;
     let now = Timestamp::from_unix(member.host().unix_time());
-    archive.record_replay(&archive.catalog().await.unwrap().branches()[0], now, false).await.unwrap();
+    archive
+        .record_replay(&archive.catalog().await.unwrap().branches()[0], now, false)
+        .await
+        .unwrap();
     sleep(Duration::from_mins(30)).await;
     assert_eq!(member.metrics().archive.has_replay_failed.get(), 1);
     assert_eq!(archive.catalog().await.unwrap().branches()[0].ranges[0].bases().count(), 2);
@@ -266,7 +280,8 @@ async fn an_object_that_ends_in_an_entry_of_uncertain_time_claims_the_earliest()
     start_with(&cluster, 0, &archive, Settings { object_bytes: 1024, ..Settings::default() }).await;
     sleep(SETTLED).await;
     let objects = bucket.objects().clone();
-    let first = objects.keys().find(|name| name.contains("/log-") && !old_names.contains_key(*name));
+    let first =
+        objects.keys().find(|name| name.contains("/log-") && !old_names.contains_key(*name));
     let Some(Name(_, Object::Log(log))) = Name::parse(first.unwrap()) else { unreachable!() };
     assert!(log.time < crashed_at && crashed_at < log.latest, "{log:?}");
 }
@@ -324,5 +339,7 @@ async fn the_name_of_a_damaged_object_does_not_advance_the_retention() {
 async fn objects_that_a_restore_would_not_read_are_refused_by_the_settings_name() {
     let (member, _, archive) = single_member().await;
     let settings = Settings { object_bytes: 200 << 20, ..Settings::default() };
-    assert!(archive.upload(member, settings).await.unwrap_err().to_string().contains("object_bytes"));
+    assert!(
+        archive.upload(member, settings).await.unwrap_err().to_string().contains("object_bytes")
+    );
 }

@@ -106,7 +106,8 @@ impl<'a, M: StateMachine> Writer<'a, M> {
     pub(super) async fn store(&self, object: Object, bytes: &[u8], attempts: u32) -> Option<u64> {
         let context = self.context;
         let name = Name(self.directory, object).to_string();
-        let sealed = context.archive.encryption.seal(&name, context.member.host().random_bytes(), bytes);
+        let sealed =
+            context.archive.encryption.seal(&name, context.member.host().random_bytes(), bytes);
         for _ in 0..attempts {
             if let Err(error) = context.archive.put(&name, sealed.clone()).await {
                 context.failed("upload", &error).await;

@@ -47,8 +47,8 @@ impl MemoryFile {
                 return Err(failure.into());
             }
             Err(
-                failure
-                @ (Failure::Fault(FaultKind::NoSpace | FaultKind::TooManyFiles) | Failure::PowerIsOff),
+                failure @ (Failure::Fault(FaultKind::NoSpace | FaultKind::TooManyFiles)
+                | Failure::PowerIsOff),
             ) => {
                 return Err(failure.into());
             }

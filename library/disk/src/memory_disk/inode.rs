@@ -45,7 +45,10 @@ impl Inode {
             let old = &self.content[start..self.content.len().min(start + SECTOR_BYTES)];
             let mut bytes = [0; SECTOR_BYTES];
             bytes[..old.len()].copy_from_slice(old);
-            self.unsynced.entry(sector).or_default().push(OldSector { bytes, taken_for_clean: false });
+            self.unsynced
+                .entry(sector)
+                .or_default()
+                .push(OldSector { bytes, taken_for_clean: false });
         }
         self.content[offset..end].copy_from_slice(data);
     }

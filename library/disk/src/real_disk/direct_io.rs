@@ -40,7 +40,12 @@ impl DirectIo {
     }
 
     /// Writes through the page cache.
-    pub(crate) fn write_buffered(&mut self, file: &File, offset: u64, data: &[u8]) -> io::Result<()> {
+    pub(crate) fn write_buffered(
+        &mut self,
+        file: &File,
+        offset: u64,
+        data: &[u8],
+    ) -> io::Result<()> {
         self.tail = None;
         self.buffered(file)?.write_all_at(data, offset)
     }
@@ -63,7 +68,8 @@ impl DirectIo {
         let buffer = vec![0; BLOCK_BYTES + DIRECT_ZEROS_BYTES as usize];
         let (zeros, mut offset) = (&buffer[to_alignment(&buffer)..], range.start);
         while offset < range.end {
-            let chunk_bytes = if self.is_wanted { DIRECT_ZEROS_BYTES } else { BUFFERED_ZEROS_BYTES };
+            let chunk_bytes =
+                if self.is_wanted { DIRECT_ZEROS_BYTES } else { BUFFERED_ZEROS_BYTES };
             let count = chunk_bytes.min(range.end - offset);
             self.append(file, offset, &zeros[..count as usize])?;
             offset += count;

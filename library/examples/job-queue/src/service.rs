@@ -23,7 +23,8 @@ pub async fn main() -> Fallible<()> {
     let mut options = Options::new(name, format!("{name}.data"), cluster);
     options.max_feature_level = env::var("MAX_LEVEL").map_or(Ok(u8::MAX), |it| it.parse())?;
     if let Some(backup) = env::var_os("RESTORE") {
-        tenure_runtime::restore(&options, Queue::default(), tokio::fs::File::open(backup).await?).await?;
+        tenure_runtime::restore(&options, Queue::default(), tokio::fs::File::open(backup).await?)
+            .await?;
     }
     let member = Member::start(options, Queue::default()).await?;
     let routes = axum::Router::new()
@@ -49,10 +50,12 @@ async fn schedule_reports(leader: Leader<Queue>) {
     let period = env::var("REPORT_SECONDS").ok().and_then(|it| it.parse().ok()).unwrap_or(3600);
     loop {
         sleep(Duration::from_secs(period)).await;
-        let has_report = leader.member().read(|queue| queue.jobs.values().any(|job| job.payload == "report"));
+        let has_report =
+            leader.member().read(|queue| queue.jobs.values().any(|job| job.payload == "report"));
         if has_report.await == Ok(false) {
-            let _ =
-                leader.propose(parse(br#"{"Enqueue": {"payload": "report"}}"#).expect("it is valid")).await;
+            let _ = leader
+                .propose(parse(br#"{"Enqueue": {"payload": "report"}}"#).expect("it is valid"))
+                .await;
         }
     }
 }
@@ -61,7 +64,11 @@ async fn propose(member: Queues, body: Bytes) -> Response {
     json(member.propose(parse(&body)?).await)
 }
 
-async fn propose_once(member: Queues, Path((id, sequence)): Path<(SessionId, u64)>, body: Bytes) -> Response {
+async fn propose_once(
+    member: Queues,
+    Path((id, sequence)): Path<(SessionId, u64)>,
+    body: Bytes,
+) -> Response {
     let proposal = member.propose_once(id, sequence, parse(&body)?);
     json(timeout(Duration::from_secs(10), proposal).await.map_err(unavailable)?)
 }

@@ -39,16 +39,22 @@ impl StateMachine for Queue {
         match command.clone() {
             Command::Enqueue { payload } => {
                 context.notify(());
-                Some((id, self.jobs.entry(id).or_insert(Job { payload, claimed_until_us: None }).clone()))
+                Some((
+                    id,
+                    self.jobs.entry(id).or_insert(Job { payload, claimed_until_us: None }).clone(),
+                ))
             }
             Command::Claim { seconds } => {
-                let (&id, job) = self.jobs.iter_mut().find(|(_, job)| job.claimed_until_us.is_none())?;
+                let (&id, job) =
+                    self.jobs.iter_mut().find(|(_, job)| job.claimed_until_us.is_none())?;
                 job.claimed_until_us = Some(now_us + u64::from(seconds) * 1_000_000);
                 Some((id, job.clone()))
             }
             Command::Ack { id } => self.jobs.remove_entry(&id),
             Command::ReleaseExpired => {
-                self.jobs.values_mut().for_each(|job| _ = job.claimed_until_us.take_if(|at| *at <= now_us));
+                self.jobs
+                    .values_mut()
+                    .for_each(|job| _ = job.claimed_until_us.take_if(|at| *at <= now_us));
                 context.notify(());
                 None
             }

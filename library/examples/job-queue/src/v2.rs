@@ -65,7 +65,9 @@ impl StateMachine for Queue {
             }
             Command::Ack { id } => self.jobs.remove_entry(&id),
             Command::ReleaseExpired => {
-                self.jobs.values_mut().for_each(|job| _ = job.claimed_until_us.take_if(|at| *at <= now_us));
+                self.jobs
+                    .values_mut()
+                    .for_each(|job| _ = job.claimed_until_us.take_if(|at| *at <= now_us));
                 context.notify(());
                 None
             }

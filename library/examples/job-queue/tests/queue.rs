@@ -20,8 +20,11 @@ const CLUSTER: &str = "0=unix://0.sock,1=unix://1.sock,2=unix://2.sock";
 
 #[test]
 fn it_has_at_most_three_hundred_lines() {
-    let sources =
-        [include_str!("../src/v1.rs"), include_str!("../src/v2.rs"), include_str!("../src/service.rs")];
+    let sources = [
+        include_str!("../src/v1.rs"),
+        include_str!("../src/v2.rs"),
+        include_str!("../src/service.rs"),
+    ];
     assert!(sources.concat().lines().count() <= 300);
 }
 
@@ -33,7 +36,10 @@ fn the_upgrade_is_safe_under_faults() {
         _ => v1::Command::Ack { id: queue.jobs.keys().next().copied().unwrap_or(0) },
     });
     let second = Simulation::new(v2::Queue::default, |random, queue| match random.below(3) {
-        0 => v2::Command::Enqueue { payload: random.below(100).to_string(), priority: random.below(3) as u8 },
+        0 => v2::Command::Enqueue {
+            payload: random.below(100).to_string(),
+            priority: random.below(3) as u8,
+        },
         1 => v2::Command::Claim { seconds: random.below(2) as u32 },
         _ => v2::Command::Ack { id: queue.jobs.keys().next().copied().unwrap_or(0) },
     });
@@ -63,7 +69,13 @@ impl Process {
     }
 
     /// Returns when it serves, if there is a quorum.
-    fn restart(&mut self, directory: &TempDir, program: &str, number: usize, variables: &[(&str, &str)]) {
+    fn restart(
+        &mut self,
+        directory: &TempDir,
+        program: &str,
+        number: usize,
+        variables: &[(&str, &str)],
+    ) {
         self.kill();
         *self = Process::try_start(directory, program, number, variables).unwrap();
         self.queue();
@@ -76,9 +88,11 @@ impl Process {
     /// The body of the response; an error if its status is not 200.
     fn send(&self, request: &str, body: &str) -> Result<Vec<u8>, String> {
         let (mut stream, mut response) = (TcpStream::connect(&self.address).unwrap(), Vec::new());
-        write!(stream, "{request} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len()).unwrap();
+        write!(stream, "{request} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len())
+            .unwrap();
         stream.read_to_end(&mut response).unwrap();
-        let body = response.split_off(response.windows(4).position(|it| it == b"\r\n\r\n").unwrap() + 4);
+        let body =
+            response.split_off(response.windows(4).position(|it| it == b"\r\n\r\n").unwrap() + 4);
         if &response[9..12] == b"200" { Ok(body) } else { Err(String::from_utf8(body).unwrap()) }
     }
 
@@ -167,7 +181,11 @@ fn a_backup_of_the_first_release_is_restored_on_the_second() {
     let (session, saved) = (members[0].session(), enqueue("saved"));
     let id = members[0].call(&session, &saved).unwrap()[0].clone();
     members[1].once(&json!({ "Claim": { "seconds": 2 } }));
-    std::fs::write(new_directory.path().join("backup"), members[2].send("GET /backup", "").unwrap()).unwrap();
+    std::fs::write(
+        new_directory.path().join("backup"),
+        members[2].send("GET /backup", "").unwrap(),
+    )
+    .unwrap();
     let lost_id = members[0].once(&enqueue("lost"))[0].as_u64();
     drop(members);
 
@@ -186,10 +204,12 @@ fn the_leader_task_goes_on_after_each_member_was_killed() {
     for number in 0..3 {
         members[number].kill();
         let survivor = &members[(number + 1) % 3];
-        let jobs =
-            eventually(|| survivor.queue()["jobs"].as_object().filter(|jobs| !jobs.is_empty()).cloned());
+        let jobs = eventually(|| {
+            survivor.queue()["jobs"].as_object().filter(|jobs| !jobs.is_empty()).cloned()
+        });
         assert_eq!(jobs.values().map(|job| &job["payload"]).collect::<Vec<_>>(), ["report"]);
-        survivor.once(&json!({ "Ack": { "id": jobs.keys().next().unwrap().parse::<u64>().unwrap() } }));
+        survivor
+            .once(&json!({ "Ack": { "id": jobs.keys().next().unwrap().parse::<u64>().unwrap() } }));
         members[number].restart(&directory, V1, number, &variables);
     }
 }

@@ -38,7 +38,9 @@ impl Database {
         // Replacing the functions, unlike an authorizer, also covers their use in the default of a column.
         for name in NONDETERMINISTIC.split_whitespace() {
             connection.create_scalar_function(name, -1, FunctionFlags::SQLITE_UTF8, move |_| {
-                Err::<i64, _>(Error::UserFunctionError(format!("{name}() is not deterministic").into()))
+                Err::<i64, _>(Error::UserFunctionError(
+                    format!("{name}() is not deterministic").into(),
+                ))
             })?;
         }
         let applied = stored_index(&connection)?;
@@ -93,7 +95,11 @@ impl StateMachine for Database {
         let mut restore = || {
             // One transaction: a crash leaves the old state or the new one.
             let source = Connection::open(copy.path())?;
-            Backup::new(&source, &mut self.connection)?.run_to_completion(i32::MAX, Duration::ZERO, None)?;
+            Backup::new(&source, &mut self.connection)?.run_to_completion(
+                i32::MAX,
+                Duration::ZERO,
+                None,
+            )?;
             stored_index(&self.connection)
         };
         self.applied = restore().map_err(io::Error::other)?;
@@ -122,13 +128,19 @@ pub fn query(path: &Path, sql: &str) -> rusqlite::Result<Vec<String>> {
         ValueRef::Null => "NULL".to_owned(),
         ValueRef::Integer(number) => number.to_string(),
         ValueRef::Real(number) => number.to_string(),
-        ValueRef::Text(bytes) | ValueRef::Blob(bytes) => String::from_utf8_lossy(bytes).into_owned(),
+        ValueRef::Text(bytes) | ValueRef::Blob(bytes) => {
+            String::from_utf8_lossy(bytes).into_owned()
+        }
     };
     let mut rows = statement.query([])?;
     let mut lines = Vec::new();
     while let Some(row) = rows.next()? {
         lines.push(
-            columns.clone().map(|column| text(row.get_ref_unwrap(column))).collect::<Vec<_>>().join("|"),
+            columns
+                .clone()
+                .map(|column| text(row.get_ref_unwrap(column)))
+                .collect::<Vec<_>>()
+                .join("|"),
         );
     }
     Ok(lines)
@@ -141,8 +153,8 @@ fn stored_index(connection: &Connection) -> rusqlite::Result<Index> {
 /// Refuses what would leave the transaction, touch the stored index, or create state outside the file.
 fn authorize(context: AuthContext) -> Authorization {
     use AuthAction::{
-        AlterTable, Attach, CreateIndex, CreateTrigger, Delete, DropTable, Insert, Pragma, Transaction,
-        Update,
+        AlterTable, Attach, CreateIndex, CreateTrigger, Delete, DropTable, Insert, Pragma,
+        Transaction, Update,
     };
     match context.action {
         Attach { .. } | Pragma { .. } | Transaction { .. } => Authorization::Deny,
@@ -169,7 +181,13 @@ fn is_local_fault(error: &Error) -> bool {
     matches!(
         error.sqlite_error_code(),
         Some(
-            CannotOpen | DatabaseBusy | DatabaseCorrupt | DiskFull | OutOfMemory | ReadOnly | SystemIoFailure
+            CannotOpen
+                | DatabaseBusy
+                | DatabaseCorrupt
+                | DiskFull
+                | OutOfMemory
+                | ReadOnly
+                | SystemIoFailure
         )
     )
 }
@@ -202,10 +220,12 @@ mod tests {
             "no SQL",
         ];
         for (sql, index) in refused.into_iter().zip(2..) {
-            let outcome = database.execute(Index(index), &format!("INSERT INTO t VALUES (1, 1); {sql}"));
+            let outcome =
+                database.execute(Index(index), &format!("INSERT INTO t VALUES (1, 1); {sql}"));
             assert!(outcome.unwrap().is_err(), "{sql}");
             assert_eq!(
-                query(&path, "SELECT count(*), applied FROM _raft LEFT JOIN t WHERE k IS NULL").unwrap(),
+                query(&path, "SELECT count(*), applied FROM _raft LEFT JOIN t WHERE k IS NULL")
+                    .unwrap(),
                 [format!("1|{index}")]
             );
         }
@@ -221,11 +241,16 @@ mod tests {
         };
         let rows = |database: &Database| {
             let sql = "SELECT group_concat(k || '=' || v ORDER BY k) FROM t";
-            database.connection.query_row(sql, [], |row| row.get::<_, Option<String>>(0)).unwrap_or_default()
+            database
+                .connection
+                .query_row(sql, [], |row| row.get::<_, Option<String>>(0))
+                .unwrap_or_default()
         };
         let generate = |random: &mut Random, _: &Database| {
             let (key, amount) = (random.below(20), random.below(9));
-            format!("{CREATE}; INSERT INTO t VALUES ({key}, 0) ON CONFLICT DO UPDATE SET v = v + {amount}")
+            format!(
+                "{CREATE}; INSERT INTO t VALUES ({key}, 0) ON CONFLICT DO UPDATE SET v = v + {amount}"
+            )
         };
         Simulation::with_view(new, generate, rows).run(0..3);
     }

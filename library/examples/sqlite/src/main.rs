@@ -19,7 +19,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let directory = PathBuf::from(format!("{name}.data"));
     std::fs::create_dir_all(&directory)?;
     let path = directory.join("database.sqlite");
-    let options = Options::new(&name, directory.join("raft"), &cluster).snapshot_entries(100).catch_up_entries(50);
+    let options = Options::new(&name, directory.join("raft"), &cluster)
+        .snapshot_entries(100)
+        .catch_up_entries(50);
     let member = Member::start(options, Database::open(&path)?).await?;
 
     for line in std::io::stdin().lines() {

@@ -20,7 +20,8 @@ fn wrong(stuck: &str, drawing: &str) {
         let Verdict::Violation(violation) = verdict_of(&Numbers { partitioned }, &history) else {
             panic!("passed, partitioned {partitioned}:\n{drawing}");
         };
-        let (found, _) = words.iter().find(|(_, id)| *id == violation.stuck).expect("of the drawing");
+        let (found, _) =
+            words.iter().find(|(_, id)| *id == violation.stuck).expect("of the drawing");
         assert_eq!(found, stuck, "{}\n{drawing}", violation.explain(&NUMBERS, &history));
     }
 }

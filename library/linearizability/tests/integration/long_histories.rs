@@ -6,7 +6,8 @@ use tenure_linearizability::{History, OpId, Verdict, check};
 use crate::common::generate::{Mix, Random, generate};
 use crate::common::{Input, NUMBERS, Numbered, Numbers, Output, draw, prove, verdict_of};
 
-const MIX: Mix = Mix { operations: 10_000, clients: 8, keys: 10, unknown_percent: 0, read_all_permille: 0 };
+const MIX: Mix =
+    Mix { operations: 10_000, clients: 8, keys: 10, unknown_percent: 0, read_all_permille: 0 };
 
 /// The history is linearizable, and is checked in `max_steps` for each partition.
 fn right(model: &Numbers, history: &Numbered, max_steps: u64) {
@@ -49,7 +50,9 @@ fn ten_thousand_operations_on_ten_keys_take_few_steps() {
 fn a_stale_read_is_found_among_ten_thousand_operations() {
     for seed in 1..=5 {
         let (history, spoiled) = with_a_stale_read(&generate(&mut Random(seed), &MIX));
-        let Verdict::Violation(violation) = check(&NUMBERS, &history, 20_000) else { panic!("seed {seed}") };
+        let Verdict::Violation(violation) = check(&NUMBERS, &history, 20_000) else {
+            panic!("seed {seed}")
+        };
         assert!(!violation.longest.contains(&spoiled), "seed {seed}");
         // The search is stuck at the read, or shortly after it.
         let (stuck, read) = (history.operation(violation.stuck), history.operation(spoiled));
@@ -65,7 +68,8 @@ fn hundreds_of_unknown_operations_are_checked() {
     let mix = Mix { unknown_percent: 5, ..MIX };
     for seed in 1..=3 {
         let history = generate(&mut Random(seed), &mix);
-        let unknown = history.operations().filter(|(_, operation)| operation.response.is_none()).count();
+        let unknown =
+            history.operations().filter(|(_, operation)| operation.response.is_none()).count();
         assert!(unknown > 300, "{unknown} are unknown");
         right(&NUMBERS, &history, 200_000);
     }
@@ -121,7 +125,10 @@ fn violation_is_found_even_if_another_partition_exhausts_the_budget() {
     }
     let read = history.invoke(20, Input::Read('j'), 200);
     history.complete(read, Output::Seen(0), 300);
-    assert_eq!(check(&NUMBERS, &history, 10_000), Verdict::BudgetSpent { partitions: 1, max_steps: 10_000 });
+    assert_eq!(
+        check(&NUMBERS, &history, 10_000),
+        Verdict::BudgetSpent { partitions: 1, max_steps: 10_000 }
+    );
 
     let read = history.invoke(21, Input::Read('k'), 0);
     history.complete(read, Output::Seen(9), 10);
@@ -140,14 +147,17 @@ fn a_verdict_does_not_depend_on_how_the_history_was_recorded() {
         // Client by client, as if recorded separately.
         let mut apart = History::new();
         for client in 0..mix.clients {
-            for (_, operation) in history.operations().filter(|(_, operation)| operation.client == client) {
+            for (_, operation) in
+                history.operations().filter(|(_, operation)| operation.client == client)
+            {
                 let id = apart.invoke(client, operation.input.clone(), operation.called);
                 if let Some(response) = &operation.response {
                     apart.complete(id, response.output.clone(), response.at);
                 }
             }
         }
-        let (Verdict::Violation(one), Verdict::Violation(other)) = (verdict, verdict_of(&NUMBERS, &apart))
+        let (Verdict::Violation(one), Verdict::Violation(other)) =
+            (verdict, verdict_of(&NUMBERS, &apart))
         else {
             panic!("both are wrong");
         };

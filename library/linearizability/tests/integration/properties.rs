@@ -14,7 +14,11 @@ fn is_linearizable_by_trying_all(model: &Numbers, history: &Numbered) -> bool {
     try_all(model, &operations, &mut Vec::new())
 }
 
-fn try_all(model: &Numbers, operations: &[&Operation<Input, Output>], order: &mut Vec<usize>) -> bool {
+fn try_all(
+    model: &Numbers,
+    operations: &[&Operation<Input, Output>],
+    order: &mut Vec<usize>,
+) -> bool {
     let all_answered =
         (0..operations.len()).all(|at| order.contains(&at) || operations[at].response.is_none());
     if all_answered && is_allowed(model, operations, order) {
@@ -146,9 +150,13 @@ fn agree(model: &Numbers, history: &Numbered) -> Result<bool, TestCaseError> {
     prop_assert_eq!(verdict.is_linearizable(), expected, "{}", verdict);
     if let Verdict::Violation(violation) = &verdict {
         prop_assert!(!violation.longest.contains(&violation.stuck));
-        let of_partition: Vec<_> = violation.operations.iter().map(|&id| history.operation(id)).collect();
-        let completed =
-            violation.longest.iter().filter(|&&id| history.operation(id).response.is_some()).count();
+        let of_partition: Vec<_> =
+            violation.operations.iter().map(|&id| history.operation(id)).collect();
+        let completed = violation
+            .longest
+            .iter()
+            .filter(|&&id| history.operation(id).response.is_some())
+            .count();
         prop_assert_eq!(completed, longest_by_trying_all(model, &of_partition, &mut Vec::new()));
         // Panics unless the model allows the longest order.
         prop_assert!(violation.explain(model, history).contains("cannot be linearized"));
@@ -214,7 +222,9 @@ fn answered_by_a_register(model: &Numbers, sketches: &[Sketch], moments: &[u64])
     for (at, (_, operation)) in plain.operations().enumerate() {
         let moment = moments[at];
         match operation.returned() {
-            Some(returned) => effects.push((operation.called + moment.min(returned - operation.called), at)),
+            Some(returned) => {
+                effects.push((operation.called + moment.min(returned - operation.called), at))
+            }
             None if moment.is_multiple_of(2) => effects.push((operation.called + moment * 10, at)),
             None => {}
         }
@@ -223,8 +233,10 @@ fn answered_by_a_register(model: &Numbers, sketches: &[Sketch], moments: &[u64])
     let mut state = model.initial();
     for (_, at) in effects {
         let input = &sketches[at].input;
-        let outputs = [Output::Done, Output::Differs, Output::Seen(state.get(&'k').copied().unwrap_or(0))];
-        let output = outputs.into_iter().find(|output| model.step(&state, input, Some(output)).is_some());
+        let outputs =
+            [Output::Done, Output::Differs, Output::Seen(state.get(&'k').copied().unwrap_or(0))];
+        let output =
+            outputs.into_iter().find(|output| model.step(&state, input, Some(output)).is_some());
         let output = output.expect("the register answers everything");
         state = model.step(&state, input, Some(&output)).expect("it was just found");
         sketches[at].output = output;

@@ -22,9 +22,11 @@ pub(super) async fn check(
     }
     // The lookups run side by side: a certificate often has names that no resolver here answers for.
     let mut lookups = tokio::task::JoinSet::new();
-    let (wildcards, exact): (Vec<_>, Vec<_>) = names.iter().cloned().partition(|name| name.starts_with("*."));
-    expected_hosts
-        .retain(|host| host.parse::<IpAddr>().is_err() && wildcards.iter().any(|name| covers(name, host)));
+    let (wildcards, exact): (Vec<_>, Vec<_>) =
+        names.iter().cloned().partition(|name| name.starts_with("*."));
+    expected_hosts.retain(|host| {
+        host.parse::<IpAddr>().is_err() && wildcards.iter().any(|name| covers(name, host))
+    });
     for name in exact.into_iter().chain(expected_hosts) {
         lookups.spawn(async move {
             let found = tokio::net::lookup_host((name, 0)).await;
@@ -73,13 +75,18 @@ mod tests {
             (&["*.0.0.1"], false),
             (&["*.1"], true),
         ] {
-            let made =
-                rcgen::generate_simple_self_signed(names.iter().map(|&name| name.into()).collect::<Vec<_>>());
+            let made = rcgen::generate_simple_self_signed(
+                names.iter().map(|&name| name.into()).collect::<Vec<_>>(),
+            );
             let certificate =
                 Certificate::parse(made.expect("a certificate").cert.der()).expect("it is valid");
             // The second counts as a name, resolves without a name server, and is not what a reverse lookup returns.
             let expected_hosts = vec!["127.0.0.1".to_owned(), "127.1".to_owned()];
-            assert_eq!(check(&certificate, loopback, expected_hosts).await.is_ok(), is_accepted, "{names:?}");
+            assert_eq!(
+                check(&certificate, loopback, expected_hosts).await.is_ok(),
+                is_accepted,
+                "{names:?}"
+            );
         }
         assert!(covers("*.etcd.svc", "n1.peers.ETCD.svc.") && !covers("*.etcd.svc", "etcd.svc"));
     }

@@ -31,7 +31,11 @@ pub(super) struct Stamp {
 pub(super) fn stamps(settings: &TlsSettings) -> Vec<Option<Stamp>> {
     let stamp = |file: &Path| {
         let data = fs::metadata(file).ok()?;
-        Some(Stamp { changed: (data.ctime(), data.ctime_nsec()), length: data.len(), inode: data.ino() })
+        Some(Stamp {
+            changed: (data.ctime(), data.ctime_nsec()),
+            length: data.len(),
+            inode: data.ino(),
+        })
     };
     settings.files().map(stamp).collect()
 }
@@ -41,11 +45,13 @@ pub(super) fn self_signed(
     hosts: Vec<String>,
     directory: Option<&Path>,
 ) -> Result<Arc<CertifiedKey>, TlsError> {
-    if let Some(Ok(kept)) = directory.map(|it| tenure_tls::identity(&it.join(CERT_FILE), &it.join(KEY_FILE)))
+    if let Some(Ok(kept)) =
+        directory.map(|it| tenure_tls::identity(&it.join(CERT_FILE), &it.join(KEY_FILE)))
     {
         return Ok(kept);
     }
-    let invalid = |error: &dyn Display| TlsError::of_setting("a self-signed certificate", &error.to_string());
+    let invalid =
+        |error: &dyn Display| TlsError::of_setting("a self-signed certificate", &error.to_string());
     let mut parameters = CertificateParams::new(hosts).map_err(|error| invalid(&error))?;
     parameters.distinguished_name = DistinguishedName::new();
     parameters.distinguished_name.push(DnType::OrganizationName, "tenure");
@@ -60,15 +66,24 @@ pub(super) fn self_signed(
         tracing::warn!(directory = %directory.display(), %error, "cannot write the self-signed certificate");
     }
     let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
-    let key = tenure_tls::provider().key_provider.load_private_key(key).map_err(|error| invalid(&error))?;
+    let key = tenure_tls::provider()
+        .key_provider
+        .load_private_key(key)
+        .map_err(|error| invalid(&error))?;
     Ok(Arc::new(CertifiedKey::new(vec![certificate.der().clone()], key)))
 }
 
 fn keep(directory: &Path, certificate: &[u8], key: &[u8]) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
-    for (name, label, der) in [(KEY_FILE, "PRIVATE KEY", key), (CERT_FILE, "CERTIFICATE", certificate)] {
-        let mut file =
-            File::options().write(true).create(true).truncate(true).mode(0o600).open(directory.join(name))?;
+    for (name, label, der) in
+        [(KEY_FILE, "PRIVATE KEY", key), (CERT_FILE, "CERTIFICATE", certificate)]
+    {
+        let mut file = File::options()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(directory.join(name))?;
         file.write_all(tenure_tls::to_pem(label, der).as_bytes())?;
     }
     Ok(())

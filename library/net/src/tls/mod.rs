@@ -71,15 +71,21 @@ impl Tls {
     }
 
     /// Reads the files. `hosts` are the names of a certificate that is generated, if the settings ask for one.
-    fn new(settings: &TlsSettings, protocol: &TlsProtocol, hosts: Vec<String>) -> Result<Tls, TlsError> {
+    fn new(
+        settings: &TlsSettings,
+        protocol: &TlsProtocol,
+        hosts: Vec<String>,
+    ) -> Result<Tls, TlsError> {
         let (mut settings, mut protocol) = (settings.clone(), protocol.clone());
         // As in etcd, settings that nothing uses need not be valid.
         if settings.is_empty() && settings.trusted_ca_file.is_none() {
             settings = TlsSettings { server_name: settings.server_name, ..TlsSettings::default() };
         }
         if settings.is_empty() && protocol.provider().is_err() {
-            protocol =
-                TlsProtocol { strict_certificates: protocol.strict_certificates, ..TlsProtocol::default() };
+            protocol = TlsProtocol {
+                strict_certificates: protocol.strict_certificates,
+                ..TlsProtocol::default()
+            };
         }
         let self_signed = settings
             .is_automatic()
@@ -149,15 +155,21 @@ impl Tls {
         let contents = self.contents();
         let host = self.settings.server_name.as_deref().unwrap_or(host);
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        let stream =
-            TlsConnector::from(contents.client.clone()).connect(name, stream).await.map_err(in_words)?;
+        let stream = TlsConnector::from(contents.client.clone())
+            .connect(name, stream)
+            .await
+            .map_err(in_words)?;
         Ok(Stream::Encrypted(Box::new(TlsStream::Client(stream))))
     }
 }
 
 /// Encrypts a new connection to another server if its URL says so.
 pub async fn connect(url: &Url, stream: Socket, tls: &Tls) -> io::Result<Stream> {
-    if url.is_encrypted() { tls.connect(url.host(), stream).await } else { Ok(Stream::Plain(stream)) }
+    if url.is_encrypted() {
+        tls.connect(url.host(), stream).await
+    } else {
+        Ok(Stream::Plain(stream))
+    }
 }
 
 impl Contents {
@@ -197,14 +209,19 @@ impl Contents {
             Arc::new(server)
         });
         // Members that generate their certificates cannot verify each other's.
-        let otherwise = if self_signed.is_some() { Verifier::insecure } else { Verifier::of_system };
+        let otherwise =
+            if self_signed.is_some() { Verifier::insecure } else { Verifier::of_system };
         let client = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(protocol.versions())
             .map_err(invalid)?
             .dangerous()
-            .with_custom_certificate_verifier(authorities.unwrap_or_else(|| with_rules(otherwise())));
+            .with_custom_certificate_verifier(
+                authorities.unwrap_or_else(|| with_rules(otherwise())),
+            );
         let mut client = match as_client {
-            Some(identity) => client.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))),
+            Some(identity) => {
+                client.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))
+            }
             None => client.with_no_client_auth(),
         };
         // The same for the other side's certificate.

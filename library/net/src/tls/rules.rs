@@ -19,7 +19,8 @@ pub(super) struct Rules {
 impl Rules {
     pub(super) fn read(settings: &TlsSettings) -> Result<Rules, TlsError> {
         let TlsSettings { allowed_cns, allowed_hostnames, crl_file, .. } = settings;
-        let revoked = crl_file.as_deref().map(revoked_serial_numbers).transpose()?.unwrap_or_default();
+        let revoked =
+            crl_file.as_deref().map(revoked_serial_numbers).transpose()?.unwrap_or_default();
         Ok(Rules {
             allowed_cns: allowed_cns.clone(),
             allowed_hostnames: allowed_hostnames.clone(),
@@ -59,7 +60,9 @@ impl Policy for Rules {
         if !self.allowed_cns.is_empty() && !self.allowed_cns.iter().any(|allowed| allowed == name) {
             return refuse(&format!("the certificate's common name {name:?} is not allowed"));
         }
-        if !self.allowed_hostnames.is_empty() && !self.allowed_hostnames.iter().any(|host| own.is_for(host)) {
+        if !self.allowed_hostnames.is_empty()
+            && !self.allowed_hostnames.iter().any(|host| own.is_for(host))
+        {
             return refuse("the certificate matches none of the allowed host names");
         }
         Ok(())

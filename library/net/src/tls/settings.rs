@@ -46,13 +46,18 @@ impl TlsSettings {
 }
 
 /// If only one of the two is set, the error names it: that tells the operator which port is meant.
-fn load_pair(certificate: Option<&Path>, key: Option<&Path>) -> Result<Arc<CertifiedKey>, TlsError> {
+fn load_pair(
+    certificate: Option<&Path>,
+    key: Option<&Path>,
+) -> Result<Arc<CertifiedKey>, TlsError> {
     match (certificate, key) {
         (Some(certificate), Some(key)) => identity(certificate, key),
         (Some(file), None) | (None, Some(file)) => {
             Err(TlsError::new(file, &"a certificate file and a key file must be set together"))
         }
-        (None, None) => Err(TlsError::of_setting("TLS", "a certificate file and a key file are required")),
+        (None, None) => {
+            Err(TlsError::of_setting("TLS", "a certificate file and a key file are required"))
+        }
     }
 }
 

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use rcgen::{
-    BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, IsCa, Issuer, KeyIdMethod,
-    KeyPair, KeyUsagePurpose, RevokedCertParams, SerialNumber, date_time_ymd,
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, IsCa, Issuer,
+    KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SerialNumber, date_time_ymd,
 };
 use rustls::{ClientConnection, Connection, HandshakeKind, ServerConnection};
 use tempfile::TempDir;
@@ -79,9 +79,11 @@ fn pass(from: &mut Connection, to: &mut Connection) {
 /// Connects, and returns whether the server took part in a whole handshake.
 fn connect(client: &Arc<ClientConfig>, server: Option<&Arc<ServerConfig>>) -> HandshakeKind {
     let name = ServerName::try_from("localhost").expect("a name");
-    let mut client = Connection::Client(ClientConnection::new(client.clone(), name).expect("a client"));
-    let mut server =
-        Connection::Server(ServerConnection::new(server.expect("a certificate").clone()).expect("a server"));
+    let mut client =
+        Connection::Client(ClientConnection::new(client.clone(), name).expect("a client"));
+    let mut server = Connection::Server(
+        ServerConnection::new(server.expect("a certificate").clone()).expect("a server"),
+    );
     while client.wants_write() || server.wants_write() {
         pass(&mut client, &mut server);
         pass(&mut server, &mut client);
@@ -102,11 +104,13 @@ fn a_required_certificate_is_presented_on_every_connection() {
     let trusted_ca_file = Some(file(directory.path(), "authority.pem", &authority.pem));
     let with_authority = TlsSettings { trusted_ca_file, ..without_authority.clone() };
     for speaks_tls12 in [true, false] {
-        let protocol = TlsProtocol { speaks_tls12, speaks_tls13: !speaks_tls12, ..TlsProtocol::default() };
+        let protocol =
+            TlsProtocol { speaks_tls12, speaks_tls13: !speaks_tls12, ..TlsProtocol::default() };
         for (settings, second) in
             [(&without_authority, HandshakeKind::Resumed), (&with_authority, HandshakeKind::Full)]
         {
-            let Contents { server, .. } = Contents::read(settings, &protocol, None).expect("valid files");
+            let Contents { server, .. } =
+                Contents::read(settings, &protocol, None).expect("valid files");
             let Contents { client, .. } =
                 Contents::read(&with_authority, &protocol, None).expect("valid files");
             // A client that continues earlier sessions where it can, unlike a member.
@@ -135,11 +139,17 @@ fn every_crl_in_a_file_is_applied() {
     let mixed = mixed.iter().map(|contents| (&contents[..], &[1, 2][..]));
     for (contents, revoked) in mixed.chain([(both.as_bytes(), &[1, 2][..]), (der, &[2])]) {
         let crl_file = Some(file(directory.path(), "revoked.crl", contents));
-        let rules = Rules::read(&TlsSettings { crl_file, ..TlsSettings::default() }).expect("a valid file");
+        let rules =
+            Rules::read(&TlsSettings { crl_file, ..TlsSettings::default() }).expect("a valid file");
         for serial_number in 1..=3 {
             let (certificate, _) = authorities[0].issue(serial_number);
-            let is_accepted = tenure_tls::Policy::check(&rules, &[certificate.der().clone()]).is_ok();
-            assert_eq!(is_accepted, !revoked.contains(&serial_number), "{serial_number} of {revoked:?}");
+            let is_accepted =
+                tenure_tls::Policy::check(&rules, &[certificate.der().clone()]).is_ok();
+            assert_eq!(
+                is_accepted,
+                !revoked.contains(&serial_number),
+                "{serial_number} of {revoked:?}"
+            );
         }
     }
     let crl_file = Some(file(directory.path(), "revoked.crl", "hello"));
@@ -170,7 +180,8 @@ fn failed_reload_is_retried() {
 async fn a_client_without_a_certificate_verifies_the_name_and_the_crl() {
     let (directory, authority) = (TempDir::new().expect("a directory"), Authority::new());
     let (certificate, key) = authority.issue(1);
-    let tls = |settings| Tls::new(&settings, &TlsProtocol::default(), Vec::new()).expect("valid files");
+    let tls =
+        |settings| Tls::new(&settings, &TlsProtocol::default(), Vec::new()).expect("valid files");
     let server = tls(TlsSettings {
         cert_file: Some(file(directory.path(), "own.pem", certificate.pem())),
         key_file: Some(file(directory.path(), "own.key", key.serialize_pem())),
@@ -214,7 +225,10 @@ fn revocation_applies_while_another_file_is_invalid() {
     let names = ["own.key", "revoked.crl"];
     let rename = |from: &str, to: &str| {
         let path = |name, suffix| directory.path().join(format!("{name}{suffix}"));
-        names.iter().try_for_each(|name| fs::rename(path(name, from), path(name, to))).expect("they move");
+        names
+            .iter()
+            .try_for_each(|name| fs::rename(path(name, from), path(name, to)))
+            .expect("they move");
     };
     rename("", ".old");
     file(directory.path(), "own.key", "half of a rotation");
@@ -228,15 +242,20 @@ fn revocation_applies_while_another_file_is_invalid() {
 #[test]
 fn file_change_is_detected_despite_same_size_and_mtime() {
     let directory = TempDir::new().expect("a directory");
-    let settings =
-        TlsSettings { crl_file: Some(directory.path().join("revoked.crl")), ..TlsSettings::default() };
+    let settings = TlsSettings {
+        crl_file: Some(directory.path().join("revoked.crl")),
+        ..TlsSettings::default()
+    };
     let write = |contents| {
         let crl = file(directory.path(), "revoked.crl", contents);
-        fs::File::open(crl).and_then(|file| file.set_modified(std::time::UNIX_EPOCH)).expect("a time");
+        fs::File::open(crl)
+            .and_then(|file| file.set_modified(std::time::UNIX_EPOCH))
+            .expect("a time");
         stamps(&settings)
     };
     // The clock of a file system may be as coarse as a second.
-    let (before, deadline) = (write("old"), std::time::Instant::now() + std::time::Duration::from_secs(5));
+    let (before, deadline) =
+        (write("old"), std::time::Instant::now() + std::time::Duration::from_secs(5));
     while write("new") == before {
         assert!(std::time::Instant::now() < deadline, "the change is not noticed");
     }

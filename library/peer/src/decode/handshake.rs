@@ -19,9 +19,15 @@ pub(super) fn parse_handshake(handshake: pb::Handshake) -> Result<Handshake, Dec
     })
 }
 
-pub(super) fn parse_handshake_reply(reply: pb::HandshakeReply) -> Result<HandshakeReply, DecodeError> {
+pub(super) fn parse_handshake_reply(
+    reply: pb::HandshakeReply,
+) -> Result<HandshakeReply, DecodeError> {
     let versions = Versions { oldest: reply.oldest_version, newest: reply.newest_version };
-    Ok(HandshakeReply { versions, hello: reply.hello.map(parse_hello).transpose()?, refusal: reply.refusal })
+    Ok(HandshakeReply {
+        versions,
+        hello: reply.hello.map(parse_hello).transpose()?,
+        refusal: reply.refusal,
+    })
 }
 
 fn parse_hello(hello: pb::Hello) -> Result<Hello, DecodeError> {
@@ -48,7 +54,10 @@ fn parse_hello(hello: pb::Hello) -> Result<Hello, DecodeError> {
     })
 }
 
-pub(super) fn parse_initial_state(state: Option<pb::InitialState>) -> Result<InitialState, DecodeError> {
-    let parse = |state: pb::InitialState| InitialState::from_parts(state.kind.try_into().ok()?, state.hash);
+pub(super) fn parse_initial_state(
+    state: Option<pb::InitialState>,
+) -> Result<InitialState, DecodeError> {
+    let parse =
+        |state: pb::InitialState| InitialState::from_parts(state.kind.try_into().ok()?, state.hash);
     state.and_then(parse).ok_or(DecodeError::Missing("the initial state"))
 }

@@ -3,7 +3,8 @@
 use tenure_raft::Learner;
 use tenure_replica::identity::HistoryId;
 use tenure_replica::{
-    ChangeMembers, ChangeRefusal, ChangeResponse, MemberChange, MemberInfo, MembersChanged, RequestId,
+    ChangeMembers, ChangeRefusal, ChangeResponse, MemberChange, MemberInfo, MembersChanged,
+    RequestId,
 };
 
 use crate::decode::handshake::parse_initial_state;
@@ -13,7 +14,11 @@ use crate::{DecodeError, MemberAddress, Members, pb};
 pub(crate) fn parse_members(members: pb::Members) -> Result<Members, DecodeError> {
     let pb::Members { cluster_id, members, initial_state, history_id } = members;
     let address = |member: pb::MemberAddress| {
-        Ok(MemberAddress { id: node_id(member.id)?, name: member.name, peer_urls: member.peer_urls })
+        Ok(MemberAddress {
+            id: node_id(member.id)?,
+            name: member.name,
+            peer_urls: member.peer_urls,
+        })
     };
     let members = members.into_iter().map(address).collect::<Result<_, DecodeError>>()?;
     Ok(Members {
@@ -28,7 +33,8 @@ pub(crate) fn parse_change_members(asked: pb::ChangeMembers) -> Result<ChangeMem
     use pb::change_members::Change;
     let change = match asked.change.ok_or(DecodeError::Missing("the membership change"))? {
         Change::Add(add) => {
-            let learner = if add.votes == 0 { Learner::Waits } else { Learner::Joins { votes: add.votes } };
+            let learner =
+                if add.votes == 0 { Learner::Waits } else { Learner::Joins { votes: add.votes } };
             MemberChange::Add { id: node_id(add.id)?, peer_urls: add.peer_urls, learner }
         }
         Change::Remove(remove) => MemberChange::Remove { id: node_id(remove.id)? },
@@ -41,10 +47,15 @@ pub(crate) fn parse_change_members(asked: pb::ChangeMembers) -> Result<ChangeMem
             if votes == Some(0) {
                 return Err(DecodeError::OutOfRange("a number of votes"));
             }
-            MemberChange::Promote { id: node_id(id)?, votes, replaces: replaces.map(node_id).transpose()? }
+            MemberChange::Promote {
+                id: node_id(id)?,
+                votes,
+                replaces: replaces.map(node_id).transpose()?,
+            }
         }
         Change::Publish(publish) => {
-            let info = MemberInfo::decode(&publish.info).ok_or(DecodeError::Missing("the member info"))?;
+            let info =
+                MemberInfo::decode(&publish.info).ok_or(DecodeError::Missing("the member info"))?;
             MemberChange::Publish { id: node_id(publish.id)?, info }
         }
     };
@@ -58,7 +69,9 @@ pub(crate) fn parse_change_members(asked: pb::ChangeMembers) -> Result<ChangeMem
     })
 }
 
-pub(crate) fn parse_members_changed(changed: pb::MembersChanged) -> Result<MembersChanged, DecodeError> {
+pub(crate) fn parse_members_changed(
+    changed: pb::MembersChanged,
+) -> Result<MembersChanged, DecodeError> {
     use pb::members_changed::Response;
     let response = match changed.response.ok_or(DecodeError::Missing("the response to a change"))? {
         Response::Done(at) => ChangeResponse::Done(index(at)?),

@@ -28,7 +28,8 @@ pub fn encode_handshake(handshake: &Handshake, out: &mut BytesMut) {
 
 /// Appends the response to a handshake. A reason that is too long is truncated.
 pub fn encode_handshake_reply(reply: &HandshakeReply, out: &mut BytesMut) {
-    let refusal = reply.refusal.as_ref().map(|why| why[..why.floor_char_boundary(MAX_TEXT_BYTES)].to_owned());
+    let refusal =
+        reply.refusal.as_ref().map(|why| why[..why.floor_char_boundary(MAX_TEXT_BYTES)].to_owned());
     let reply = pb::HandshakeReply {
         hello: reply.hello.as_ref().map(hello),
         refusal,

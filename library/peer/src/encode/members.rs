@@ -63,7 +63,10 @@ pub(crate) fn members_changed(changed: &MembersChanged) -> pb::MembersChanged {
 
 fn refusal(why: &ChangeRefusal) -> pb::ChangeRefused {
     use pb::change_refused::Reason;
-    let only = |reason: Reason| pb::ChangeRefused { reason: reason.into(), ..pb::ChangeRefused::default() };
+    let only = |reason: Reason| pb::ChangeRefused {
+        reason: reason.into(),
+        ..pb::ChangeRefused::default()
+    };
     match why {
         ChangeRefusal::MemberNotFound => only(Reason::MemberNotFound),
         ChangeRefusal::PeerUrlExists => only(Reason::PeerUrlExists),
@@ -75,6 +78,8 @@ fn refusal(why: &ChangeRefusal) -> pb::ChangeRefused {
         &ChangeRefusal::WouldLoseQuorum { needed, of, reachable } => {
             pb::ChangeRefused { needed, of, reachable, ..only(Reason::WouldLoseQuorum) }
         }
-        ChangeRefusal::Unsafe { why } => pb::ChangeRefused { why: why.clone(), ..only(Reason::Unsafe) },
+        ChangeRefusal::Unsafe { why } => {
+            pb::ChangeRefused { why: why.clone(), ..only(Reason::Unsafe) }
+        }
     }
 }

@@ -20,7 +20,8 @@ impl Tenure {
     pub(crate) fn new() -> Tenure {
         let ids = [1, 2, 3].map(|id| NodeId::new(id).expect("not zero"));
         let disk = Restored::bootstrap(Configuration::of_voters(ids));
-        let start = |id: NodeId| Node::new(id, Options::default(), id.as_u64(), disk.clone(), Time(0));
+        let start =
+            |id: NodeId| Node::new(id, Options::default(), id.as_u64(), disk.clone(), Time(0));
         let nodes: Vec<Node> = ids.into_iter().map(start).collect();
         let mut cluster =
             Tenure { nodes, leader: 0, applied: [0; 3], now: Time(0), network: VecDeque::new() };

@@ -8,7 +8,10 @@ fn n(id: u64) -> NodeId {
 
 fn with_context(ids: &[u64], context: &[(u64, &'static str)]) -> Configuration {
     let context = context.iter().map(|&(id, text)| (n(id), Bytes::from_static(text.as_bytes())));
-    Configuration { context: context.collect(), ..Configuration::of_voters(ids.iter().copied().map(n)) }
+    Configuration {
+        context: context.collect(),
+        ..Configuration::of_voters(ids.iter().copied().map(n))
+    }
 }
 
 #[test]

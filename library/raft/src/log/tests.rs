@@ -5,7 +5,8 @@ use proptest::prelude::*;
 
 use super::{RaftLog, Splice};
 use crate::{
-    ClusterTime, Configuration, Entry, EntryId, Index, LogSlice, NodeId, Payload, Restored, Snapshot, Term,
+    ClusterTime, Configuration, Entry, EntryId, Index, LogSlice, NodeId, Payload, Restored,
+    Snapshot, Term,
 };
 
 /// A log as a list. The first entry has index 1, and nothing is ever discarded.
@@ -89,7 +90,11 @@ impl Pair {
             assert_eq!(log.term_at(Index(index)), expected, "the term at {index}");
         }
         for index in log.snapshot().last_included.index.0..=list.last_index() {
-            assert_eq!(log.configuration_at(Index(index)), list.configuration_at(index), "at {index}");
+            assert_eq!(
+                log.configuration_at(Index(index)),
+                list.configuration_at(index),
+                "at {index}"
+            );
         }
         assert_eq!(log.configuration(), list.configuration_at(list.last_index()));
         for index in 0..list.last_index() + 2 {
@@ -110,11 +115,15 @@ impl Pair {
         assert_eq!(log.recent_bytes(), kept.iter().map(Entry::size_bytes).sum::<usize>());
         let first_kept = list.last_index() - kept.len() as u64 + 1;
         for first in log.first_index().0..=list.last_index() + 1 {
-            let expected = (first >= first_kept).then(|| list.entries[first as usize - 1..].to_vec());
+            let expected =
+                (first >= first_kept).then(|| list.entries[first as usize - 1..].to_vec());
             assert_eq!(log.recent_slice(Index(first), usize::MAX), expected, "from {first}");
         }
         let droppable = log.last_applied.min(log.persisted_index);
-        assert!(first_kept <= droppable.next().0, "what is not applied and durable stays in memory");
+        assert!(
+            first_kept <= droppable.next().0,
+            "what is not applied and durable stays in memory"
+        );
     }
 }
 
@@ -250,7 +259,10 @@ impl Pair {
         let bytes: usize = entries.iter().map(Entry::size_bytes).sum();
         assert!(entries.len() <= 1 || bytes <= max_bytes);
         let end = self.log.commit_index.min(self.log.persisted_index);
-        assert!(entries.is_empty() == (self.log.last_applied >= end), "one at least, if there is any");
+        assert!(
+            entries.is_empty() == (self.log.last_applied >= end),
+            "one at least, if there is any"
+        );
         self.log.applied(self.log.applying_index);
         let applied = self.log.last_applied;
         assert_eq!(self.log.applied_snapshot(), snapshot_at(&self.log, applied));
@@ -273,7 +285,9 @@ impl Pair {
     fn act(&mut self, action: Action) {
         let log = &mut self.log;
         match action {
-            Action::Splice { back, steps, wrong_prev_term } => self.splice(back, &steps, wrong_prev_term),
+            Action::Splice { back, steps, wrong_prev_term } => {
+                self.splice(back, &steps, wrong_prev_term)
+            }
             Action::Repeat { first, count } => self.repeat(first, count),
             Action::HandToDisk => {
                 let handed = log.take_unwritten();
@@ -355,7 +369,11 @@ fn snapshot_replaces_the_whole_log() {
     pair.splice(0, &[1, 0, 1], false);
     let configuration = Configuration::of_voters([server(7)]);
     let last_included = EntryId::new(Index(9), Term(4));
-    pair.log.reset_to(Snapshot { last_included, time: ClusterTime(0), configuration: configuration.clone() });
+    pair.log.reset_to(Snapshot {
+        last_included,
+        time: ClusterTime(0),
+        configuration: configuration.clone(),
+    });
     assert_eq!((pair.log.start(), pair.log.last()), (last_included, last_included));
     assert_eq!(*pair.log.configuration(), configuration);
     assert_eq!((pair.log.recent_bytes(), pair.log.first_index()), (0, Index(10)));

@@ -8,8 +8,8 @@ use std::collections::VecDeque;
 
 use crate::persistence::inflight_writes::Writes;
 use crate::{
-    AppendReply, Effect, Envelope, Event, HardState, Index, Message, NodeId, RaftLog, SnapshotReply, Term,
-    Time, Write, WriteToken,
+    AppendReply, Effect, Envelope, Event, HardState, Index, Message, NodeId, RaftLog,
+    SnapshotReply, Term, Time, Write, WriteToken,
 };
 
 /// How many messages may wait for the disk.
@@ -127,9 +127,10 @@ impl Outbox {
     fn may_leave(&self, log: &RaftLog, message: &Message) -> bool {
         let is_log_durable = match message {
             Message::AppendEntriesReply(AppendReply::Accepted { match_index })
-            | Message::InstallSnapshotReply { reply: SnapshotReply::Installed { match_index }, .. } => {
-                *match_index <= log.persisted_index
-            }
+            | Message::InstallSnapshotReply {
+                reply: SnapshotReply::Installed { match_index },
+                ..
+            } => *match_index <= log.persisted_index,
             _ => true,
         };
         self.is_hard_state_durable() && is_log_durable

@@ -56,7 +56,8 @@ impl Write {
             self.then_send.retain(|envelope| envelope.term >= current_term);
         }
         if let Some(first) = next.entries.first() {
-            self.entries.truncate(self.entries.partition_point(|entry| entry.id.index < first.id.index));
+            self.entries
+                .truncate(self.entries.partition_point(|entry| entry.id.index < first.id.index));
         }
         self.entries.extend(next.entries);
         self.then_send.extend(next.then_send);

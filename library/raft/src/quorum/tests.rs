@@ -13,7 +13,8 @@ fn n(id: u64) -> NodeId {
 
 /// All sets of the servers 1 to `count`.
 fn subsets(count: u64) -> impl Iterator<Item = BTreeSet<NodeId>> {
-    (0..1_u64 << count).map(move |bits| (1..=count).filter(|id| bits >> (id - 1) & 1 == 1).map(n).collect())
+    (0..1_u64 << count)
+        .map(move |bits| (1..=count).filter(|id| bits >> (id - 1) & 1 == 1).map(n).collect())
 }
 
 /// The model: more than half of the votes of each set of voters, counted directly.
@@ -45,7 +46,9 @@ fn voters(count: u64) -> Vec<Voters> {
 /// Every plain and every joint configuration of up to four servers, and some with weights.
 fn configurations() -> Vec<Configuration> {
     let halves = voters(4);
-    let plain = halves.iter().map(|half| Configuration { voters: half.clone(), ..Configuration::default() });
+    let plain = halves
+        .iter()
+        .map(|half| Configuration { voters: half.clone(), ..Configuration::default() });
     let joint = halves.iter().flat_map(|new| {
         halves.iter().map(|old| Configuration {
             voters: new.clone(),
@@ -81,7 +84,10 @@ fn joint_quorum_intersects_old_and_new_quorums() {
         for half in configuration.halves() {
             let alone = Configuration { voters: half.clone(), ..Configuration::default() };
             for set in subsets(4).filter(|set| wins(&alone, set)) {
-                assert!(joint.iter().all(|quorum| !quorum.is_disjoint(&set)), "{configuration}: {set:?}");
+                assert!(
+                    joint.iter().all(|quorum| !quorum.is_disjoint(&set)),
+                    "{configuration}: {set:?}"
+                );
             }
         }
     }
@@ -107,12 +113,17 @@ fn vote_result_matches_the_reference() {
                 let answered = (1..=4).map(n).filter(|id| !silent.contains(id));
                 let votes = answered.map(|id| (id, granted.contains(&id))).collect();
                 let best = granted.union(&silent).copied().collect();
-                let expected = match (is_quorum(&configuration, &granted), is_quorum(&configuration, &best)) {
-                    (true, _) => VoteResult::Won,
-                    (false, true) => VoteResult::Pending,
-                    (false, false) => VoteResult::Lost,
-                };
-                assert_eq!(vote_result(&configuration, &votes), expected, "{configuration} {votes:?}");
+                let expected =
+                    match (is_quorum(&configuration, &granted), is_quorum(&configuration, &best)) {
+                        (true, _) => VoteResult::Won,
+                        (false, true) => VoteResult::Pending,
+                        (false, false) => VoteResult::Lost,
+                    };
+                assert_eq!(
+                    vote_result(&configuration, &votes),
+                    expected,
+                    "{configuration} {votes:?}"
+                );
             }
         }
     }
@@ -123,11 +134,18 @@ fn vote_result_matches_the_reference() {
 #[test]
 fn quorum_value_matches_the_reference() {
     for configuration in configurations() {
-        for values in (0..3_u64.pow(4)).map(|code| (0..4).map(move |digit| code / 3_u64.pow(digit) % 3)) {
+        for values in
+            (0..3_u64.pow(4)).map(|code| (0..4).map(move |digit| code / 3_u64.pow(digit) % 3))
+        {
             let values: BTreeMap<NodeId, u64> = (1..=4).map(n).zip(values).collect();
-            let reached =
-                quorum_value(&configuration, Quorum::Commit, |id| values.get(&id).copied().unwrap_or(0));
-            assert_eq!(reached, slow_quorum_value(&configuration, &values), "{configuration} {values:?}");
+            let reached = quorum_value(&configuration, Quorum::Commit, |id| {
+                values.get(&id).copied().unwrap_or(0)
+            });
+            assert_eq!(
+                reached,
+                slow_quorum_value(&configuration, &values),
+                "{configuration} {values:?}"
+            );
         }
     }
 }
@@ -139,7 +157,11 @@ fn without_voters_nothing_is_decided() {
     assert_eq!(quorum_value(&nobody, Quorum::Commit, |_| 7), 0);
     assert_eq!(vote_result(&nobody, &BTreeMap::from([(n(1), true)])), VoteResult::Lost);
     let half = Configuration { old_voters: Some(Voters::of([n(1)])), ..Configuration::default() };
-    assert_eq!(quorum_value(&half, Quorum::Election, |_| 7), 0, "one half without voters holds up the other");
+    assert_eq!(
+        quorum_value(&half, Quorum::Election, |_| 7),
+        0,
+        "one half without voters holds up the other"
+    );
 }
 
 proptest! {
@@ -167,13 +189,16 @@ proptest! {
 /// Behaviour Q5: whichever voter is added or removed, with any number of votes, the configured quorums still overlap.
 #[test]
 fn quorums_still_intersect_after_adding_or_removing_a_voter() {
-    let is_safe =
-        |voters: &Voters| Configuration { voters: voters.clone(), ..Configuration::default() }.check();
+    let is_safe = |voters: &Voters| {
+        Configuration { voters: voters.clone(), ..Configuration::default() }.check()
+    };
     let mut tried = 0;
     for votes in [[1, 1, 1, 1, 1], [3, 1, 1, 1, 1], [5, 4, 3, 2, 1]] {
         let voters = Voters::weighted((1..=5).map(n).zip(votes));
         let total = voters.total_votes();
-        for (election_votes, commit_votes) in (1..=total).flat_map(|e| (1..=total).map(move |c| (e, c))) {
+        for (election_votes, commit_votes) in
+            (1..=total).flat_map(|e| (1..=total).map(move |c| (e, c)))
+        {
             let set = voters.clone().with_quorums(Some(Quorums { election_votes, commit_votes }));
             if is_safe(&set).is_err() {
                 continue;

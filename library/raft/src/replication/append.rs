@@ -7,7 +7,8 @@ use crate::persistence::outbox::Outbox;
 use crate::replication::progress::{Gap, Loading, Progress, ProgressState};
 use crate::replication::read_ahead::fitting;
 use crate::{
-    AppendReply, Effect, Entry, EntryId, Index, LogSlice, Message, NodeId, Options, RaftLog, Round, Time,
+    AppendReply, Effect, Entry, EntryId, Index, LogSlice, Message, NodeId, Options, RaftLog, Round,
+    Time,
 };
 
 /// The replication to one follower.
@@ -37,7 +38,8 @@ impl Replication<'_> {
 
     /// Sends the next append, if there is anything to send and space in the window. Returns whether it did.
     fn send_next(&mut self) -> bool {
-        let Options { max_inflight_messages, max_inflight_bytes, max_append_bytes, .. } = *self.options;
+        let Options { max_inflight_messages, max_inflight_bytes, max_append_bytes, .. } =
+            *self.options;
         if !self.progress.may_send(max_inflight_messages, max_inflight_bytes) {
             return false;
         }
@@ -50,7 +52,8 @@ impl Replication<'_> {
             self.progress.become_snapshot(self.now, self.log.snapshot.clone());
             return false;
         };
-        let Some(max_bytes) = self.progress.max_append_bytes(max_inflight_bytes, max_append_bytes) else {
+        let Some(max_bytes) = self.progress.max_append_bytes(max_inflight_bytes, max_append_bytes)
+        else {
             self.send_append(prev, Vec::new());
             return true;
         };
@@ -104,7 +107,8 @@ impl Replication<'_> {
         {
             let (persisted, last) = (self.log.persisted_index, self.log.last_index());
             // What only waits for this follower takes no time of the disk; and a long read may count as a stall.
-            let written = if persisted == last { last } else { persisted.min(self.log.commit_index) };
+            let written =
+                if persisted == last { last } else { persisted.min(self.log.commit_index) };
             let pending_bytes = self.log.bytes_between(written.next(), last);
             let ahead_bytes = (2 * pending_bytes).min(self.options.max_recent_bytes / 2);
             self.load_entries(first, append_bytes.saturating_add(ahead_bytes));
@@ -123,7 +127,9 @@ impl Replication<'_> {
     pub(crate) fn on_entries_loaded(&mut self, entries: Vec<Entry>) {
         self.progress.loading = None;
         let next_index = self.progress.next_index;
-        let ProgressState::Replicate { gap, read_ahead, .. } = &mut self.progress.state else { return };
+        let ProgressState::Replicate { gap, read_ahead, .. } = &mut self.progress.state else {
+            return;
+        };
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return };
         if self.log.matches(last.id)
             && let Some(prev) = self.log.find(first.id.index.previous())
@@ -190,18 +196,23 @@ impl Replication<'_> {
         match &self.progress.state {
             // Only an append without entries follows the last entry that was sent. All appends that were sent before it
             // have arrived or are lost.
-            ProgressState::Probe { .. } | ProgressState::Replicate { .. } if answers_last && has_hint => {
+            ProgressState::Probe { .. } | ProgressState::Replicate { .. }
+                if answers_last && has_hint =>
+            {
                 self.progress.resume_behind(self.now, hint.index);
             }
             ProgressState::Probe { .. } | ProgressState::Replicate { .. } if answers_last => {
                 let next_index = shared.map_or(hint.index, |shared| shared.index.next());
                 // At least one step back, never below what is known to match.
-                self.progress.next_index = next_index.min(prev.index).max(self.progress.match_index.next());
+                self.progress.next_index =
+                    next_index.min(prev.index).max(self.progress.match_index.next());
                 self.progress.become_probe();
             }
             ProgressState::Replicate { .. } if has_hint => self.on_gap(hint, prev),
             // The reply is out of date.
-            ProgressState::Probe { .. } | ProgressState::Replicate { .. } | ProgressState::Snapshot(_) => {}
+            ProgressState::Probe { .. }
+            | ProgressState::Replicate { .. }
+            | ProgressState::Snapshot(_) => {}
         }
     }
 
@@ -211,8 +222,8 @@ impl Replication<'_> {
         let next_index = self.progress.next_index;
         let ProgressState::Replicate { gap, .. } = &mut self.progress.state else { return };
         let timeout_us = self.options.heartbeat_interval_us;
-        let is_known =
-            gap.is_some_and(|gap| have.index < gap.end && self.now.since_us(gap.since) < timeout_us);
+        let is_known = gap
+            .is_some_and(|gap| have.index < gap.end && self.now.since_us(gap.since) < timeout_us);
         // Entries that this stream has not sent yet are not a gap: the reply is about an earlier stream.
         let end = kept.index.min(next_index.previous());
         if !is_known && have.index < end {

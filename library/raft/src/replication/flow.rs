@@ -83,7 +83,11 @@ impl Flow {
             // The time with nothing to send says nothing about the link.
             self.delivered_at = now;
         }
-        Sample { sent_at: now, delivered_bytes: self.delivered_bytes, delivered_at: self.delivered_at }
+        Sample {
+            sent_at: now,
+            delivered_bytes: self.delivered_bytes,
+            delivered_at: self.delivered_at,
+        }
     }
 
     /// Records whether the window limits the stream.
@@ -201,7 +205,10 @@ mod tests {
             let window = window_over(rate, round_trip_ms * 1_000, 4_000) as u64;
             let wanted = rate * (2 * round_trip_ms).max(QUEUE_US / 1_000) / 1_000;
             let range = wanted * 9 / 10..=wanted * 5 / 4;
-            assert!(range.contains(&window), "{mib_per_s} MiB/s, {round_trip_ms} ms: {window} of {wanted}");
+            assert!(
+                range.contains(&window),
+                "{mib_per_s} MiB/s, {round_trip_ms} ms: {window} of {wanted}"
+            );
         }
     }
 
@@ -213,10 +220,13 @@ mod tests {
 
     #[test]
     fn lagging_follower_gets_a_larger_window_within_limits() {
-        for (mib_per_s, usual_mib, behind_mib) in [(1, 1, 1), (50, 5, 15), (200, 20, 32), (1_000, 100, 100)] {
+        for (mib_per_s, usual_mib, behind_mib) in
+            [(1, 1, 1), (50, 5, 15), (200, 20, 32), (1_000, 100, 100)]
+        {
             let rate = WindowedExtreme { now: Some(mib_per_s << 20), ..WindowedExtreme::default() };
             let flow = Flow { rate, ..Flow::default() };
-            let full_at = |is_behind| (0..1024).find(|mib| !flow.has_space(mib << 20, 1 << 30, is_behind));
+            let full_at =
+                |is_behind| (0..1024).find(|mib| !flow.has_space(mib << 20, 1 << 30, is_behind));
             assert_eq!([false, true].map(full_at), [Some(usual_mib), Some(behind_mib)]);
         }
     }

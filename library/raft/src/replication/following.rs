@@ -8,7 +8,8 @@ use crate::log::Splice;
 use crate::persistence::outbox::Outbox;
 use crate::role::Follower;
 use crate::{
-    AppendReply, ClusterTime, EntryId, Event, Index, LogSlice, Message, NodeId, Options, RaftLog, Round,
+    AppendReply, ClusterTime, EntryId, Event, Index, LogSlice, Message, NodeId, Options, RaftLog,
+    Round,
 };
 
 /// A follower and the leader that has just sent it a message.

@@ -8,8 +8,8 @@ use crate::persistence::outbox::Outbox;
 use crate::replication::append::Replication;
 use crate::role::Leader;
 use crate::{
-    ClusterTime, Configuration, Entry, EntryId, Event, Message, NodeId, Options, Payload, RaftLog, Round,
-    Time,
+    ClusterTime, Configuration, Entry, EntryId, Event, Message, NodeId, Options, Payload, RaftLog,
+    Round, Time,
 };
 
 /// A server that leads.
@@ -78,14 +78,19 @@ impl Leading<'_> {
         for (&id, progress) in &mut self.leader.progress {
             let commit_index = self.log.commit_index.min(progress.match_index);
             progress.sent_commit = progress.sent_commit.max(commit_index);
-            self.outbox.send(self.log, id, Message::Heartbeat { commit_index, round, time: self.time });
+            self.outbox.send(
+                self.log,
+                id,
+                Message::Heartbeat { commit_index, round, time: self.time },
+            );
         }
     }
 
     /// Sends every follower as much as its window allows.
     pub(crate) fn replicate(&mut self) {
         for (&to, progress) in &mut self.leader.progress {
-            let (now, options, log, outbox) = (self.now, self.options, &*self.log, &mut *self.outbox);
+            let (now, options, log, outbox) =
+                (self.now, self.options, &*self.log, &mut *self.outbox);
             Replication { to, now, options, log, outbox, progress }.replicate();
         }
     }
@@ -96,14 +101,16 @@ impl Leading<'_> {
             return;
         }
         let own = self.log.persisted_index;
-        let replicated = self
-            .leader
-            .reached_by_quorum(self.log.configuration(), self.id, own, |follower| follower.match_index);
+        let replicated =
+            self.leader.reached_by_quorum(self.log.configuration(), self.id, own, |follower| {
+                follower.match_index
+            });
         // Only entries of our own term commit by counting; those before it commit with it (paper §5.4.2,
         // figure 8).
         let is_of_own_term = self.log.term_at(replicated) == Some(self.outbox.current_term());
         if replicated > self.log.commit_index && is_of_own_term {
-            self.leader.uncommitted_bytes -= self.log.bytes_between(self.log.commit_index.next(), replicated);
+            self.leader.uncommitted_bytes -=
+                self.log.bytes_between(self.log.commit_index.next(), replicated);
             let commit = self.log.commit_to(replicated);
             self.outbox.event(Event::CommitAdvanced { commit });
         }

@@ -358,7 +358,11 @@ impl Progress {
 
     /// How large the next append may be. A probe carries only new entries, and few of them, because they may have to be
     /// sent again.
-    pub(crate) fn max_append_bytes(&self, max_window_bytes: usize, max_append_bytes: usize) -> Option<usize> {
+    pub(crate) fn max_append_bytes(
+        &self,
+        max_window_bytes: usize,
+        max_append_bytes: usize,
+    ) -> Option<usize> {
         /// The maximum size of a probe's entries: enough for those of a new leader's first moments.
         const MAX_PROBE_BYTES: usize = 16 << 10;
         match &self.state {
@@ -414,7 +418,9 @@ impl Progress {
             }
             ProgressState::Snapshot(stream) => stream.waits_since(),
         };
-        since.is_some_and(|since| now.since_us(since.max(self.responded_at)) >= timeout_us << self.retries)
+        since.is_some_and(|since| {
+            now.since_us(since.max(self.responded_at)) >= timeout_us << self.retries
+        })
     }
 
     /// The follower is asked how far it has come.

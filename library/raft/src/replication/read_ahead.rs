@@ -40,7 +40,8 @@ impl ReadAhead {
     /// The entries of an append that begins at `first`. If the stream has gone elsewhere, there are none, and all is forgotten.
     pub(crate) fn take(&mut self, first: Index, max_bytes: usize) -> Option<Vec<Entry>> {
         let is_next = self.entries.front()?.id.index == first;
-        let taken = is_next.then(|| self.entries.drain(..fitting(&self.entries, max_bytes)).collect());
+        let taken =
+            is_next.then(|| self.entries.drain(..fitting(&self.entries, max_bytes)).collect());
         if !is_next || self.is_empty() {
             *self = ReadAhead::default();
         }

@@ -126,7 +126,11 @@ impl IncomingSnapshot {
         }
         let Some(end) = self.storing.pop_front() else { return Stored::Nothing };
         self.stored_offset = end;
-        if self.is_whole && self.storing.is_empty() { Stored::Whole } else { Stored::Part(self.progress()) }
+        if self.is_whole && self.storing.is_empty() {
+            Stored::Whole
+        } else {
+            Stored::Part(self.progress())
+        }
     }
 
     /// Whether the oldest chunk that was being stored belongs to an abandoned attempt.
@@ -165,7 +169,8 @@ impl IncomingSnapshot {
         self.storing.pop_front();
         let (snapshot, void) = (self.snapshot.clone(), self.storing.len());
         // All of it this time: the damage may be in our own snapshot, which the received part builds on.
-        *self = IncomingSnapshot { void, ..IncomingSnapshot::new(snapshot, self.leader_id, Index(0)) };
+        *self =
+            IncomingSnapshot { void, ..IncomingSnapshot::new(snapshot, self.leader_id, Index(0)) };
         true
     }
 }

@@ -119,7 +119,12 @@ impl SnapshotStream {
 
     /// A chunk without data that probes the follower's progress.
     pub(crate) fn question(&self) -> SnapshotChunk {
-        SnapshotChunk { above: self.above, offset: self.next_offset, data: Bytes::new(), done: false }
+        SnapshotChunk {
+            above: self.above,
+            offset: self.next_offset,
+            data: Bytes::new(),
+            done: false,
+        }
     }
 
     /// The follower has stored everything up to `offset`. Returns the size of the chunks that this acknowledges, and
@@ -143,9 +148,16 @@ impl SnapshotStream {
     }
 
     /// The follower lacks the part from `offset` on. Returns whether that is new.
-    pub(crate) fn missing(&mut self, now: Time, offset: u64, above: Index, timeout_us: u64) -> bool {
-        let is_old =
-            self.complaint.is_some_and(|(known, at)| known == offset && now.since_us(at) < timeout_us);
+    pub(crate) fn missing(
+        &mut self,
+        now: Time,
+        offset: u64,
+        above: Index,
+        timeout_us: u64,
+    ) -> bool {
+        let is_old = self
+            .complaint
+            .is_some_and(|(known, at)| known == offset && now.since_us(at) < timeout_us);
         let goes_on = self.phase == Phase::Streams && above == self.above;
         if goes_on && (is_old || offset >= self.next_offset) {
             return false;

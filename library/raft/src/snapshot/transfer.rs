@@ -10,8 +10,8 @@ use crate::replication::progress::Loading;
 use crate::role::Role;
 use crate::snapshot::incoming::{ChunkVerdict, IncomingSnapshot, Stored};
 use crate::{
-    AppendReply, ClusterTime, Effect, EntryId, Event, Index, Message, Node, NodeId, Options, RaftLog,
-    Snapshot, SnapshotChunk, SnapshotReply, Time,
+    AppendReply, ClusterTime, Effect, EntryId, Event, Index, Message, Node, NodeId, Options,
+    RaftLog, Snapshot, SnapshotChunk, SnapshotReply, Time,
 };
 
 /// Local snapshots and log compaction.
@@ -54,7 +54,8 @@ impl Node {
 impl Replication<'_> {
     /// Continues a snapshot transfer to the follower: asks where to begin, then for the next chunk.
     pub(crate) fn continue_snapshot(&mut self) {
-        let Options { max_inflight_messages, max_inflight_bytes, snapshot_chunk_bytes, .. } = *self.options;
+        let Options { max_inflight_messages, max_inflight_bytes, snapshot_chunk_bytes, .. } =
+            *self.options;
         let Some(stream) = self.progress.snapshot_stream() else { return };
         if stream.has_question() {
             self.ask_after_snapshot();
@@ -63,12 +64,21 @@ impl Replication<'_> {
         let (last_included, above, offset) =
             (stream.snapshot.last_included, stream.above, stream.next_offset);
         // Only one chunk is requested at a time, however slow the disk is and however often the follower asks.
-        let max_bytes =
-            self.progress.next_chunk_bytes(max_inflight_messages, max_inflight_bytes, snapshot_chunk_bytes);
+        let max_bytes = self.progress.next_chunk_bytes(
+            max_inflight_messages,
+            max_inflight_bytes,
+            snapshot_chunk_bytes,
+        );
         if let Some(max_bytes) = max_bytes {
             self.progress.loading = Some(Loading::Chunk);
             let to = self.to;
-            self.outbox.push(Effect::LoadSnapshotChunk { to, last_included, above, offset, max_bytes });
+            self.outbox.push(Effect::LoadSnapshotChunk {
+                to,
+                last_included,
+                above,
+                offset,
+                max_bytes,
+            });
         }
     }
 
@@ -99,7 +109,9 @@ impl Replication<'_> {
     }
 
     fn is_sending(&mut self, last_included: EntryId) -> bool {
-        self.progress.snapshot_stream().is_some_and(|stream| stream.snapshot.last_included == last_included)
+        self.progress
+            .snapshot_stream()
+            .is_some_and(|stream| stream.snapshot.last_included == last_included)
     }
 
     pub(crate) fn on_snapshot_reply(&mut self, last_included: EntryId, reply: SnapshotReply) {
@@ -141,7 +153,10 @@ impl Node {
     /// cannot be read now, the chunk is requested again when the follower has replied to any message.
     pub fn on_snapshot_unavailable(&mut self, now: Time, to: NodeId, last_included: EntryId) {
         self.observe(now);
-        assert!(self.log.snapshot.last_included >= last_included, "only what was taken is asked for");
+        assert!(
+            self.log.snapshot.last_included >= last_included,
+            "only what was taken is asked for"
+        );
         if let Some(mut replication) = self.replication_to(to) {
             replication.on_snapshot_unavailable(last_included);
         }
@@ -173,12 +188,18 @@ impl Node {
             self.decline_snapshot(leader_id, last_included);
             return;
         }
-        let above =
-            if self.requires_whole_snapshots { Index(0) } else { self.log.snapshot.last_included.index };
-        let Some(incoming) = incoming_from(&mut self.incoming, leader_id, &snapshot, above) else { return };
+        let above = if self.requires_whole_snapshots {
+            Index(0)
+        } else {
+            self.log.snapshot.last_included.index
+        };
+        let Some(incoming) = incoming_from(&mut self.incoming, leader_id, &snapshot, above) else {
+            return;
+        };
         match incoming.on_chunk(&chunk, &self.options) {
             ChunkVerdict::Store => {
-                self.outbox.push(Effect::StoreSnapshotChunk { snapshot: Box::new(snapshot), chunk });
+                self.outbox
+                    .push(Effect::StoreSnapshotChunk { snapshot: Box::new(snapshot), chunk });
             }
             ChunkVerdict::Reply(reply) => {
                 self.send(leader_id, Message::InstallSnapshotReply { last_included, reply });
@@ -221,7 +242,9 @@ impl Node {
     fn await_installation(&mut self) {
         match self.role {
             Role::Follower(_) => {}
-            Role::PreCandidate(_) | Role::Candidate(_) => self.become_follower(self.current_term(), None),
+            Role::PreCandidate(_) | Role::Candidate(_) => {
+                self.become_follower(self.current_term(), None)
+            }
             Role::Leader(_) => panic!("a leader has all that is committed (paper §5.4.3)"),
         }
     }
@@ -273,7 +296,9 @@ impl Node {
         }
         self.event(Event::SnapshotInstalled { last_included });
         if is_reconfigured {
-            self.event(Event::ConfigurationChanged { configuration: Box::new(self.configuration().clone()) });
+            self.event(Event::ConfigurationChanged {
+                configuration: Box::new(self.configuration().clone()),
+            });
         }
         let reply = SnapshotReply::Installed { match_index: last_included.index };
         self.send(leader_id, Message::InstallSnapshotReply { last_included, reply });

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use proptest::prelude::*;
 use tenure_raft::{
-    AppendReply, ClusterTime, Configuration, Entry, EntryId, Index, Learner, LogSlice, Message, NodeId,
-    Payload, ReadId, Round, Snapshot, SnapshotChunk, SnapshotReply, Term, Voters,
+    AppendReply, ClusterTime, Configuration, Entry, EntryId, Index, Learner, LogSlice, Message,
+    NodeId, Payload, ReadId, Round, Snapshot, SnapshotChunk, SnapshotReply, Term, Voters,
 };
 
 fn n(id: u64) -> NodeId {
@@ -34,15 +34,22 @@ fn entry_id() -> impl Strategy<Value = EntryId> {
 
 fn configuration() -> BoxedStrategy<Configuration> {
     let voters = || proptest::collection::vec((1_u64..6, 0_u32..4), 0..5);
-    let learner = prop_oneof![Just(Learner::Waits), (1_u32..4).prop_map(|votes| Learner::Joins { votes })];
+    let learner =
+        prop_oneof![Just(Learner::Waits), (1_u32..4).prop_map(|votes| Learner::Joins { votes })];
     let learners = proptest::collection::btree_map((1_u64..6).prop_map(n), learner, 0..3);
     let bytes = (0_usize..9).prop_map(|len| Bytes::from(vec![b'c'; len]));
     let context = proptest::collection::btree_map((1_u64..6).prop_map(n), bytes, 0..3);
     (voters(), proptest::option::of(voters()), learners, context)
         .prop_map(|(voters, old, learners, context)| {
-            let weighted =
-                |votes: Vec<(u64, u32)>| Voters::weighted(votes.into_iter().map(|(id, v)| (n(id), v)));
-            Configuration { voters: weighted(voters), old_voters: old.map(weighted), learners, context }
+            let weighted = |votes: Vec<(u64, u32)>| {
+                Voters::weighted(votes.into_iter().map(|(id, v)| (n(id), v)))
+            };
+            Configuration {
+                voters: weighted(voters),
+                old_voters: old.map(weighted),
+                learners,
+                context,
+            }
         })
         .boxed()
 }
@@ -80,11 +87,9 @@ fn slice() -> BoxedStrategy<LogSlice> {
 }
 
 fn snapshot() -> impl Strategy<Value = Snapshot> {
-    (entry_id(), cluster_time(), configuration()).prop_map(|(last_included, time, configuration)| Snapshot {
-        last_included,
-        time,
-        configuration,
-    })
+    (entry_id(), cluster_time(), configuration()).prop_map(
+        |(last_included, time, configuration)| Snapshot { last_included, time, configuration },
+    )
 }
 
 /// A message of any kind.

@@ -11,12 +11,15 @@ use crate::cluster::{ClientResponse, Cluster, World, n};
 fn a_leader_is_replaced_within_five_seconds() {
     for seed in 0..50 {
         let mut cluster = Cluster::new(5, seed);
-        cluster.world = World { delay_us: (500, 20_000), disk_us: (500, 20_000), ..World::default() };
+        cluster.world =
+            World { delay_us: (500, 20_000), disk_us: (500, 20_000), ..World::default() };
         for _ in 0..2 {
             let leader = cluster.await_leader();
             cluster.crash(leader);
             cluster.await_that(5_000, "another leads", |cluster| {
-                cluster.leader().is_some_and(|new| new != leader && cluster.node(new).leader_id().is_some())
+                cluster
+                    .leader()
+                    .is_some_and(|new| new != leader && cluster.node(new).leader_id().is_some())
             });
         }
     }
@@ -32,7 +35,8 @@ fn a_killed_leader_is_replaced_in_tens_of_milliseconds() {
         let leader = cluster.await_leader();
         cluster.run_for_ms(2_000);
         cluster.crash(leader);
-        let took_us = cluster.await_that(5_000, "another leads", |cluster| cluster.leader().is_some());
+        let took_us =
+            cluster.await_that(5_000, "another leads", |cluster| cluster.leader().is_some());
         slowest_us = slowest_us.max(took_us);
     }
     assert!(slowest_us < 100_000, "{slowest_us} µs, of which 20 ms are the random delay");

@@ -8,7 +8,12 @@ use crate::arbitrary::{message, term};
 
 fn envelope() -> impl Strategy<Value = Envelope> {
     let id = || (1..=u64::MAX).prop_map(|id| NodeId::new(id).expect("not zero"));
-    (id(), id(), term(), message()).prop_map(|(from, to, term, message)| Envelope { from, to, term, message })
+    (id(), id(), term(), message()).prop_map(|(from, to, term, message)| Envelope {
+        from,
+        to,
+        term,
+        message,
+    })
 }
 
 /// The configurations that a message carries.

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use tenure_raft::{
-    Configuration, Effect, Entry, EntryId, Envelope, Index, Message, Node, NodeId, Options, Restored,
-    RoleKind, SnapshotChunk, Time, Write, invariants,
+    Configuration, Effect, Entry, EntryId, Envelope, Index, Message, Node, NodeId, Options,
+    Restored, RoleKind, SnapshotChunk, Time, Write, invariants,
 };
 
 const MIB: u64 = 1 << 20;
@@ -112,7 +112,8 @@ impl Rig {
             election_spread_us: 500_000,
             ..Options::default()
         };
-        let node = |number| Node::new(n(number), options.clone(), number, restored.clone(), Time(0));
+        let node =
+            |number| Node::new(n(number), options.clone(), number, restored.clone(), Time(0));
         let mut rig = Rig {
             nodes: (1..=3).map(node).collect(),
             disks: vec![Vec::new(); 3],
@@ -195,7 +196,10 @@ impl Rig {
                         self.disks[server].truncate(first.id.index.0 as usize - 1);
                         self.disks[server].extend(entries);
                     }
-                    self.add(self.done_at_us(server, DISK_US), Event::Written { server, token, then_send });
+                    self.add(
+                        self.done_at_us(server, DISK_US),
+                        Event::Written { server, token, then_send },
+                    );
                 }
                 Effect::Apply(entries) => {
                     let last = entries.last().expect("entries are applied").id.index;
@@ -213,7 +217,12 @@ impl Rig {
                     let done = offset + len == self.state_bytes;
                     let data = self.chunk.slice(..len as usize);
                     let chunk = SnapshotChunk { above, offset, data, done };
-                    self.nodes[server].on_snapshot_chunk_loaded(Time(self.now_us), to, snapshot, chunk);
+                    self.nodes[server].on_snapshot_chunk_loaded(
+                        Time(self.now_us),
+                        to,
+                        snapshot,
+                        chunk,
+                    );
                 }
                 Effect::StoreSnapshotChunk { snapshot, .. } => {
                     let last_included = snapshot.last_included;
@@ -330,7 +339,13 @@ impl Rig {
 
     /// Runs under a load, for at least `least_us`, until a server is behind by no more than the load of one round trip
     /// and a tenth of a second. Returns how long that took.
-    fn run_under_load(&mut self, bytes_per_s: u64, server: usize, least_us: u64, limit_us: u64) -> u64 {
+    fn run_under_load(
+        &mut self,
+        bytes_per_s: u64,
+        server: usize,
+        least_us: u64,
+        limit_us: u64,
+    ) -> u64 {
         let from_us = self.now_us;
         let entry_bytes = self.value.len() as u64;
         let fresh_us = 2 * self.links[server].delay_us + 100_000;
@@ -339,7 +354,8 @@ impl Rig {
         loop {
             self.run_for(1_000);
             let took_us = self.now_us - from_us;
-            let behind = self.leader().log().last_index().0 - self.nodes[server].log().persisted_index().0;
+            let behind =
+                self.leader().log().last_index().0 - self.nodes[server].log().persisted_index().0;
             if took_us >= least_us && behind <= if bytes_per_s == 0 { 0 } else { fresh } {
                 return took_us;
             }
@@ -381,13 +397,21 @@ fn check(row: Row) {
     let took_us = rig.run_under_load(load_bytes_per_s, 1, begins_us, 10 * ideal_us + 10_000_000);
     let needed: usize = rig.disks[0][missing.0 as usize..].iter().map(Entry::size_bytes).sum();
     let link = rig.links[1];
-    println!("{row:?}: {took_us} us of {ideal_us}, at most {} KiB waited", link.most_waiting_bytes >> 10);
+    println!(
+        "{row:?}: {took_us} us of {ideal_us}, at most {} KiB waited",
+        link.most_waiting_bytes >> 10
+    );
     assert!(took_us <= ideal_us * 12 / 10 + 10_000, "{row:?}: {took_us} us instead of {ideal_us}");
     let twice = (link.sent_bytes - before_bytes).saturating_sub(needed as u64);
     assert!(twice <= 64 << 10, "{row:?}: {twice} bytes were sent twice");
     // The initial window, or what the link carries in two round trips.
-    let window_bytes = (mib_per_s * MIB * (2 * round_trip_ms).max(100) / 1_000 * 5 / 4).max(64 * MIB) + MIB;
-    assert!(link.most_waiting_bytes <= window_bytes, "{row:?}: {} bytes waited", link.most_waiting_bytes);
+    let window_bytes =
+        (mib_per_s * MIB * (2 * round_trip_ms).max(100) / 1_000 * 5 / 4).max(64 * MIB) + MIB;
+    assert!(
+        link.most_waiting_bytes <= window_bytes,
+        "{row:?}: {} bytes waited",
+        link.most_waiting_bytes
+    );
 }
 
 #[test]
@@ -505,7 +529,8 @@ fn check_snapshot(mib_per_s: u64, round_trip_ms: u64, load_percent: u64) {
     let needed_bytes = rig.state_bytes + needed as u64;
     let twice = (rig.links[1].sent_bytes - before_bytes).saturating_sub(needed_bytes);
     assert!(twice <= 64 << 10, "{row}: {twice} bytes were sent twice");
-    let window_bytes = (mib_per_s * MIB * (2 * round_trip_ms).max(100) / 1_000 * 5 / 4).max(64 * MIB) + MIB;
+    let window_bytes =
+        (mib_per_s * MIB * (2 * round_trip_ms).max(100) / 1_000 * 5 / 4).max(64 * MIB) + MIB;
     let waited_bytes = rig.links[1].most_waiting_bytes;
     assert!(waited_bytes <= window_bytes, "{row}: {waited_bytes} bytes waited");
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 use tenure_raft::{
-    ClusterTime, Entry, EntryId, Index, LogSlice, Options, OptionsError, Payload, Pending, ProposalOutcome,
-    SliceError, Term,
+    ClusterTime, Entry, EntryId, Index, LogSlice, Options, OptionsError, Payload, Pending,
+    ProposalOutcome, SliceError, Term,
 };
 
 fn id(index: u64, term: u64) -> EntryId {
@@ -14,7 +14,11 @@ fn id(index: u64, term: u64) -> EntryId {
 
 fn entries(ids: &[(u64, u64)]) -> Vec<Entry> {
     ids.iter()
-        .map(|&(index, term)| Entry { id: id(index, term), time: ClusterTime(0), payload: Payload::Empty })
+        .map(|&(index, term)| Entry {
+            id: id(index, term),
+            time: ClusterTime(0),
+            payload: Payload::Empty,
+        })
         .collect()
 }
 
@@ -125,8 +129,10 @@ fn proposal_at_a_skipped_index_has_an_unknown_outcome() {
 fn a_slice_at_the_last_index_has_no_successor() {
     let prev = id(u64::MAX, 1);
     let found = id(0, 1);
-    let slice =
-        LogSlice::parse(prev, vec![Entry { id: found, time: ClusterTime(0), payload: Payload::Empty }]);
+    let slice = LogSlice::parse(
+        prev,
+        vec![Entry { id: found, time: ClusterTime(0), payload: Payload::Empty }],
+    );
     assert_eq!(slice, Err(SliceError::Gap { before: prev, found }));
 }
 

@@ -7,8 +7,8 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use proptest::prelude::*;
 use tenure_raft::{
-    Configuration, Effect, Entry, EntryId, Envelope, Index, Message, Node, Options, SnapshotChunk, Term,
-    Time, invariants,
+    Configuration, Effect, Entry, EntryId, Envelope, Index, Message, Node, Options, SnapshotChunk,
+    Term, Time, invariants,
 };
 
 use crate::arbitrary::{message, term};
@@ -98,7 +98,15 @@ impl Rig {
         let durable = Image::new(Configuration::of_voters((1..=3).map(n)));
         let node = Node::new(n(1), options.clone(), 7, durable.restored(), Time(0));
         let disk = Disk { durable, ..Disk::default() };
-        Rig { node, options, now: Time(0), disk, applying: None, storing: VecDeque::new(), led: false }
+        Rig {
+            node,
+            options,
+            now: Time(0),
+            disk,
+            applying: None,
+            storing: VecDeque::new(),
+            led: false,
+        }
     }
 
     fn input(&mut self, input: impl FnOnce(&mut Node, Time)) {
@@ -117,11 +125,14 @@ impl Rig {
         match effect {
             Effect::Persist(write) => self.disk.in_flight.push_back(Write::Log(write)),
             Effect::InstallSnapshot(snapshot) => {
-                self.disk.in_flight.push_back(Write::Install { snapshot: *snapshot, data: Bytes::new() });
+                self.disk
+                    .in_flight
+                    .push_back(Write::Install { snapshot: *snapshot, data: Bytes::new() });
             }
             Effect::Apply(entries) => self.applying = entries.last().map(|entry| entry.id.index),
             Effect::LoadEntries { to, first, last, .. } => {
-                let wanted = (first.0..=last.0).map_while(|index| self.disk.durable.entry(Index(index)));
+                let wanted =
+                    (first.0..=last.0).map_while(|index| self.disk.durable.entry(Index(index)));
                 let entries: Vec<Entry> = wanted.take(2).cloned().collect();
                 self.node.on_entries_loaded(self.now, to, entries);
             }
@@ -135,7 +146,9 @@ impl Rig {
                     self.node.on_snapshot_unavailable(self.now, to, last_included);
                 }
             }
-            Effect::StoreSnapshotChunk { snapshot, .. } => self.storing.push_back(snapshot.last_included),
+            Effect::StoreSnapshotChunk { snapshot, .. } => {
+                self.storing.push_back(snapshot.last_included)
+            }
             Effect::Send(envelope) => {
                 assert_eq!(envelope.from, n(1));
                 assert!(self.disk.durable.hard_state.current_term >= envelope.term, "{envelope}");
@@ -147,9 +160,14 @@ impl Rig {
 
     fn disk_done(&mut self, notice: bool) {
         match self.disk.complete_one() {
-            Some(Write::Log(write)) if notice => self.input(|node, now| node.on_persisted(now, write.token)),
+            Some(Write::Log(write)) if notice => {
+                self.input(|node, now| node.on_persisted(now, write.token))
+            }
             Some(Write::Install { snapshot, .. }) => {
-                assert_eq!(self.applying, None, "nothing is applied while a snapshot is put in place");
+                assert_eq!(
+                    self.applying, None,
+                    "nothing is applied while a snapshot is put in place"
+                );
                 self.input(|node, now| node.on_snapshot_installed(now, snapshot.last_included));
             }
             Some(Write::Log(_)) | None => {}
@@ -222,7 +240,9 @@ impl Rig {
             Action::Read => self.input(|node, now| {
                 let _ = node.read_index(now);
             }),
-            Action::Unreachable { peer } => self.input(|node, now| node.on_unreachable(now, n(peer))),
+            Action::Unreachable { peer } => {
+                self.input(|node, now| node.on_unreachable(now, n(peer)))
+            }
             Action::Transfer { target } => {
                 self.input(|node, now| {
                     let _ = node.transfer_leadership(now, n(target));

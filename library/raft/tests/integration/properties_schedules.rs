@@ -119,7 +119,8 @@ impl Schedule {
 
     fn partition(&mut self) {
         let ids: Vec<NodeId> = self.cluster.servers.keys().copied().collect();
-        let (left, right): (Vec<NodeId>, Vec<NodeId>) = ids.into_iter().partition(|_| self.dice.percent(50));
+        let (left, right): (Vec<NodeId>, Vec<NodeId>) =
+            ids.into_iter().partition(|_| self.dice.percent(50));
         self.cluster.partition(&[&left, &right]);
     }
 
@@ -149,7 +150,10 @@ impl Schedule {
         let configuration = cluster.node(leader).configuration();
         let members = cluster.servers.iter().filter(|&(&id, _)| configuration.is_member(id));
         let machines: Vec<_> = members.map(|(_, server)| &server.machine).collect();
-        assert!(machines.windows(2).all(|pair| pair[0] == pair[1]), "equal logs lead to equal states");
+        assert!(
+            machines.windows(2).all(|pair| pair[0] == pair[1]),
+            "equal logs lead to equal states"
+        );
         self.check_responses();
     }
 
@@ -175,7 +179,10 @@ impl Schedule {
         }
         for key in 0..4 {
             let key = format!("k{key}");
-            assert!(linear::is_linearizable(&self.cluster.operations, &key), "{key} is not linearizable");
+            assert!(
+                linear::is_linearizable(&self.cluster.operations, &key),
+                "{key} is not linearizable"
+            );
         }
     }
 }
@@ -206,12 +213,16 @@ fn random_schedules_violate_no_invariant() {
     let mut seen: BTreeMap<&str, usize> = BTreeMap::new();
     for seed in seeds() {
         let outcome = std::panic::catch_unwind(|| run(seed).seen);
-        let Ok(met) = outcome else { panic!("seed {seed} failed: repeat it with RAFT_SEED={seed}") };
+        let Ok(met) = outcome else {
+            panic!("seed {seed} failed: repeat it with RAFT_SEED={seed}")
+        };
         for (what, times) in met {
             *seen.entry(what).or_default() += times;
         }
     }
-    for what in ["truncated", "snapshot installed", "stepped down", "append rejected", "transfer started"] {
+    for what in
+        ["truncated", "snapshot installed", "stepped down", "append rejected", "transfer started"]
+    {
         assert!(
             seen.get(what).is_some_and(|&times| times > 10),
             "the schedules never met: {what} ({seen:?})"

@@ -62,7 +62,10 @@ impl CheckpointFault {
     }
 }
 
-pub(super) fn fault(op: &'static str, path: PathBuf) -> impl Fn(io::Error) -> CheckpointFault + use<> {
+pub(super) fn fault(
+    op: &'static str,
+    path: PathBuf,
+) -> impl Fn(io::Error) -> CheckpointFault + use<> {
     move |source| CheckpointFault::Io { op, path: path.clone(), source }
 }
 

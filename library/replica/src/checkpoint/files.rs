@@ -73,8 +73,10 @@ pub(crate) fn manifest_name(id: EntryId) -> String {
 pub(crate) fn id_of(name: &str, suffix: &str) -> Option<EntryId> {
     let name = name.strip_suffix(suffix)?;
     let (index, term) = name.split_once('-')?;
-    let id =
-        EntryId::new(Index(u64::from_str_radix(index, 16).ok()?), Term(u64::from_str_radix(term, 16).ok()?));
+    let id = EntryId::new(
+        Index(u64::from_str_radix(index, 16).ok()?),
+        Term(u64::from_str_radix(term, 16).ok()?),
+    );
     (name_of(id) == name).then_some(id)
 }
 

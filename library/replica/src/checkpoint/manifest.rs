@@ -98,11 +98,13 @@ impl Manifest {
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Manifest, ManifestError> {
         let mut body = FORMAT.decode(bytes)?;
-        let (last_included, time, segments) = parse(&mut body).map_err(|_| ManifestError::Invalid)?;
+        let (last_included, time, segments) =
+            parse(&mut body).map_err(|_| ManifestError::Invalid)?;
         let files = parse_files(&mut body).map_err(|_| ManifestError::Invalid)?;
         let configuration = decode_configuration(body).map_err(|_| ManifestError::Invalid)?;
         let names_itself = segments.last().is_some_and(|last| last.last_included == last_included);
-        let is_possible = names_itself && time <= ClusterTime::LIMIT && segments.len() <= MAX_SEGMENTS;
+        let is_possible =
+            names_itself && time <= ClusterTime::LIMIT && segments.len() <= MAX_SEGMENTS;
         if !is_possible
             || !segments.is_sorted_by(follows)
             || !files.is_sorted_by(|one, next| one.id < next.id)

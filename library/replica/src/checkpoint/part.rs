@@ -57,7 +57,9 @@ pub(crate) fn save<M: StateMachine>(
     writer.block.put_u128_le((M::CAPABILITIES.cursor)(&state.machine));
     writer.block.put_u8(since.is_none().into());
     writer.block.put_u128_le(since.unwrap_or(0));
-    writer.block.put_u64_le((M::CAPABILITIES.applied_index)(&state.machine).unwrap_or(state.applied_index).0);
+    writer.block.put_u64_le(
+        (M::CAPABILITIES.applied_index)(&state.machine).unwrap_or(state.applied_index).0,
+    );
     state.cluster.encode(&mut writer.block);
     let has_sessions = !state.sessions.is_empty();
     writer.block.extend(has_sessions.then_some(1));
@@ -112,7 +114,10 @@ impl Write for BlockWriter<'_> {
 }
 
 fn checksum(before: u32, payload: &[u8]) -> u32 {
-    crc32c::crc32c_append(crc32c::crc32c_append(before, &(payload.len() as u32).to_le_bytes()), payload)
+    crc32c::crc32c_append(
+        crc32c::crc32c_append(before, &(payload.len() as u32).to_le_bytes()),
+        payload,
+    )
 }
 
 /// Reads the parts of a segment. As a [`Read`], it ends with the body of the current part.
@@ -162,7 +167,8 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
                 self.begin_part()?;
             let is_new = since.is_none() || applied_index > state.applied_index;
             let is_needed = is_new && !state.has_stored(stored_index);
-            let sessions = if has_sessions { Sessions::load(self) } else { Ok(Sessions::default()) };
+            let sessions =
+                if has_sessions { Sessions::load(self) } else { Ok(Sessions::default()) };
             if is_new {
                 // Also if the machine fails to load: the level may say why.
                 state.cluster = cluster;
@@ -170,7 +176,8 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
             let mut input = SnapshotReader::new(self, state.feature_level());
             let loaded = sessions.and_then(|sessions| match since {
                 _ if !is_needed => Ok(sessions),
-                Some(_) => (M::CAPABILITIES.load_changes)(&mut state.machine, &mut input).map(|()| sessions),
+                Some(_) => (M::CAPABILITIES.load_changes)(&mut state.machine, &mut input)
+                    .map(|()| sessions),
                 None => state.machine.load(&mut input).map(|()| sessions),
             });
             let unread_bytes = self.end_part()?;
@@ -230,7 +237,11 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
         }
         self.read_file(length)?;
         (self.part_crc, self.taken) = (checksum(self.part_crc, &self.payload), 0);
-        if self.part_crc == crc { Ok(()) } else { Err(PartError::Damaged("a block has a wrong checksum")) }
+        if self.part_crc == crc {
+            Ok(())
+        } else {
+            Err(PartError::Damaged("a block has a wrong checksum"))
+        }
     }
 
     fn read_file(&mut self, length: usize) -> Result<(), PartError> {
@@ -268,8 +279,10 @@ mod tests {
 
     fn part(text: &str, index: u64, since: Option<u128>) -> Vec<u8> {
         let mut bytes = Vec::new();
-        save(&State::new(Text(text.into()), Index(index)), since, &mut |block| bytes.write_all(block))
-            .expect("it is saved");
+        save(&State::new(Text(text.into()), Index(index)), since, &mut |block| {
+            bytes.write_all(block)
+        })
+        .expect("it is saved");
         bytes
     }
 

@@ -37,13 +37,21 @@ impl ReadCheck {
     }
 
     /// A chunk of a file was read. Returns false if the file is damaged: the last chunk completes the checksum.
-    pub(crate) fn on_read(&mut self, reader: Reader, file: Listed, within: u64, data: &[u8]) -> bool {
+    pub(crate) fn on_read(
+        &mut self,
+        reader: Reader,
+        file: Listed,
+        within: u64,
+        data: &[u8],
+    ) -> bool {
         let name = file.name;
         if within == 0 {
             self.in_flight.insert(reader, Run { name, read_bytes: 0, crc: 0 });
         }
         // A follower that continues a transfer of an earlier leader is not sent the beginning.
-        let Some(run) = self.in_flight.get_mut(&reader).filter(|run| run.name == name) else { return true };
+        let Some(run) = self.in_flight.get_mut(&reader).filter(|run| run.name == name) else {
+            return true;
+        };
         let end = within + data.len() as u64;
         // A chunk may be requested twice.
         if within <= run.read_bytes && run.read_bytes < end {
@@ -71,7 +79,11 @@ mod tests {
     #[test]
     fn file_checksum_is_verified_at_the_last_chunk() {
         let content: Vec<u8> = (0..100).collect();
-        let file = Listed { name: FileName::Data(FileId(7)), len_bytes: 100, crc: crc32c::crc32c(&content) };
+        let file = Listed {
+            name: FileName::Data(FileId(7)),
+            len_bytes: 100,
+            crc: crc32c::crc32c(&content),
+        };
         let to = Reader::Follower(NodeId::new(2).expect("not zero"));
         let mut check = ReadCheck::default();
         for within in [0, 30, 0, 30, 60, 60] {
@@ -81,7 +93,10 @@ mod tests {
         assert!(!check.is_corrupt(file.name));
         let mut corrupt = content.clone();
         corrupt[50] ^= 1;
-        assert!(check.on_read(to, file, 60, &corrupt[60..]), "it began earlier, at another leader's");
+        assert!(
+            check.on_read(to, file, 60, &corrupt[60..]),
+            "it began earlier, at another leader's"
+        );
         assert!(check.on_read(to, file, 0, &corrupt[..60]));
         assert!(!check.on_read(to, file, 60, &corrupt[60..]));
         assert!(check.is_corrupt(file.name));

@@ -176,13 +176,18 @@ mod tests {
 
     #[test]
     fn a_checkpoint_waits_for_a_follower_but_not_for_ever() {
-        let options = Options { checkpoint_entries: 10, max_checkpoint_delay: 4, ..Options::default() };
+        let options =
+            Options { checkpoint_entries: 10, max_checkpoint_delay: 4, ..Options::default() };
         let mut applied = Index(0);
         let mut checkpointing = CheckpointSchedule::covered(applied, 0);
         for number in 1..=40 {
             put(&mut applied, &mut checkpointing);
             assert_eq!(checkpointing.is_due(applied, NOW, &options), number >= 10);
-            assert_eq!(checkpointing.is_due(applied, HELD, &options), number >= 40, "the log stays bounded");
+            assert_eq!(
+                checkpointing.is_due(applied, HELD, &options),
+                number >= 40,
+                "the log stays bounded"
+            );
         }
     }
 
@@ -226,7 +231,10 @@ mod tests {
         assert!(checkpointing.is_due(applied, short, &options));
         checkpointing.begin(applied);
         checkpointing.fail(NOW.now, &options);
-        assert!(checkpointing.is_due(applied, Due { now: Time(u64::MAX), ..short }, &options), "as before");
+        assert!(
+            checkpointing.is_due(applied, Due { now: Time(u64::MAX), ..short }, &options),
+            "as before"
+        );
         checkpointing.on_space();
         checkpointing.ask();
         assert!(checkpointing.is_due(applied, NOW, &options));

@@ -38,13 +38,21 @@ pub(crate) struct Segment {
 
 impl Segment {
     pub(crate) fn listed(&self) -> Listed {
-        Listed { name: FileName::Segment(self.last_included), len_bytes: self.len_bytes, crc: self.crc }
+        Listed {
+            name: FileName::Segment(self.last_included),
+            len_bytes: self.len_bytes,
+            crc: self.crc,
+        }
     }
 }
 
 /// How many of a checkpoint's `segments` the next checkpoint, of `state`, keeps. Zero: it is written completely.
 /// `max_dead_bytes` may be dead whatever the size of the state.
-pub(crate) fn kept_segments<M: StateMachine>(segments: &[Segment], state: &M, max_dead_bytes: u64) -> usize {
+pub(crate) fn kept_segments<M: StateMachine>(
+    segments: &[Segment],
+    state: &M,
+    max_dead_bytes: u64,
+) -> usize {
     let Some(last) = segments.last() else { return 0 };
     let Capabilities { can_save_changes, changes_bytes, snapshot_bytes, .. } = M::CAPABILITIES;
     if segments.len() == MAX_SEGMENTS || !can_save_changes(state, last.cursor) {
@@ -53,7 +61,9 @@ pub(crate) fn kept_segments<M: StateMachine>(segments: &[Segment], state: &M, ma
     let mut written_bytes = changes_bytes(state, last.cursor);
     let (mut kept, mut later_bytes) = (segments.len(), written_bytes);
     // The first segment holds the complete older state: it is replaced only when everything is written again.
-    for at in (1..segments.len()).rev().take_while(|&at| can_save_changes(state, segments[at - 1].cursor)) {
+    for at in
+        (1..segments.len()).rev().take_while(|&at| can_save_changes(state, segments[at - 1].cursor))
+    {
         let len_bytes = segments[at].len_bytes;
         let is_eager = len_bytes < LARGE_BYTES || at >= MANY_SEGMENTS;
         if len_bytes * if is_eager { 1 } else { FAN_OUT - 1 } <= later_bytes {
@@ -64,7 +74,8 @@ pub(crate) fn kept_segments<M: StateMachine>(segments: &[Segment], state: &M, ma
         later_bytes += len_bytes;
     }
     let kept_bytes: u64 = segments[..kept].iter().map(|segment| segment.len_bytes).sum();
-    let live_bytes = Some(snapshot_bytes(state)).filter(|&bytes| bytes > 0).unwrap_or(segments[0].len_bytes);
+    let live_bytes =
+        Some(snapshot_bytes(state)).filter(|&bytes| bytes > 0).unwrap_or(segments[0].len_bytes);
     let max_bytes = (2 * live_bytes).saturating_add(max_dead_bytes);
     if kept_bytes + written_bytes > max_bytes { 0 } else { kept }
 }

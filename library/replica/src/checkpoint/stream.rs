@@ -45,9 +45,11 @@ pub(crate) fn pieces_at(
     mut offset: u64,
     mut max_bytes: u64,
 ) -> (Vec<Piece>, bool) {
-    let files =
-        manifest.files_above(above).flat_map(|file| [Section::Header(*file), Section::File(file.listed())]);
-    let segments = manifest.segments_above(above).iter().map(|segment| Section::File(segment.listed()));
+    let files = manifest
+        .files_above(above)
+        .flat_map(|file| [Section::Header(*file), Section::File(file.listed())]);
+    let segments =
+        manifest.segments_above(above).iter().map(|segment| Section::File(segment.listed()));
     let mut pieces = Vec::new();
     for section in files.chain(segments) {
         let within = offset.min(section.len_bytes());

@@ -18,19 +18,24 @@ use std::collections::BTreeSet;
 use std::io;
 
 use tenure_disk::{
-    Disk, DiskFile, ForkedDisk, clear_leftovers, is_full, lacks_space, remove_if_there, replace_file, reserve,
+    Disk, DiskFile, ForkedDisk, clear_leftovers, is_full, lacks_space, remove_if_there,
+    replace_file, reserve,
 };
 use tenure_raft::{EntryId, Snapshot};
 
 use self::receiving::Incoming;
 use crate::checkpoint::fault::{CheckpointFault, fault, not_loaded};
-use crate::checkpoint::files::{FileName, age, data_id_of, id_of, manifest_name, read_exact, segment_name};
+use crate::checkpoint::files::{
+    FileName, age, data_id_of, id_of, manifest_name, read_exact, segment_name,
+};
 use crate::checkpoint::job::{CheckpointDone, CheckpointJob, CheckpointOutcome};
 use crate::checkpoint::manifest::Manifest;
 use crate::checkpoint::part::{self, PartError, SegmentReader};
 use crate::checkpoint::read_check::ReadCheck;
 use crate::checkpoint::segments::{Segment, kept_segments};
-use crate::data_dir::{INCOMING_FILE, MANIFEST_SUFFIX, RESERVE_FILE, SEGMENT_SUFFIX, TEMPORARY_SEGMENT};
+use crate::data_dir::{
+    INCOMING_FILE, MANIFEST_SUFFIX, RESERVE_FILE, SEGMENT_SUFFIX, TEMPORARY_SEGMENT,
+};
 use crate::machine::{FileId, StateMachine};
 use crate::state::State;
 
@@ -134,18 +139,20 @@ impl<D: Disk> CheckpointWorker<D> {
         worker.sync_directory()?;
         Self::clear_leftovers(&worker.disk)?;
         let names = worker.names()?;
-        let newest = match names.iter().filter_map(|name| id_of(name, MANIFEST_SUFFIX)).max_by_key(age) {
-            Some(last_included) => {
-                let manifest = worker.read_manifest(last_included)?;
-                worker.open_files(&mut state.machine, &manifest.files)?;
-                worker.read_checkpoint(&manifest, state)?;
-                let snapshot = manifest.snapshot.clone();
-                worker.checkpoints.push(manifest);
-                Some(snapshot)
-            }
-            None => None,
-        };
-        let listed = worker.checkpoints.iter().flat_map(|manifest| &manifest.files).map(|file| file.id);
+        let newest =
+            match names.iter().filter_map(|name| id_of(name, MANIFEST_SUFFIX)).max_by_key(age) {
+                Some(last_included) => {
+                    let manifest = worker.read_manifest(last_included)?;
+                    worker.open_files(&mut state.machine, &manifest.files)?;
+                    worker.read_checkpoint(&manifest, state)?;
+                    let snapshot = manifest.snapshot.clone();
+                    worker.checkpoints.push(manifest);
+                    Some(snapshot)
+                }
+                None => None,
+            };
+        let listed =
+            worker.checkpoints.iter().flat_map(|manifest| &manifest.files).map(|file| file.id);
         let last_id = names.iter().filter_map(|name| data_id_of(name)).chain(listed).max();
         worker.next_file_id = FileId(last_id.map_or(1, |id| id.0 + 1));
         worker.remove_old(KEPT_CHECKPOINTS)?;
@@ -160,7 +167,8 @@ impl<D: Disk> CheckpointWorker<D> {
 
     /// Removes what an interrupted job left behind, in a directory that is not open.
     pub fn clear_leftovers(disk: &D) -> Result<(), CheckpointFault> {
-        remove_if_there(disk, INCOMING_FILE).map_err(fault("remove", disk.path_of(INCOMING_FILE)))?;
+        remove_if_there(disk, INCOMING_FILE)
+            .map_err(fault("remove", disk.path_of(INCOMING_FILE)))?;
         clear_leftovers(disk).map_err(fault("clear", disk.path_of("")))
     }
 
@@ -185,7 +193,8 @@ impl<D: Disk> CheckpointWorker<D> {
             | CheckpointJob::Store { .. }
             | CheckpointJob::Reserve { .. } => None,
         };
-        let is_needed = matches!(done, CheckpointDone::Taken { .. } | CheckpointDone::Installed { .. });
+        let is_needed =
+            matches!(done, CheckpointDone::Taken { .. } | CheckpointDone::Installed { .. });
         let state = state.filter(|state| !state.is_fork || is_needed);
         Ok(CheckpointOutcome { done, state })
     }
@@ -200,7 +209,8 @@ impl<D: Disk> CheckpointWorker<D> {
                 self.damaged.extend(damaged.iter());
                 let last_included = snapshot.last_included;
                 let taken = self.take(snapshot.clone(), state, *withholds_damaged);
-                self.failed_attempts = if taken.is_ok() { 0 } else { self.failed_attempts.saturating_add(1) };
+                self.failed_attempts =
+                    if taken.is_ok() { 0 } else { self.failed_attempts.saturating_add(1) };
                 match taken {
                     Err(fault) if fault.lacks_space() => {
                         self.abandon()?;
@@ -215,7 +225,9 @@ impl<D: Disk> CheckpointWorker<D> {
             CheckpointJob::Store { snapshot, chunk } => {
                 let last_included = snapshot.last_included;
                 match self.store(chunk.offset, &chunk.data) {
-                    Err(fault) if fault.lacks_space() => self.discard_incoming(last_included, &fault),
+                    Err(fault) if fault.lacks_space() => {
+                        self.discard_incoming(last_included, &fault)
+                    }
                     kept => kept.map(|()| CheckpointDone::Stored { last_included }),
                 }
             }
@@ -244,15 +256,20 @@ impl<D: Disk> CheckpointWorker<D> {
         let first_id = self.next_file_id;
         let mut files = self.save_files(&mut state.machine)?;
         for file in &mut files {
-            file.is_withheld = withholds_damaged && (file.is_withheld || self.damaged.contains(&file.id));
+            file.is_withheld =
+                withholds_damaged && (file.is_withheld || self.damaged.contains(&file.id));
         }
         let path = self.disk.path_of(TEMPORARY_SEGMENT);
         remove_if_there(&self.disk, TEMPORARY_SEGMENT).map_err(fault("remove", path.clone()))?;
-        let mut file =
-            Output::new(self.disk.create(TEMPORARY_SEGMENT).map_err(fault("create", path.clone()))?);
+        let mut file = Output::new(
+            self.disk.create(TEMPORARY_SEGMENT).map_err(fault("create", path.clone()))?,
+        );
         let newest = self.checkpoints.last().map_or(&[][..], |newest| &newest.segments);
-        let kept =
-            if self.is_suspect { 0 } else { kept_segments(newest, &state.machine, self.max_dead_bytes) };
+        let kept = if self.is_suspect {
+            0
+        } else {
+            kept_segments(newest, &state.machine, self.max_dead_bytes)
+        };
         let mut segments = newest[..kept].to_vec();
         let saved = part::save(state, segments.last().map(|last| last.cursor), &mut |block| {
             self.append(&mut file, block)
@@ -270,7 +287,8 @@ impl<D: Disk> CheckpointWorker<D> {
             len_bytes,
             crc,
         });
-        let new_bytes: u64 = files.iter().filter(|file| file.id >= first_id).map(|file| file.len_bytes).sum();
+        let new_bytes: u64 =
+            files.iter().filter(|file| file.id >= first_id).map(|file| file.len_bytes).sum();
         let (base_cursor, count) = (segments[0].cursor, segments.len());
         self.publish(
             TEMPORARY_SEGMENT,
@@ -325,7 +343,9 @@ impl<D: Disk> CheckpointWorker<D> {
     /// old files that are no longer needed.
     fn publish(&mut self, temporary: &str, manifest: Manifest) -> Result<(), CheckpointFault> {
         let segment = segment_name(manifest.snapshot.last_included);
-        self.disk.rename(temporary, &segment).map_err(fault("rename", self.disk.path_of(temporary)))?;
+        self.disk
+            .rename(temporary, &segment)
+            .map_err(fault("rename", self.disk.path_of(temporary)))?;
         self.unlisted.push(FileName::Segment(manifest.snapshot.last_included));
         let listed = self.list_in(manifest);
         self.unlisted.clear();
@@ -377,8 +397,10 @@ impl<D: Disk> CheckpointWorker<D> {
                 let kept_bytes = self.reserved_bytes;
                 // Some file systems have allocated a part of it.
                 self.release_reserve().and_then(|_| {
-                    let smaller =
-                        (1..8).rev().map(|eighths| bytes / 8 * eighths).filter(|&it| it > kept_bytes);
+                    let smaller = (1..8)
+                        .rev()
+                        .map(|eighths| bytes / 8 * eighths)
+                        .filter(|&it| it > kept_bytes);
                     for bytes in smaller {
                         match self.try_reserve(bytes) {
                             Err(error) if is_full(&error) => drop(self.release_reserve()?),
@@ -438,7 +460,10 @@ impl<D: Disk> CheckpointWorker<D> {
             let file = self.disk.open(&name).map_err(&io)?;
             let found_bytes = file.len_bytes().map_err(&io)?;
             if found_bytes != segment.len_bytes {
-                return Err(damaged(format!("{found_bytes} bytes instead of {}", segment.len_bytes)));
+                return Err(damaged(format!(
+                    "{found_bytes} bytes instead of {}",
+                    segment.len_bytes
+                )));
             }
             let mut reader = SegmentReader::new(&file, found_bytes);
             reader.load(state).map_err(|error| not_loaded(error, &path))?;
@@ -458,7 +483,9 @@ impl<D: Disk> CheckpointWorker<D> {
         let bytes = read_exact(&file, 0, len as usize).map_err(&io)?;
         match Manifest::decode(&bytes) {
             Ok(manifest) if manifest.snapshot.last_included == last_included => Ok(manifest),
-            Ok(_) => Err(CheckpointFault::Damaged { path, why: "manifest of another checkpoint".into() }),
+            Ok(_) => {
+                Err(CheckpointFault::Damaged { path, why: "manifest of another checkpoint".into() })
+            }
             Err(error) => Err(CheckpointFault::Damaged { path, why: error.to_string() }),
         }
     }
@@ -474,14 +501,18 @@ impl<D: Disk> CheckpointWorker<D> {
         });
         let listed = self.checkpoints.iter().flat_map(Manifest::listed).map(|file| file.name);
         let received = self.received.iter().copied().map(FileName::Data);
-        let kept: BTreeSet<FileName> = listed.chain(received).chain(self.unlisted.iter().copied()).collect();
+        let kept: BTreeSet<FileName> =
+            listed.chain(received).chain(self.unlisted.iter().copied()).collect();
         self.reads.retain(|name| kept.contains(&name));
-        let is_gone = |id| self.checkpoints.iter().all(|manifest| manifest.snapshot.last_included != id);
+        let is_gone =
+            |id| self.checkpoints.iter().all(|manifest| manifest.snapshot.last_included != id);
         if self.remove_all(|name| id_of(name, MANIFEST_SUFFIX).is_some_and(is_gone))? {
             self.sync_directory()?;
         }
         let parse = |name: &str| {
-            id_of(name, SEGMENT_SUFFIX).map(FileName::Segment).or(data_id_of(name).map(FileName::Data))
+            id_of(name, SEGMENT_SUFFIX)
+                .map(FileName::Segment)
+                .or(data_id_of(name).map(FileName::Data))
         };
         self.remove_all(|name| parse(name).is_some_and(|name| !kept.contains(&name))).map(drop)
     }

@@ -14,7 +14,8 @@ use std::path::PathBuf;
 
 use bytes::{Buf, BufMut};
 use tenure_disk::{
-    Disk, FrameError, SPACE_FILE, SmallFile, SmallFileError, TEMPORARY_SUFFIX, is_full, replace_file,
+    Disk, FrameError, SPACE_FILE, SmallFile, SmallFileError, TEMPORARY_SUFFIX, is_full,
+    replace_file,
 };
 use tenure_raft::{Configuration, EntryId, Index, NodeId, Term};
 
@@ -89,7 +90,9 @@ pub enum IdentityError {
         path: PathBuf,
     },
     /// There is data, but no identity.
-    #[error("{path} is missing, but the data directory is not empty: it is not a data directory of Tenure")]
+    #[error(
+        "{path} is missing, but the data directory is not empty: it is not a data directory of Tenure"
+    )]
     Missing {
         /// The file.
         path: PathBuf,
@@ -155,7 +158,9 @@ impl MemberRecord {
     /// that was [reserved](tenure_disk::keep_space) for it.
     pub fn save<D: Disk>(&self, disk: &D) -> Result<(), IdentityError> {
         match self.replace(disk) {
-            Err(IdentityError::Io { source, .. }) if is_full(&source) && disk.remove(SPACE_FILE).is_ok() => {
+            Err(IdentityError::Io { source, .. })
+                if is_full(&source) && disk.remove(SPACE_FILE).is_ok() =>
+            {
                 self.replace(disk)
             }
             result => result,
@@ -186,7 +191,10 @@ impl MemberRecord {
 
     /// The latest start.
     pub fn incarnation(&self) -> Incarnation {
-        Incarnation { boot: self.identity.boot, id: self.starts.last().copied().unwrap_or_default() }
+        Incarnation {
+            boot: self.identity.boot,
+            id: self.starts.last().copied().unwrap_or_default(),
+        }
     }
 
     /// Whether the member was started without the data that it had, and has taken its cluster for a new one. It can be replaced without
@@ -210,7 +218,9 @@ impl MemberRecord {
         put_numbers(&mut out, [hash, HistoryId::bits(self.history_id)]);
         out.put_u8(self.was_forced.into());
         put_fault(&mut out, self.fault.as_ref());
-        for text in [&self.state_machine, &self.flags.token, &self.flags.cluster, &self.flags.peer_urls] {
+        for text in
+            [&self.state_machine, &self.flags.token, &self.flags.cluster, &self.flags.peer_urls]
+        {
             put_bytes(&mut out, text.as_bytes());
         }
         put_bytes(&mut out, &encode_configuration(&self.founders));

@@ -142,7 +142,10 @@ pub enum IdentityFault {
 impl IdentityFault {
     /// Whether the directory holds valid data of the cluster, so that an operator may force a new cluster from it.
     pub fn leaves_data(&self) -> bool {
-        matches!(self, Self::RolledBack(_) | Self::OtherLog(_) | Self::Removed(_) | Self::SecondCluster(_))
+        matches!(
+            self,
+            Self::RolledBack(_) | Self::OtherLog(_) | Self::Removed(_) | Self::SecondCluster(_)
+        )
     }
 }
 
@@ -155,10 +158,12 @@ pub fn judge(own: &Hello, data: OwnData<'_>, peer: &Hello) -> Verdict {
     if peer.to != own.from || by == own.from {
         // A founder's id follows from its address. So if another history has another member there, this founder was replaced in it,
         // maybe before that peer has joined. Forced histories are judged by the hello that the peer sends next.
-        let is_other =
-            |(ours, theirs): (HistoryId, HistoryId)| ours.root() != theirs.root() && theirs.generation() == 0;
-        let was_replaced =
-            data.is_founder && by != own.from && own.history_id.zip(peer.history_id).is_some_and(is_other);
+        let is_other = |(ours, theirs): (HistoryId, HistoryId)| {
+            ours.root() != theirs.root() && theirs.generation() == 0
+        };
+        let was_replaced = data.is_founder
+            && by != own.from
+            && own.history_id.zip(peer.history_id).is_some_and(is_other);
         return if was_replaced && may_be_accident(own, peer) {
             Verdict::Stop(IdentityFault::SecondCluster(by))
         } else {
@@ -175,7 +180,8 @@ pub fn judge(own: &Hello, data: OwnData<'_>, peer: &Hello) -> Verdict {
             Verdict::Refuse(Mismatch::StateMachine(own, cluster))
         };
     }
-    if let Some((ours, theirs)) = own.history_id.zip(peer.history_id).filter(|(ours, theirs)| ours != theirs)
+    if let Some((ours, theirs)) =
+        own.history_id.zip(peer.history_id).filter(|(ours, theirs)| ours != theirs)
     {
         return judge_histories(own, ours, peer, theirs);
     }
@@ -207,7 +213,10 @@ pub fn judge(own: &Hello, data: OwnData<'_>, peer: &Hello) -> Verdict {
             Verdict::Refuse(Mismatch::InitialState)
         };
     }
-    if peer.pin.is_some_and(|pin| pin.directory_id == own.directory_id && data.lacks(own.incarnation, pin)) {
+    if peer
+        .pin
+        .is_some_and(|pin| pin.directory_id == own.directory_id && data.lacks(own.incarnation, pin))
+    {
         Verdict::Stop(IdentityFault::RolledBack(by))
     } else if own.is_removed {
         Verdict::Refuse(Mismatch::Removed(by))
@@ -226,7 +235,9 @@ fn judge_histories(own: &Hello, ours: HistoryId, peer: &Hello, theirs: HistoryId
     let is_related = ours.root() == theirs.root();
     // Generations count along a branch. If this member has left the peer behind too, the two are on different ones.
     let was_left_behind = is_related && !own.is_removed;
-    if theirs.generation() > ours.generation() && (was_left_behind || may_be_accident && !is_related) {
+    if theirs.generation() > ours.generation()
+        && (was_left_behind || may_be_accident && !is_related)
+    {
         Verdict::Stop(IdentityFault::Removed(peer.from))
     } else if ours.generation() > theirs.generation() && is_related {
         Verdict::Refuse(Mismatch::Removed(peer.from))
@@ -255,8 +266,10 @@ impl OwnData<'_> {
     fn lacks(&self, current: Incarnation, pin: Pin) -> bool {
         // Starting a copy again and again raises its number, but never gives it the id that the peer has seen.
         let has_had = |seen: Incarnation| {
-            let age =
-                current.boot.checked_sub(seen.boot).map(|age| usize::try_from(age).unwrap_or(usize::MAX));
+            let age = current
+                .boot
+                .checked_sub(seen.boot)
+                .map(|age| usize::try_from(age).unwrap_or(usize::MAX));
             age.is_some_and(|age| self.starts.iter().rev().nth(age).is_none_or(|&id| id == seen.id))
         };
         // Entries that were acknowledged to a leader are truncated only in a later term.

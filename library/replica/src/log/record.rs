@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, Bytes};
 use tenure_raft::{
-    ClusterTime, Configuration, Entry, EntryId, Index, InvalidConfiguration, Learner, NodeId, Payload,
-    Quorums, Term, Voters,
+    ClusterTime, Configuration, Entry, EntryId, Index, InvalidConfiguration, Learner, NodeId,
+    Payload, Quorums, Term, Voters,
 };
 use tenure_wal::{Position, Record};
 
@@ -60,7 +60,13 @@ pub fn to_parts(payload: &Payload) -> (u8, Bytes) {
 }
 
 /// The entry from its parts, checked.
-pub fn from_parts(index: u64, term: u64, time: u64, kind: u8, data: Bytes) -> Result<Entry, RecordError> {
+pub fn from_parts(
+    index: u64,
+    term: u64,
+    time: u64,
+    kind: u8,
+    data: Bytes,
+) -> Result<Entry, RecordError> {
     if index == 0 || term == 0 || index == u64::MAX || Term(term) > Term::LIMIT {
         return Err(RecordError::InvalidId);
     }
@@ -151,7 +157,8 @@ pub fn decode_configuration(mut bytes: &[u8]) -> Result<Configuration, RecordErr
         // Such quorums would allow two leaders, so no leader creates them.
         Err(InvalidConfiguration::QuorumsDoNotMeet { .. }) => Err(RecordError::Configuration),
         // A joining server knows no voters until it receives the log.
-        Ok(()) | Err(InvalidConfiguration::NoVoters | InvalidConfiguration::VoterAndLearner { .. }) => {
+        Ok(())
+        | Err(InvalidConfiguration::NoVoters | InvalidConfiguration::VoterAndLearner { .. }) => {
             Ok(configuration)
         }
     }

@@ -43,7 +43,8 @@ impl LogSize {
         let Some(below) = above.checked_sub(1).map(|at| self.marks[at]) else { return covered };
         let most_bytes = if below.index == covered { 0 } else { self.mark_bytes };
         let end_bytes = below.bytes + most_bytes;
-        let light = self.marks.partition_point(|mark| mark.bytes.saturating_add(max_bytes) < end_bytes);
+        let light =
+            self.marks.partition_point(|mark| mark.bytes.saturating_add(max_bytes) < end_bytes);
         self.marks.get(light).map_or(covered, |mark| mark.index.min(covered))
     }
 
@@ -87,9 +88,15 @@ mod tests {
                 let start = weight.start_of(covered, max_bytes);
                 assert!(start <= covered);
                 let kept: u64 = (start + 1..=covered).map(bytes_of).sum();
-                assert!(kept <= max_bytes, "{kept} of {max_bytes} bytes behind {start}, up to {covered}");
+                assert!(
+                    kept <= max_bytes,
+                    "{kept} of {max_bytes} bytes behind {start}, up to {covered}"
+                );
                 let more: u64 = (start.saturating_sub(21) + 1..=covered).map(bytes_of).sum();
-                assert!(start == 0 || more + 20 > max_bytes, "{kept} of {max_bytes} bytes behind {start}");
+                assert!(
+                    start == 0 || more + 20 > max_bytes,
+                    "{kept} of {max_bytes} bytes behind {start}"
+                );
             }
         }
     }

@@ -46,7 +46,11 @@ impl<D: ForkedDisk> LogWorker<D> {
     #[must_use]
     pub fn fork_onto(&self, disk: D) -> LogWorker<D> {
         let LogWorker { wal, waiting, owed_compaction } = self;
-        LogWorker { wal: wal.fork_onto(disk), waiting: waiting.clone(), owed_compaction: *owed_compaction }
+        LogWorker {
+            wal: wal.fork_onto(disk),
+            waiting: waiting.clone(),
+            owed_compaction: *owed_compaction,
+        }
     }
 }
 
@@ -263,7 +267,9 @@ mod tests {
         let mut worker = LogWorker::new(open().0);
         let command = Bytes::from(vec![7; 15 << 20]);
         let entries: Vec<Entry> = (1..=5).map(|index| entry(index, &command)).collect();
-        assert!(entries.iter().map(|entry| entry.size_bytes() as u64).sum::<u64>() > MAX_BATCH_BYTES);
+        assert!(
+            entries.iter().map(|entry| entry.size_bytes() as u64).sum::<u64>() > MAX_BATCH_BYTES
+        );
         let hard_state = Some(HardState { current_term: Term(1), voted_for: None });
         let token = WriteToken { attempt: 1, last: entries[4].id };
         let done = worker.run(LogJob::Write { hard_state, entries, token }).unwrap();
@@ -276,11 +282,16 @@ mod tests {
         assert_eq!(places, (1..=5).map(|index| (index, 15 << 20)).collect::<Vec<_>>());
     }
 
-    const SMALL: tenure_wal::Options =
-        tenure_wal::Options { first_segment_bytes: 8192, segment_bytes: 8192, max_spares: 1, salt: 0 };
+    const SMALL: tenure_wal::Options = tenure_wal::Options {
+        first_segment_bytes: 8192,
+        segment_bytes: 8192,
+        max_spares: 1,
+        salt: 0,
+    };
 
     fn write(attempt: u64, entries: Vec<Entry>) -> LogJob {
-        let hard_state = (attempt == 1).then_some(HardState { current_term: Term(1), voted_for: None });
+        let hard_state =
+            (attempt == 1).then_some(HardState { current_term: Term(1), voted_for: None });
         let token = WriteToken { attempt, last: entries.last().expect("there is one").id };
         LogJob::Write { hard_state, entries, token }
     }
@@ -297,13 +308,18 @@ mod tests {
         assert!(worker.prepare(u64::MAX).unwrap());
         assert!(worker.lacks_space());
         // Two segments hold two entries each. There is no space for the fifth entry.
-        assert_eq!(worker.run(write(5, vec![entry(5, &command), entry(6, &command)])).unwrap(), None);
+        assert_eq!(
+            worker.run(write(5, vec![entry(5, &command), entry(6, &command)])).unwrap(),
+            None
+        );
         assert!(worker.is_waiting());
         assert!(worker.retry().unwrap().is_none(), "nothing has changed");
         let through = EntryId::new(Index(4), Term(1));
         assert_eq!(worker.run(LogJob::Compact { through }).unwrap(), Some(LogDone::Compacted));
         let begun = worker.retry().unwrap().expect("there is space now");
-        let LogDone::Written(token) = worker.finish(begun).unwrap() else { panic!("it was a write") };
+        let LogDone::Written(token) = worker.finish(begun).unwrap() else {
+            panic!("it was a write")
+        };
         assert_eq!((token.attempt, worker.is_waiting()), (5, false));
         drop(worker);
         let (_, recovered) = Wal::open(disk, SMALL).unwrap();
@@ -313,7 +329,8 @@ mod tests {
     #[test]
     fn retry_after_a_full_disk_does_not_rewrite_entries() {
         let disk = MemoryDisk::new();
-        let options = tenure_wal::Options { first_segment_bytes: 3 << 20, segment_bytes: 3 << 20, ..SMALL };
+        let options =
+            tenure_wal::Options { first_segment_bytes: 3 << 20, segment_bytes: 3 << 20, ..SMALL };
         let mut worker = LogWorker::new(Wal::open(disk.clone(), options).unwrap().0);
         disk.set_capacity_bytes(Some(options.segment_bytes));
         let command = Bytes::from(vec![7; 900 << 10]);
@@ -331,14 +348,17 @@ mod tests {
     #[test]
     fn a_chunk_for_a_follower_costs_about_its_own_size_to_read() {
         let disk = MemoryDisk::new();
-        let mut worker = LogWorker::new(Wal::open(disk.clone(), tenure_wal::Options::default()).unwrap().0);
+        let mut worker =
+            LogWorker::new(Wal::open(disk.clone(), tenure_wal::Options::default()).unwrap().0);
         let command = Bytes::from(vec![7; 100 << 10]);
         let entries: Vec<Entry> = (1..=200).map(|index| entry(index, &command)).collect();
         assert!(worker.run(write(1, entries)).unwrap().is_some());
         let before = disk.read_bytes();
         let to = tenure_raft::NodeId::new(2).unwrap();
         let read = LogJob::Read { to, first: Index(101), last: Index(200), max_bytes: 1 << 20 };
-        let Some(LogDone::Read { entries, .. }) = worker.run(read).unwrap() else { panic!("it was a read") };
+        let Some(LogDone::Read { entries, .. }) = worker.run(read).unwrap() else {
+            panic!("it was a read")
+        };
         assert_eq!(entries.len(), 10);
         let bytes = disk.read_bytes() - before;
         assert!(bytes <= 3 << 20, "{bytes} bytes are read for one megabyte");

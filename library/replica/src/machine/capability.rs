@@ -53,7 +53,11 @@ pub trait SlowCommands: StateMachine + listed::SlowCommands {
     ///
     /// If a read fails, it must return the error and leave the state unchanged. Apply then pauses while Raft goes on, until a later
     /// attempt succeeds or the leader has sent a snapshot beyond the command.
-    fn try_apply(&mut self, context: &mut Context<'_>, command: &Self::Command) -> io::Result<Self::Output> {
+    fn try_apply(
+        &mut self,
+        context: &mut Context<'_>,
+        command: &Self::Command,
+    ) -> io::Result<Self::Output> {
         Ok(self.apply(context, command))
     }
 }

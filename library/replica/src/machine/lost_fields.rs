@@ -111,7 +111,11 @@ fn walk_all(parts: &[Part<'_>], visit: &mut dyn FnMut(&Path<'_>, Marker)) -> io:
 }
 
 /// Takes one value from the front, and visits every map entry with a string key in that value.
-fn walk(input: &mut &[u8], path: &Path<'_>, visit: &mut dyn FnMut(&Path<'_>, Marker)) -> io::Result<()> {
+fn walk(
+    input: &mut &[u8],
+    path: &Path<'_>,
+    visit: &mut dyn FnMut(&Path<'_>, Marker),
+) -> io::Result<()> {
     match peek(input)? {
         Marker::FixArray(_) | Marker::Array16 | Marker::Array32 => {
             let element = path.child(None);

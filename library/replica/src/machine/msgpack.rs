@@ -55,5 +55,8 @@ pub(super) fn skip<'a>(input: &mut &'a [u8]) -> io::Result<&'a [u8]> {
 
 /// The error for bytes that are not a `T`.
 pub(super) fn invalid<T>(why: &dyn Display) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("not a {}: {why}", std::any::type_name::<T>()))
+    io::Error::new(
+        io::ErrorKind::InvalidData,
+        format!("not a {}: {why}", std::any::type_name::<T>()),
+    )
 }

@@ -70,7 +70,11 @@ impl Schema {
     }
 
     /// Whether a release with this schema can run in a cluster that has `older`. Only one with a higher level may add anything.
-    pub(crate) fn check_extends(&self, older: &Schema, is_higher_level: bool) -> Result<(), String> {
+    pub(crate) fn check_extends(
+        &self,
+        older: &Schema,
+        is_higher_level: bool,
+    ) -> Result<(), String> {
         match (older.has_sessions, self.has_sessions) {
             (true, false) => return Err("sessions were removed from CAPABILITIES".to_owned()),
             (false, true) if !is_higher_level => {
@@ -131,11 +135,18 @@ impl Shape {
         }
     }
 
-    fn check_extends(&self, older: &Shape, path: &str, is_higher_level: bool) -> Result<(), String> {
+    fn check_extends(
+        &self,
+        older: &Shape,
+        path: &str,
+        is_higher_level: bool,
+    ) -> Result<(), String> {
         if [self, older].iter().any(|shape| !shape.is_known() || shape.kind == UNTRACED) {
             return Ok(());
         }
-        if self.kind != older.kind || self.kind == "tuple" && self.children.len() != older.children.len() {
+        if self.kind != older.kind
+            || self.kind == "tuple" && self.children.len() != older.children.len()
+        {
             return Err(format!(
                 "`{path}` has changed its type (from {} to {}): add a field instead",
                 older.kind, self.kind

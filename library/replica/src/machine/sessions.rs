@@ -110,9 +110,16 @@ impl Sessions {
     }
 
     /// The entry at `index` has applied a command.
-    pub(crate) fn record(&mut self, id: SessionId, sequence: u64, index: Index, output: Option<Bytes>) {
+    pub(crate) fn record(
+        &mut self,
+        id: SessionId,
+        sequence: u64,
+        index: Index,
+        output: Option<Bytes>,
+    ) {
         self.by_use.insert(index.0, id);
-        if let Some(before) = self.by_id.insert(id, Session { used_at: index.0, sequence, output }) {
+        if let Some(before) = self.by_id.insert(id, Session { used_at: index.0, sequence, output })
+        {
             self.by_use.remove(&before.used_at);
         }
         if self.by_id.len() > MAX_SESSIONS
@@ -148,7 +155,12 @@ impl Sessions {
             let output = (length != NO_OUTPUT)
                 .then(|| input.take(length).read_to_end(&mut output).map(|_| output.into()))
                 .transpose()?;
-            sessions.record(SessionId::new(Index(opened_at), random), sequence, Index(used_at), output);
+            sessions.record(
+                SessionId::new(Index(opened_at), random),
+                sequence,
+                Index(used_at),
+                output,
+            );
         }
         Ok(sessions)
     }
@@ -161,18 +173,27 @@ mod tests {
     #[test]
     fn the_least_recently_used_session_expires_and_is_not_taken_for_a_new_one() {
         let (mut sessions, limit) = (Sessions::default(), MAX_SESSIONS as u64);
-        let (id, output) = (|opened_at| SessionId::new(Index(opened_at), 7), Bytes::from_static(b"output"));
+        let (id, output) =
+            (|opened_at| SessionId::new(Index(opened_at), 7), Bytes::from_static(b"output"));
         for (opened_at, index) in
             (1..=limit).map(|at| (at, at + 1)).chain([(1, limit + 2), (limit + 2, limit + 3)])
         {
-            sessions.record(id(opened_at), 5, Index(index), (opened_at != 3).then(|| output.clone()));
+            sessions.record(
+                id(opened_at),
+                5,
+                Index(index),
+                (opened_at != 3).then(|| output.clone()),
+            );
         }
         let seen = |opened_at, sequence| sessions.seen(id(opened_at), sequence, Index(limit + 9));
         assert_eq!(
             [seen(1, 4), seen(1, 5), seen(1, 6)],
             [Seen::Expired, Seen::Applied(Some(&output)), Seen::New]
         );
-        assert_eq!([seen(2, 5), seen(2, 6), seen(3, 5)], [Seen::Expired, Seen::Expired, Seen::Applied(None)]);
+        assert_eq!(
+            [seen(2, 5), seen(2, 6), seen(3, 5)],
+            [Seen::Expired, Seen::Expired, Seen::Applied(None)]
+        );
         assert_eq!([seen(limit + 8, 0), seen(limit + 9, 0)], [Seen::New, Seen::Expired]);
         let mut bytes = Vec::new();
         sessions.save(&mut bytes).expect("it is saved");

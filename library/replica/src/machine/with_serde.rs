@@ -61,12 +61,16 @@ impl<T: Serialize + DeserializeOwned> Codec for T {
         msgpack::read::<T>(&split.kept, COMMAND_DEPTH)?.encode(&mut rewritten)?;
         let defaults = Split::new(&rewritten, older)?.dropped;
         let mut fields = split.dropped.keys().chain(defaults.keys());
-        if let Some((path, _)) = fields.find(|field| split.dropped.get(field) != defaults.get(field)) {
+        if let Some((path, _)) =
+            fields.find(|field| split.dropped.get(field) != defaults.get(field))
+        {
             return Err(io::Error::other(format!("`{path}` is new, and differs from its default")));
         }
         match (split.opaque, declared_by) {
             (None, _) => Ok(split.kept.into()),
-            (Some(_), Some(release)) => Ok([&[RELEASE_PREFIX, release], &split.kept[..]].concat().into()),
+            (Some(_), Some(release)) => {
+                Ok([&[RELEASE_PREFIX, release], &split.kept[..]].concat().into())
+            }
             (Some(path), None) => Err(io::Error::other(format!(
                 "`{path}` has an opaque type, which the previous release may read differently: \
                  return the level of the command from `StateMachine::command_level`"
@@ -129,7 +133,9 @@ pub fn save_state<M: StateMachine + Serialize + DeserializeOwned>(
 
 /// Reads the snapshot that [`save_state`] wrote.
 #[doc(hidden)]
-pub fn load_state<M: StateMachine + Serialize + DeserializeOwned>(input: &mut dyn Read) -> io::Result<M> {
+pub fn load_state<M: StateMachine + Serialize + DeserializeOwned>(
+    input: &mut dyn Read,
+) -> io::Result<M> {
     let mut bytes = Vec::new();
     input.read_to_end(&mut bytes)?;
     read_state(&bytes, has_opaque_types::<M>())

@@ -114,7 +114,8 @@ impl From<InvalidConfiguration> for ChangeRefusal {
     fn from(invalid: InvalidConfiguration) -> ChangeRefusal {
         match invalid {
             InvalidConfiguration::NoVoters => ChangeRefusal::NoVoters,
-            InvalidConfiguration::VoterAndLearner { .. } | InvalidConfiguration::QuorumsDoNotMeet { .. } => {
+            InvalidConfiguration::VoterAndLearner { .. }
+            | InvalidConfiguration::QuorumsDoNotMeet { .. } => {
                 ChangeRefusal::Unsafe { why: invalid.to_string() }
             }
         }
@@ -163,13 +164,18 @@ impl MemberChange {
             MemberChange::Promote { id, votes, replaces } => view.promote(*id, *votes, *replaces),
             MemberChange::Publish { id, info } => view.publish(*id, info),
         }?;
-        let context_bytes = |next: &Configuration| next.context.values().map(Bytes::len).sum::<usize>();
+        let context_bytes =
+            |next: &Configuration| next.context.values().map(Bytes::len).sum::<usize>();
         if next.as_ref().is_some_and(|next| context_bytes(next) > MAX_CONTEXT_BYTES) {
-            return Err(ChangeRefusal::Unsafe { why: "the addresses of the members are too long".into() });
+            return Err(ChangeRefusal::Unsafe {
+                why: "the addresses of the members are too long".into(),
+            });
         }
         // On the way from one configuration to another both count.
         if next.as_ref().is_some_and(|next| next.members().count() > MAX_MEMBERS / 2) {
-            return Err(ChangeRefusal::Unsafe { why: format!("more than {} members", MAX_MEMBERS / 2) });
+            return Err(ChangeRefusal::Unsafe {
+                why: format!("more than {} members", MAX_MEMBERS / 2),
+            });
         }
         Ok(next)
     }
@@ -184,7 +190,8 @@ impl LeaderView<'_> {
             return Err(ChangeRefusal::MemberNotFound);
         }
         let mut next = self.with_peer_urls(id, peer_urls)?;
-        let waiting = self.configuration.learners.values().filter(|learner| **learner == Learner::Waits);
+        let waiting =
+            self.configuration.learners.values().filter(|learner| **learner == Learner::Waits);
         if learner == Learner::Waits && waiting.count() >= self.max_learners {
             return Err(ChangeRefusal::TooManyLearners);
         }
@@ -209,7 +216,12 @@ impl LeaderView<'_> {
         Ok((next != *self.configuration).then_some(next))
     }
 
-    fn promote(&self, id: NodeId, votes: Option<u32>, replaces: Option<NodeId>) -> NextConfiguration {
+    fn promote(
+        &self,
+        id: NodeId,
+        votes: Option<u32>,
+        replaces: Option<NodeId>,
+    ) -> NextConfiguration {
         self.check_member(id)?;
         if self.configuration.is_voter(id) {
             let is_replaced = replaces.is_none_or(|old| self.was_removed(old));
@@ -253,7 +265,11 @@ impl LeaderView<'_> {
     }
 
     /// The configuration with these addresses for a member, unless another member has one of them.
-    fn with_peer_urls(&self, id: NodeId, peer_urls: &[String]) -> Result<Configuration, ChangeRefusal> {
+    fn with_peer_urls(
+        &self,
+        id: NodeId,
+        peer_urls: &[String],
+    ) -> Result<Configuration, ChangeRefusal> {
         let others = self.configuration.members().filter(|&other| other != id);
         let taken: BTreeSet<String> =
             others.flat_map(|other| MemberInfo::of(self.configuration, other).peer_urls).collect();

@@ -180,17 +180,23 @@ impl ClusterState {
         };
         let inheritance = match flags & !(DISAGREES | HAS_SCHEMA | HAS_LOG_HASH | HAS_LINEAGE) {
             0 => Inheritance::Settled,
-            UNSETTLED => numbers()
-                .and_then(|(id, last)| Some(Inheritance::Unsettled { origin: NodeId::new(id)?, last }))?,
-            UNCONFIRMED => numbers().map(|(data_hash, last)| Inheritance::Unconfirmed { data_hash, last })?,
+            UNSETTLED => numbers().and_then(|(id, last)| {
+                Some(Inheritance::Unsettled { origin: NodeId::new(id)?, last })
+            })?,
+            UNCONFIRMED => {
+                numbers().map(|(data_hash, last)| Inheritance::Unconfirmed { data_hash, last })?
+            }
             _ => return None,
         };
         let disagrees = flags & DISAGREES != 0;
         let history_id = HistoryId::new(input.try_get_u64_le().ok()?);
-        let log_hash = if flags & HAS_LOG_HASH == 0 { None } else { Some(input.try_get_u64_le().ok()?) };
-        let lineage = if flags & HAS_LINEAGE == 0 { Lineage::default() } else { Lineage::decode(input)? };
+        let log_hash =
+            if flags & HAS_LOG_HASH == 0 { None } else { Some(input.try_get_u64_le().ok()?) };
+        let lineage =
+            if flags & HAS_LINEAGE == 0 { Lineage::default() } else { Lineage::decode(input)? };
         let mut ids = || -> Option<Vec<NodeId>> {
-            let count = input.try_get_u16_le().ok().filter(|&count| usize::from(count) <= MAX_IDS)?;
+            let count =
+                input.try_get_u16_le().ok().filter(|&count| usize::from(count) <= MAX_IDS)?;
             (0..count).map(|_| NodeId::new(input.try_get_u64_le().ok()?)).collect()
         };
         Some(ClusterState {
@@ -202,7 +208,11 @@ impl ClusterState {
             inheritance,
             removed: Arc::new(ids()?),
             diverged: ids()?,
-            schema: if flags & HAS_SCHEMA == 0 { Schema::default() } else { Schema::decode(input)? },
+            schema: if flags & HAS_SCHEMA == 0 {
+                Schema::default()
+            } else {
+                Schema::decode(input)?
+            },
         })
     }
 }
@@ -212,7 +222,9 @@ impl ClusterState {
 /// The payload is left out, since that would cost every write time. Two leaders do not stamp their entries with the same microseconds.
 pub fn next_log_hash(hash: u64, entry: &Entry) -> u64 {
     // Each step is a bijection, so hashes that differ stay different.
-    let mix = |hash: u64, number: u64| (hash ^ number).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29);
+    let mix = |hash: u64, number: u64| {
+        (hash ^ number).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29)
+    };
     [entry.id.term.0, entry.time.0, entry.size_bytes() as u64].into_iter().fold(hash, mix)
 }
 
@@ -255,8 +267,13 @@ impl ClusterCommand {
             [1, level, rest @ ..] => {
                 let mut rest = rest;
                 let history_id = rest.try_get_u64_le().ok()?;
-                let schema = if rest.is_empty() { Schema::default() } else { Schema::decode(&mut rest)? };
-                rest.is_empty().then_some(ClusterCommand::RaiseLevel { level: *level, history_id, schema })
+                let schema =
+                    if rest.is_empty() { Schema::default() } else { Schema::decode(&mut rest)? };
+                rest.is_empty().then_some(ClusterCommand::RaiseLevel {
+                    level: *level,
+                    history_id,
+                    schema,
+                })
             }
             [2, id @ ..] => {
                 NodeId::new(u64::from_le_bytes(id.try_into().ok()?)).map(ClusterCommand::Diverged)
@@ -317,7 +334,10 @@ mod tests {
             bytes.clear();
             state.encode(&mut bytes);
             assert_eq!(ClusterState::decode(&mut &bytes[..]).as_ref(), Some(&state));
-            assert!((0..bytes.len()).all(|length| ClusterState::decode(&mut &bytes[..length]).is_none()));
+            assert!(
+                (0..bytes.len())
+                    .all(|length| ClusterState::decode(&mut &bytes[..length]).is_none())
+            );
         }
         for command in [
             ClusterCommand::RaiseLevel {

@@ -37,7 +37,11 @@ pub struct MemberInfo {
 impl MemberInfo {
     /// What a configuration says about a member: empty if that cannot be read.
     pub fn of(configuration: &Configuration, id: NodeId) -> MemberInfo {
-        configuration.context.get(&id).and_then(|bytes| MemberInfo::decode(bytes)).unwrap_or_default()
+        configuration
+            .context
+            .get(&id)
+            .and_then(|bytes| MemberInfo::decode(bytes))
+            .unwrap_or_default()
     }
 
     /// What is known after the member has published `info`. Its addresses for members stay, because its flags may be
@@ -50,7 +54,8 @@ impl MemberInfo {
 
     /// The bytes for [`Configuration::context`].
     pub fn encode(&self) -> Bytes {
-        let MemberInfo { name, peer_urls, client_urls, directory_id, feature_level, schema_hash } = self;
+        let MemberInfo { name, peer_urls, client_urls, directory_id, feature_level, schema_hash } =
+            self;
         let mut out = Vec::new();
         out.put_u8(feature_level.map_or(0, |level| level.0));
         out.put_u8(u8::from(directory_id.is_some()));

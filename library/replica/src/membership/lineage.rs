@@ -65,7 +65,8 @@ impl Lineage {
     }
 
     pub(crate) fn decode(input: &mut &[u8]) -> Option<Lineage> {
-        let count = input.try_get_u16_le().ok().filter(|&count| usize::from(count) <= MAX_SAMPLES)?;
+        let count =
+            input.try_get_u16_le().ok().filter(|&count| usize::from(count) <= MAX_SAMPLES)?;
         let mut samples = Vec::new();
         for _ in 0..count {
             let term = Term(input.try_get_u64_le().ok()?);

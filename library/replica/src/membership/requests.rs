@@ -86,9 +86,15 @@ impl ChangeRequests {
     }
 
     /// The requests to send to the leader of `term` now, for the first time or again.
-    pub(crate) fn take_due(&mut self, now: Time, term: Term, repeat_us: u64) -> Vec<(RequestId, ChangeTask)> {
+    pub(crate) fn take_due(
+        &mut self,
+        now: Time,
+        term: Term,
+        repeat_us: u64,
+    ) -> Vec<(RequestId, ChangeTask)> {
         let is_due = |pending: &PendingChange| {
-            let waits = pending.last_sent.is_some_and(|(at, of)| of == term && at.after(repeat_us) > now);
+            let waits =
+                pending.last_sent.is_some_and(|(at, of)| of == term && at.after(repeat_us) > now);
             pending.is_allowed && pending.done_at.is_none() && !waits
         };
         let due = self.pending.iter_mut().filter(|(_, pending)| is_due(pending));
@@ -130,9 +136,14 @@ impl ChangeRequests {
         is_own_removal: impl Fn(&MemberChange) -> bool,
     ) -> Vec<RequestId> {
         let is_done = |pending: &PendingChange| {
-            pending.done_at.is_some_and(|done_at| done_at <= applied || is_own_removal(&pending.task.change))
+            pending
+                .done_at
+                .is_some_and(|done_at| done_at <= applied || is_own_removal(&pending.task.change))
         };
-        self.pending.extract_if(.., |_, pending| is_done(pending)).map(|(request, _)| request).collect()
+        self.pending
+            .extract_if(.., |_, pending| is_done(pending))
+            .map(|(request, _)| request)
+            .collect()
     }
 
     /// The requests that have timed out, and what is known of each.

@@ -81,10 +81,14 @@ fn read_times_out_in_every_stage() {
     reads.asked(Time(TIMEOUT_US - 1), ReadId(11));
     reads.insert(Time(TIMEOUT_US), RequestId(3));
     reads.insert(Time(TIMEOUT_US + 1), RequestId(4));
-    let expired: BTreeSet<RequestId> = reads.expire(Time(TIMEOUT_US), RETRY_US).into_iter().collect();
+    let expired: BTreeSet<RequestId> =
+        reads.expire(Time(TIMEOUT_US), RETRY_US).into_iter().collect();
     assert_eq!(expired, [1, 2, 3].map(RequestId).into());
     assert_eq!(reads.len(), 1);
-    assert_eq!(reads.next_deadline(RETRY_US).min(Time(TIMEOUT_US + 1)), reads.next_deadline(RETRY_US));
+    assert_eq!(
+        reads.next_deadline(RETRY_US).min(Time(TIMEOUT_US + 1)),
+        reads.next_deadline(RETRY_US)
+    );
     reads.on_ready(ReadId(11), Index(5));
     assert_eq!(reads.take_ready(Index(9)), [], "a response to nobody");
     assert_eq!(reads.expire(Time(TIMEOUT_US + 1), RETRY_US), [RequestId(4)]);
@@ -132,7 +136,10 @@ fn every_read_completes_exactly_once() {
                 assert!(waiting.remove(&request), "seed {seed}: {request:?} was over already");
             }
             assert_eq!(reads.len(), waiting.len(), "seed {seed}");
-            assert!(waiting.is_empty() || reads.next_deadline(RETRY_US) < Time::NEVER, "seed {seed}");
+            assert!(
+                waiting.is_empty() || reads.next_deadline(RETRY_US) < Time::NEVER,
+                "seed {seed}"
+            );
         }
         for request in reads.expire(now.after(TIMEOUT_US), RETRY_US) {
             assert!(waiting.remove(&request), "seed {seed}");

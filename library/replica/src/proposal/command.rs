@@ -74,16 +74,19 @@ impl Conditions {
     }
 
     fn decode(bytes: &Bytes) -> Result<Conditions, CommandError> {
-        let mut fields = bytes.get(FIXED_BYTES..command_offset(bytes)).ok_or(CommandError::Malformed)?;
+        let mut fields =
+            bytes.get(FIXED_BYTES..command_offset(bytes)).ok_or(CommandError::Malformed)?;
         let mut field = |head: [u8; 2]| {
             let value;
             (value, fields) = fields.strip_prefix(&head)?.split_at_checked(head[1].into())?;
             Some(value)
         };
         let term = field(TERM_FIELD).map(|mut value| Term(value.get_u64_le()));
-        let session =
-            field(SESSION_FIELD).map(|mut value| (SessionId(value.get_u128_le()), value.get_u64_le()));
-        fields.first().map_or(Ok(Conditions { term, session }), |&kind| Err(CommandError::Field(kind)))
+        let session = field(SESSION_FIELD)
+            .map(|mut value| (SessionId(value.get_u128_le()), value.get_u64_le()));
+        fields
+            .first()
+            .map_or(Ok(Conditions { term, session }), |&kind| Err(CommandError::Field(kind)))
     }
 
     /// Appends them to a header without fields.

@@ -53,7 +53,13 @@ impl ForwardDedup {
     /// A message from `member` to the leader of `term` says that all attempts below `oldest_attempt` are
     /// finished. Returns whether the message can be answered: it must be for the remembered term, and not
     /// from an earlier start of the sender.
-    pub(crate) fn begin(&mut self, term: Term, member: NodeId, boot: u64, oldest_attempt: u64) -> bool {
+    pub(crate) fn begin(
+        &mut self,
+        term: Term,
+        member: NodeId,
+        boot: u64,
+        oldest_attempt: u64,
+    ) -> bool {
         if term != self.term {
             return false;
         }
@@ -80,7 +86,10 @@ impl ForwardDedup {
         } else if window.taken.contains(attempt) {
             ForwardStatus::Appended
         } else {
-            window.refused.get(&attempt).map_or(ForwardStatus::New, |&why| ForwardStatus::Refused(why))
+            window
+                .refused
+                .get(&attempt)
+                .map_or(ForwardStatus::New, |&why| ForwardStatus::Refused(why))
         }
     }
 

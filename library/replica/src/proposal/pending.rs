@@ -82,12 +82,17 @@ impl PendingProposals {
             self.writes.iter().filter_map(attempt).collect(),
             "each proposed write has its attempt"
         );
-        assert_eq!(self.parked + self.attempts.len(), self.writes.len(), "every other write is parked");
+        assert_eq!(
+            self.parked + self.attempts.len(),
+            self.writes.len(),
+            "every other write is parked"
+        );
         assert!(
             self.attempts.keys().all(|&attempt| attempt < self.next_attempt),
             "no attempt number is used twice"
         );
-        let offered_bytes = self.attempts.values().map(|request| self.writes[request].command.len()).sum();
+        let offered_bytes =
+            self.attempts.values().map(|request| self.writes[request].command.len()).sum();
         let bytes = self.writes.values().map(|write| write.command.len()).sum();
         assert_eq!(
             (self.bytes, self.offered_bytes),
@@ -168,12 +173,18 @@ impl PendingProposals {
     /// The parked writes that may be offered now, oldest first, each as a new attempt for `term`, until a leader may
     /// have `max_offered_bytes` (and one more). A write that is not sent after all must be returned with
     /// [`PendingProposals::refused`].
-    pub(crate) fn offer(&mut self, now: Time, term: Term, max_offered_bytes: usize) -> Vec<Attempt> {
+    pub(crate) fn offer(
+        &mut self,
+        now: Time,
+        term: Term,
+        max_offered_bytes: usize,
+    ) -> Vec<Attempt> {
         let mut offered = self.offerable(now, term);
         let mut space = max_offered_bytes.saturating_sub(self.offered_bytes);
         let mut fits = |request: &RequestId| {
             let has_space = space > 0;
-            space = space.saturating_sub(self.writes.get(request).map_or(0, |write| write.command.len()));
+            space = space
+                .saturating_sub(self.writes.get(request).map_or(0, |write| write.command.len()));
             has_space
         };
         let count = offered.iter().take_while(|request| fits(request)).count();
@@ -265,7 +276,9 @@ impl PendingProposals {
     /// A message with the attempt was not sent. If there was no other, the write may be offered again.
     pub(crate) fn not_sent(&mut self, attempt: u64, not_before: Time) {
         let write = self.attempts.get(&attempt).and_then(|request| self.writes.get(request));
-        if write.is_some_and(|write| !matches!(write.stage, Stage::Proposed { is_repeated: true, .. })) {
+        if write
+            .is_some_and(|write| !matches!(write.stage, Stage::Proposed { is_repeated: true, .. }))
+        {
             self.refused(attempt, not_before);
         }
     }
@@ -319,8 +332,8 @@ impl PendingProposals {
             self.applied_term = term;
             self.park_overtaken(now, term);
         }
-        let proposal =
-            proposal.filter(|proposal| proposal.member == self.member && proposal.boot == self.boot)?;
+        let proposal = proposal
+            .filter(|proposal| proposal.member == self.member && proposal.boot == self.boot)?;
         let request = self.request_of(proposal.attempt)?;
         self.remove(request);
         (self.silent_since, self.retries) = (now, 0);

@@ -28,7 +28,9 @@ impl<M: StateMachine> Replica<M> {
     pub fn acknowledged_by(&self, member: NodeId) -> EntryId {
         let heard = self.acknowledgements.heard.get(&member).copied().unwrap_or(EntryId::ZERO);
         let seen = self.followers_indexes().find(|&(id, _)| id == member);
-        seen.map_or(heard, |(_, index)| heard.max(EntryId { term: self.node.current_term(), index }))
+        seen.map_or(heard, |(_, index)| {
+            heard.max(EntryId { term: self.node.current_term(), index })
+        })
     }
 
     /// A follower that has not acknowledged anything may not know of the term yet.
@@ -45,8 +47,11 @@ impl<M: StateMachine> Replica<M> {
         let own_id = self.node.id();
         let own = (own_id, self.durable().index);
         let members = self.followers_indexes().chain([own]).collect();
-        let message =
-            Acknowledged { term: self.node.current_term(), members, archived: self.archived.clone().into() };
+        let message = Acknowledged {
+            term: self.node.current_term(),
+            members,
+            archived: self.archived.clone().into(),
+        };
         if self.acknowledgements.said.as_ref() == Some(&message) {
             return;
         }

@@ -59,7 +59,9 @@ impl<M: StateMachine> Replica<M> {
             let index = committed.entry.id.index;
             match apply::decode::<M>(&committed.entry, self.options.feature_level) {
                 Err(not_understood) => self.halt = Some(Halt::NotUnderstood(not_understood)),
-                Ok(Some((_, Body::Machine(command)))) if (M::CAPABILITIES.is_slow)(machine, &command) => {
+                Ok(Some((_, Body::Machine(command))))
+                    if (M::CAPABILITIES.is_slow)(machine, &command) =>
+                {
                     self.applying.slow_at = Some(self.now);
                 }
                 // The whole state is saved and loaded.
@@ -76,8 +78,12 @@ impl<M: StateMachine> Replica<M> {
                     }
                     let committed = self.applying.entries.pop_front().expect("it is the first");
                     let state = self.slot.state_mut().expect("it has the machine");
-                    let outcome =
-                        state.apply(&committed, decoded, self.options.compare_entries, &mut effects);
+                    let outcome = state.apply(
+                        &committed,
+                        decoded,
+                        self.options.compare_entries,
+                        &mut effects,
+                    );
                     last_applied = Some(index);
                     self.pass_on(&mut effects);
                     self.on_applied(outcome);
@@ -87,7 +93,10 @@ impl<M: StateMachine> Replica<M> {
         if let Some(index) = last_applied {
             self.node.on_applied(self.now, index);
         }
-        if self.settling.is_rejected() && !self.applying.is_running && !self.applying.entries.is_empty() {
+        if self.settling.is_rejected()
+            && !self.applying.is_running
+            && !self.applying.entries.is_empty()
+        {
             self.applying = ApplyQueue::default();
             self.pause_apply();
         }
@@ -100,7 +109,8 @@ impl<M: StateMachine> Replica<M> {
         {
             let entries = std::mem::take(&mut self.applying.entries);
             (self.applying.slow_at, self.applying.is_running) = (None, true);
-            let (level, compare_entries) = (self.options.feature_level, self.options.compare_entries);
+            let (level, compare_entries) =
+                (self.options.feature_level, self.options.compare_entries);
             let max_unsaved_bytes = self.unsaved_limit_bytes();
             self.jobs.push_back(Job::Apply(ApplyJob {
                 state,
@@ -177,8 +187,16 @@ impl<M: StateMachine> Replica<M> {
     }
 
     fn on_applied(&mut self, outcome: Outcome<M::Output>) {
-        let Outcome { id, entry_bytes, state_bytes, state_hash, log_hash, proposal, output, changes_cluster } =
-            outcome;
+        let Outcome {
+            id,
+            entry_bytes,
+            state_bytes,
+            state_hash,
+            log_hash,
+            proposal,
+            output,
+            changes_cluster,
+        } = outcome;
         self.start.on_applied(id);
         if let Some(hash) = state_hash {
             self.note_state(id.index.0, hash);
@@ -195,7 +213,11 @@ impl<M: StateMachine> Replica<M> {
         let request = self.writes.on_applied(self.now, id.term, proposal);
         // A client that has timed out gets no response.
         if let (Some(request), Some(output)) = (request, output) {
-            self.jobs.push_back(Job::Reply { request, reply: Reply::Write(output), index: id.index });
+            self.jobs.push_back(Job::Reply {
+                request,
+                reply: Reply::Write(output),
+                index: id.index,
+            });
         }
     }
 }

@@ -97,11 +97,15 @@ impl<M: StateMachine> Replica<M> {
                 let Some(Install::Checking { snapshot }) = self.install.take() else {
                     panic!("a checkpoint is installed when Raft asks for it only");
                 };
-                assert_eq!(snapshot.last_included, last_included, "the snapshot that was asked for");
+                assert_eq!(
+                    snapshot.last_included, last_included,
+                    "the snapshot that was asked for"
+                );
                 let state = state.expect("an installed checkpoint has a state");
                 self.install = Some(Install::WaitsForLog { snapshot, state });
             }
-            CheckpointDone::Damaged { last_included } | CheckpointDone::CannotFollow { last_included } => {
+            CheckpointDone::Damaged { last_included }
+            | CheckpointDone::CannotFollow { last_included } => {
                 self.install = None;
                 self.node.on_snapshot_damaged(self.now, last_included);
             }
@@ -136,11 +140,15 @@ impl<M: StateMachine> Replica<M> {
     }
 
     pub(super) fn is_checkpoint_due(&self) -> bool {
-        let Some(state) = self.slot.state().filter(|_| self.install.is_none() && !self.is_saving()) else {
+        let Some(state) = self.slot.state().filter(|_| self.install.is_none() && !self.is_saving())
+        else {
             return false;
         };
         // Without the cluster's schema, a snapshot could have fields that older members lack.
-        if !state.has_feature_level() && M::FEATURE_LEVEL > 1 && self.release.schema.state.is_known() {
+        if !state.has_feature_level()
+            && M::FEATURE_LEVEL > 1
+            && self.release.schema.state.is_known()
+        {
             return false;
         }
         let due = Due {
@@ -161,8 +169,10 @@ impl<M: StateMachine> Replica<M> {
             && !self.is_saving()
             && let Some(state) = self.slot.lend()
         {
-            self.jobs
-                .push_back(Job::Checkpoint(CheckpointJob::Install { snapshot: snapshot.clone(), state }));
+            self.jobs.push_back(Job::Checkpoint(CheckpointJob::Install {
+                snapshot: snapshot.clone(),
+                state,
+            }));
             self.install = Some(Install::Checking { snapshot: snapshot.clone() });
         }
     }
@@ -249,16 +259,20 @@ impl<M: StateMachine> Replica<M> {
             return covered;
         }
         let Options { catch_up_entries, catch_up_bytes, .. } = self.options;
-        covered.saturating_sub(catch_up_entries).max(self.log_size.start_of(covered, catch_up_bytes))
+        covered
+            .saturating_sub(catch_up_entries)
+            .max(self.log_size.start_of(covered, catch_up_bytes))
     }
 
     /// A checkpoint covers the log up to `covered`. Entries before it stay for followers that are a little behind, and
     /// more, within a bound, for one that is further behind.
     pub(super) fn compact_log(&mut self, covered: u64) {
         let usual = self.usual_start(covered);
-        let needed = self.node.oldest_needed_index().map_or(usual, |needed| needed.previous().0.min(usual));
+        let needed =
+            self.node.oldest_needed_index().map_or(usual, |needed| needed.previous().0.min(usual));
         let is_short = self.space.is_short();
-        let most_bytes = if is_short { 0 } else { self.options.held_log_bytes(self.slot.size_bytes()) };
+        let most_bytes =
+            if is_short { 0 } else { self.options.held_log_bytes(self.slot.size_bytes()) };
         let through = Index(self.log_size.start_of(covered, most_bytes).max(needed));
         self.is_log_held = through.0 < usual;
         let through = through.min(self.unneeded_by_archive(covered));
@@ -280,7 +294,9 @@ impl<M: StateMachine> Replica<M> {
         }
         // The log is reset after all writes have finished: no earlier write may follow the reset.
         if self.log.is_idle() && matches!(self.install, Some(Install::WaitsForLog { .. })) {
-            let Some(Install::WaitsForLog { snapshot, state }) = self.install.take() else { return };
+            let Some(Install::WaitsForLog { snapshot, state }) = self.install.take() else {
+                return;
+            };
             let start = snapshot.last_included;
             if self.node.log().matches(start) {
                 // Apply was paused. The entries after the snapshot are acknowledged, and stay.
@@ -294,7 +310,10 @@ impl<M: StateMachine> Replica<M> {
 
     pub(super) fn finish_install(&mut self, snapshot: &Snapshot, state: State<M>) {
         let last_included = snapshot.last_included;
-        assert!(!self.applying.is_running, "a snapshot is installed while nothing is being executed");
+        assert!(
+            !self.applying.is_running,
+            "a snapshot is installed while nothing is being executed"
+        );
         self.on_state_replaced(state.cluster.inheritance);
         self.replace_state(state);
         self.jobs.push_back(Job::Notice(Notice::new(last_included.index, StateReplaced)));

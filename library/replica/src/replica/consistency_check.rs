@@ -56,10 +56,12 @@ impl ConsistencyCheck {
 
     fn verdict_of(&self, index: u64, configuration: &Configuration) -> Verdict {
         let Some(hashes) = self.points.get(&index) else { return Verdict::Nothing };
-        let agrees =
-            |hash: u64| quorum_value(configuration, Quorum::Commit, |id| hashes.get(&id) == Some(&hash));
-        let is_complete =
-            configuration.members().all(|id| !configuration.is_voter(id) || hashes.contains_key(&id));
+        let agrees = |hash: u64| {
+            quorum_value(configuration, Quorum::Commit, |id| hashes.get(&id) == Some(&hash))
+        };
+        let is_complete = configuration
+            .members()
+            .all(|id| !configuration.is_voter(id) || hashes.contains_key(&id));
         if let Some(agreed) = hashes.values().copied().find(|&hash| agrees(hash)) {
             let others = hashes.iter().filter(|&(_, &hash)| hash != agreed).map(|(&id, _)| id);
             let diverged: Vec<NodeId> = others.filter(|&id| configuration.is_member(id)).collect();
@@ -82,7 +84,8 @@ impl<M: StateMachine> Replica<M> {
         self.comparison.note(own_id, index, hash);
         match self.node.leader_id() {
             Some(to) if to != own_id => {
-                self.jobs.push_back(Job::Send { to, message: PeerMessage::StateHash { index, hash } });
+                self.jobs
+                    .push_back(Job::Send { to, message: PeerMessage::StateHash { index, hash } });
             }
             _ => self.compare(index),
         }
@@ -100,7 +103,8 @@ impl<M: StateMachine> Replica<M> {
             return;
         }
         // The quorum may consist of copies of one inherited state.
-        let is_unconfirmed = matches!(self.slot.cluster().inheritance, Inheritance::Unconfirmed { .. });
+        let is_unconfirmed =
+            matches!(self.slot.cluster().inheritance, Inheritance::Unconfirmed { .. });
         // If a proposal is lost, the states are compared again soon.
         match self.comparison.verdict_of(index, self.node.configuration()) {
             Verdict::Unanimous if is_unconfirmed => {
@@ -158,9 +162,21 @@ mod tests {
         assert_eq!(verdict_of(&[(1, 5), (2, 5)]), Verdict::Nothing);
         assert_eq!(verdict_of(&[(1, 5), (2, 5), (3, 5)]), Verdict::Unanimous);
         assert_eq!(verdict_of(&[(1, 5), (2, 6), (3, 5)]), Verdict::Diverged(vec![id(2)]));
-        assert_eq!(verdict_of(&[(1, 6), (2, 5), (3, 5)]), Verdict::Diverged(vec![id(1)]), "even the leader");
-        assert_eq!(verdict_of(&[(1, 5), (2, 5), (4, 6)]), Verdict::Diverged(vec![id(4)]), "or a learner");
-        assert_eq!(verdict_of(&[(1, 5), (2, 5), (9, 6)]), Verdict::Nothing, "it is no member any more");
+        assert_eq!(
+            verdict_of(&[(1, 6), (2, 5), (3, 5)]),
+            Verdict::Diverged(vec![id(1)]),
+            "even the leader"
+        );
+        assert_eq!(
+            verdict_of(&[(1, 5), (2, 5), (4, 6)]),
+            Verdict::Diverged(vec![id(4)]),
+            "or a learner"
+        );
+        assert_eq!(
+            verdict_of(&[(1, 5), (2, 5), (9, 6)]),
+            Verdict::Nothing,
+            "it is no member any more"
+        );
     }
 
     #[test]

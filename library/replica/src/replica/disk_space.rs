@@ -39,8 +39,11 @@ impl<M: StateMachine> Replica<M> {
     /// Giving it up then ends a shortage, which clients need not notice.
     fn holds_log_for_archive(&self) -> bool {
         let log = self.node.log();
-        let start = self.log_size.start_of(log.snapshot().last_included.index.0, self.options.reserve_bytes);
-        self.options.max_unarchived_bytes > 0 && log.start().index.max(self.archived.index).0 < start
+        let start = self
+            .log_size
+            .start_of(log.snapshot().last_included.index.0, self.options.reserve_bytes);
+        self.options.max_unarchived_bytes > 0
+            && log.start().index.max(self.archived.index).0 < start
     }
 
     /// How much space the next checkpoint needs at most, including writes before it other than clients' puts.
@@ -67,7 +70,8 @@ impl<M: StateMachine> Replica<M> {
         let has_space = |id: NodeId| {
             if id == own_id { self.space.has_space() } else { !self.space.is_other_short(id) }
         };
-        self.space.is_anybody_short() && !quorum_value(self.node.configuration(), Quorum::Commit, has_space)
+        self.space.is_anybody_short()
+            && !quorum_value(self.node.configuration(), Quorum::Commit, has_space)
     }
 
     /// The members without space, as far as is known here.

@@ -33,14 +33,20 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// The leader is about to send a snapshot. It asks until it has a response.
-    pub(super) fn on_state_query(&mut self, from: NodeId, StateQuery { term, last, data_hash }: StateQuery) {
+    pub(super) fn on_state_query(
+        &mut self,
+        from: NodeId,
+        StateQuery { term, last, data_hash }: StateQuery,
+    ) {
         let log = self.node.log();
         if (self.node.current_term(), self.node.leader_id()) != (term, Some(from)) {
             return;
         }
         let has_entries = log.last_applied() >= last.index || log.matches(last);
         if self.origin().is_none() || self.settling.is_unusable() || !has_entries {
-            return self.jobs.push_back(Job::Send { to: from, message: PeerMessage::StateReport(None) });
+            return self
+                .jobs
+                .push_back(Job::Send { to: from, message: PeerMessage::StateReport(None) });
         }
         if log.last_applied() < last.index {
             // The entry is committed, which the leader cannot tell by an append of its own any more.
@@ -57,10 +63,14 @@ impl<M: StateMachine> Replica<M> {
 
     /// A member has reported its state after the choice, or that it has none to compare.
     pub(super) fn on_late_report(&mut self, from: NodeId, report: Option<StateReport>) {
-        let Inheritance::Unconfirmed { data_hash, .. } = self.slot.cluster().inheritance else { return };
-        let result = (self.node.current_term(), report.is_none_or(|it| it.digest.data_hash == data_hash));
+        let Inheritance::Unconfirmed { data_hash, .. } = self.slot.cluster().inheritance else {
+            return;
+        };
+        let result =
+            (self.node.current_term(), report.is_none_or(|it| it.digest.data_hash == data_hash));
         let is_known = self.settling.examined.get(&from) == Some(&result);
-        if is_known || result.1 || self.propose_for_cluster(ClusterCommand::Disagreement).is_some() {
+        if is_known || result.1 || self.propose_for_cluster(ClusterCommand::Disagreement).is_some()
+        {
             self.settling.examined.insert(from, result);
         }
     }

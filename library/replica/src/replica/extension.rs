@@ -68,7 +68,9 @@ impl<M: StateMachine> Replica<M> {
         self.observe(now);
         self.fail_extension();
         let request = self.next_request();
-        let Some(command) = command::encode::<M>(self.own_proposal(), command, Conditions::default()) else {
+        let Some(command) =
+            command::encode::<M>(self.own_proposal(), command, Conditions::default())
+        else {
             self.reply(request, Reply::Read(Err(Failure::Undecodable)));
             return request;
         };
@@ -77,7 +79,8 @@ impl<M: StateMachine> Replica<M> {
         let (own_id, configuration) = (self.node.id(), self.node.configuration());
         let message = ExtendTimers { boot: self.identity.boot, number: request, command };
         for to in configuration.members().filter(|&id| id != own_id && configuration.is_voter(id)) {
-            self.jobs.push_back(Job::Send { to, message: PeerMessage::ExtendTimers(message.clone()) });
+            self.jobs
+                .push_back(Job::Send { to, message: PeerMessage::ExtendTimers(message.clone()) });
         }
         if let Some(reply) = self.take_extension(message) {
             self.on_extension_reply(own_id, reply);
@@ -87,7 +90,8 @@ impl<M: StateMachine> Replica<M> {
 
     pub(super) fn on_extend_timers(&mut self, from: NodeId, message: ExtendTimers) {
         if let Some(reply) = self.take_extension(message) {
-            self.jobs.push_back(Job::Send { to: from, message: PeerMessage::ExtendTimersReply(reply) });
+            self.jobs
+                .push_back(Job::Send { to: from, message: PeerMessage::ExtendTimersReply(reply) });
         }
     }
 
@@ -110,22 +114,31 @@ impl<M: StateMachine> Replica<M> {
     }
 
     pub(super) fn on_extension_reply(&mut self, from: NodeId, reply: ExtendTimersReply) {
-        let is_awaited =
-            |pending: &&mut Pending| (self.identity.boot, pending.request) == (reply.boot, reply.number);
-        let Some(Pending { request, replies, .. }) = self.extensions.pending.as_mut().filter(is_awaited)
+        let is_awaited = |pending: &&mut Pending| {
+            (self.identity.boot, pending.request) == (reply.boot, reply.number)
+        };
+        let Some(Pending { request, replies, .. }) =
+            self.extensions.pending.as_mut().filter(is_awaited)
         else {
             return;
         };
         replies.insert(from, reply);
         let has_quorum =
             quorum_value(self.node.configuration(), Quorum::Commit, |id| replies.contains_key(&id));
-        let (latest_term, own_voters) =
-            (replies.values().map(|it| it.voted_term).max(), voters_hash(self.node.configuration()));
-        let has_winner =
-            replies.values().any(|it| Some(it.led_term) == latest_term && it.voters_hash == own_voters);
+        let (latest_term, own_voters) = (
+            replies.values().map(|it| it.voted_term).max(),
+            voters_hash(self.node.configuration()),
+        );
+        let has_winner = replies
+            .values()
+            .any(|it| Some(it.led_term) == latest_term && it.voters_hash == own_voters);
         // If only this member's disk stalls, its clients are better off elsewhere.
-        let tolerated_us =
-            self.node.log().applied_time().0.saturating_add(self.options.raft.disk_stall_timeout_us);
+        let tolerated_us = self
+            .node
+            .log()
+            .applied_time()
+            .0
+            .saturating_add(self.options.raft.disk_stall_timeout_us);
         let is_behind = replies.values().any(|it| it.applied_time.0 > tolerated_us);
         if has_quorum && has_winner && !is_behind {
             let request = *request;
@@ -144,5 +157,9 @@ impl<M: StateMachine> Replica<M> {
 /// Equal for configurations with the same quorums.
 fn voters_hash(configuration: &Configuration) -> u32 {
     let (voters, old_voters) = (configuration.voters.clone(), configuration.old_voters.clone());
-    crc32c::crc32c(&encode_configuration(&Configuration { voters, old_voters, ..Configuration::default() }))
+    crc32c::crc32c(&encode_configuration(&Configuration {
+        voters,
+        old_voters,
+        ..Configuration::default()
+    }))
 }

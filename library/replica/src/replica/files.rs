@@ -37,7 +37,13 @@ impl<M> Upkeep<M> {
         let interval_us = options.scrub_interval_us;
         let scrub_at =
             if interval_us == 0 { Time::NEVER } else { now.after(interval_us.min(FIRST_SCRUB_US)) };
-        Upkeep { saved: None, needs_checkpoint: false, damaged: BTreeSet::new(), ask_at: None, scrub_at }
+        Upkeep {
+            saved: None,
+            needs_checkpoint: false,
+            damaged: BTreeSet::new(),
+            ask_at: None,
+            scrub_at,
+        }
     }
 
     pub(super) fn next_deadline(&self) -> Time {
@@ -55,7 +61,8 @@ impl<M: StateMachine> Replica<M> {
 
     /// Whether a checkpoint is needed to maintain the state machine's files.
     pub fn needs_upkeep(&self) -> bool {
-        self.upkeep.needs_checkpoint || self.slot.machine().is_some_and(M::CAPABILITIES.needs_snapshot)
+        self.upkeep.needs_checkpoint
+            || self.slot.machine().is_some_and(M::CAPABILITIES.needs_snapshot)
     }
 
     /// Whether a checkpoint is being written, or its files are not adopted yet. A fork that is made meanwhile has the old files.

@@ -34,8 +34,8 @@ impl<M: StateMachine> Replica<M> {
 
     /// An encoded command as every member can execute it, or the reason why some cannot.
     pub(super) fn fit_to_level(&self, command: Bytes) -> Result<Bytes, String> {
-        let (_, conditions) =
-            command::decode_header(&command, self.allowed_level()).map_err(|error| error.to_string())?;
+        let (_, conditions) = command::decode_header(&command, self.allowed_level())
+            .map_err(|error| error.to_string())?;
         let ClusterState { level, schema, .. } = self.slot.cluster();
         if *level == 0 || *level >= M::FEATURE_LEVEL {
             return Ok(command);
@@ -72,7 +72,8 @@ impl<M: StateMachine> Replica<M> {
     /// something to do.
     pub(super) fn raise_level(&mut self) -> bool {
         // A restored cluster has a level, and gets the id of its history from such an entry too.
-        let (current, has_history) = (self.feature_level(), self.slot.cluster().history_id.is_some());
+        let (current, has_history) =
+            (self.feature_level(), self.slot.cluster().history_id.is_some());
         if current >= self.options.feature_level.0 && has_history {
             return false;
         }
@@ -89,8 +90,10 @@ impl<M: StateMachine> Replica<M> {
             return false;
         }
         let history_id = HistoryId::first(self.record().incarnation().id).0.get();
-        let schema = if level.0 == current { &self.slot.cluster().schema } else { &self.release.schema };
-        let command = ClusterCommand::RaiseLevel { level: level.0, history_id, schema: schema.clone() };
+        let schema =
+            if level.0 == current { &self.slot.cluster().schema } else { &self.release.schema };
+        let command =
+            ClusterCommand::RaiseLevel { level: level.0, history_id, schema: schema.clone() };
         let Some(entry) = self.propose_for_cluster(command) else {
             return false;
         };
@@ -105,8 +108,8 @@ impl<M: StateMachine> Replica<M> {
         let own_hash = self.own_info().and_then(|info| info.schema_hash);
         let published = |id: NodeId| {
             let info = MemberInfo::of(configuration, id);
-            let is_own_release =
-                info.schema_hash == own_hash && info.feature_level == Some(FeatureLevel(M::FEATURE_LEVEL));
+            let is_own_release = info.schema_hash == own_hash
+                && info.feature_level == Some(FeatureLevel(M::FEATURE_LEVEL));
             info.feature_level.filter(|_| is_own_release || self.release.schema.is_empty())
         };
         let lowest = configuration.members().map(published).min().flatten();

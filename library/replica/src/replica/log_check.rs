@@ -105,9 +105,12 @@ impl<M: StateMachine> Replica<M> {
         }
         // The leader has every entry that a member of its term knows to be committed (Leader Completeness, paper §5.4).
         let (log, EntryId { index, term }) = (self.node.log(), report.applied);
-        let is_missing = index > log.last_index() || log.term_at(index).is_some_and(|own| own != term);
+        let is_missing =
+            index > log.last_index() || log.term_at(index).is_some_and(|own| own != term);
         let current = self.log_hash().filter(|own| own.applied.index == index).map(|own| own.hash);
-        if is_missing || current.or(self.log_check.hash_after(index)).is_some_and(|own| own != report.hash) {
+        if is_missing
+            || current.or(self.log_check.hash_after(index)).is_some_and(|own| own != report.hash)
+        {
             self.jobs.push_back(Job::Send { to: from, message: PeerMessage::LogHash(report) });
         } else if index > log.last_applied() {
             self.log_check.early.insert(from, report);

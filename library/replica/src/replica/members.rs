@@ -31,7 +31,8 @@ pub(super) struct Publication {
 impl<M: StateMachine> Replica<M> {
     /// Publishes this member's name, its addresses for clients and its data directory.
     pub fn publish(&mut self, info: MemberInfo) {
-        let (feature_level, schema_hash) = (Some(self.options.feature_level), self.release.schema.hash());
+        let (feature_level, schema_hash) =
+            (Some(self.options.feature_level), self.release.schema.hash());
         self.publication.info = Some(MemberInfo { feature_level, schema_hash, ..info });
     }
 
@@ -106,7 +107,8 @@ impl<M: StateMachine> Replica<M> {
     fn is_stale_noop(&self, change: &MemberChange) -> Option<ChangeRefusal> {
         match *change {
             MemberChange::Remove { id }
-                if !self.applied_configuration().is_member(id) && self.slot.cluster().is_removed(id) =>
+                if !self.applied_configuration().is_member(id)
+                    && self.slot.cluster().is_removed(id) =>
             {
                 Some(ChangeRefusal::MemberNotFound)
             }
@@ -127,7 +129,8 @@ impl<M: StateMachine> Replica<M> {
         let (id, configuration) = (self.identity.member_id, self.node.configuration());
         let Publication { request, began_at, done_in, .. } = self.publication;
         // A request that was refused or lost is repeated later.
-        let began_recently = began_at.is_some_and(|at| at.after(self.options.forward_repeat_us) > self.now);
+        let began_recently =
+            began_at.is_some_and(|at| at.after(self.options.forward_repeat_us) > self.now);
         if done_in == Some(self.membership_version)
             || request.is_some()
             || began_recently
@@ -149,7 +152,11 @@ impl<M: StateMachine> Replica<M> {
         let change = MemberChange::Publish { id, info };
         let request = self.next_request();
         let deadline = self.now.after(self.options.request_timeout_us);
-        if self.change_requests.insert(request, deadline, ChangeTask { change, force: false, caller: None }) {
+        if self.change_requests.insert(
+            request,
+            deadline,
+            ChangeTask { change, force: false, caller: None },
+        ) {
             // No client waits for the response, so a stale one does no harm.
             self.change_requests.allow(request);
             self.publication.request = Some(request);
@@ -194,7 +201,9 @@ impl<M: StateMachine> Replica<M> {
             MemberChange::Promote { id, replaces, .. } => {
                 is_removed && replaces == Some(own_id) && log.configuration_at(applied).is_voter(id)
             }
-            MemberChange::Add { .. } | MemberChange::Update { .. } | MemberChange::Publish { .. } => false,
+            MemberChange::Add { .. }
+            | MemberChange::Update { .. }
+            | MemberChange::Publish { .. } => false,
         };
         for request in self.change_requests.take_done(applied, is_own_removal) {
             self.end_change(request, Ok(Changed { raft_term }));
@@ -202,7 +211,11 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// A change is finished: one that a client requested, or the publication of this member.
-    pub(super) fn end_change(&mut self, request: RequestId, outcome: Result<Changed, ChangeFailure>) {
+    pub(super) fn end_change(
+        &mut self,
+        request: RequestId,
+        outcome: Result<Changed, ChangeFailure>,
+    ) {
         if self.publication.request == Some(request) {
             self.publication.request = None;
         } else {
@@ -222,7 +235,9 @@ impl<M: StateMachine> Replica<M> {
         let requester = (from, boot, number);
         match self.change_requests.answer_given(term, requester) {
             Some(response) => self.respond_to_change(requester, response),
-            None => self.change_requests.add_task(term, requester, ChangeTask { change, force, caller }),
+            None => {
+                self.change_requests.add_task(term, requester, ChangeTask { change, force, caller })
+            }
         }
     }
 

@@ -94,9 +94,16 @@ impl<M: StateMachine> Replica<M> {
     /// This member has connected to a peer at its address, and both have accepted. Nothing may be sent on the connection until the
     /// peer [is pinned](Self::is_pinned).
     pub fn on_connected(&mut self, peer: &Hello) {
-        let known =
-            self.peers.record.pins.get(&peer.from).filter(|pin| pin.directory_id == peer.directory_id);
-        if known.and_then(|pin| pin.incarnation).is_some_and(|seen| seen.boot >= peer.incarnation.boot) {
+        let known = self
+            .peers
+            .record
+            .pins
+            .get(&peer.from)
+            .filter(|pin| pin.directory_id == peer.directory_id);
+        if known
+            .and_then(|pin| pin.incarnation)
+            .is_some_and(|seen| seen.boot >= peer.incarnation.boot)
+        {
             return;
         }
         let acknowledged = known.map_or(EntryId::ZERO, |pin| pin.acknowledged);
@@ -106,7 +113,11 @@ impl<M: StateMachine> Replica<M> {
         }
         pins.insert(
             peer.from,
-            Pin { directory_id: peer.directory_id, incarnation: Some(peer.incarnation), acknowledged },
+            Pin {
+                directory_id: peer.directory_id,
+                incarnation: Some(peer.incarnation),
+                acknowledged,
+            },
         );
         self.peers.touch().insert(peer.from);
     }
@@ -157,15 +168,18 @@ impl<M: StateMachine> Replica<M> {
         let published = MemberInfo::of(self.node.configuration(), peer).directory_id;
         let directory_id = published.or(seen.map(|pin| pin.directory_id))?;
         let seen = seen.filter(|pin| pin.directory_id == directory_id);
-        let acknowledged = seen.map_or(EntryId::ZERO, |pin| pin.acknowledged).max(self.acknowledged_by(peer));
+        let acknowledged =
+            seen.map_or(EntryId::ZERO, |pin| pin.acknowledged).max(self.acknowledged_by(peer));
         Some(Pin { directory_id, incarnation: seen.and_then(|pin| pin.incarnation), acknowledged })
     }
 
     /// Has the record keep how much of the log the others have. That changes with every write, so it is done only when a connection
     /// breaks, with each checkpoint, and at the end.
     pub(super) fn update_pins(&mut self) {
-        let others = self.node.configuration().members().filter(|&id| id != self.identity.member_id);
-        let pins: Vec<(NodeId, Pin)> = others.filter_map(|id| Some((id, self.pin_of(id)?))).collect();
+        let others =
+            self.node.configuration().members().filter(|&id| id != self.identity.member_id);
+        let pins: Vec<(NodeId, Pin)> =
+            others.filter_map(|id| Some((id, self.pin_of(id)?))).collect();
         for (id, pin) in pins {
             if self.peers.record.pins.insert(id, pin) != Some(pin) {
                 self.peers.touch();

@@ -10,7 +10,9 @@ use tenure_raft::{NodeId, ProposeError, RoleKind, Term};
 use super::Replica;
 use crate::job::Job;
 use crate::machine::StateMachine;
-use crate::message::{Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, PeerMessage};
+use crate::message::{
+    Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, PeerMessage,
+};
 use crate::proposal::command::{self, Body, Conditions, ProposalId};
 use crate::proposal::forward_dedup::ForwardStatus;
 use crate::proposal::pending::Attempt;
@@ -32,16 +34,24 @@ impl<M: StateMachine> Replica<M> {
             return Err(Failure::LeaderChanged);
         }
         let replacement = if (M::CAPABILITIES.needs_space)(command) && self.refuses_puts() {
-            let is_allowed = |command: &M::Command| command::level_of::<M>(command) <= self.allowed_level();
-            Some((M::CAPABILITIES.without_space)(command).filter(is_allowed).ok_or(Failure::NoSpace)?)
+            let is_allowed =
+                |command: &M::Command| command::level_of::<M>(command) <= self.allowed_level();
+            Some(
+                (M::CAPABILITIES.without_space)(command)
+                    .filter(is_allowed)
+                    .ok_or(Failure::NoSpace)?,
+            )
         } else {
             None
         };
         let command = replacement.as_ref().unwrap_or(command);
-        if self.writes.len() >= self.options.max_requests || self.writes.bytes() >= MAX_WAITING_BYTES {
+        if self.writes.len() >= self.options.max_requests
+            || self.writes.bytes() >= MAX_WAITING_BYTES
+        {
             return Err(Failure::TooManyRequests);
         }
-        let fits_any_level = self.release.schema.is_empty() && command::level_of::<M>(command).0 == 1;
+        let fits_any_level =
+            self.release.schema.is_empty() && command::level_of::<M>(command).0 == 1;
         let command = command::try_encode::<M>(self.own_proposal(), command, conditions)
             .map_err(|reason| self.explain(request, Failure::Undecodable, reason))?;
         if command.len() > self.options.raft.max_command_bytes {
@@ -68,7 +78,12 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Keeps the reason for a failure, and returns the failure.
-    pub(super) fn explain(&mut self, request: RequestId, failure: Failure, reason: String) -> Failure {
+    pub(super) fn explain(
+        &mut self,
+        request: RequestId,
+        failure: Failure,
+        reason: String,
+    ) -> Failure {
         // The caller does not have to take the reasons.
         if self.failure_reasons.len() >= self.options.max_requests {
             self.failure_reasons.pop_first();
@@ -99,7 +114,8 @@ impl<M: StateMachine> Replica<M> {
         if !attempts.is_empty() {
             let (boot, oldest_attempt) = (self.identity.boot, self.writes.oldest_attempt());
             let probe = ForwardProbe { term, boot, oldest_attempt, attempts };
-            self.jobs.push_back(Job::Send { to: leader_id, message: PeerMessage::ForwardProbe(probe) });
+            self.jobs
+                .push_back(Job::Send { to: leader_id, message: PeerMessage::ForwardProbe(probe) });
         }
     }
 
@@ -114,7 +130,9 @@ impl<M: StateMachine> Replica<M> {
             Err(ProposeError::TooManyUncommitted { .. }) => {
                 self.fail_write(attempt.request, Failure::TooManyRequests);
             }
-            Err(ProposeError::TooLarge { .. }) => self.fail_write(attempt.request, Failure::TooLarge),
+            Err(ProposeError::TooLarge { .. }) => {
+                self.fail_write(attempt.request, Failure::TooLarge)
+            }
         }
     }
 
@@ -204,7 +222,8 @@ impl<M: StateMachine> Replica<M> {
                 self.forwards.take(member, attempt);
                 return None;
             }
-            None | Some(Err(ProposeError::NotLeader { .. } | ProposeError::TransferInProgress { .. })) => {
+            None
+            | Some(Err(ProposeError::NotLeader { .. } | ProposeError::TransferInProgress { .. })) => {
                 ForwardRefusal::NotLeader
             }
             Some(Err(ProposeError::TooManyUncommitted { .. } | ProposeError::TooLarge { .. })) => {
@@ -256,21 +275,29 @@ impl<M: StateMachine> Replica<M> {
         }
         self.refuse_forwards(from, term, boot, &refused);
         if !lacked.is_empty() {
-            let message = PeerMessage::ForwardMissing(ForwardMissing { term, boot, attempts: lacked });
+            let message =
+                PeerMessage::ForwardMissing(ForwardMissing { term, boot, attempts: lacked });
             self.jobs.push_back(Job::Send { to: from, message });
         }
     }
 
     /// The leader lacks some of this member's attempts.
     pub(super) fn on_forward_missing(&mut self, from: NodeId, lacked: &ForwardMissing) {
-        let is_leader = self.node.leader_id() == Some(from) && self.node.current_term() == lacked.term;
+        let is_leader =
+            self.node.leader_id() == Some(from) && self.node.current_term() == lacked.term;
         if lacked.boot == self.identity.boot && is_leader {
             let repeated = self.writes.repeat(lacked.term, &lacked.attempts);
             self.forward(from, lacked.term, repeated);
         }
     }
 
-    fn refuse_forwards(&mut self, to: NodeId, term: Term, boot: u64, refused: &[(u64, ForwardRefusal)]) {
+    fn refuse_forwards(
+        &mut self,
+        to: NodeId,
+        term: Term,
+        boot: u64,
+        refused: &[(u64, ForwardRefusal)],
+    ) {
         let reasons = [
             ForwardRefusal::NotLeader,
             ForwardRefusal::Overloaded,
@@ -281,7 +308,8 @@ impl<M: StateMachine> Replica<M> {
             let of_kind = refused.iter().filter(|(_, other)| *other == why);
             let attempts: Vec<u64> = of_kind.map(|&(attempt, _)| attempt).collect();
             if !attempts.is_empty() {
-                let message = PeerMessage::ForwardRefused(ForwardRefused { term, boot, attempts, why });
+                let message =
+                    PeerMessage::ForwardRefused(ForwardRefused { term, boot, attempts, why });
                 self.jobs.push_back(Job::Send { to, message });
             }
         }

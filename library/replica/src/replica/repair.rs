@@ -55,12 +55,16 @@ impl<M: StateMachine> Replica<M> {
     pub(super) fn pause_apply(&mut self) {
         let (now, index) = (self.now, self.node.log().last_applied().next());
         self.node.pause_apply(now);
-        let since = self.repairs.blocked.filter(|&(at, _)| at == index).map_or(now, |(_, since)| since);
+        let since =
+            self.repairs.blocked.filter(|&(at, _)| at == index).map_or(now, |(_, since)| since);
         self.repairs.blocked = Some((index, since));
         let timeout_us = self.options.raft.election_timeout_us;
         let is_lasting = now.since_us(since) >= timeout_us;
-        self.repairs.resume_at =
-            Some(now.after(if is_lasting { timeout_us } else { self.options.raft.heartbeat_interval_us }));
+        self.repairs.resume_at = Some(now.after(if is_lasting {
+            timeout_us
+        } else {
+            self.options.raft.heartbeat_interval_us
+        }));
         if self.node.role() != RoleKind::Leader {
             if is_lasting {
                 self.ask_leader(Repair::NeedsSnapshot(index));
@@ -90,8 +94,9 @@ impl<M: StateMachine> Replica<M> {
     pub(super) fn is_repair_hopeless(&self) -> bool {
         let Repairs { responders, failed_requests, .. } = &self.repairs;
         let configuration = self.node.configuration();
-        let mut others =
-            configuration.members().filter(|&id| id != self.node.id() && configuration.is_voter(id));
+        let mut others = configuration
+            .members()
+            .filter(|&id| id != self.node.id() && configuration.is_voter(id));
         self.is_repair_overdue()
             && others.all(|id| responders.get(&id).is_some_and(|at| at + 1 >= *failed_requests))
     }
@@ -124,7 +129,8 @@ impl<M: StateMachine> Replica<M> {
             .slot
             .machine()
             .and_then(|machine| (M::CAPABILITIES.repair_request)(machine, self.repairs.attempt));
-        self.repairs.request_at = request.is_some().then(|| self.now.after(self.options.forward_repeat_us));
+        self.repairs.request_at =
+            request.is_some().then(|| self.now.after(self.options.forward_repeat_us));
         if has_progressed || request.is_none() {
             self.repairs.failed_requests = 0;
             self.repairs.responders.clear();
@@ -133,8 +139,10 @@ impl<M: StateMachine> Replica<M> {
         self.repairs.attempt += 1;
         self.repairs.failed_requests += 1;
         for to in self.node.configuration().members().filter(|&id| id != self.node.id()) {
-            self.jobs
-                .push_back(Job::Send { to, message: PeerMessage::Repair(Repair::Request(request.clone())) });
+            self.jobs.push_back(Job::Send {
+                to,
+                message: PeerMessage::Repair(Repair::Request(request.clone())),
+            });
         }
     }
 
@@ -142,7 +150,9 @@ impl<M: StateMachine> Replica<M> {
     pub(super) fn ask_leader(&mut self, request: Repair) {
         match self.node.leader_id() {
             Some(to) if to == self.node.id() => self.on_repair(to, request),
-            Some(to) => self.jobs.push_back(Job::Send { to, message: PeerMessage::Repair(request) }),
+            Some(to) => {
+                self.jobs.push_back(Job::Send { to, message: PeerMessage::Repair(request) })
+            }
             None => {}
         }
     }
@@ -162,7 +172,9 @@ impl<M: StateMachine> Replica<M> {
                     }));
                 }
             }
-            Repair::Response(response) if self.repairs.request_at.is_some() && response.is_empty() => {
+            Repair::Response(response)
+                if self.repairs.request_at.is_some() && response.is_empty() =>
+            {
                 self.repairs.responders.insert(from, self.repairs.failed_requests);
             }
             Repair::Response(response) if self.repairs.request_at.is_some() => {

@@ -139,7 +139,8 @@ impl<M: StateMachine> Replica<M> {
 
     /// Whether no snapshot is sent now. A state is compared before it is copied, unless the comparison needs the receiver.
     pub(super) fn withholds_snapshots(&self) -> bool {
-        self.settling.is_rejected() || self.origin().is_some() && self.now < self.settling.wait_until
+        self.settling.is_rejected()
+            || self.origin().is_some() && self.now < self.settling.wait_until
     }
 
     /// The first entry of the log is about to be applied. A member that executes all of the predecessor's log is its own origin.
@@ -178,7 +179,9 @@ impl<M: StateMachine> Replica<M> {
     /// A snapshot is about to replace the state by one with this inheritance.
     pub(super) fn on_state_replaced(&mut self, inheritance: Inheritance) {
         self.settling.status = match self.settling.status {
-            Settlement::Pending | Settlement::Rejected(_) | Settlement::Replaced => Settlement::Replaced,
+            Settlement::Pending | Settlement::Rejected(_) | Settlement::Replaced => {
+                Settlement::Replaced
+            }
             Settlement::Disputed | Settlement::Settled => Settling::new(inheritance).status,
         };
     }
@@ -216,14 +219,18 @@ impl<M: StateMachine> Replica<M> {
     }
 
     pub(super) fn own_report(&self) -> Option<StateReport> {
-        Some(StateReport { origin: self.origin()?, digest: (M::CAPABILITIES.digest)(self.slot.machine()?) })
+        Some(StateReport {
+            origin: self.origin()?,
+            digest: (M::CAPABILITIES.digest)(self.slot.machine()?),
+        })
     }
 
     pub(super) fn send_report(&mut self, report: StateReport) {
         match self.node.leader_id() {
             Some(to) if to == self.node.id() => self.on_state_report(to, Some(report)),
             Some(to) => {
-                self.jobs.push_back(Job::Send { to, message: PeerMessage::StateReport(Some(report)) });
+                self.jobs
+                    .push_back(Job::Send { to, message: PeerMessage::StateReport(Some(report)) });
             }
             None => {}
         }
@@ -231,8 +238,11 @@ impl<M: StateMachine> Replica<M> {
 
     /// As the leader, proposes its own state, or hands over to a member with the right one.
     fn choose_state(&mut self, own: StateReport) -> bool {
-        let Settling { reports, wait_until, is_proposed: false, .. } = &self.settling else { return false };
-        let choice = choose(reports, self.node.configuration(), self.node.id(), *wait_until <= self.now);
+        let Settling { reports, wait_until, is_proposed: false, .. } = &self.settling else {
+            return false;
+        };
+        let choice =
+            choose(reports, self.node.configuration(), self.node.id(), *wait_until <= self.now);
         let Some(Choice { source, is_confirmed }) = choice else { return false };
         if source != self.node.id() {
             // It reports again if it still runs.
@@ -240,8 +250,12 @@ impl<M: StateMachine> Replica<M> {
             return self.node.transfer_leadership(self.now, source).is_ok();
         }
         let (hash, data_hash) = (own.digest.hash, own.digest.data_hash);
-        let is_disputed = !is_confirmed && reports.values().any(|it| it.digest.data_hash != data_hash);
-        if self.propose_for_cluster(ClusterCommand::Settle { hash, data_hash, is_confirmed }).is_none() {
+        let is_disputed =
+            !is_confirmed && reports.values().any(|it| it.digest.data_hash != data_hash);
+        if self
+            .propose_for_cluster(ClusterCommand::Settle { hash, data_hash, is_confirmed })
+            .is_none()
+        {
             return false;
         }
         self.settling.is_proposed = true;

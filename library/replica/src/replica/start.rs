@@ -60,7 +60,8 @@ impl StartState {
         let recovered_last = entries.last().map_or(snapshot.last_included, |entry| entry.id);
         let is_new = is_initial(snapshot.last_included, recovered_last.index)
             && hard_state.current_term == recovered_last.term;
-        let waits = is_new && options.bootstrap_timeout_us > 0 && snapshot.configuration.is_voter(id);
+        let waits =
+            is_new && options.bootstrap_timeout_us > 0 && snapshot.configuration.is_voter(id);
         let bootstrap = waits.then(|| Bootstrap {
             silent: snapshot.configuration.members().filter(|&other| other != id).collect(),
             earliest: now.after(options.bootstrap_listen_us),
@@ -153,10 +154,12 @@ impl<M: StateMachine> Replica<M> {
 
     /// Starts Raft when a new member has waited enough. Its election timeout begins only now.
     pub(super) fn end_bootstrap_if_due(&mut self) {
-        let is_due = |bootstrap: &mut Bootstrap| bootstrap.deadline() <= self.now && self.halt.is_none();
+        let is_due =
+            |bootstrap: &mut Bootstrap| bootstrap.deadline() <= self.now && self.halt.is_none();
         if let Some(bootstrap) = self.start.bootstrap.take_if(is_due) {
             let (restored, seed) = (bootstrap.restored, bootstrap.seed);
-            self.node = Node::new(self.node.id(), self.options.raft.clone(), seed, restored, self.now);
+            self.node =
+                Node::new(self.node.id(), self.options.raft.clone(), seed, restored, self.now);
         }
     }
 

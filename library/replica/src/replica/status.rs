@@ -56,8 +56,14 @@ impl<M: StateMachine> Replica<M> {
         self.reads.check_invariants();
         let record = self.record();
         assert_eq!(record.identity, self.identity, "the record is that of this start");
-        assert!(!record.pins.contains_key(&self.identity.member_id), "a member does not pin itself");
-        assert!(record.fault.is_none() || self.halt.is_some(), "a member that was refused has halted");
+        assert!(
+            !record.pins.contains_key(&self.identity.member_id),
+            "a member does not pin itself"
+        );
+        assert!(
+            record.fault.is_none() || self.halt.is_some(),
+            "a member that was refused has halted"
+        );
         assert!(
             self.start.bootstrap.is_none() || self.is_new(),
             "a founder takes no part in Raft while it waits for the others"
@@ -84,8 +90,11 @@ impl<M: StateMachine> Replica<M> {
             entries: log.last_index().0.saturating_sub(matched),
             bytes: self.log_size.bytes_after(matched),
         };
-        let configuration =
-            if self.has_caught_up() { self.applied_configuration() } else { self.node.configuration() };
+        let configuration = if self.has_caught_up() {
+            self.applied_configuration()
+        } else {
+            self.node.configuration()
+        };
         ReplicaStatus {
             raft: self.node.status(),
             configuration: configuration.clone(),

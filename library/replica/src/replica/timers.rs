@@ -48,7 +48,9 @@ impl<M: StateMachine> Replica<M> {
                 let proposed = command.and_then(|command| self.propose_own(&command));
                 proposed.map(|entry| self.timers.proposed = entry).is_some()
             }
-            Some((at_us, Due::Clock)) if at_us <= now.0 => self.node.propose_nothing(self.now).is_ok(),
+            Some((at_us, Due::Clock)) if at_us <= now.0 => {
+                self.node.propose_nothing(self.now).is_ok()
+            }
             Some(_) | None => return false,
         };
         if !is_proposed {
@@ -91,11 +93,9 @@ impl<M: StateMachine> Replica<M> {
         if self.node.role() != RoleKind::Leader || self.leader_command_in == term {
             return false;
         }
-        let Some(command) = self
-            .slot
-            .machine()
-            .and_then(|machine| (M::CAPABILITIES.leader_command)(machine, self.options.quota_bytes))
-        else {
+        let Some(command) = self.slot.machine().and_then(|machine| {
+            (M::CAPABILITIES.leader_command)(machine, self.options.quota_bytes)
+        }) else {
             return false;
         };
         // Until an entry of this term is applied, the cluster's feature level may not be known.

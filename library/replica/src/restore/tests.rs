@@ -21,7 +21,8 @@ fn raise_level(level: u8) -> Entry {
 
 #[test]
 fn an_old_release_does_not_replay_past_an_upgrade() {
-    let Restore { checkpoints, state, .. } = Restore::begin(MemoryDisk::new(), Text::default()).unwrap();
+    let Restore { checkpoints, state, .. } =
+        Restore::begin(MemoryDisk::new(), Text::default()).unwrap();
     let release = Release::of::<Text>(FeatureLevel(1));
     let mut replay = Replay { checkpoints, state, snapshot: Snapshot::default(), release };
     replay.apply(raise_level(1)).unwrap();

@@ -94,9 +94,11 @@ impl StateMachine for Master {
                 self.jobs.entry(id.clone()).or_insert_with(|| Job::new(inputs.clone()));
                 Response::Ok
             }
-            Request::Assign => {
-                self.jobs.iter_mut().find_map(|(id, job)| job.assign(id, context)).unwrap_or(Response::Wait)
-            }
+            Request::Assign => self
+                .jobs
+                .iter_mut()
+                .find_map(|(id, job)| job.assign(id, context))
+                .unwrap_or(Response::Wait),
             Request::Report(attempt, result) => {
                 if let Some(job) = self.jobs.get_mut(&attempt.job) {
                     job.on_report(attempt, result, context.time);
@@ -139,7 +141,9 @@ impl Job {
         let position = self.tasks.iter().position(is_free)?;
         let work = match position.checked_sub(self.inputs.len()) {
             None => Work::Map { input: self.inputs[position].clone() },
-            Some(partition) => Work::Reduce { partition, maps: outputs(&self.tasks[..self.inputs.len()])? },
+            Some(partition) => {
+                Work::Reduce { partition, maps: outputs(&self.tasks[..self.inputs.len()])? }
+            }
         };
         let task = &mut self.tasks[position];
         if task.attempts == MAX_ATTEMPTS {
@@ -155,7 +159,9 @@ impl Job {
 
     /// A task may run twice, and a report may arrive twice. Only the first success counts.
     fn on_report(&mut self, attempt: &Attempt, result: &Result<(), String>, now: ClusterTime) {
-        let Some(task @ Task { output: None, .. }) = self.tasks.get_mut(attempt.task) else { return };
+        let Some(task @ Task { output: None, .. }) = self.tasks.get_mut(attempt.task) else {
+            return;
+        };
         match result {
             Ok(()) => task.output = Some(attempt.id),
             Err(_) if task.latest != Some(attempt.id) => {}

@@ -49,7 +49,8 @@ fn main() -> Result<()> {
 #[tokio::main]
 async fn master(name: &str, cluster: &str, address: &str) -> Result<()> {
     let member =
-        Member::start(Options::new(name, format!("{name}.word_count"), cluster), Master::default()).await?;
+        Member::start(Options::new(name, format!("{name}.word_count"), cluster), Master::default())
+            .await?;
     let listener = TcpListener::bind(address).await?;
     println!("listening at {}", listener.local_addr()?);
     let mut changes = member.changes();

@@ -23,7 +23,12 @@ impl Directories {
     pub(crate) fn of(options: &Options) -> Directories {
         let member = options.data_dir.join(MEMBER_DIR);
         let log = options.log_dir.clone().unwrap_or_else(|| member.join(LOG_DIR));
-        Directories { log, checkpoints: member.join(CHECKPOINT_DIR), member, host: options.host.clone() }
+        Directories {
+            log,
+            checkpoints: member.join(CHECKPOINT_DIR),
+            member,
+            host: options.host.clone(),
+        }
     }
 
     pub(crate) fn identity_file(&self) -> PathBuf {
@@ -49,7 +54,10 @@ impl Directories {
         mut step: impl FnMut() -> Result<T, StartError>,
     ) -> Result<T, StartError> {
         let gives_up: [&dyn Fn() -> Result<bool, StartError>; 2] = [
-            &|| Ok(CheckpointWorker::remove_reserve(&self.checkpoint_disk()?).map_err(RecoveryError::from)?),
+            &|| {
+                Ok(CheckpointWorker::remove_reserve(&self.checkpoint_disk()?)
+                    .map_err(RecoveryError::from)?)
+            },
             &|| Ok(Wal::remove_spares(&self.log_disk()?)?),
         ];
         let mut result = step();
@@ -62,7 +70,11 @@ impl Directories {
             }
         }
         result.map_err(|error| {
-            if is_for_space(&error) { StartError::DiskFull { why: error.to_string() } } else { error }
+            if is_for_space(&error) {
+                StartError::DiskFull { why: error.to_string() }
+            } else {
+                error
+            }
         })
     }
 }
@@ -73,7 +85,9 @@ fn is_for_space(error: &StartError) -> bool {
         StartError::File { source, .. }
         | StartError::Identity(IdentityError::Io { source, .. })
         | StartError::Disk(DiskError::Io { source, .. })
-        | StartError::Log(WalError::Io { source, .. } | WalError::NoSpace { source, .. }) => Some(source),
+        | StartError::Log(WalError::Io { source, .. } | WalError::NoSpace { source, .. }) => {
+            Some(source)
+        }
         StartError::Recovery(error) => error.io_error(),
         _ => None,
     };

@@ -83,7 +83,12 @@ pub(super) async fn leave_the_others<M: StateMachine>(
 
 /// Why a member of the cluster may be running at this address; none if it certainly is not. In doubt the flag must not act: the
 /// others would later be told that they were removed, and their writes would be lost.
-async fn sign_of_life(url: &Url, cluster_id: u64, host: &Host, endpoint: &Endpoint) -> Option<String> {
+async fn sign_of_life(
+    url: &Url,
+    cluster_id: u64,
+    host: &Host,
+    endpoint: &Endpoint,
+) -> Option<String> {
     use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
     let stream = timeout(RESPONSE_TIMEOUT, host.connect(url)).await.ok()?.ok()?;
     // A survivor may have moved to the address of a lost member.
@@ -113,11 +118,17 @@ async fn sign_of_life(url: &Url, cluster_id: u64, host: &Host, endpoint: &Endpoi
             }
         }
     };
-    timeout(RESPONSE_TIMEOUT, probe).await.unwrap_or_else(|_| Some("it accepts connections".to_owned()))
+    timeout(RESPONSE_TIMEOUT, probe)
+        .await
+        .unwrap_or_else(|_| Some("it accepts connections".to_owned()))
 }
 
 /// The members that connect to this one, or have since it began to listen.
-async fn dialing_members(endpoint: &Endpoint, cluster_id: u64, listen_time: Duration) -> Vec<String> {
+async fn dialing_members(
+    endpoint: &Endpoint,
+    cluster_id: u64,
+    listen_time: Duration,
+) -> Vec<String> {
     let (mut connections, deadline) = (JoinSet::new(), Instant::now() + listen_time);
     for Listener { socket, tls, .. } in &endpoint.listeners {
         // After the deadline, those that wait in its backlog are still accepted.
@@ -127,8 +138,9 @@ async fn dialing_members(endpoint: &Endpoint, cluster_id: u64, listen_time: Dura
         {
             let identify = timeout(RESPONSE_TIMEOUT, identify(stream, tls.clone(), cluster_id));
             let host = remote.host().map_or_else(|| remote.to_string(), |host| host.to_string());
-            connections
-                .spawn(async move { Some(format!("{} (it connects from {host})", identify.await.ok()??)) });
+            connections.spawn(async move {
+                Some(format!("{} (it connects from {host})", identify.await.ok()??))
+            });
         }
     }
     connections.join_all().await.into_iter().flatten().collect()
@@ -151,7 +163,9 @@ async fn identify(stream: Socket, tls: Option<Arc<Tls>>, cluster_id: u64) -> Opt
         Frame::Handshake(Handshake { hello, .. }) => {
             (hello.cluster_id == cluster_id).then(|| format!("member {:x}", hello.from.as_u64()))
         }
-        Frame::MembersRequest { .. } => Some("a server that has this flag too, or wants to join".to_owned()),
+        Frame::MembersRequest { .. } => {
+            Some("a server that has this flag too, or wants to join".to_owned())
+        }
         Frame::HandshakeReply(_) | Frame::Message(_) | Frame::Members(_) => None,
     }
 }

@@ -8,7 +8,8 @@ use tenure_raft::{Configuration, EntryId, Index, NodeId};
 use tenure_replica::identity::InitialState;
 use tenure_replica::inherit::{self, InheritedLog, InheritedState};
 use tenure_replica::{
-    Identity, IdentityError, MemberInfo, MemberRecord, Start, State, StateMachine, prepare_log, recover,
+    Identity, IdentityError, MemberInfo, MemberRecord, Start, State, StateMachine, prepare_log,
+    recover,
 };
 
 use super::directories::Directories;
@@ -18,7 +19,10 @@ use crate::error::StartError;
 use crate::options::Options;
 
 /// Makes a state the member's only checkpoint. If the member has run, the state must contain all entries that it has applied.
-pub fn write_state<M: StateMachine>(options: &Options, state: InheritedState<M>) -> Result<(), StartError> {
+pub fn write_state<M: StateMachine>(
+    options: &Options,
+    state: InheritedState<M>,
+) -> Result<(), StartError> {
     let _lock = Directories::of(options).member_disk()?;
     Ok(inherit::write_state(Directories::of(options).checkpoint_disk()?, state)?)
 }
@@ -43,7 +47,10 @@ pub struct InheritedMember {
 }
 
 /// Writes the data directory's identity. The member is then started as usual, with a [`Predecessor`](crate::unstable::Predecessor).
-pub fn claim<M: StateMachine>(options: &Options, inherited: InheritedMember) -> Result<(), StartError> {
+pub fn claim<M: StateMachine>(
+    options: &Options,
+    inherited: InheritedMember,
+) -> Result<(), StartError> {
     let InheritedMember { cluster_id, member_id, configuration, contacts } = inherited;
     let directories = Directories::of(options);
     let disk = directories.member_disk()?;
@@ -71,20 +78,27 @@ pub struct Stopped<M> {
 }
 
 /// Reads the data directory of a member that does not run. `machine` is in its initial state.
-pub fn read_stopped<M: StateMachine>(options: &Options, machine: M) -> Result<Stopped<M>, StartError> {
+pub fn read_stopped<M: StateMachine>(
+    options: &Options,
+    machine: M,
+) -> Result<Stopped<M>, StartError> {
     let directories = Directories::of(options);
     let (disk, log_options) = (directories.member_disk()?, log_options(options));
-    let record =
-        MemberRecord::load(&disk)?.ok_or(IdentityError::Missing { path: directories.identity_file() })?;
-    let (identity, is_inherited) = (record.identity, record.initial_state == InitialState::Inherited);
+    let record = MemberRecord::load(&disk)?
+        .ok_or(IdentityError::Missing { path: directories.identity_file() })?;
+    let (identity, is_inherited) =
+        (record.identity, record.initial_state == InitialState::Inherited);
     prepare_log(true, directories.log_disk()?, log_options)?;
     log_owner::check(&directories.log_disk()?, identity)?;
-    let start = Start { record, options: options.for_replica(identity.member_id), log_options, seed: 0 };
+    let start =
+        Start { record, options: options.for_replica(identity.member_id), log_options, seed: 0 };
     let mut state = State::new(machine, Index(0));
-    let mut recovery = recover(&start, &mut state, directories.log_disk()?, directories.checkpoint_disk()?)?;
+    let mut recovery =
+        recover(&start, &mut state, directories.log_disk()?, directories.checkpoint_disk()?)?;
     let (configuration, last) = (recovery.configuration().clone(), recovery.last());
     let is_unsettled = state.is_unsettled();
     recovery.apply_log(&mut state)?;
-    let follows_predecessor = is_inherited && (is_unsettled || last.term < tenure_raft::Term::FENCE);
+    let follows_predecessor =
+        is_inherited && (is_unsettled || last.term < tenure_raft::Term::FENCE);
     Ok(Stopped { identity, state, configuration, last, follows_predecessor })
 }

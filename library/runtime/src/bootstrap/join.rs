@@ -45,19 +45,21 @@ pub(crate) async fn find_assignment(
     while Instant::now() < give_up {
         for url in &urls {
             match tokio::time::timeout(RESPONSE_TIMEOUT, ask(url, host, tls)).await {
-                Ok(Ok(response)) => match assignment_in(response, founders.own_urls(), advertised) {
-                    // The list may be from before that member was removed, and this server added in its place.
-                    Ok((id, members)) if has_started(&members, id) => {
-                        give_up = give_up.min(Instant::now() + RESPONSE_TIMEOUT);
-                        objection = Some(format!(
-                            "member {:x} has already been bootstrapped, as {url} reports, and this data directory is empty. If its \
+                Ok(Ok(response)) => {
+                    match assignment_in(response, founders.own_urls(), advertised) {
+                        // The list may be from before that member was removed, and this server added in its place.
+                        Ok((id, members)) if has_started(&members, id) => {
+                            give_up = give_up.min(Instant::now() + RESPONSE_TIMEOUT);
+                            objection = Some(format!(
+                                "member {:x} has already been bootstrapped, as {url} reports, and this data directory is empty. If its \
                              directory still exists, start it on that one. Otherwise remove it from the cluster, and add it again",
-                            id.as_u64()
-                        ));
+                                id.as_u64()
+                            ));
+                        }
+                        Ok(place) => return Ok(place),
+                        Err(unknown) => why = format!("{url}: {unknown}"),
                     }
-                    Ok(place) => return Ok(place),
-                    Err(unknown) => why = format!("{url}: {unknown}"),
-                },
+                }
                 Ok(Err(error)) => why = format!("{url}: {error}"),
                 Err(_) => why = format!("{url}: no response within {RESPONSE_TIMEOUT:?}"),
             }
@@ -88,15 +90,20 @@ pub(crate) async fn ask_on(mut stream: tls::Stream) -> io::Result<Members> {
     decoder.accept_messages();
     match decode_frame(read_frame(&mut stream, &mut decoder).await?).map_err(invalid)? {
         Frame::Members(members) => Ok(members),
-        Frame::Handshake(_) | Frame::HandshakeReply(_) | Frame::Message(_) | Frame::MembersRequest { .. } => {
-            Err(invalid("expected a member list"))
-        }
+        Frame::Handshake(_)
+        | Frame::HandshakeReply(_)
+        | Frame::Message(_)
+        | Frame::MembersRequest { .. } => Err(invalid("expected a member list")),
     }
 }
 
 /// The member whose peer URLs are those that `Options::initial_cluster` lists for this server, as in etcd, or those that
 /// it advertises.
-fn assignment_in(response: Members, own: &[Url], advertised: &[Url]) -> Result<(NodeId, Members), String> {
+fn assignment_in(
+    response: Members,
+    own: &[Url],
+    advertised: &[Url],
+) -> Result<(NodeId, Members), String> {
     if response.members.is_empty() {
         return Err("that member has not bootstrapped or joined a cluster yet".to_owned());
     }

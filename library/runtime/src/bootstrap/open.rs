@@ -6,8 +6,8 @@ use tenure_net::tls::Tls;
 use tenure_raft::{Configuration, Index, NodeId, Term, Time};
 use tenure_replica::identity::{BootstrapFlags, InitialState, owner_named_by};
 use tenure_replica::{
-    CheckpointWorker, IdentityError, MemberInfo, MemberRecord, RecoveryError, Start, Started, State,
-    StateMachine, begin_with, opaque_paths, prepare_log, recover,
+    CheckpointWorker, IdentityError, MemberInfo, MemberRecord, RecoveryError, Start, Started,
+    State, StateMachine, begin_with, opaque_paths, prepare_log, recover,
 };
 
 use crate::bootstrap::directories::Directories;
@@ -53,14 +53,24 @@ async fn founder_record<M: StateMachine>(options: &Options) -> Result<MemberReco
 }
 
 /// The record of a member that was added to a cluster, which knows its id. It learns the members from the log.
-async fn joiner_record<M: StateMachine>(options: &Options, tls: &Tls) -> Result<MemberRecord, StartError> {
-    let found =
-        join::find_assignment(&options.founders()?, &options.advertised_urls()?, &options.host, tls).await;
+async fn joiner_record<M: StateMachine>(
+    options: &Options,
+    tls: &Tls,
+) -> Result<MemberRecord, StartError> {
+    let found = join::find_assignment(
+        &options.founders()?,
+        &options.advertised_urls()?,
+        &options.host,
+        tls,
+    )
+    .await;
     let (member_id, cluster) = found.map_err(StartError::Join)?;
-    let mut record = new_record::<M>(options, cluster.cluster_id, member_id, Configuration::default());
+    let mut record =
+        new_record::<M>(options, cluster.cluster_id, member_id, Configuration::default());
     (record.initial_state, record.history_id) = (cluster.initial_state, cluster.history_id);
     for member in cluster.members {
-        let info = MemberInfo { name: member.name, peer_urls: member.peer_urls, ..MemberInfo::default() };
+        let info =
+            MemberInfo { name: member.name, peer_urls: member.peer_urls, ..MemberInfo::default() };
         record.contacts.insert(member.id, info);
     }
     Ok(record)
@@ -76,8 +86,8 @@ async fn rejoiner_record<M: StateMachine>(
     let Some(refused) = MemberRecord::load(&directories.member_disk()?)?.filter(was_refused) else {
         return Ok(None);
     };
-    let has_checkpoint =
-        CheckpointWorker::has_checkpoint(&directories.checkpoint_disk()?).map_err(RecoveryError::from)?;
+    let has_checkpoint = CheckpointWorker::has_checkpoint(&directories.checkpoint_disk()?)
+        .map_err(RecoveryError::from)?;
     let has_log = tenure_wal::Wal::exists(&directories.log_disk()?)?;
     // A log with a vote or an entry cannot be prepared for a new record.
     if has_checkpoint
@@ -122,7 +132,8 @@ pub async fn prepare_restore<M: StateMachine>(
     let directories = Directories::of(options);
     // A restore that has failed may be repeated.
     if options.is_bootstrapped() {
-        let has_run = MemberRecord::load(&directories.member_disk()?)?.is_none_or(|it| it.identity.boot > 0);
+        let has_run =
+            MemberRecord::load(&directories.member_disk()?)?.is_none_or(|it| it.identity.boot > 0);
         if has_run
             || CheckpointWorker::has_checkpoint(&directories.checkpoint_disk()?)
                 .map_err(RecoveryError::from)?
@@ -146,8 +157,12 @@ pub async fn prepare_restore<M: StateMachine>(
 pub(super) fn log_options(options: &Options) -> tenure_wal::Options {
     let (usual, segment_bytes) = (tenure_wal::Options::default(), options.log_segment_bytes);
     let first_segment_bytes = usual.first_segment_bytes.min(segment_bytes);
-    let defaults =
-        tenure_wal::Options { first_segment_bytes, segment_bytes, salt: options.host.random(), ..usual };
+    let defaults = tenure_wal::Options {
+        first_segment_bytes,
+        segment_bytes,
+        salt: options.host.random(),
+        ..usual
+    };
     if !options.host.is_simulated() {
         return defaults;
     }
@@ -167,14 +182,16 @@ pub(crate) async fn open<M: StateMachine>(
         (false, true) => Some(joiner_record::<M>(options, &endpoint.tls).await?),
         (false, false) => Some(founder_record::<M>(options).await?),
     };
-    let (directories, log_options, is_new) = (Directories::of(options), log_options(options), new.is_some());
+    let (directories, log_options, is_new) =
+        (Directories::of(options), log_options(options), new.is_some());
     let member_disk = directories.member_disk()?;
     let path = &directories.member;
     let file = |op| move |source| StartError::File { op, path: path.clone(), source };
     clear_leftovers(&member_disk).map_err(file("remove temporary files in"))?;
-    CheckpointWorker::clear_leftovers(&directories.checkpoint_disk()?).map_err(RecoveryError::from)?;
-    let has_checkpoint =
-        CheckpointWorker::has_checkpoint(&directories.checkpoint_disk()?).map_err(RecoveryError::from)?;
+    CheckpointWorker::clear_leftovers(&directories.checkpoint_disk()?)
+        .map_err(RecoveryError::from)?;
+    let has_checkpoint = CheckpointWorker::has_checkpoint(&directories.checkpoint_disk()?)
+        .map_err(RecoveryError::from)?;
     let missing = || IdentityError::Missing { path: directories.identity_file() };
     let mut record = match (MemberRecord::load(&member_disk)?, new) {
         (stored, Some(new)) if !has_checkpoint && stored.as_ref().is_none_or(was_refused) => new,
@@ -210,7 +227,8 @@ pub(crate) async fn open<M: StateMachine>(
     let mut start = Start { record, options: options.for_replica(id), log_options, seed };
     let mut state = State::new(machine, Index(0));
     if is_forcing {
-        state = force_new_cluster::leave_the_others(options, &directories, &start, state, endpoint).await?;
+        state = force_new_cluster::leave_the_others(options, &directories, &start, state, endpoint)
+            .await?;
         // If the process crashes before this, the next start does it again, which is harmless.
         (start.record.was_forced, start.record.fault) = (true, None);
         directories.with_space(|| Ok(start.record.save(&member_disk)?))?;
@@ -258,7 +276,8 @@ fn check(
     {
         return Err(StartError::RestoreIncomplete { data_dir });
     }
-    let peer_urls = options.initial_advertise_peer_urls.as_deref().map(|urls| texts(urls).join(","));
+    let peer_urls =
+        options.initial_advertise_peer_urls.as_deref().map(|urls| texts(urls).join(","));
     for (flag, was, is) in [
         ("initial_cluster", &record.flags.cluster, &options.initial_cluster),
         ("initial_cluster_token", &record.flags.token, &options.initial_cluster_token),

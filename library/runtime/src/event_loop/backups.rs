@@ -84,7 +84,10 @@ impl Backup {
     }
 
     /// The job for the request, once there is a checkpoint for it.
-    pub(super) fn poll<M: StateMachine>(&mut self, replica: &mut Replica<M>) -> Option<CheckpointJob<M>> {
+    pub(super) fn poll<M: StateMachine>(
+        &mut self,
+        replica: &mut Replica<M>,
+    ) -> Option<CheckpointJob<M>> {
         if self.held.take_if(|(_, hold)| hold.strong_count() == 0).is_some() {
             replica.release_checkpoint();
         }
@@ -115,14 +118,17 @@ impl Backup {
     pub(super) fn on_done(&mut self, own_id: NodeId, done: &CheckpointDone) {
         let chunk = match done {
             &CheckpointDone::Taken { ref snapshot, position, is_complete, .. } => {
-                self.newest = Some(Taken { last_included: snapshot.last_included, position, is_complete });
+                self.newest =
+                    Some(Taken { last_included: snapshot.last_included, position, is_complete });
                 return;
             }
-            CheckpointDone::Loaded { to, snapshot, chunk } if *to == own_id => Some(CheckpointChunk {
-                snapshot: snapshot.clone(),
-                position: self.held_position,
-                chunk: chunk.clone(),
-            }),
+            CheckpointDone::Loaded { to, snapshot, chunk } if *to == own_id => {
+                Some(CheckpointChunk {
+                    snapshot: snapshot.clone(),
+                    position: self.held_position,
+                    chunk: chunk.clone(),
+                })
+            }
             CheckpointDone::Unavailable { to, .. } if *to == own_id => None,
             _ => return,
         };

@@ -64,15 +64,27 @@ mod tests {
             let start = Instant::now();
             let after = |ms| start + Duration::from_millis(ms);
             let mut alarm = Alarm::new();
-            assert!(tokio::time::timeout(Duration::ZERO, alarm.ring(Some(after(60_000)))).await.is_err());
-            alarm.ring(Some(after(20))).await;
-            assert!(start.elapsed() >= Duration::from_millis(20), "it was put forward, and no further");
             assert!(
-                tokio::time::timeout(Duration::ZERO, alarm.ring(Some(after(60_000)))).await.is_err(),
+                tokio::time::timeout(Duration::ZERO, alarm.ring(Some(after(60_000))))
+                    .await
+                    .is_err()
+            );
+            alarm.ring(Some(after(20))).await;
+            assert!(
+                start.elapsed() >= Duration::from_millis(20),
+                "it was put forward, and no further"
+            );
+            assert!(
+                tokio::time::timeout(Duration::ZERO, alarm.ring(Some(after(60_000))))
+                    .await
+                    .is_err(),
                 "once"
             );
             let soon = Instant::now() + Duration::from_secs(1);
-            assert!(tokio::time::timeout(Duration::ZERO, alarm.ring(Some(soon))).await.is_err(), "not yet");
+            assert!(
+                tokio::time::timeout(Duration::ZERO, alarm.ring(Some(soon))).await.is_err(),
+                "not yet"
+            );
             // After it was postponed, it still fires at the old time.
             alarm.ring(Some(after(60_000))).await;
             assert!(Instant::now() >= soon && start.elapsed() < Duration::from_secs(50));

@@ -43,12 +43,26 @@ pub(crate) fn log(member: NodeId, event: &Event) {
             info!(member, index = last.index.0, term = last.term.0, "installed snapshot");
         }
         Event::SnapshotDamaged { last_included: last, leader } => {
-            warn!(member, index = last.index.0, leader = hex(*leader), "received a corrupt snapshot");
+            warn!(
+                member,
+                index = last.index.0,
+                leader = hex(*leader),
+                "received a corrupt snapshot"
+            );
         }
-        Event::TransferStarted { target } => info!(member, to = hex(*target), "transferring leadership"),
-        Event::TransferAborted { target } => warn!(member, to = hex(*target), "aborted leadership transfer"),
+        Event::TransferStarted { target } => {
+            info!(member, to = hex(*target), "transferring leadership")
+        }
+        Event::TransferAborted { target } => {
+            warn!(member, to = hex(*target), "aborted leadership transfer")
+        }
         Event::Truncated { first, last } => {
-            warn!(member, first_index = first.0, last_index = last.index.0, "truncated conflicting entries");
+            warn!(
+                member,
+                first_index = first.0,
+                last_index = last.index.0,
+                "truncated conflicting entries"
+            );
         }
         Event::VoteGranted { term, candidate } => {
             debug!(member, term = term.0, candidate = hex(*candidate), "granted vote");
@@ -64,6 +78,8 @@ pub(crate) fn log(member: NodeId, event: &Event) {
                 "rejected AppendEntries"
             );
         }
-        Event::CommitAdvanced { commit } => trace!(member, index = commit.index.0, "advanced commit index"),
+        Event::CommitAdvanced { commit } => {
+            trace!(member, index = commit.index.0, "advanced commit index")
+        }
     }
 }

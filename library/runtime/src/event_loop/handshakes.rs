@@ -14,7 +14,11 @@ pub(super) struct Handshakes(Vec<(NodeId, oneshot::Sender<Result<(), String>>)>)
 
 impl Handshakes {
     /// Does a step. Its task may have timed out, so a response that cannot be sent is dropped.
-    pub(super) fn on_step<M: StateMachine>(&mut self, replica: &mut Replica<M>, step: HandshakeStep) {
+    pub(super) fn on_step<M: StateMachine>(
+        &mut self,
+        replica: &mut Replica<M>,
+        step: HandshakeStep,
+    ) {
         match step {
             HandshakeStep::Greet { to, done } => drop(done.send(replica.hello(to))),
             HandshakeStep::Greeted { hello, done } => {
@@ -39,7 +43,9 @@ impl Handshakes {
 
     /// Lets the connections go on whose peers are pinned.
     pub(super) fn release<M: StateMachine>(&mut self, replica: &Replica<M>) {
-        for (_, done) in self.0.extract_if(.., |(peer, done)| done.is_closed() || replica.is_pinned(*peer)) {
+        for (_, done) in
+            self.0.extract_if(.., |(peer, done)| done.is_closed() || replica.is_pinned(*peer))
+        {
             let _ = done.send(Ok(()));
         }
     }
@@ -52,7 +58,8 @@ fn on_reply<M: StateMachine>(
     reply: HandshakeReply,
 ) -> Result<Hello, String> {
     // Also of a peer that refuses: it may know that this member has to stop.
-    let own = reply.hello.as_ref().and_then(|hello| refusal(replica.on_hello(hello), own_id(replica)));
+    let own =
+        reply.hello.as_ref().and_then(|hello| refusal(replica.on_hello(hello), own_id(replica)));
     match (reply.refusal.or(own), reply.hello) {
         (None, Some(hello)) if hello.from == peer => Ok(hello),
         (why, _) => Err(why.unwrap_or_else(|| "unexpected member responded".to_owned())),

@@ -24,7 +24,8 @@ use tenure_net::LogThrottle;
 use tenure_raft::{Event, Index, Time};
 use tenure_replica::identity::IdentityFault;
 use tenure_replica::{
-    ChangeFailure, Changed, Halt, Job, LogDone, Notice, Replica, Reply, RequestId, Settlement, StateMachine,
+    ChangeFailure, Changed, Halt, Job, LogDone, Notice, Replica, Reply, RequestId, Settlement,
+    StateMachine,
 };
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
@@ -103,7 +104,10 @@ struct Batch<M: StateMachine> {
 }
 
 /// Runs the member until it is told to stop; an error is the reason why it had to. The replica's time begins now.
-pub(crate) async fn run<M: StateMachine>(replica: Replica<M>, context: Context<M>) -> Result<(), Stop> {
+pub(crate) async fn run<M: StateMachine>(
+    replica: Replica<M>,
+    context: Context<M>,
+) -> Result<(), Stop> {
     let mut this = EventLoop {
         replica,
         elections: context.metrics.elections.clone(),
@@ -158,8 +162,9 @@ impl<M: StateMachine> EventLoop<M> {
     /// Waits for inputs, until `deadline` at the latest, and takes those that are there.
     async fn await_batch(&mut self, deadline: Time, batch: &mut Batch<M>) {
         let Context { inputs, callers, workers, predecessor, .. } = &mut self.context;
-        let predecessor =
-            poll_fn(|context| predecessor.as_mut().map_or(Poll::Pending, |it| it.poll_input(context)));
+        let predecessor = poll_fn(|context| {
+            predecessor.as_mut().map_or(Poll::Pending, |it| it.poll_input(context))
+        });
         tokio::select! {
             biased;
             _ = inputs.recv_many(&mut batch.inputs, MAX_TURN) => {}
@@ -207,7 +212,8 @@ impl<M: StateMachine> EventLoop<M> {
             }
             Request::ChangeMembers(request) => {
                 let ChangeRequest { change, force, credentials, reply } = *request;
-                self.changes.insert(self.replica.change_members(now, change, force, credentials), reply);
+                self.changes
+                    .insert(self.replica.change_members(now, change, force, credentials), reply);
             }
         }
     }
@@ -278,12 +284,15 @@ impl<M: StateMachine> EventLoop<M> {
     }
 
     fn on_job(&mut self, job: Job<M>) {
-        let Context { workers, peers, observer, metrics, predecessor, notices, .. } = &mut self.context;
+        let Context { workers, peers, observer, metrics, predecessor, notices, .. } =
+            &mut self.context;
         match job {
             Job::Send { to, mut message } => {
                 let now = self.clock.now();
                 if let Some(predecessor) = predecessor {
-                    let Some(own) = predecessor.send(now, &mut self.replica, to, message) else { return };
+                    let Some(own) = predecessor.send(now, &mut self.replica, to, message) else {
+                        return;
+                    };
                     message = own;
                 }
                 if let Some(message) = peers.send(now, to, message) {
@@ -316,7 +325,11 @@ impl<M: StateMachine> EventLoop<M> {
         }
     }
 
-    fn response(&mut self, request: RequestId, reply: Reply<M::Output>) -> Option<Response<M::Output>> {
+    fn response(
+        &mut self,
+        request: RequestId,
+        reply: Reply<M::Output>,
+    ) -> Option<Response<M::Output>> {
         let Metrics { proposals_failed, reads_failed, .. } = &self.context.metrics;
         if matches!(reply, Reply::Write(Err(_)) | Reply::Change(Err(ChangeFailure::Failed(_)))) {
             proposals_failed.inc();
@@ -325,10 +338,11 @@ impl<M: StateMachine> EventLoop<M> {
         }
         Some(match reply {
             Reply::Write(outcome) => {
-                let outcome = outcome.map_err(|failure| match self.replica.take_failure_reason(request) {
-                    Some(reason) => ProposeError::Rejected { failure, reason },
-                    None => failure.into(),
-                });
+                let outcome =
+                    outcome.map_err(|failure| match self.replica.take_failure_reason(request) {
+                        Some(reason) => ProposeError::Rejected { failure, reason },
+                        None => failure.into(),
+                    });
                 Response::Proposal(self.proposals.remove(&request)?, outcome)
             }
             Reply::Read(outcome) => {
@@ -336,7 +350,9 @@ impl<M: StateMachine> EventLoop<M> {
                 query.run(outcome.map(|()| &self.replica));
                 Response::Other(query)
             }
-            Reply::Change(outcome) => Response::Other(Box::new((self.changes.remove(&request)?, outcome))),
+            Reply::Change(outcome) => {
+                Response::Other(Box::new((self.changes.remove(&request)?, outcome)))
+            }
         })
     }
 
@@ -385,7 +401,10 @@ impl<M: StateMachine> EventLoop<M> {
         let (suspicions, leader) = (self.replica.suspicions(), self.replica.node().leader_id());
         self.replica.on_time(now);
         if self.replica.suspicions() > suspicions {
-            tracing::info!(leader = leader.map(events::hex), "leader missed its heartbeats; suspecting it");
+            tracing::info!(
+                leader = leader.map(events::hex),
+                "leader missed its heartbeats; suspecting it"
+            );
             self.elections.on_leader_silent(now);
         }
     }

@@ -131,7 +131,8 @@ impl<M: StateMachine> Callers<M> {
 async fn collect<R>(mut single: mpsc::Receiver<R>, batches: mpsc::Sender<Vec<R>>) {
     loop {
         let mut batch = Vec::new();
-        if single.recv_many(&mut batch, MAX_BATCH).await == 0 || batches.send(batch).await.is_err() {
+        if single.recv_many(&mut batch, MAX_BATCH).await == 0 || batches.send(batch).await.is_err()
+        {
             return;
         }
     }
@@ -142,7 +143,9 @@ async fn distribute<O>(mut ready: mpsc::UnboundedReceiver<Vec<Response<O>>>) {
     while let Some(batch) = ready.recv().await {
         for response in batch {
             match response {
-                Response::Proposal(Proposer { reply, guard }, outcome) => drop((reply.send(outcome), guard)),
+                Response::Proposal(Proposer { reply, guard }, outcome) => {
+                    drop((reply.send(outcome), guard))
+                }
                 Response::Other(response) => response.deliver(),
             }
         }

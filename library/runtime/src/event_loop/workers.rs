@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use tenure_disk::{AnyDisk, Disk, lacks_space};
 use tenure_replica::{
-    ApplyDone, ApplyJob, CheckpointDone, CheckpointJob, CheckpointOutcome, CheckpointWorker, Garbage,
-    Identity, IdentityError, LogDone, LogJob, LogWorker, MemberRecord, StateMachine,
+    ApplyDone, ApplyJob, CheckpointDone, CheckpointJob, CheckpointOutcome, CheckpointWorker,
+    Garbage, Identity, IdentityError, LogDone, LogJob, LogWorker, MemberRecord, StateMachine,
 };
 use tenure_wal::WalError;
 use tokio::sync::mpsc::error::TryRecvError;
@@ -113,16 +113,25 @@ impl<M: StateMachine> Workers<M> {
                 lacks_space: false,
                 tried_at: Instant::now(),
             };
-            Box::pin(async { thread.run().await.map_err(|error| format!("the log failed: {error}")) })
+            Box::pin(async {
+                thread.run().await.map_err(|error| format!("the log failed: {error}"))
+            })
         })?;
         let checkpoints = threads.spawn(Work::Background, "checkpoints", |queue| {
-            Box::pin(run_checkpoints(checkpoints, queue, returns.clone(), host.clone(), metrics.clone()))
+            Box::pin(run_checkpoints(
+                checkpoints,
+                queue,
+                returns.clone(),
+                host.clone(),
+                metrics.clone(),
+            ))
         })?;
         let record = threads.spawn(Work::Log, "record", |queue| {
             Box::pin(run_record(member_disk, identity, queue, inputs.clone(), host.clone()))
         })?;
-        let apply = threads
-            .spawn(Work::Background, "apply", |queue| Box::pin(run_apply(queue, returns, host.clone())))?;
+        let apply = threads.spawn(Work::Background, "apply", |queue| {
+            Box::pin(run_apply(queue, returns, host.clone()))
+        })?;
         let Worker(garbage) =
             threads.spawn(Work::Background, "garbage", |queue| Box::pin(drop_all(queue)))?;
         Ok(Workers { returned, log, checkpoints, apply, record, garbage: Dropper(garbage) })
@@ -194,7 +203,9 @@ impl LogThread {
                 self.report(LogDone::Space { is_lacking: lacks_space }).await;
             }
             let job = if lacks_space {
-                let Ok(job) = timeout(SPACE_RETRY, self.queue.recv()).await else { return Ok(true) };
+                let Ok(job) = timeout(SPACE_RETRY, self.queue.recv()).await else {
+                    return Ok(true);
+                };
                 job
             } else {
                 self.queue.recv().await
@@ -273,7 +284,8 @@ async fn run_record(
     host: Host,
 ) -> Result<(), String> {
     let mut unsaved: Option<Box<MemberRecord>> = None;
-    while let Some(job) = timeout(SPACE_RETRY, queue.recv()).await.unwrap_or(Some(RecordJob::Check)) {
+    while let Some(job) = timeout(SPACE_RETRY, queue.recv()).await.unwrap_or(Some(RecordJob::Check))
+    {
         host.disk_latency().await;
         check_sole_user(&disk, identity)?;
         let is_awaited = matches!(job, RecordJob::Save(_));
@@ -336,7 +348,8 @@ mod tests {
 
     #[test]
     fn a_process_that_finds_a_later_start_in_its_directory_stops() {
-        let (disk, id) = (tenure_disk::MemoryDisk::new(), tenure_raft::NodeId::new(1).expect("not zero"));
+        let (disk, id) =
+            (tenure_disk::MemoryDisk::new(), tenure_raft::NodeId::new(1).expect("not zero"));
         let mut record = MemberRecord::new(7, id, 10, tenure_raft::Configuration::default());
         let starts = [11, 12].map(|start| {
             record.count_start(start);

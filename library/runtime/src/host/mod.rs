@@ -142,12 +142,19 @@ impl Host {
 
     /// The wall-clock time since the Unix epoch. It is not monotonic.
     pub fn unix_time(&self) -> Duration {
-        self.process.as_ref().map_or_else(|| UNIX_EPOCH.elapsed().unwrap_or_default(), Process::unix_time)
+        self.process
+            .as_ref()
+            .map_or_else(|| UNIX_EPOCH.elapsed().unwrap_or_default(), Process::unix_time)
     }
 
     /// Listens at `url`: see [`Listener::bind`].
     #[doc(hidden)]
-    pub async fn bind(&self, url: &Url, tls: Option<&Arc<Tls>>, reuses_port: bool) -> io::Result<Listener> {
+    pub async fn bind(
+        &self,
+        url: &Url,
+        tls: Option<&Arc<Tls>>,
+        reuses_port: bool,
+    ) -> io::Result<Listener> {
         let open = async {
             match (&self.transport, &self.process) {
                 (Some(transport), _) => Ok(transport::listen(transport.clone())),
@@ -157,7 +164,10 @@ impl Host {
         };
         let socket = match &self.group {
             Some((group, shared)) => {
-                shared.ports.listen(url, group, open, &shared.pools.of(Work::EventLoop).handle()).await?
+                shared
+                    .ports
+                    .listen(url, group, open, &shared.pools.of(Work::EventLoop).handle())
+                    .await?
             }
             None => open.await?,
         };
@@ -209,14 +219,21 @@ impl Host {
         std::thread::Builder::new().name(name.into()).spawn(move || {
             // Not before: if the thread cannot be started, the runtime would be dropped in a task, which panics.
             let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
-            on_end(runtime.map_err(|error| error.to_string()).and_then(|runtime| runtime.block_on(caught)));
+            on_end(
+                runtime
+                    .map_err(|error| error.to_string())
+                    .and_then(|runtime| runtime.block_on(caught)),
+            );
         })?;
         Ok(())
     }
 
     /// Runs a blocking future on tokio's blocking pool. It is cancelled at its next `await` if the returned future is dropped.
     #[doc(hidden)]
-    pub async fn off_thread<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> T {
+    pub async fn off_thread<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> T {
         if self.is_simulated() {
             return work.await;
         }
@@ -227,7 +244,8 @@ impl Host {
                 _ = cancelled => None,
             }
         };
-        let joined = tokio::task::spawn_blocking(|| tokio::runtime::Handle::current().block_on(work)).await;
+        let joined =
+            tokio::task::spawn_blocking(|| tokio::runtime::Handle::current().block_on(work)).await;
         joined.unwrap_or_else(|error| resume_unwind(error.into_panic())).expect("it is awaited")
     }
 
@@ -241,7 +259,9 @@ impl Host {
 
     /// Whether there is a file or a directory; `None` if that cannot be determined, such as without permission.
     pub(crate) fn exists(&self, path: &Path) -> Option<bool> {
-        self.process.as_ref().map_or_else(|| path.try_exists().ok(), |process| Some(process.exists(path)))
+        self.process
+            .as_ref()
+            .map_or_else(|| path.try_exists().ok(), |process| Some(process.exists(path)))
     }
 
     /// Opens a directory, and creates it if there is none.
@@ -264,7 +284,10 @@ impl Host {
 
 /// Why a member stops after a panic.
 pub(crate) fn panicked(thread: &str, panic: &(dyn Any + Send)) -> String {
-    let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
+    let text = panic
+        .downcast_ref::<String>()
+        .map(String::as_str)
+        .or(panic.downcast_ref::<&str>().copied());
     format!("a bug in this program: the {thread} thread panicked: {}", text.unwrap_or("?"))
 }
 

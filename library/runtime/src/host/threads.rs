@@ -13,8 +13,11 @@ struct Threads(Option<Runtime>);
 
 impl Executor {
     pub(super) fn start(name: &str, threads: usize) -> io::Result<Executor> {
-        let runtime =
-            Builder::new_multi_thread().worker_threads(threads).thread_name(name).enable_all().build()?;
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(threads)
+            .thread_name(name)
+            .enable_all()
+            .build()?;
         Ok(Executor(Some(Arc::new(Threads(Some(runtime))))))
     }
 

@@ -56,7 +56,8 @@ impl ArchiveMetrics {
     pub fn ages(&self, unix_time: Duration) -> Option<ArchiveAges> {
         let known = |gauge: &Gauge| Some(gauge.get() as u64).filter(|&time_us| time_us != 0);
         let fallback_us = known(&self.started_us).or(known(&self.uploaded_us))?;
-        let age = |gauge| unix_time.abs_diff(Duration::from_micros(known(gauge).unwrap_or(fallback_us)));
+        let age =
+            |gauge| unix_time.abs_diff(Duration::from_micros(known(gauge).unwrap_or(fallback_us)));
         Some(ArchiveAges {
             uploaded: age(&self.uploaded_us),
             verified: age(&self.verified_us),
@@ -81,20 +82,48 @@ impl ArchiveMetrics {
     }
 
     pub(super) fn register(self, registry: &mut Registry) {
-        registry.register("uploaded_microseconds", "Time of the newest uploaded state", self.uploaded_us);
-        registry.register("verified_microseconds", "Time of the newest restorable state", self.verified_us);
-        registry.register("replayed_microseconds", "Time of the last successful replay", self.replayed_us);
-        registry.register("uploaded_bytes", "Bytes uploaded to the continuous backup", self.uploaded_bytes);
+        registry.register(
+            "uploaded_microseconds",
+            "Time of the newest uploaded state",
+            self.uploaded_us,
+        );
+        registry.register(
+            "verified_microseconds",
+            "Time of the newest restorable state",
+            self.verified_us,
+        );
+        registry.register(
+            "replayed_microseconds",
+            "Time of the last successful replay",
+            self.replayed_us,
+        );
+        registry.register(
+            "uploaded_bytes",
+            "Bytes uploaded to the continuous backup",
+            self.uploaded_bytes,
+        );
         registry.register("failures", "Failed requests to the backup bucket", self.failures);
         registry.register("gaps", "Gaps in the continuous backup", self.gaps);
         registry.register("has_gap", "Whether the current timeline has a gap", self.has_gap);
-        registry.register("unreadable", "Whether the newest object cannot be read", self.is_unreadable);
-        registry.register("task_failed", "Whether the backup's task has panicked", self.has_task_failed);
+        registry.register(
+            "unreadable",
+            "Whether the newest object cannot be read",
+            self.is_unreadable,
+        );
+        registry.register(
+            "task_failed",
+            "Whether the backup's task has panicked",
+            self.has_task_failed,
+        );
         registry.register(
             "snapshot_failed",
             "Whether a snapshot cannot be uploaded",
             self.has_snapshot_failed,
         );
-        registry.register("replay_failed", "Whether the last replay has failed", self.has_replay_failed);
+        registry.register(
+            "replay_failed",
+            "Whether the last replay has failed",
+            self.has_replay_failed,
+        );
     }
 }

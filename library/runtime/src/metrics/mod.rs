@@ -87,19 +87,55 @@ impl Metrics {
         raft.register("feature_level", "The cluster's feature level", all.feature_level);
         raft.register("leader_changes", "Leaders that were seen", all.elections.leader_changes);
         raft.register("elections", "Elections that this member has begun", all.elections.campaigns);
-        raft.register("step_downs", "How often this member has stopped leading", all.elections.step_downs);
-        raft.register("proposals_failed", "Proposals that were refused or timed out", all.proposals_failed);
+        raft.register(
+            "step_downs",
+            "How often this member has stopped leading",
+            all.elections.step_downs,
+        );
+        raft.register(
+            "proposals_failed",
+            "Proposals that were refused or timed out",
+            all.proposals_failed,
+        );
         raft.register("reads_failed", "Reads that were refused or timed out", all.reads_failed);
-        raft.register("snapshots_installed", "Snapshots received from a leader", all.snapshots_installed);
-        raft.register("disk_stalls", "Writes of the log that took a second or more", all.disk_stalls);
-        raft.register("fsync_duration_seconds", "Writes of the log, with their sync", all.fsync_seconds);
+        raft.register(
+            "snapshots_installed",
+            "Snapshots received from a leader",
+            all.snapshots_installed,
+        );
+        raft.register(
+            "disk_stalls",
+            "Writes of the log that took a second or more",
+            all.disk_stalls,
+        );
+        raft.register(
+            "fsync_duration_seconds",
+            "Writes of the log, with their sync",
+            all.fsync_seconds,
+        );
         raft.register("snapshot_duration_seconds", "Saving a snapshot", all.snapshot_seconds);
         all.archive.register(raft.sub_registry_with_prefix("archive"));
         raft.register("peer_sent_bytes", "Bytes sent to a peer", all.peers.sent_bytes);
-        raft.register("peer_received_bytes", "Bytes received from a peer", all.peers.received_bytes);
-        raft.register("peer_sent_failures", "Messages that could not be sent to a peer", all.peers.not_sent);
-        raft.register("peer_connected", "Whether there is a connection to a peer", all.peers.is_connected);
-        raft.register("peer_round_trip_seconds", "From a heartbeat to its response", all.peers.round_trips);
+        raft.register(
+            "peer_received_bytes",
+            "Bytes received from a peer",
+            all.peers.received_bytes,
+        );
+        raft.register(
+            "peer_sent_failures",
+            "Messages that could not be sent to a peer",
+            all.peers.not_sent,
+        );
+        raft.register(
+            "peer_connected",
+            "Whether there is a connection to a peer",
+            all.peers.is_connected,
+        );
+        raft.register(
+            "peer_round_trip_seconds",
+            "From a heartbeat to its response",
+            all.peers.round_trips,
+        );
     }
 
     /// Encodes all metrics in the OpenMetrics text format, for a program without a registry of its own.

@@ -48,7 +48,9 @@ impl PeerMetrics {
             not_sent: Family::default(),
             is_connected: Family::default(),
             // etcd's buckets.
-            round_trips: Family::new_with_constructor(|| Histogram::new(exponential_buckets(1e-4, 2.0, 16))),
+            round_trips: Family::new_with_constructor(|| {
+                Histogram::new(exponential_buckets(1e-4, 2.0, 16))
+            }),
         }
     }
 
@@ -72,7 +74,14 @@ impl PeerMetrics {
             not_sent: self.not_sent.get_or_create_owned(&to),
             is_connected: self.is_connected.get_or_create_owned(&both),
         };
-        (link, RoundTrips { seconds: self.round_trips.get_or_create_owned(&to), newest: None, timed: None })
+        (
+            link,
+            RoundTrips {
+                seconds: self.round_trips.get_or_create_owned(&to),
+                newest: None,
+                timed: None,
+            },
+        )
     }
 
     pub(crate) fn remove(&self, peer: NodeId) {
@@ -94,7 +103,9 @@ pub(crate) struct RoundTrips {
 
 impl RoundTrips {
     pub(crate) fn on_sent(&mut self, now: Time, message: &PeerMessage, is_connected: bool) {
-        let &PeerMessage::Raft(Envelope { term, message: Message::Heartbeat { round, .. }, .. }) = message
+        let &PeerMessage::Raft(Envelope {
+            term, message: Message::Heartbeat { round, .. }, ..
+        }) = message
         else {
             return;
         };
@@ -108,7 +119,9 @@ impl RoundTrips {
 
     pub(crate) fn on_received(&mut self, now: Time, message: &PeerMessage) {
         // After a reply to a later round, the one that is timed will get none.
-        if let &PeerMessage::Raft(Envelope { term, message: Message::HeartbeatReply { round }, .. }) = message
+        if let &PeerMessage::Raft(Envelope {
+            term, message: Message::HeartbeatReply { round }, ..
+        }) = message
             && let Some((timed, sent_at)) = self.timed.take_if(|(timed, _)| *timed <= (term, round))
             && timed == (term, round)
         {

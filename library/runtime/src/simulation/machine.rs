@@ -128,7 +128,8 @@ impl Machine {
     /// Replaces a directory with a copy, which may be from another machine.
     pub fn replace_directory(&self, path: impl AsRef<Path>, copy: &DirectoryCopy) {
         self.remove_directory(&path);
-        let directories = copy.0.iter().map(|(below, disk)| (path.as_ref().join(below), disk.fork()));
+        let directories =
+            copy.0.iter().map(|(below, disk)| (path.as_ref().join(below), disk.fork()));
         self.change(|machine| machine.directories.extend(directories));
     }
 

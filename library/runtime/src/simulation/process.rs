@@ -64,7 +64,8 @@ impl Process {
 
     pub(crate) fn exists(&self, path: &Path) -> bool {
         let is_at = |(directory, disk): (&std::path::PathBuf, &MemoryDisk)| {
-            directory.starts_with(path) || disk.names().iter().any(|name| directory.join(name) == path)
+            directory.starts_with(path)
+                || disk.names().iter().any(|name| directory.join(name) == path)
         };
         self.world.lock().machine(self.address).directories.iter().any(is_at)
     }
@@ -97,7 +98,8 @@ impl Process {
             Err(_) if url.host() != "localhost" => None,
             _ => Some(self.address),
         };
-        let unknown = || io::Error::new(ErrorKind::NotFound, "a simulated machine has only an IP address");
+        let unknown =
+            || io::Error::new(ErrorKind::NotFound, "a simulated machine has only an IP address");
         address.zip(url.port()).map(SocketAddr::from).ok_or_else(unknown)
     }
 
@@ -127,7 +129,9 @@ impl Process {
         let from = SocketAddr::new(self.address, state.random.u16(32_768..));
         let listener = state.machine(target.ip()).ports.get(&target.port()).cloned();
         if self.has_crashed(&mut state)
-            || listener.is_none_or(|it| it.send((socket::other(server), RemoteAddr::Address(from))).is_err())
+            || listener.is_none_or(|it| {
+                it.send((socket::other(server), RemoteAddr::Address(from))).is_err()
+            })
         {
             return Err(ErrorKind::ConnectionRefused.into());
         }
@@ -166,7 +170,8 @@ impl Connection {
         loop {
             self.world.until(|state| !state.is_linked(self.ends) || is_reset(state)).await;
             // A reset arrives only while packets pass.
-            let is_silent = timeout(SILENCE_TIMEOUT, self.world.until(|state| state.is_linked(self.ends)));
+            let is_silent =
+                timeout(SILENCE_TIMEOUT, self.world.until(|state| state.is_linked(self.ends)));
             if is_silent.await.is_err() || is_reset(&mut self.world.lock()) {
                 return;
             }

@@ -153,12 +153,22 @@ async fn handshake(
         };
         stream.read_buf(decoder.buffer()).await?;
         // A frame begins with the high byte of its length, and a request with its method.
-        if let Some(http) = http.filter(|_| decoder.buffer().first().is_some_and(u8::is_ascii_uppercase)) {
-            return Ok(Some(Accepted::Http(remote, http(decoder.buffer().split().freeze(), stream))));
+        if let Some(http) =
+            http.filter(|_| decoder.buffer().first().is_some_and(u8::is_ascii_uppercase))
+        {
+            return Ok(Some(Accepted::Http(
+                remote,
+                http(decoder.buffer().split().freeze(), stream),
+            )));
         }
         let peer = respond(&mut stream, &mut decoder, &transport).await?;
         Ok(peer.map(|peer| {
-            Accepted::Peer(Connection { stream, decoder: std::mem::take(&mut decoder), remote, peer })
+            Accepted::Peer(Connection {
+                stream,
+                decoder: std::mem::take(&mut decoder),
+                remote,
+                peer,
+            })
         }))
     };
     let error = match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await {
@@ -230,7 +240,8 @@ async fn read_messages(
             }
         }
         if !messages.is_empty() {
-            let (from, urls, bytes) = (peer.from, peer.urls.clone(), read_bytes - decoder.buffer().len());
+            let (from, urls, bytes) =
+                (peer.from, peer.urls.clone(), read_bytes - decoder.buffer().len());
             if transport.inputs.send(Input::Peer { from, urls, messages, bytes }).await.is_err() {
                 return Ok(());
             }

@@ -23,7 +23,8 @@ pub(crate) fn prepare(socket: &Socket) -> io::Result<()> {
     let Either::Left(stream) = socket else { return Ok(()) };
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
-    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL).with_interval(KEEPALIVE_INTERVAL);
+    let keepalive =
+        TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL).with_interval(KEEPALIVE_INTERVAL);
     let probes = SILENCE_TIMEOUT.as_secs() / KEEPALIVE_INTERVAL.as_secs();
     socket.set_tcp_keepalive(&keepalive.with_retries(probes as u32))?;
     // On other systems, unacknowledged data keeps the system's own, longer timeout.
@@ -32,10 +33,15 @@ pub(crate) fn prepare(socket: &Socket) -> io::Result<()> {
     Ok(())
 }
 
-pub(crate) async fn read_frame(stream: &mut Stream, decoder: &mut FrameDecoder) -> io::Result<Bytes> {
+pub(crate) async fn read_frame(
+    stream: &mut Stream,
+    decoder: &mut FrameDecoder,
+) -> io::Result<Bytes> {
     loop {
         if decoder.buffer().starts_with(b"HTTP") {
-            return Err(invalid("the peer responded with HTTP: it is etcd, or not a Tenure peer port"));
+            return Err(invalid(
+                "the peer responded with HTTP: it is etcd, or not a Tenure peer port",
+            ));
         }
         if let Some(frame) = decoder.next_frame().map_err(invalid)? {
             return Ok(frame);

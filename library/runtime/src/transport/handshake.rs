@@ -8,8 +8,8 @@ use bytes::BytesMut;
 use tenure_net::Url;
 use tenure_net::tls::{self, Stream};
 use tenure_peer::{
-    Frame, FrameDecoder, Handshake, HandshakeReply, Lane, VERSIONS, Versions, decode_frame, encode_handshake,
-    encode_handshake_reply, encode_members,
+    Frame, FrameDecoder, Handshake, HandshakeReply, Lane, VERSIONS, Versions, decode_frame,
+    encode_handshake, encode_handshake_reply, encode_members,
 };
 use tenure_raft::NodeId;
 use tenure_replica::identity::Hello;
@@ -77,9 +77,10 @@ async fn exchange(
     stream.write_all(&out).await?;
     match decode_frame(read_frame(&mut stream, &mut FrameDecoder::new()).await?).map_err(invalid)? {
         Frame::HandshakeReply(reply) => Ok((stream, reply)),
-        Frame::Handshake(_) | Frame::Message(_) | Frame::MembersRequest { .. } | Frame::Members(_) => {
-            Err(invalid("no response to the handshake"))
-        }
+        Frame::Handshake(_)
+        | Frame::Message(_)
+        | Frame::MembersRequest { .. }
+        | Frame::Members(_) => Err(invalid("no response to the handshake")),
     }
 }
 
@@ -112,7 +113,8 @@ pub(crate) async fn respond(
             Frame::Handshake(handshake) => handshake,
             Frame::MembersRequest { versions } => {
                 check_versions(versions).map_err(invalid)?;
-                encode_members(&transport.member_list.borrow().for_joiners, &mut out).map_err(invalid)?;
+                encode_members(&transport.member_list.borrow().for_joiners, &mut out)
+                    .map_err(invalid)?;
                 return stream.write_all(&out).await.map(|()| None);
             }
             Frame::HandshakeReply(_) | Frame::Message(_) | Frame::Members(_) => {

@@ -38,7 +38,8 @@ impl MemberList {
         let (record, applied) = (replica.record(), replica.applied_configuration());
         let mut members = BTreeMap::new();
         for configuration in [applied, replica.node().configuration()] {
-            members.extend(configuration.members().map(|id| (id, MemberInfo::of(configuration, id))));
+            members
+                .extend(configuration.members().map(|id| (id, MemberInfo::of(configuration, id))));
         }
         if members.is_empty() {
             members.clone_from(&record.contacts);
@@ -49,7 +50,8 @@ impl MemberList {
         // whose removal is in the log: after a restart the applied members are those of a checkpoint. Without a history nobody is listed:
         // a wiped member could join a founder that has never run, and the two would be a second cluster.
         let is_certain = |id| applied.is_member(id) && replica.node().configuration().is_member(id);
-        let listed = members.iter().filter(|(id, _)| record.history_id.is_some() && is_certain(**id));
+        let listed =
+            members.iter().filter(|(id, _)| record.history_id.is_some() && is_certain(**id));
         let address = |(&id, member): (&NodeId, &MemberInfo)| MemberAddress {
             id,
             name: member.directory_id.map(|_| member.name.clone()).unwrap_or_default(),
@@ -101,7 +103,8 @@ impl Transport {
     pub(crate) async fn outdated(&self, peer: NodeId, directory_id: u64) {
         let is_outdated = |list: &MemberList| {
             let published = list.members.get(&peer).and_then(|member| member.directory_id);
-            list.removed.contains(&peer) || published.is_some_and(|published| published != directory_id)
+            list.removed.contains(&peer)
+                || published.is_some_and(|published| published != directory_id)
         };
         // An error means that the event loop has ended.
         let _ = self.member_list.clone().wait_for(is_outdated).await;

@@ -49,7 +49,11 @@ struct Peer {
 }
 
 impl Peers {
-    pub(crate) fn new(transport: Arc<Transport>, bulk_executor: Handle, metrics: PeerMetrics) -> Peers {
+    pub(crate) fn new(
+        transport: Arc<Transport>,
+        bulk_executor: Handle,
+        metrics: PeerMetrics,
+    ) -> Peers {
         Peers {
             transport,
             known: BTreeMap::new(),
@@ -63,7 +67,12 @@ impl Peers {
     }
 
     /// Puts a message into its queue, or returns it if the queue is full, which Raft tolerates.
-    pub(crate) fn send(&mut self, now: Time, to: NodeId, message: PeerMessage) -> Option<PeerMessage> {
+    pub(crate) fn send(
+        &mut self,
+        now: Time,
+        to: NodeId,
+        message: PeerMessage,
+    ) -> Option<PeerMessage> {
         let lane = Lane::of(&message);
         let Some(peer) = self.known.get_mut(&to) else { return Some(message) };
         peer.round_trips.on_sent(now, &message, peer.link.is_connected.get() == 1);
@@ -78,7 +87,13 @@ impl Peers {
     }
 
     /// Messages have arrived, of so many bytes.
-    pub(crate) fn count_received(&mut self, now: Time, from: NodeId, messages: &[PeerMessage], bytes: usize) {
+    pub(crate) fn count_received(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        messages: &[PeerMessage],
+        bytes: usize,
+    ) {
         let Some(peer) = self.known.get_mut(&from) else { return };
         peer.link.received_bytes.inc_by(bytes as u64);
         for message in messages {
@@ -119,8 +134,9 @@ impl Peers {
         let is_other = |id: &NodeId| *id != own_id && !member_list.removed.contains(id);
         // An older configuration can list a member that this one has replaced at the same address.
         let is_foreign = |url: &&String| !member_list.own_urls.contains(url);
-        let urls =
-            |urls: &[String]| urls.iter().filter(is_foreign).filter_map(|url| url.parse().ok()).collect();
+        let urls = |urls: &[String]| {
+            urls.iter().filter(is_foreign).filter_map(|url| url.parse().ok()).collect()
+        };
         let others = member_list.members.iter().filter(|(id, _)| is_other(id));
         self.members = others.map(|(&id, member)| (id, urls(&member.peer_urls))).collect();
         let (members, unknown) = std::mem::take(&mut self.unknown)
@@ -137,7 +153,9 @@ impl Peers {
     /// Makes sure that there is a sender for every peer that is to be reached, and no other.
     fn sync_senders(&mut self) {
         let mut wanted = self.members.clone();
-        for (id, urls) in self.reported.iter().chain(self.unknown.iter().map(|(id, urls)| (id, urls))) {
+        for (id, urls) in
+            self.reported.iter().chain(self.unknown.iter().map(|(id, urls)| (id, urls)))
+        {
             let known = wanted.entry(*id).or_default();
             let new: Vec<Url> = urls.iter().filter(|url| !known.contains(url)).cloned().collect();
             known.extend(new);
@@ -171,7 +189,8 @@ impl Peers {
                 Lane::Urgent => LaneBounds::URGENT,
                 Lane::Bulk => LaneBounds::BULK,
             });
-            let (transport, urls, link) = (self.transport.clone(), known_urls.clone(), link.clone());
+            let (transport, urls, link) =
+                (self.transport.clone(), known_urls.clone(), link.clone());
             let sending = Sender { peer, lane, urls, transport, messages, link }.run();
             match lane {
                 Lane::Urgent => self.tasks.spawn(sending),

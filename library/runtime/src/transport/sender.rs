@@ -53,7 +53,10 @@ impl Sender {
                 urls[attempt % urls.len()].clone()
             };
             let Some(connected) = self.connect(&url).await else { return };
-            if connected.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
+            if connected
+                .as_ref()
+                .is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
+            {
                 retry = retry.min(LAST_RETRY_IF_DOWN);
             }
             match connected {
@@ -69,7 +72,13 @@ impl Sender {
                     self.show_connected(false);
                     let Some(error) = error else { return };
                     tracing::debug!(peer = %format_args!("{:x}", self.peer.as_u64()), lane = ?self.lane, %error, "peer connection lost");
-                    if self.transport.inputs.send(Input::Unreachable { peer: self.peer }).await.is_err() {
+                    if self
+                        .transport
+                        .inputs
+                        .send(Input::Unreachable { peer: self.peer })
+                        .await
+                        .is_err()
+                    {
                         return;
                     }
                 }
@@ -159,7 +168,9 @@ impl Sender {
     async fn give_back(&self, messages: &mut Vec<PeerMessage>) -> bool {
         self.link.not_sent.inc_by(messages.len() as u64);
         for message in messages.drain(..) {
-            if is_missed(&message) && self.transport.inputs.send(Input::NotSent { message }).await.is_err() {
+            if is_missed(&message)
+                && self.transport.inputs.send(Input::NotSent { message }).await.is_err()
+            {
                 return false;
             }
         }

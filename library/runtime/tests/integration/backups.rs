@@ -53,7 +53,10 @@ async fn index_term_and_time_continue_above_all_that_the_old_cluster_has_used() 
         let [index, term, time] = propose(&members[2], "new".into()).await;
         assert!(index > lost_index + 1_000_000 && term > lost_term + 1_000);
         assert!((saved_time..saved_time + 20_000_000).contains(&time), "{saved_time} {time}");
-        assert_eq!(read(&members[0], |texts| texts.0.clone()).await, ["saved", "new"].repeat(count));
+        assert_eq!(
+            read(&members[0], |texts| texts.0.clone()).await,
+            ["saved", "new"].repeat(count)
+        );
     }
 }
 
@@ -98,13 +101,19 @@ async fn corrupt_backup_is_detected_and_the_restore_can_be_retried() {
             assert!(matches!(result, Err(StartError::Backup(_))), "byte {at}: {result:?}");
         }
     }
-    assert!(matches!(cluster.start(0, Counter::default()).await, Err(StartError::RestoreIncomplete { .. })));
+    assert!(matches!(
+        cluster.start(0, Counter::default()).await,
+        Err(StartError::RestoreIncomplete { .. })
+    ));
     let error = restore(&cluster.options(0), Texts::default(), &backup[..]).await.unwrap_err();
     assert!(error.to_string().contains(r#"of the state machine "Counter""#), "{error}");
     restore(&cluster.options(0), Counter::default(), &backup[..]).await.unwrap();
     let again = restore(&cluster.options(0), Counter::default(), &backup[..]).await;
     assert!(matches!(again, Err(StartError::NotEmpty { .. })));
-    assert_eq!(read(&cluster.start(0, Counter::default()).await.unwrap(), |counter| counter.0).await, 5);
+    assert_eq!(
+        read(&cluster.start(0, Counter::default()).await.unwrap(), |counter| counter.0).await,
+        5
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -125,7 +134,13 @@ async fn slow_backup_blocks_nothing_and_contains_the_state_at_its_start() {
         reader.read_to_end(&mut backup).await.map(|_| backup).unwrap()
     });
     let cluster = Cluster::new(2, 1);
-    assert_eq!(restore(&cluster.options(0), Texts::default(), &backup[..]).await.unwrap(), info.unwrap());
+    assert_eq!(
+        restore(&cluster.options(0), Texts::default(), &backup[..]).await.unwrap(),
+        info.unwrap()
+    );
     let restored = cluster.start(0, Texts::default()).await.unwrap();
-    assert_eq!(read(&restored, |texts| texts.0.iter().map(String::len).collect::<Vec<_>>()).await, [3 << 20]);
+    assert_eq!(
+        read(&restored, |texts| texts.0.iter().map(String::len).collect::<Vec<_>>()).await,
+        [3 << 20]
+    );
 }

@@ -96,13 +96,17 @@ pub(crate) async fn propose<M: StateMachine<Command: Clone>>(
     .await
 }
 
-pub(crate) async fn read<M: StateMachine, T: Send + 'static>(member: &Member<M>, view: fn(&M) -> T) -> T {
+pub(crate) async fn read<M: StateMachine, T: Send + 'static>(
+    member: &Member<M>,
+    view: fn(&M) -> T,
+) -> T {
     eventually(async || member.read(view).await.ok()).await
 }
 
 /// The position of the leader.
 pub(crate) async fn leader<M: StateMachine>(members: &[Member<M>]) -> usize {
-    eventually(async || members.iter().position(|member| member.leadership().borrow().is_leader)).await
+    eventually(async || members.iter().position(|member| member.leadership().borrow().is_leader))
+        .await
 }
 
 /// Proposes until a snapshot is durable and the log is compacted. Returns how often.

@@ -21,14 +21,15 @@ struct Process {
 impl Process {
     fn start(example: &str, directory: &Path, arguments: &[&str]) -> Process {
         let tests = std::env::current_exe().unwrap();
-        let mut child = Command::new(tests.ancestors().nth(2).unwrap().join("examples").join(example))
-            .args(arguments)
-            .current_dir(directory)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .kill_on_drop(true)
-            .spawn()
-            .expect("`cargo test` builds the examples, unless it is given --test");
+        let mut child =
+            Command::new(tests.ancestors().nth(2).unwrap().join("examples").join(example))
+                .args(arguments)
+                .current_dir(directory)
+                .stdin(Stdio::piped())
+                .stdout(Stdio::piped())
+                .kill_on_drop(true)
+                .spawn()
+                .expect("`cargo test` builds the examples, unless it is given --test");
         let (input, output) = (child.stdin.take().unwrap(), child.stdout.take().unwrap());
         Process { child, input, output: BufReader::new(output).lines() }
     }
@@ -92,7 +93,9 @@ async fn every_file_counts_once_though_the_leader_and_a_worker_are_killed() {
     std::fs::write(path("3"), "One more").unwrap();
     std::fs::write(path("4"), "more fish").unwrap();
     // A worker that reads a FIFO waits for its writer.
-    assert!(Command::new("mkfifo").args([path("2"), path("3-slow")]).status().await.unwrap().success());
+    assert!(
+        Command::new("mkfifo").args([path("2"), path("3-slow")]).status().await.unwrap().success()
+    );
     std::fs::hard_link(path("3-slow"), path("pipe")).unwrap();
     let mut client = start(&["submit", &addresses, "1", "2", "3", "3-slow", "4"]);
 
@@ -129,7 +132,11 @@ async fn every_file_counts_once_though_the_leader_and_a_worker_are_killed() {
     std::fs::write(path("1"), "new fish").unwrap();
     let mut client = start(&["submit", &addresses, "1", "4"]);
     for line in ["2 fish", "1 more", "1 new"] {
-        assert_eq!(client.line().await, line, "a second job has its own counts, of the changed file");
+        assert_eq!(
+            client.line().await,
+            line,
+            "a second job has its own counts, of the changed file"
+        );
     }
 }
 

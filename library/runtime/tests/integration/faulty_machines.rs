@@ -5,10 +5,13 @@ use std::io::{self, Read, Write};
 
 use serde::{Deserialize, Serialize};
 use tenure_runtime::{
-    Codec, Context, Failure, Member, ProposeError, SnapshotReader, SnapshotWriter, StartError, StateMachine,
+    Codec, Context, Failure, Member, ProposeError, SnapshotReader, SnapshotWriter, StartError,
+    StateMachine,
 };
 
-use crate::cluster::{Cluster, Counter, eventually, in_time, propose, propose_until_compacted, read};
+use crate::cluster::{
+    Cluster, Counter, eventually, in_time, propose, propose_until_compacted, read,
+};
 
 #[derive(Clone, Copy, PartialEq, Default)]
 enum Bug {
@@ -104,7 +107,8 @@ async fn a_snapshot_from_the_leader_that_does_not_load_stops_the_follower() {
         read(member, |_| ()).await;
     }
     members[2].shutdown().await.unwrap();
-    let sum = propose_until_compacted(&members[0], 1).await + propose_until_compacted(&members[1], 1).await;
+    let sum = propose_until_compacted(&members[0], 1).await
+        + propose_until_compacted(&members[1], 1).await;
     assert_stops(&cluster.start(2, with(Bug::CannotLoad)).await, &["load is broken"]).await;
     assert_eq!(read(&cluster.start(2, with(Bug::None)).await, |sum| sum.0).await, sum);
 }
@@ -124,15 +128,18 @@ async fn a_member_that_diverges_stops_and_the_others_continue() {
     for member in &sound {
         member.stop(None).await.unwrap();
     }
-    let forced = Member::start(cluster.options(2).forces_new_cluster(true), with(Bug::None)).await.unwrap();
+    let forced =
+        Member::start(cluster.options(2).forces_new_cluster(true), with(Bug::None)).await.unwrap();
     propose(&forced, 1).await;
 }
 
 #[tokio::test]
 async fn another_state_machine_is_refused_as_a_peer_and_on_the_disk() {
     let cluster = Cluster::new(3);
-    let members = [cluster.start(0, with(Bug::None)).await, cluster.start(1, with(Bug::None)).await];
-    assert_stops(&cluster.start(2, Counter::default()).await, &["state machine", "Sum", "Counter"]).await;
+    let members =
+        [cluster.start(0, with(Bug::None)).await, cluster.start(1, with(Bug::None)).await];
+    assert_stops(&cluster.start(2, Counter::default()).await, &["state machine", "Sum", "Counter"])
+        .await;
     propose(&members[0], 1).await;
     members[0].stop(None).await.unwrap();
     let error = Member::start(cluster.options(0), Counter::default()).await.unwrap_err();
@@ -164,7 +171,10 @@ async fn a_command_that_cannot_be_decoded_never_enters_the_log() {
     let members = cluster.start_all::<Calls>().await;
     eventually(async || members[0].propose(Sparse(Some(1), 2)).await.ok()).await;
     for member in &members {
-        assert_eq!(member.propose(Sparse(None, 2)).await.unwrap_err().failure(), Failure::Undecodable);
+        assert_eq!(
+            member.propose(Sparse(None, 2)).await.unwrap_err().failure(),
+            Failure::Undecodable
+        );
     }
     assert_eq!(members[1].propose(Sparse(Some(1), 2)).await, Ok(2));
 }
@@ -196,7 +206,9 @@ fn another_version_decodes_a_command_correctly_or_rejects_it() {
     assert_eq!(convert(&Old::Deposit { amount: 7 }), Ok(New::Deposit { amount: 7 }));
     assert_eq!(convert(&Old::Withdraw { amount: 7 }), Ok(New::Withdraw { fee: 0, amount: 7 }));
     assert!(convert::<Old>(&New::Close).unwrap_err().contains("Close"));
-    assert!(convert::<Old>(&New::Withdraw { fee: 1, amount: 7 }).unwrap_err().contains("unknown field"));
+    assert!(
+        convert::<Old>(&New::Withdraw { fee: 1, amount: 7 }).unwrap_err().contains("unknown field")
+    );
 }
 
 #[test]

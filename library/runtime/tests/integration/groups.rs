@@ -41,8 +41,8 @@ async fn members_use_the_transport_of_the_application_alone_and_in_groups() {
             .unzip();
         let peers = Arc::new(senders);
         for (number, dialed) in receivers.into_iter().enumerate() {
-            let host =
-                Host::default().with_transport(Channels { peers: peers.clone(), dialed: dialed.into() });
+            let host = Host::default()
+                .with_transport(Channels { peers: peers.clone(), dialed: dialed.into() });
             let groups = Groups::new(host.clone()).unwrap();
             for name in names {
                 let cluster = "0=http://m0.invalid:1,1=http://m1.invalid:1,2=http://m2.invalid:1";
@@ -52,7 +52,8 @@ async fn members_use_the_transport_of_the_application_alone_and_in_groups() {
                     cluster,
                 );
                 options.host = host.clone();
-                let options = name.iter().fold(options, |options, name| options.in_group(&groups, name));
+                let options =
+                    name.iter().fold(options, |options, name| options.in_group(&groups, name));
                 members.push(Member::start(options, Counter::default()).await.unwrap());
             }
         }
@@ -78,7 +79,8 @@ async fn group_restarts_independently_and_only_on_its_own_directory() {
     let (cluster, mut members) = (Cluster::new(3), Vec::new());
     let processes = [(); 3].map(|()| Groups::new(Host::default()).unwrap());
     let start = async |number: usize, name| {
-        Member::start(in_group(&cluster, number, &processes[number], name), Counter::default()).await
+        Member::start(in_group(&cluster, number, &processes[number], name), Counter::default())
+            .await
     };
     for name in ["one", "two"] {
         for number in 0..3 {
@@ -98,7 +100,8 @@ async fn group_restarts_independently_and_only_on_its_own_directory() {
 }
 
 fn allocated_bytes(path: &Path) -> u64 {
-    let below = path.read_dir().into_iter().flatten().flatten().map(|entry| allocated_bytes(&entry.path()));
+    let below =
+        path.read_dir().into_iter().flatten().flatten().map(|entry| allocated_bytes(&entry.path()));
     path.metadata().map_or(0, |file| file.blocks() * 512) + below.sum::<u64>()
 }
 
@@ -117,7 +120,8 @@ async fn fifty_groups_take_one_port_sixteen_threads_and_250_mebibytes() {
         let text = String::from_utf8_lossy(&output.stdout);
         return assert!(text.contains("ok. 1 passed"), "{text}");
     }
-    let (cluster, groups, mut members) = (Cluster::new(1), Groups::new(Host::default()).unwrap(), Vec::new());
+    let (cluster, groups, mut members) =
+        (Cluster::new(1), Groups::new(Host::default()).unwrap(), Vec::new());
     for number in 0..50 {
         members.push(
             Member::start(in_group(&cluster, 0, &groups, &number.to_string()), Counter::default())
@@ -128,7 +132,9 @@ async fn fifty_groups_take_one_port_sixteen_threads_and_250_mebibytes() {
     for (member, amount) in members.iter().zip(1..) {
         assert_eq!(propose(member, amount).await, amount);
     }
-    let (threads, bytes) =
-        (Path::new("/proc/self/task").read_dir().unwrap().count(), allocated_bytes(cluster.directory.path()));
+    let (threads, bytes) = (
+        Path::new("/proc/self/task").read_dir().unwrap().count(),
+        allocated_bytes(cluster.directory.path()),
+    );
     assert!(threads <= 16 && bytes <= 250 << 20, "{threads} threads, {} MiB", bytes >> 20);
 }

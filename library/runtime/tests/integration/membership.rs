@@ -2,7 +2,9 @@
 
 use tenure_runtime::{Change, Member, StopError};
 
-use crate::cluster::{Cluster, Counter, eventually, in_time, leader, propose, propose_until_compacted, read};
+use crate::cluster::{
+    Cluster, Counter, eventually, in_time, leader, propose, propose_until_compacted, read,
+};
 
 async fn join(cluster: &mut Cluster) -> Member<Counter> {
     cluster.size += 1;
@@ -24,8 +26,7 @@ async fn a_cluster_grows_from_one_member_and_outlives_it() {
     let id = first.add_member(&cluster.url(1)).await.unwrap();
     let second = join(&mut cluster).await;
     assert_eq!(second.id(), id);
-    let has_two_voters =
-        |change| matches!(change, Change::Members(all) if all.iter().filter(|m| !m.is_learner).count() == 2);
+    let has_two_voters = |change| matches!(change, Change::Members(all) if all.iter().filter(|m| !m.is_learner).count() == 2);
     while !has_two_voters(in_time(changes.next()).await.unwrap()) {}
     assert_eq!(read(&second, |counter| counter.0).await, sum);
     assert!(second.metrics().snapshots_installed.get() > 0);
@@ -83,8 +84,10 @@ async fn a_wiped_member_that_was_started_with_its_old_options_joins_without_anot
         propose(member, 1).await;
     }
     for (number, is_removed_first) in [(2, false), (1, true)] {
-        let remove = || eventually(async || members[0].remove_member(members[number].id()).await.ok());
-        let join = || Member::start(cluster.options(number).joins_existing(true), Counter::default());
+        let remove =
+            || eventually(async || members[0].remove_member(members[number].id()).await.ok());
+        let join =
+            || Member::start(cluster.options(number).joins_existing(true), Counter::default());
         members[number].shutdown().await.unwrap();
         std::fs::remove_dir_all(cluster.options(number).data_dir).unwrap();
         if is_removed_first {

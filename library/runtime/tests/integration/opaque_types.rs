@@ -107,8 +107,12 @@ async fn a_new_field_behind_a_date_is_left_out_or_rejected() {
 async fn a_release_that_renames_a_field_behind_a_date_does_not_start() {
     let cluster = Cluster::new(1, 1);
     propose_until_compacted(&start::<v1::Journal>(&cluster, 0).await, ADD).await;
-    let error = Member::start(options(&cluster, 0), renamed_sample::Journal::default()).await.unwrap_err();
-    assert!(error.to_string().contains("`Command::Days[].value` was removed or renamed"), "{error}");
+    let error =
+        Member::start(options(&cluster, 0), renamed_sample::Journal::default()).await.unwrap_err();
+    assert!(
+        error.to_string().contains("`Command::Days[].value` was removed or renamed"),
+        "{error}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -146,7 +150,14 @@ async fn a_release_that_renames_a_field_of_a_tagged_type_stops_and_can_be_rolled
     assert!(error.to_string().contains("`Command::Event.amount`"), "from the log: {error}");
 
     propose_until_compacted(&start::<v1::Journal>(&cluster, 0).await, ADD).await;
-    let error = Member::start(options(&cluster, 0), renamed_event::Journal::default()).await.unwrap_err();
-    assert!(error.to_string().contains("`Self.commands[]::Event.amount`"), "from a snapshot: {error}");
-    assert_eq!(read(&start::<v1::Journal>(&cluster, 0).await, |it| it.commands[0].clone()).await, ADD);
+    let error =
+        Member::start(options(&cluster, 0), renamed_event::Journal::default()).await.unwrap_err();
+    assert!(
+        error.to_string().contains("`Self.commands[]::Event.amount`"),
+        "from a snapshot: {error}"
+    );
+    assert_eq!(
+        read(&start::<v1::Journal>(&cluster, 0).await, |it| it.commands[0].clone()).await,
+        ADD
+    );
 }

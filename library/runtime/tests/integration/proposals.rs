@@ -47,11 +47,17 @@ async fn a_failure_says_whether_the_command_may_have_been_applied() {
     propose(&members[0], 1).await;
     let leader = leader(&members).await;
     members[1 - leader].stop(None).await.unwrap();
-    assert_eq!(members[1 - leader].propose(100).await, Err(ProposeError::NotExecuted(Failure::Stopped)));
+    assert_eq!(
+        members[1 - leader].propose(100).await,
+        Err(ProposeError::NotExecuted(Failure::Stopped))
+    );
 
     // The leader appends one command before it notices that it has lost its quorum, and none afterwards.
     let appended = matches!(members[leader].propose(10).await, Err(ProposeError::Unknown(_)));
-    assert_eq!(members[leader].propose(100).await, Err(ProposeError::NotExecuted(Failure::NoLeader)));
+    assert_eq!(
+        members[leader].propose(100).await,
+        Err(ProposeError::NotExecuted(Failure::NoLeader))
+    );
     assert!(members[leader].read(|_| ()).await.is_err());
 
     // Only the longer log can win the election.

@@ -146,7 +146,8 @@ async fn a_snapshot_that_does_not_load_replaces_no_log_and_becomes_no_backup() {
 #[test]
 fn a_state_that_is_saved_by_hand_is_checked_too() {
     let mut bytes = Vec::new();
-    let error = tenure_runtime::save_with_serde::<Vec<Item>>(&[&UNREADABLE], &mut bytes).unwrap_err();
+    let error =
+        tenure_runtime::save_with_serde::<Vec<Item>>(&[&UNREADABLE], &mut bytes).unwrap_err();
     assert!(error.to_string().contains("`[0].Internal`"), "{error}");
     assert!(bytes.is_empty());
 }

@@ -32,7 +32,8 @@ impl Stored {
 impl StateMachine for Stored {
     type Command = u64;
     type Output = u64;
-    const CAPABILITIES: Capabilities<Self> = tenure_runtime::capabilities!(Stored: SlowCommands, OwnStorage);
+    const CAPABILITIES: Capabilities<Self> =
+        tenure_runtime::capabilities!(Stored: SlowCommands, OwnStorage);
 
     fn apply(&mut self, context: &mut Context, amount: &u64) -> u64 {
         let mut stored = self.0.stored.lock().unwrap();

@@ -33,7 +33,10 @@ async fn leader_tasks_count_without_gap_or_repeat_through_partitions_and_crashes
     /// It reads only once, and not linearizably: it relies on having seen all that its predecessors did.
     async fn count(leader: Leader<Numbers>, running: Arc<tokio::sync::Mutex<()>>) {
         let _running = running.try_lock().expect("the previous run has ended");
-        let Ok(mut next) = leader.member().read_local(|numbers| numbers.0.len() as u64).await else { return };
+        let Ok(mut next) = leader.member().read_local(|numbers| numbers.0.len() as u64).await
+        else {
+            return;
+        };
         while leader.propose(next).await.is_ok() {
             next += 1;
             sleep(Duration::from_millis(next % 20)).await;
@@ -48,9 +51,9 @@ async fn leader_tasks_count_without_gap_or_repeat_through_partitions_and_crashes
             let own = member.clone();
             (
                 member,
-                tokio::spawn(
-                    async move { own.while_leader(|leader| count(leader, Arc::clone(&running))).await },
-                ),
+                tokio::spawn(async move {
+                    own.while_leader(|leader| count(leader, Arc::clone(&running))).await
+                }),
             )
         };
         let (mut members, mut tasks): (Vec<_>, Vec<_>) =
@@ -69,7 +72,10 @@ async fn leader_tasks_count_without_gap_or_repeat_through_partitions_and_crashes
             }
         }
         let numbers = read(&members[0], |numbers| numbers.0.clone()).await;
-        assert!(numbers.iter().map(|&(number, _)| number).eq(0..numbers.len() as u64), "seed {seed}");
+        assert!(
+            numbers.iter().map(|&(number, _)| number).eq(0..numbers.len() as u64),
+            "seed {seed}"
+        );
         assert!(
             numbers.chunk_by(|first, second| first.1 == second.1).count() >= 5,
             "many leaders have counted"
@@ -84,7 +90,8 @@ async fn a_proposal_of_a_deposed_leader_is_not_passed_to_its_successor() {
     let cluster = Cluster::new(1, 3);
     let members = cluster.start_all(Numbers::default).await.unwrap();
     let (number, kept) = (leader(&members).await, Mutex::new(None));
-    let keep = members[number].while_leader(|leader| async { *kept.lock().unwrap() = Some(leader) });
+    let keep =
+        members[number].while_leader(|leader| async { *kept.lock().unwrap() = Some(leader) });
     timeout(Duration::from_secs(1), keep).await.expect_err("the member runs");
     let deposed = kept.into_inner().unwrap().expect("the task has run");
     cluster.isolate(number as u8);
@@ -108,7 +115,10 @@ async fn a_subscriber_gets_exactly_the_events_after_its_value() {
     for member in members.iter().cycle().take(12) {
         let member = member.clone();
         tokio::spawn(async move {
-            while !matches!(member.propose(0).await, Err(ProposeError::NotExecuted(Failure::Stopped))) {}
+            while !matches!(
+                member.propose(0).await,
+                Err(ProposeError::NotExecuted(Failure::Stopped))
+            ) {}
         });
     }
     for member in members.iter().cycle().take(30) {
@@ -126,7 +136,8 @@ async fn a_subscriber_is_reset_after_it_lags_and_after_a_snapshot_is_installed()
     let mut members = Vec::new();
     for number in 0..3 {
         let mut options = cluster.options(number);
-        (options.max_queued_events, options.snapshot_entries, options.catch_up_entries) = (4, 32, 0);
+        (options.max_queued_events, options.snapshot_entries, options.catch_up_entries) =
+            (4, 32, 0);
         members.push(Member::start(options, Numbers::default()).await.unwrap());
     }
     let (0, mut updates) =
@@ -148,7 +159,9 @@ async fn a_subscriber_is_reset_after_it_lags_and_after_a_snapshot_is_installed()
         length += propose_until_compacted(member, 0).await as usize;
     }
     let index = Index(propose(&members[1], 0).await);
-    timeout(Duration::from_secs(5), members[0].wait_applied(index)).await.expect_err("it is cut off");
+    timeout(Duration::from_secs(5), members[0].wait_applied(index))
+        .await
+        .expect_err("it is cut off");
     cluster.heal();
     assert!(matches!(in_time(updates.next()).await, Some(Update::Reset(seen)) if seen > 6));
     in_time(members[0].wait_applied(index)).await.unwrap();

@@ -5,7 +5,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tenure_runtime::testing::Cluster;
 use tenure_runtime::{
-    Capabilities, Context, Failure, Member, Options, ProposeError, SessionError, StateMachine, StopError,
+    Capabilities, Context, Failure, Member, Options, ProposeError, SessionError, StateMachine,
+    StopError,
 };
 
 use crate::cluster::{eventually, in_time, propose, propose_until_compacted, read};
@@ -78,7 +79,8 @@ pub(crate) async fn start_all<M: StateMachine + Default>(cluster: &Cluster) -> [
 /// A cluster that the first release has founded.
 async fn found(cluster: &Cluster) -> [Member<v1::Account>; 3] {
     let members = start_all(cluster).await;
-    eventually(async || members.iter().all(|member| member.feature_level() == 1).then_some(())).await;
+    eventually(async || members.iter().all(|member| member.feature_level() == 1).then_some(()))
+        .await;
     members
 }
 
@@ -117,7 +119,10 @@ async fn old_members_execute_the_commands_and_load_the_snapshots_of_a_new_leader
     assert_eq!(read(&lagging, |it| it.total).await, total);
     assert_eq!(lagging.metrics().snapshots_installed.get(), 1);
     let rolled_back = start::<v1::Account>(&cluster, 0).await;
-    assert_eq!([read(&rolled_back, |it| it.total).await, read(&old, |it| it.total).await], [total; 2]);
+    assert_eq!(
+        [read(&rolled_back, |it| it.total).await, read(&old, |it| it.total).await],
+        [total; 2]
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -173,7 +178,9 @@ async fn a_restarted_leader_appends_nothing_new_before_it_has_replayed_the_level
     let cluster = Cluster::new(1, 1);
     let old = start::<v1::Account>(&cluster, 0).await;
     eventually(async || (old.feature_level() == 1).then_some(())).await;
-    let new = Member::start(options(&cluster, 0).max_feature_level(1), v2::Account::default()).await.unwrap();
+    let new = Member::start(options(&cluster, 0).max_feature_level(1), v2::Account::default())
+        .await
+        .unwrap();
     let (refused, applied) = tokio::join!(new.propose(one("new")), new.propose(one("")));
     assert_eq!((refused, applied.map(|it| it.total)), (Err(note_is_new()), Ok(1)));
     assert_eq!(read(&start::<v1::Account>(&cluster, 0).await, |it| it.total).await, 1);
@@ -196,10 +203,15 @@ async fn a_release_with_a_mistake_in_its_types_does_not_start_and_the_old_one_do
         } else {
             propose(&members[0], ONE).await.total
         };
-        let error = Member::start(options(&cluster, 0), same_level::Account::default()).await.unwrap_err();
+        let error =
+            Member::start(options(&cluster, 0), same_level::Account::default()).await.unwrap_err();
         assert!(error.to_string().contains("`Self.count` is new: raise FEATURE_LEVEL"), "{error}");
-        let error = Member::start(options(&cluster, 0), no_default::Account::default()).await.unwrap_err();
-        assert!(error.to_string().contains("`Command.note` is new: it needs #[serde(default)]"), "{error}");
+        let error =
+            Member::start(options(&cluster, 0), no_default::Account::default()).await.unwrap_err();
+        assert!(
+            error.to_string().contains("`Command.note` is new: it needs #[serde(default)]"),
+            "{error}"
+        );
         assert_eq!(read(&start::<v1::Account>(&cluster, 0).await, |it| it.total).await, total);
     }
 }
@@ -213,7 +225,10 @@ async fn retry_fails_if_the_stored_output_cannot_be_decoded() {
     let total = 1 + propose_until_compacted(&old[0], ONE).await;
     let new = start::<v2::Account>(&cluster, 0).await;
     assert_eq!(in_time(new.propose_once(session, 1, one(""))).await, Err(SessionError::OutputLost));
-    assert_eq!(in_time(new.propose_once(session, 2, one(""))).await.map(|it| it.total), Ok(total + 1));
+    assert_eq!(
+        in_time(new.propose_once(session, 2, one(""))).await.map(|it| it.total),
+        Ok(total + 1)
+    );
 }
 
 #[tokio::test(start_paused = true)]

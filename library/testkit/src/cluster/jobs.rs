@@ -36,9 +36,9 @@ impl<Old: Testable, New: Testable> Cluster<'_, Old, New> {
         {
             let (checker, crashes) = (&mut self.checker, host.crashes);
             let task = match &mut *process {
-                Either::Old(it) => {
-                    poll(it, checker, |checker| checker.old.as_ref().expect("there is an old release"))
-                }
+                Either::Old(it) => poll(it, checker, |checker| {
+                    checker.old.as_ref().expect("there is an old release")
+                }),
                 Either::New(it) => poll(it, checker, |checker| &checker.new),
             };
             let Some(task) = task? else { break };
@@ -125,7 +125,9 @@ fn poll<'a, M: Testable, Old: Testable, New: Testable>(
     replica.halt().map_or(Ok(()), Err).map_err(stopped(id))?;
     let Some(job) = job else {
         // A write reaches the page cache now, and is synced later: a crash may come in between.
-        let Some(job) = process.log_running.is_none().then(|| process.log_jobs.pop_front()).flatten() else {
+        let Some(job) =
+            process.log_running.is_none().then(|| process.log_jobs.pop_front()).flatten()
+        else {
             return Ok(None);
         };
         process.log_running = process.started.log.begin(job).map_err(stopped(id))?;
@@ -148,7 +150,8 @@ fn poll<'a, M: Testable, Old: Testable, New: Testable>(
         Job::Reply { request, reply, index } => {
             let pending = process.requests.remove(&request);
             // The output of a retry may be that of the other release, with defaults for what that lacks.
-            let is_comparable = checker.old.is_none() || pending.as_ref().is_some_and(|it| !it.is_of_session);
+            let is_comparable =
+                checker.old.is_none() || pending.as_ref().is_some_and(|it| !it.is_of_session);
             let reply = match reply {
                 Reply::Write(Ok(output)) if is_comparable => {
                     Reply::Write(Ok(reference(checker).check_output(id, index, output)?))
@@ -177,11 +180,14 @@ fn finish<M: Testable>(
             started.replica.on_log_done(now, done);
         }
         Work::Checkpoint => {
-            let outcome =
-                started.checkpoints.run(checkpoint_jobs.pop_front().expect("each has its event"))?;
+            let outcome = started
+                .checkpoints
+                .run(checkpoint_jobs.pop_front().expect("each has its event"))?;
             started.replica.on_checkpoint_done(now, outcome);
         }
-        Work::Apply => started.replica.on_apply_done(now, apply_job.take().expect("it has its event").run()),
+        Work::Apply => {
+            started.replica.on_apply_done(now, apply_job.take().expect("it has its event").run())
+        }
     }
     Ok(())
 }

@@ -97,7 +97,9 @@ impl<'a, Old: Testable, New: Testable> Cluster<'a, Old, New> {
     /// Returns what has happened, and the last state.
     pub(crate) fn run(mut self) -> Result<(Report, Box<dyn View>), Violation> {
         let boots = self.hosts.keys().copied().map(Event::Boot);
-        boots.chain([Event::Tick, Event::Request, Event::Fault]).for_each(|event| self.queue.add(0, event));
+        boots
+            .chain([Event::Tick, Event::Request, Event::Fault])
+            .for_each(|event| self.queue.add(0, event));
         if self.checker.old.is_some() {
             self.queue.add(ROLLBACKS_US, Event::Upgrade(u64::MAX));
         }
@@ -123,8 +125,9 @@ impl<'a, Old: Testable, New: Testable> Cluster<'a, Old, New> {
 
     /// Whether all members have applied all that is committed, after the faults.
     fn is_settled(&self) -> bool {
-        let compared =
-            |id| self.hosts[&id].process.as_ref().and_then(|it| either!(it, process => process.compared));
+        let compared = |id| {
+            self.hosts[&id].process.as_ref().and_then(|it| either!(it, process => process.compared))
+        };
         self.has_recovered
             && self.checker.new.feature_level() == New::FEATURE_LEVEL
             && !self.checker.new.is_timer_due()
@@ -187,11 +190,16 @@ impl<'a, Old: Testable, New: Testable> Cluster<'a, Old, New> {
         // The old release founds the cluster. Then most restarts change the release.
         let wants_old =
             |random: &mut Random| (random.below(5) == 0) == (self.hosts[&id].was_old == Some(true));
-        let old = old.filter(|_| !self.checker.new.has_feature_level() || wants_old(&mut self.random));
+        let old =
+            old.filter(|_| !self.checker.new.has_feature_level() || wants_old(&mut self.random));
         let host = self.hosts.get_mut(&id).expect("hosts stay");
         let process = match old {
-            Some(old) => host.boot(id, (old.subject.new)(), options, seed, self.now).map(Either::Old),
-            None => host.boot(id, (self.checker.new.subject.new)(), options, seed, self.now).map(Either::New),
+            Some(old) => {
+                host.boot(id, (old.subject.new)(), options, seed, self.now).map(Either::Old)
+            }
+            None => host
+                .boot(id, (self.checker.new.subject.new)(), options, seed, self.now)
+                .map(Either::New),
         };
         host.process = Some(process.map_err(stopped(id))?);
         match (host.was_old.replace(old.is_some()), old) {
@@ -230,7 +238,8 @@ impl<'a, Old: Testable, New: Testable> Cluster<'a, Old, New> {
                 self.schedule(4 * ELECTION_TIMEOUT_US, Event::Heal);
             }
             _ => {
-                let change = if is_small { self.add_host() } else { MemberChange::Remove { id: other } };
+                let change =
+                    if is_small { self.add_host() } else { MemberChange::Remove { id: other } };
                 if let Some(process) = self.process(id) {
                     either!(process, it => it.started.replica.change_members(now, change, false, None));
                 }
@@ -243,7 +252,11 @@ impl<'a, Old: Testable, New: Testable> Cluster<'a, Old, New> {
         let id = NodeId::new(self.hosts.len() as u64 + 1).expect("not zero");
         self.hosts.insert(id, Host::new(Configuration::default()));
         self.schedule(ELECTION_TIMEOUT_US, Event::Boot(id));
-        MemberChange::Add { id, peer_urls: vec![id.to_string()], learner: Learner::Joins { votes: 1 } }
+        MemberChange::Add {
+            id,
+            peer_urls: vec![id.to_string()],
+            learner: Learner::Joins { votes: 1 },
+        }
     }
 
     fn crash(&mut self, id: NodeId, crash: Crash) {

@@ -21,20 +21,26 @@ impl<Old: Testable, New: Testable> Cluster<'_, Old, New> {
         let Some(process) = self.hosts.get_mut(&id).and_then(|host| host.process.as_mut()) else {
             return Ok(());
         };
-        let mut pending = Pending { floor, command: Bytes::new(), is_of_session: false, is_old: false };
+        let mut pending =
+            Pending { floor, command: Bytes::new(), is_of_session: false, is_old: false };
         if now.0 >= FAULTS_US || self.random.chance(CERTAIN_PPM / 4) {
             either!(process, it => it.requests.insert(it.started.replica.read(now), pending));
             return self.drain(id);
         }
         let (is_at_old, random) = (matches!(process, Either::Old(_)), &mut self.random);
-        let has_sessions =
-            if is_at_old { Old::CAPABILITIES.has_sessions() } else { New::CAPABILITIES.has_sessions() };
+        let has_sessions = if is_at_old {
+            Old::CAPABILITIES.has_sessions()
+        } else {
+            New::CAPABILITIES.has_sessions()
+        };
         pending.is_of_session = has_sessions && random.below(2) == 0;
-        let is_retry = pending.is_of_session && !self.session_commands.is_empty() && random.below(2) == 0;
+        let is_retry =
+            pending.is_of_session && !self.session_commands.is_empty() && random.below(2) == 0;
         let mut session = SessionId::new(floor, random.next_u64());
         if is_retry {
-            (session, pending.command) =
-                self.session_commands[random.below(self.session_commands.len() as u64) as usize].clone();
+            (session, pending.command) = self.session_commands
+                [random.below(self.session_commands.len() as u64) as usize]
+                .clone();
             self.report.retries += 1;
         } else {
             // The clients of the old release also reach members of the new one.
@@ -45,9 +51,11 @@ impl<Old: Testable, New: Testable> Cluster<'_, Old, New> {
                 None => self.checker.new.generate(random),
             };
             pending.command = command.map_err(stopped(id))?;
-            self.session_commands.extend(pending.is_of_session.then(|| (session, pending.command.clone())));
+            self.session_commands
+                .extend(pending.is_of_session.then(|| (session, pending.command.clone())));
         }
-        let conditions = Conditions { session: pending.is_of_session.then_some((session, 1)), term: None };
+        let conditions =
+            Conditions { session: pending.is_of_session.then_some((session, 1)), term: None };
         let (command, is_old) = (pending.command.clone(), pending.is_old);
         match either!(process, it => propose(it, now, pending, conditions)) {
             Ok(()) => self.checker.count(&command, 1),
@@ -69,11 +77,14 @@ impl<Old: Testable, New: Testable> Cluster<'_, Old, New> {
                 self.report.outputs += 1;
                 self.checker.on_output(floor, index, &command)?;
             }
-            (Reply::Write(Err(failure @ Failure::Undecodable)), _) => return Err(stopped(id)(failure)),
+            (Reply::Write(Err(failure @ Failure::Undecodable)), _) => {
+                return Err(stopped(id)(failure));
+            }
             (Reply::Write(Err(Failure::OutputLost)), Some(pending)) => {
                 let command = New::Command::decode(&pending.command).map_err(stopped(id))?;
-                let why =
-                    format!("a retry of {command:?} cannot decode the output that its session has stored");
+                let why = format!(
+                    "a retry of {command:?} cannot decode the output that its session has stored"
+                );
                 return Err(if self.checker.old.is_some() {
                     Violation::Upgrade(format!(
                         "{why}. New fields of `Output` need #[serde(default)], and the old ones have to stay"
@@ -114,7 +125,8 @@ fn propose<M: Testable>(
     pending: Pending,
     conditions: Conditions,
 ) -> std::io::Result<()> {
-    let request = process.started.replica.propose_if(now, &M::Command::decode(&pending.command)?, conditions);
+    let request =
+        process.started.replica.propose_if(now, &M::Command::decode(&pending.command)?, conditions);
     process.requests.insert(request, pending);
     Ok(())
 }

@@ -38,8 +38,9 @@ fn number<M>(random: &mut Random, _: &M) -> u64 {
     random.below(1_000)
 }
 
-fn violation<M: StateMachine<Command = u64, Output = u64> + Clone + PartialEq + Default + std::fmt::Debug>()
--> Violation {
+fn violation<
+    M: StateMachine<Command = u64, Output = u64> + Clone + PartialEq + Default + std::fmt::Debug,
+>() -> Violation {
     let simulation = Simulation::new(M::default, number);
     let (seed, violation) = simulation.check(0..5).expect_err("the mistake is found");
     let (_, again) = simulation.check(seed..seed + 1).expect_err("its seed finds it again");
@@ -67,7 +68,15 @@ fn a_correct_machine_passes_all_kinds_of_faults() {
         snapshots_installed,
         ..
     } = Simulation::new(Counter::default, number).check(0..30).expect("it is correct");
-    let counts = [outputs, reads, crashes, power_losses, partitions, membership_changes, snapshots_installed];
+    let counts = [
+        outputs,
+        reads,
+        crashes,
+        power_losses,
+        partitions,
+        membership_changes,
+        snapshots_installed,
+    ];
     assert!(counts.iter().all(|&count| count >= 10), "{counts:?}");
 }
 
@@ -101,7 +110,10 @@ fn a_machine_that_reads_the_clock_is_found() {
     );
     assert!(matches!(violation::<Precise>(), Violation::Diverged { .. }));
     let (_, found) = Simulation::new(Coarse::default, number).check(0..1).expect_err("it is found");
-    assert!(matches!(found, Violation::NotRepeatable { .. } | Violation::Diverged { .. }), "{found}");
+    assert!(
+        matches!(found, Violation::NotRepeatable { .. } | Violation::Diverged { .. }),
+        "{found}"
+    );
 }
 
 #[test]
@@ -148,7 +160,10 @@ fn a_broken_invariant_is_reported_with_its_command_and_a_diff() {
     let simulation =
         Simulation::new(Counter::default, |_, _| 4).invariant("it stays small", |it| it.total < 10);
     let text = simulation.check(0..1).expect_err("it is found").1.to_string();
-    assert!(text.starts_with("the invariant \"it stays small\" does not hold after entry "), "{text}");
+    assert!(
+        text.starts_with("the invariant \"it stays small\" does not hold after entry "),
+        "{text}"
+    );
     assert!(text.contains("(4)") && text.contains("-    total: 8,\n+    total: 12,"), "{text}");
 }
 
@@ -291,7 +306,8 @@ impl Ledger {
         if let Some(&number) = self.unsaved.get(&position) {
             return Ok(number);
         }
-        let (first, file) = self.files.range(..=position).next_back().ok_or(io::ErrorKind::NotFound)?;
+        let (first, file) =
+            self.files.range(..=position).next_back().ok_or(io::ErrorKind::NotFound)?;
         let mut bytes = [0; 8];
         file.read_exact_at(8 * (position - first), &mut bytes).map(|()| u64::from_le_bytes(bytes))
     }
@@ -324,9 +340,14 @@ impl StateMachine for Ledger {
 
 impl Files for Ledger {
     fn save_files(&mut self, files: &mut dyn SnapshotFiles) -> io::Result<()> {
-        let mut write =
-            |out: &mut dyn Write| self.unsaved.values().try_for_each(|it| out.write_all(&it.to_le_bytes()));
-        if self.unsaved.is_empty() { Ok(()) } else { files.create(self.len.into(), &mut write).map(drop) }
+        let mut write = |out: &mut dyn Write| {
+            self.unsaved.values().try_for_each(|it| out.write_all(&it.to_le_bytes()))
+        };
+        if self.unsaved.is_empty() {
+            Ok(())
+        } else {
+            files.create(self.len.into(), &mut write).map(drop)
+        }
     }
 
     fn open_files(&mut self, files: &dyn SnapshotFiles) -> io::Result<()> {

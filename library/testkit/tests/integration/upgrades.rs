@@ -69,17 +69,24 @@ fn new_fields_with_defaults_survive_upgrades_and_rollbacks() {
             this.fees += deposit.fee;
         }
     );
-    let generate =
-        |random: &mut Random, _: &_| second::Deposit { amount: random.below(100), fee: random.below(2) };
-    let report =
-        first::simulation().upgrade_to(Simulation::new(second::Account::default, generate)).run(0..30);
+    let generate = |random: &mut Random, _: &_| second::Deposit {
+        amount: random.below(100),
+        fee: random.below(2),
+    };
+    let report = first::simulation()
+        .upgrade_to(Simulation::new(second::Account::default, generate))
+        .run(0..30);
     assert!(report.upgrades >= 90 && report.rollbacks >= 25 && report.retries >= 100, "{report:?}");
 }
 
 #[test]
 fn a_release_that_forgets_its_level_or_a_default_does_not_start() {
     release!(same_level 1 {} { #[serde(default)] fee: u64 } {} |this, _context, deposit| {});
-    mistake(first::simulation(), same_level::simulation(), "`Command.fee` is new: raise FEATURE_LEVEL");
+    mistake(
+        first::simulation(),
+        same_level::simulation(),
+        "`Command.fee` is new: raise FEATURE_LEVEL",
+    );
     release!(required 2 {} { fee: u64 } {} |this, _context, deposit| {});
     let text = first::simulation()
         .upgrade_to(required::simulation())
@@ -105,7 +112,11 @@ fn a_command_whose_effect_changes_too_early_is_found() {
 #[test]
 fn an_output_that_a_retry_cannot_decode_is_found() {
     release!(verbose 2 {} {} { fees: u64 } |this, _context, deposit| {});
-    mistake(first::simulation(), verbose::simulation(), "New fields of `Output` need #[serde(default)]");
+    mistake(
+        first::simulation(),
+        verbose::simulation(),
+        "New fields of `Output` need #[serde(default)]",
+    );
 }
 
 /// A sum that is encoded by hand. Its second release widens the command and the state from one byte to two.
@@ -139,11 +150,16 @@ impl<const LEVEL: u8, const BUG: u8> StateMachine for Sum<LEVEL, BUG> {
     const FEATURE_LEVEL: u8 = LEVEL;
 
     fn command_level(add: &Self::Command) -> Option<u8> {
-        Some(if BUG == ALL_COMMANDS_GATED || add.0 >= 256 && BUG != UNGATED_COMMAND { 2 } else { 1 })
+        Some(if BUG == ALL_COMMANDS_GATED || add.0 >= 256 && BUG != UNGATED_COMMAND {
+            2
+        } else {
+            1
+        })
     }
 
     fn apply(&mut self, context: &mut Context<'_>, command: &Self::Command) -> u16 {
-        self.0 = self.0.wrapping_add(command.0) & if context.feature_level == 1 { 0xff } else { 0xffff };
+        self.0 =
+            self.0.wrapping_add(command.0) & if context.feature_level == 1 { 0xff } else { 0xffff };
         self.0
     }
 
@@ -155,7 +171,9 @@ impl<const LEVEL: u8, const BUG: u8> StateMachine for Sum<LEVEL, BUG> {
     fn load(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()> {
         let (length, mut bytes) =
             (if BUG == UNGATED_SNAPSHOT { LEVEL } else { input.feature_level() }, [0; 2]);
-        input.read_exact(&mut bytes[2 - usize::from(length)..]).map(|()| self.0 = u16::from_be_bytes(bytes))
+        input
+            .read_exact(&mut bytes[2 - usize::from(length)..])
+            .map(|()| self.0 = u16::from_be_bytes(bytes))
     }
 }
 
@@ -260,6 +278,10 @@ fn a_tagged_command_needs_the_right_level() {
     tagged!(missing 2 amount bonus => None);
     tagged!(too_low 2 amount bonus => Some(1));
     first::simulation().upgrade_to(right::simulation()).run(0..10);
-    mistake(first::simulation(), missing::simulation(), r#"Opaque types: ["Command", "Self.last"]"#);
+    mistake(
+        first::simulation(),
+        missing::simulation(),
+        r#"Opaque types: ["Command", "Self.last"]"#,
+    );
     mistake(first::simulation(), too_low::simulation(), "bonus: 1");
 }

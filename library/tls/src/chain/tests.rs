@@ -1,8 +1,8 @@
 //! Chains that are accepted and refused. `tests/clients/certificates` compares many more with etcd.
 
 use rcgen::{
-    BasicConstraints, CertificateParams, CustomExtension, DnType, ExtendedKeyUsagePurpose, GeneralSubtree,
-    IsCa, Issuer, KeyPair, KeyUsagePurpose, NameConstraints, date_time_ymd,
+    BasicConstraints, CertificateParams, CustomExtension, DnType, ExtendedKeyUsagePurpose,
+    GeneralSubtree, IsCa, Issuer, KeyPair, KeyUsagePurpose, NameConstraints, date_time_ymd,
 };
 
 use super::*;
@@ -17,23 +17,31 @@ fn chain(changes: [Change; 3]) -> Vec<Certificate> {
     let mut issuer: Option<Issuer<'_, KeyPair>> = None;
     let mut chain = Vec::new();
     for (name, change) in ["root", "intermediate", "leaf"].into_iter().zip(changes) {
-        let mut parameters = CertificateParams::new([format!("{name}.example.org")]).expect("a name");
+        let mut parameters =
+            CertificateParams::new([format!("{name}.example.org")]).expect("a name");
         parameters.distinguished_name.push(DnType::CommonName, name);
         parameters.is_ca =
             if name == "leaf" { IsCa::NoCa } else { IsCa::Ca(BasicConstraints::Unconstrained) };
         change(&mut parameters);
         let key = KeyPair::generate().expect("a key");
-        let signed =
-            issuer.map_or_else(|| parameters.self_signed(&key), |issuer| parameters.signed_by(&key, &issuer));
+        let signed = issuer.map_or_else(
+            || parameters.self_signed(&key),
+            |issuer| parameters.signed_by(&key, &issuer),
+        );
         chain.push(Certificate::parse(signed.expect("a certificate").der()).expect("it is valid"));
         issuer = Some(Issuer::new(parameters, key));
     }
     chain
 }
 
-fn verify(trusted: &[Certificate], intermediates: &[Certificate], leaf: &Certificate) -> Result<(), String> {
+fn verify(
+    trusted: &[Certificate],
+    intermediates: &[Certificate],
+    leaf: &Certificate,
+) -> Result<(), String> {
     let [result, strict] = [false, true].map(|is_strict| {
-        Search { trusted, intermediates, purpose: Purpose::Client, now_s: NOW_S, is_strict }.verify(leaf)
+        Search { trusted, intermediates, purpose: Purpose::Client, now_s: NOW_S, is_strict }
+            .verify(leaf)
     });
     assert!(result.is_ok() || strict.is_err(), "strict verification accepts more");
     result
@@ -61,10 +69,12 @@ fn strict_verification_has_no_fallback() {
 fn restrictions_of_every_certificate_in_a_chain_are_enforced() {
     let same: Change = |_| ();
     let expired: Change = |it| it.not_after = date_time_ymd(2020, 1, 1);
-    let for_servers: Change = |it| it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    let for_servers: Change =
+        |it| it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     let constrained: Change = |it| {
         let permitted_subtrees = vec![GeneralSubtree::DnsName("intermediate.example.org".into())];
-        it.name_constraints = Some(NameConstraints { permitted_subtrees, excluded_subtrees: Vec::new() });
+        it.name_constraints =
+            Some(NameConstraints { permitted_subtrees, excluded_subtrees: Vec::new() });
     };
     let critical: Change = |it| {
         let mut extension = CustomExtension::from_oid_content(&[1, 2, 3], vec![5, 0]);
@@ -108,8 +118,12 @@ fn restrictions_of_every_certificate_in_a_chain_are_enforced() {
 #[test]
 fn chains_link_by_signature_and_any_certificate_can_be_a_trust_anchor() {
     let [one, other] = [(), ()].map(|()| chain([|_| (); 3]));
-    let unknown = |result: Result<(), String>| result.is_err_and(|why| why.contains("unknown authority"));
-    assert!(unknown(verify(&other[..1], &one, &one[2])), "the root that it brings along does not count");
+    let unknown =
+        |result: Result<(), String>| result.is_err_and(|why| why.contains("unknown authority"));
+    assert!(
+        unknown(verify(&other[..1], &one, &one[2])),
+        "the root that it brings along does not count"
+    );
     assert!(unknown(verify(&one[..1], &other[1..2], &one[2])));
     assert!(unknown(verify(&one[..1], &[], &one[2])));
     assert_eq!(verify(&one[..1], &[other[1].clone(), one[1].clone()], &one[2]), Ok(()));
@@ -124,8 +138,10 @@ fn name_constraint_checks_are_bounded_and_run_after_signature_checks() {
     let chain = chain([
         |_| (),
         |it| {
-            let excluded_subtrees = (0..501).map(|n| GeneralSubtree::DnsName(format!("x{n}"))).collect();
-            it.name_constraints = Some(NameConstraints { permitted_subtrees: Vec::new(), excluded_subtrees });
+            let excluded_subtrees =
+                (0..501).map(|n| GeneralSubtree::DnsName(format!("x{n}"))).collect();
+            it.name_constraints =
+                Some(NameConstraints { permitted_subtrees: Vec::new(), excluded_subtrees });
         },
         |it| it.subject_alt_names = vec![it.subject_alt_names[0].clone(); 500],
     ]);
@@ -138,9 +154,14 @@ fn name_constraint_checks_are_bounded_and_run_after_signature_checks() {
         is_strict: false,
     };
     let mut work = Work::default();
-    assert!(search.search(&chain[2], &mut work).is_err_and(|why| why.contains("unknown authority")));
+    assert!(
+        search.search(&chain[2], &mut work).is_err_and(|why| why.contains("unknown authority"))
+    );
     assert_eq!((work.signatures.len(), work.comparisons), (1, 0));
-    assert!(verify(&chain[..1], &chain[1..2], &chain[2]).is_err_and(|why| why.contains("too many names")));
+    assert!(
+        verify(&chain[..1], &chain[1..2], &chain[2])
+            .is_err_and(|why| why.contains("too many names"))
+    );
 }
 
 #[test]
@@ -152,8 +173,10 @@ fn a_ca_may_change_its_key_many_times_under_one_name() {
         parameters.distinguished_name.push(DnType::CommonName, name);
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let key = KeyPair::generate().expect("a key");
-        let signed =
-            issuer.map_or_else(|| parameters.self_signed(&key), |issuer| parameters.signed_by(&key, &issuer));
+        let signed = issuer.map_or_else(
+            || parameters.self_signed(&key),
+            |issuer| parameters.signed_by(&key, &issuer),
+        );
         chain.push(Certificate::parse(signed.expect("a certificate").der()).expect("it is valid"));
         issuer = Some(Issuer::new(parameters, key));
     }

@@ -206,18 +206,31 @@ impl AllChoices {
 fn every_subset_of_unsynced_sectors_may_survive() {
     let disk = MemoryDisk::new();
     let mut pair = reopen(&disk, Model::default());
-    let append =
-        |back, data_bytes| Op::Append { back, count: 1, data_bytes, next_term: back > 0, vote: true };
-    for op in [append(0, 100), Op::Sync, append(0, 1300), append(0, 300), append(1, 900), append(0, 20)] {
+    let append = |back, data_bytes| Op::Append {
+        back,
+        count: 1,
+        data_bytes,
+        next_term: back > 0,
+        vote: true,
+    };
+    for op in
+        [append(0, 100), Op::Sync, append(0, 1300), append(0, 300), append(1, 900), append(0, 20)]
+    {
         pair.apply(&op).expect("nothing fails yet");
     }
     assert!(disk.unsynced_sector_count() > 4);
-    let (mut choices, mut futures, mut found) = (AllChoices::default(), 0, vec![0; pair.model.states.len()]);
+    let (mut choices, mut futures, mut found) =
+        (AllChoices::default(), 0, vec![0; pair.model.states.len()]);
     loop {
         let future = disk.fork();
         future.crash_choosing(Crash::Power, &mut |bound| choices.choose(bound));
         let state = reopen(&future, pair.model.clone()).model.now().clone();
-        let place = pair.model.states.iter().position(|known| *known == state).expect("checked when opened");
+        let place = pair
+            .model
+            .states
+            .iter()
+            .position(|known| *known == state)
+            .expect("checked when opened");
         found[place] += 1;
         futures += 1;
         if !choices.next() {

@@ -34,9 +34,16 @@ fn pair(disk: &MemoryDisk) -> Pair<MemoryDisk> {
 fn small_log() -> (MemoryDisk, Contents) {
     let disk = MemoryDisk::new();
     let mut pair = pair(&disk);
-    for op in
-        [append(900), Op::Sync, append(700), append(800), Op::Sync, append(1500), append(100), Op::HardState]
-    {
+    for op in [
+        append(900),
+        Op::Sync,
+        append(700),
+        append(800),
+        Op::Sync,
+        append(1500),
+        append(100),
+        Op::HardState,
+    ] {
         pair.apply(&op).expect("nothing fails");
     }
     pair.wal.close().expect("nothing fails");
@@ -61,7 +68,9 @@ fn any_flipped_byte_of_a_closed_log_is_noticed() {
             let disk = disk.fork();
             disk.flip(name, offset, 1 << (offset % 8));
             match open(&disk) {
-                Err(WalError::Corrupt { segment, .. }) => assert_eq!(segment.to_str(), Some(&name[..])),
+                Err(WalError::Corrupt { segment, .. }) => {
+                    assert_eq!(segment.to_str(), Some(&name[..]))
+                }
                 Err(WalError::UnsupportedVersion { .. }) => assert!((8..12).contains(&offset)),
                 Err(error) => panic!("byte {offset} of {name}: {error}"),
                 // The last record only says that all others were synced, or that another segment follows,
@@ -105,7 +114,16 @@ fn a_flip_in_the_last_record_cannot_be_told_from_a_torn_write() {
 fn any_flipped_byte_below_the_recorded_synced_offset_is_detected() {
     let disk = MemoryDisk::new();
     let mut pair = pair(&disk);
-    for op in [append(900), Op::Sync, append(700), append(800), Op::Sync, append(100), Op::Sync, append(50)] {
+    for op in [
+        append(900),
+        Op::Sync,
+        append(700),
+        append(800),
+        Op::Sync,
+        append(100),
+        Op::Sync,
+        append(50),
+    ] {
         pair.apply(&op).expect("nothing fails");
     }
     let name = segments(&disk).pop().expect("there is a segment");
@@ -213,8 +231,13 @@ fn newer_format_version_is_rejected() {
     let (disk, _) = small_log();
     disk.flip(&segment(1), 8, 0x01);
     let error = open(&disk).expect_err("nobody knows version 3");
-    assert!(matches!(error, WalError::UnsupportedVersion { found: 3, supported: 2, .. }), "{error}");
-    assert!(error.to_string().contains("start the version of Tenure that wrote it, or a later one"));
+    assert!(
+        matches!(error, WalError::UnsupportedVersion { found: 3, supported: 2, .. }),
+        "{error}"
+    );
+    assert!(
+        error.to_string().contains("start the version of Tenure that wrote it, or a later one")
+    );
 }
 
 #[test]
@@ -334,7 +357,8 @@ fn record_from_a_diverged_copy_of_the_log_is_detected() {
     disk.crash(Crash::Process, 0);
     let write = |disk: &MemoryDisk, byte: u8| {
         let (mut wal, _) = Wal::open(disk.clone(), SMALL).expect("nothing fails");
-        wal.append(Some(hard_state(1, 0)), &[record(1, 1, vec![byte; 300])]).expect("nothing fails");
+        wal.append(Some(hard_state(1, 0)), &[record(1, 1, vec![byte; 300])])
+            .expect("nothing fails");
         wal.append(None, &[record(2, 1, vec![byte; 300])]).expect("nothing fails");
         disk.content(&segment(1)).expect("there")
     };
@@ -354,7 +378,8 @@ fn segment_from_a_diverged_copy_of_the_log_is_detected() {
     let write = |byte: u8| {
         let disk = MemoryDisk::new();
         let (mut wal, _) = Wal::open(disk.clone(), SMALL).expect("nothing fails");
-        wal.append(Some(hard_state(1, 0)), &[record(1, 1, vec![byte; 3000])]).expect("nothing fails");
+        wal.append(Some(hard_state(1, 0)), &[record(1, 1, vec![byte; 3000])])
+            .expect("nothing fails");
         wal.append(None, &[record(2, 1, vec![byte; 3000])]).expect("nothing fails");
         wal.close().expect("nothing fails");
         disk
@@ -380,7 +405,10 @@ fn scribble(which: usize, offset: usize, noise: &[u8]) -> Result<(), TestCaseErr
         && found != state
     {
         prop_assert!(takes_the_witness, "entries were lost without a word");
-        prop_assert!(state.entries.starts_with(&found.entries), "what is left are the oldest entries");
+        prop_assert!(
+            state.entries.starts_with(&found.entries),
+            "what is left are the oldest entries"
+        );
     }
     Ok(())
 }

@@ -3,7 +3,9 @@
 use tenure_disk::{Crash, Disk, DiskFile, Fault, FaultKind, MemoryDisk, Operation};
 use tenure_wal::{MAX_BATCH_BYTES, Options, Position, Wal, WalError};
 
-use crate::common::{Contents, Model, Op, Pair, SMALL, after_power_loss, hard_state, record, records};
+use crate::common::{
+    Contents, Model, Op, Pair, SMALL, after_power_loss, hard_state, record, records,
+};
 
 fn append(data_bytes: usize) -> Op {
     Op::Append { back: 0, count: 1, data_bytes, next_term: false, vote: false }
@@ -45,7 +47,10 @@ fn a_failed_write_is_final_and_what_was_synced_is_safe() {
         pair.apply(&Op::Sync).expect("nothing fails");
         disk.inject(Fault { operation: Operation::Write, after: 0, kind });
         let error = pair.apply(&append(20)).expect_err("the write fails");
-        assert!(error.to_string().starts_with("cannot write segment-0000000000000001: "), "{error}");
+        assert!(
+            error.to_string().starts_with("cannot write segment-0000000000000001: "),
+            "{error}"
+        );
         assert_poisoned(&mut pair.wal);
         for seed in 0..20 {
             let found = after_power_loss(&disk, SMALL, seed).expect("a torn tail at most");
@@ -167,10 +172,13 @@ fn compaction_succeeds_without_space_for_another_segment() {
         disk.set_capacity_bytes(Some(2 * SMALL.segment_bytes));
         assert!(pair.wal.prepare(u64::MAX).expect("it is not needed yet"));
         assert!(pair.wal.lacks_space());
-        while pair.wal.append(None, &records(pair.wal.last().index + 1, 1, 1, data_bytes)).is_ok() {}
+        while pair.wal.append(None, &records(pair.wal.last().index + 1, 1, 1, data_bytes)).is_ok() {
+        }
         pair.wal.compact(pair.wal.last()).expect("there is space for this");
         assert!(!pair.wal.lacks_space(), "a segment became a spare");
-        pair.wal.append(None, &records(pair.wal.last().index + 1, 1, 1, 3000)).expect("there is space again");
+        pair.wal
+            .append(None, &records(pair.wal.last().index + 1, 1, 1, 3000))
+            .expect("there is space again");
         pair.wal.close().expect("nothing fails");
     }
 }
@@ -200,7 +208,8 @@ fn emfile_neither_stops_the_log_nor_releases_a_spare() {
     assert!(pair.wal.prepare(u64::MAX).expect("there is nothing in the way"));
     pair.apply(&append(3000)).expect("it fits");
     disk.inject(fault(Operation::Read));
-    let error = pair.wal.append(None, &records(2, 1, 1, 3000)).expect_err("the spare cannot be opened");
+    let error =
+        pair.wal.append(None, &records(2, 1, 1, 3000)).expect_err("the spare cannot be opened");
     assert!(matches!(error, WalError::NoSpace { .. }), "{error}");
     assert_eq!(disk.list().expect("nothing fails").len(), 2, "the spare is still there");
     pair.apply(&append(3000)).expect("now it can");
@@ -235,14 +244,18 @@ fn release_spares_keeps_the_next_segment() {
     assert_eq!(disk.list().expect("nothing fails").len(), 2);
     let (creations, allocations) = (disk.count(Operation::Create), disk.count(Operation::Allocate));
     pair.apply(&append(3000)).expect("nothing fails");
-    assert_eq!((disk.count(Operation::Create), disk.count(Operation::Allocate)), (creations, allocations));
+    assert_eq!(
+        (disk.count(Operation::Create), disk.count(Operation::Allocate)),
+        (creations, allocations)
+    );
     // One spare in preparation, and a retired segment: the latter is ready.
     pair.wal.prepare(1000).expect("nothing fails");
     pair.apply(&Op::Sync).expect("nothing fails");
     pair.apply(&Op::Compact { sixteenths: 16 }).expect("nothing fails");
     pair.apply(&append(1)).expect("nothing fails");
     pair.wal.release_spares().expect("nothing fails");
-    let lengths: Vec<usize> = disk.names().iter().map(|name| disk.content(name).unwrap().len()).collect();
+    let lengths: Vec<usize> =
+        disk.names().iter().map(|name| disk.content(name).unwrap().len()).collect();
     assert_eq!(lengths, [SMALL.segment_bytes as usize; 2]);
 }
 
@@ -253,9 +266,11 @@ fn spare_left_by_a_failed_allocation_is_reused() {
     pair.apply(&append(3000)).expect("there is space in the first segment");
     disk.inject(Fault { operation: Operation::Allocate, after: 0, kind: FaultKind::NoSpace });
     disk.inject(Fault { operation: Operation::Remove, after: 0, kind: FaultKind::InputOutput });
-    let error = pair.wal.append(None, &records(2, 1, 1, 3000)).expect_err("there is no space for a second");
+    let error =
+        pair.wal.append(None, &records(2, 1, 1, 3000)).expect_err("there is no space for a second");
     assert!(matches!(error, WalError::NoSpace { .. }), "{error}");
-    pair.apply(&append(3000)).expect("there is space again, and the file that stayed behind is used");
+    pair.apply(&append(3000))
+        .expect("there is space again, and the file that stayed behind is used");
     assert_eq!(disk.list().expect("nothing fails").len(), 2);
 }
 
@@ -265,7 +280,8 @@ fn released_spare_is_prepared_again() {
     let mut pair = pair(&disk);
     while !pair.wal.prepare(u64::MAX).expect("nothing fails") {}
     disk.set_capacity_bytes(Some(2 * SMALL.segment_bytes));
-    let error = pair.wal.append(None, &records(1, 1, 0, 9000)).expect_err("the spare cannot be lengthened");
+    let error =
+        pair.wal.append(None, &records(1, 1, 0, 9000)).expect_err("the spare cannot be lengthened");
     assert!(matches!(error, WalError::NoSpace { .. }), "{error}");
     assert_eq!(disk.list().expect("nothing fails").len(), 1, "the spare is given back");
     while !pair.wal.prepare(1000).expect("there is space for a spare of the usual size") {}
@@ -284,7 +300,11 @@ fn a_full_disk_does_not_stop_a_log_whose_segment_has_space() {
     let attempts = disk.count(Operation::Create);
     pair.apply(&append(100)).expect("there is space in the segment");
     assert!(pair.wal.prepare(1000).expect("it is not needed yet"));
-    assert_eq!(disk.count(Operation::Create), attempts, "nothing has changed, so it is not tried again");
+    assert_eq!(
+        disk.count(Operation::Create),
+        attempts,
+        "nothing has changed, so it is not tried again"
+    );
     // A compaction frees the missing space.
     pair.apply(&Op::Compact { sixteenths: 16 }).expect("there is space in the segment");
     while !pair.wal.prepare(1000).expect("a segment became a spare") {}
@@ -298,8 +318,12 @@ fn batch_size_limit_is_inclusive() {
     let mut pair = pair(&disk);
     pair.apply(&Op::HardState).expect("nothing fails");
     let largest = MAX_BATCH_BYTES as usize - 88 - 24;
-    let error = pair.wal.append(None, &[record(1, 1, vec![7; largest + 1])]).expect_err("too large");
-    assert!(matches!(error, WalError::BatchTooLarge { limit_bytes: MAX_BATCH_BYTES, .. }), "{error}");
+    let error =
+        pair.wal.append(None, &[record(1, 1, vec![7; largest + 1])]).expect_err("too large");
+    assert!(
+        matches!(error, WalError::BatchTooLarge { limit_bytes: MAX_BATCH_BYTES, .. }),
+        "{error}"
+    );
     pair.check();
     let entry = record(1, 1, vec![7; largest]);
     pair.wal.append(None, std::slice::from_ref(&entry)).expect("it has a segment of its own size");
@@ -335,9 +359,16 @@ fn a_prepared_segment_costs_the_append_no_allocation() {
     pair.apply(&append(3000)).expect("nothing fails");
     pair.apply(&append(3000)).expect("nothing fails");
     assert_eq!(disk.count(Operation::Rename), 2, "the second segment has begun");
-    assert_eq!((disk.count(Operation::Create), disk.count(Operation::Allocate)), (creations, allocations));
+    assert_eq!(
+        (disk.count(Operation::Create), disk.count(Operation::Allocate)),
+        (creations, allocations)
+    );
     while !pair.wal.prepare(1000).expect("nothing fails") {}
-    assert_eq!(disk.count(Operation::Create), creations + 1, "the segment after it is prepared as well");
+    assert_eq!(
+        disk.count(Operation::Create),
+        creations + 1,
+        "the segment after it is prepared as well"
+    );
 }
 
 mod bugs_of_the_caller {

@@ -59,7 +59,8 @@ fn read_segment_header(file: &[u8]) -> (Vec<u64>, u64) {
 #[test]
 fn a_log_is_written_as_documented() {
     let disk = MemoryDisk::new();
-    let (mut wal, _) = Wal::open(disk.clone(), Options { salt: SALT, ..SMALL }).expect("nothing fails");
+    let (mut wal, _) =
+        Wal::open(disk.clone(), Options { salt: SALT, ..SMALL }).expect("nothing fails");
     let entries = [record(1, 6, "abc"), record(2, 7, "")];
     wal.append(Some(hard_state(7, 3)), &entries).expect("nothing fails");
     wal.sync().expect("nothing fails");

@@ -33,7 +33,8 @@ impl Log {
     /// Appends an entry of about 1 KiB, `pause_us` after the previous one.
     fn append(&mut self, pause_us: u64) -> Result<(), WalError> {
         self.now_us += pause_us;
-        let entry = Record { time: self.now_us, ..record(self.wal.last().index + 1, 1, vec![7; 912]) };
+        let entry =
+            Record { time: self.now_us, ..record(self.wal.last().index + 1, 1, vec![7; 912]) };
         self.wal.append(Some(hard_state(1, 0)), &[entry])?;
         self.prepare();
         Ok(())
@@ -42,7 +43,9 @@ impl Log {
     /// The sizes of the live segments in KiB, oldest first.
     fn segments_kib(&self) -> Vec<u64> {
         let names = self.disk.names().into_iter().filter(|name| name.starts_with("segment-"));
-        names.map(|name| self.disk.content(&name).expect("it is listed").len() as u64 / KIB).collect()
+        names
+            .map(|name| self.disk.content(&name).expect("it is listed").len() as u64 / KIB)
+            .collect()
     }
 
     /// Another program takes all free space.
@@ -80,7 +83,11 @@ fn segments_that_fill_up_quickly_double_up_to_the_full_size() {
         log.append(SECOND_US / 100).expect("an append");
     }
     assert_eq!(log.segments_kib(), [16, 16, 32, 64, 128, 256, 256]);
-    assert_eq!(log.disk.names().len(), 8, "the reserved files became segments, and there is one spare");
+    assert_eq!(
+        log.disk.names().len(),
+        8,
+        "the reserved files became segments, and there is one spare"
+    );
 }
 
 #[test]

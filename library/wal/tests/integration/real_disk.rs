@@ -17,8 +17,13 @@ fn pair(path: &Path, model: Model) -> Pair<RealDisk> {
 fn a_log_survives_its_process() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("member").join("log");
-    let append =
-        |back, data_bytes| Op::Append { back, count: 2, data_bytes, next_term: back > 0, vote: true };
+    let append = |back, data_bytes| Op::Append {
+        back,
+        count: 2,
+        data_bytes,
+        next_term: back > 0,
+        vote: true,
+    };
     let ops = [
         append(0, 100),
         Op::Sync,
@@ -52,7 +57,8 @@ fn a_segment_that_was_moved_away_is_read_through_the_link_in_its_place() {
     }
     first.wal.close().expect("nothing fails");
     first.model.sync();
-    let (segment, elsewhere) = (path.join("segment-0000000000000001"), directory.path().join("elsewhere"));
+    let (segment, elsewhere) =
+        (path.join("segment-0000000000000001"), directory.path().join("elsewhere"));
     std::fs::rename(&segment, &elsewhere).expect("there");
     std::os::unix::fs::symlink(&elsewhere, &segment).expect("nothing fails");
     std::os::unix::fs::symlink(directory.path(), path.join("segment-0000000000000009"))
@@ -70,7 +76,8 @@ fn segments_have_their_full_size_from_the_start() {
     let options = Options { first_segment_bytes: 3 << 20, segment_bytes: 3 << 20, ..SMALL };
     let disk = RealDisk::open(directory.path()).expect("the directory is free");
     let (_wal, _) = Wal::open(disk, options).expect("nothing fails");
-    let metadata = std::fs::metadata(directory.path().join("segment-0000000000000001")).expect("there");
+    let metadata =
+        std::fs::metadata(directory.path().join("segment-0000000000000001")).expect("there");
     assert_eq!(metadata.len(), 3 << 20);
     let blocks = std::os::unix::fs::MetadataExt::blocks(&metadata);
     assert!(blocks * 512 >= 3 << 20, "the space is taken, not only promised: {blocks} blocks");

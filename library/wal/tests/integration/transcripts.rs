@@ -45,7 +45,8 @@ impl Story {
 
     /// Whether the log is open and neither poisoned nor tampered with.
     fn is_healthy(&self) -> bool {
-        let is_poisoned = |pair: &Pair<_>| matches!(pair.wal.read(0, 0, 0), Err(WalError::Poisoned));
+        let is_poisoned =
+            |pair: &Pair<_>| matches!(pair.wal.read(0, 0, 0), Err(WalError::Poisoned));
         !self.tampered && self.pair.as_ref().is_some_and(|pair| !is_poisoned(pair))
     }
 
@@ -73,9 +74,11 @@ impl Story {
 
     fn append(&mut self, args: &mut ArgumentConsumer<'_>) -> Output {
         let vote = args.take_key("vote").unwrap_or("0").parse()?;
-        let new = args.take_key("term").map(str::parse).transpose()?.map(|term| hard_state(term, vote));
+        let new =
+            args.take_key("term").map(str::parse).transpose()?.map(|term| hard_state(term, vote));
         let bytes: Option<usize> = args.take_key("bytes").map(str::parse).transpose()?;
-        let entries = args.map(|argument| parse_entry(argument, bytes)).collect::<Result<Vec<_>, _>>()?;
+        let entries =
+            args.map(|argument| parse_entry(argument, bytes)).collect::<Result<Vec<_>, _>>()?;
         let before = self.pair()?.wal.appended_bytes();
         self.change(|model| model.append(new, &entries), |wal| wal.append(new, &entries))?;
         Ok(format!("{} bytes", self.pair()?.wal.appended_bytes() - before))
@@ -105,7 +108,11 @@ impl Story {
         let pair = self.pair()?;
         pair.wal.sync()?;
         pair.model.sync();
-        Ok(format!("{} of {} bytes are durable", pair.wal.synced_bytes(), pair.wal.appended_bytes()))
+        Ok(format!(
+            "{} of {} bytes are durable",
+            pair.wal.synced_bytes(),
+            pair.wal.appended_bytes()
+        ))
     }
 
     fn read(&mut self, args: &mut ArgumentConsumer<'_>) -> Output {
@@ -279,8 +286,14 @@ fn describe(recovered: &Recovered) -> String {
     let entries = describe_entries(entries);
     write!(text, " after {}@{} [{entries}]", start.index, start.term).expect("a string takes text");
     if let Some(torn) = torn_tail {
-        write!(text, "\ncut {} torn bytes at {} of {}", torn.bytes_cut, torn.offset, torn.segment.display())
-            .expect("a string takes text");
+        write!(
+            text,
+            "\ncut {} torn bytes at {} of {}",
+            torn.bytes_cut,
+            torn.offset,
+            torn.segment.display()
+        )
+        .expect("a string takes text");
     }
     text
 }

@@ -68,7 +68,8 @@ pub(crate) async fn health(options: &Options, arguments: &HealthArguments) -> Re
     tasks.await;
     let mut responses = Vec::new();
     for response in asked {
-        responses.push(response.await.map_err(|error| Failure::new(exit::ERROR, error.to_string()))?);
+        responses
+            .push(response.await.map_err(|error| Failure::new(exit::ERROR, error.to_string()))?);
     }
     let (output, errors) = printer.health(&responses);
     print(&output)?;
@@ -87,7 +88,8 @@ async fn health_of(options: &Options, endpoint: String) -> Health {
     // "Permission denied" is also a linearizable response.
     error = error.filter(|error| *error != ApiError::PermissionDenied.to_string());
     if error.is_none() {
-        let list = async |channel| MaintenanceClient::new(channel).alarm(AlarmRequest::default()).await;
+        let list =
+            async |channel| MaintenanceClient::new(channel).alarm(AlarmRequest::default()).await;
         error = match connection::request_of(options, &endpoint, list).await {
             Err(_) => Some("Unable to fetch the alarm list".to_owned()),
             Ok(response) => of_alarms(&response.into_inner().alarms),
@@ -102,7 +104,8 @@ fn of_alarms(alarms: &[AlarmMember]) -> Option<String> {
         AlarmType::Corrupt => "CORRUPT ",
         AlarmType::None => "UNKNOWN ",
     };
-    (!alarms.is_empty()).then(|| format!("Active Alarm(s): {}", alarms.iter().map(name).collect::<String>()))
+    (!alarms.is_empty())
+        .then(|| format!("Active Alarm(s): {}", alarms.iter().map(name).collect::<String>()))
 }
 
 /// `tenure status`.
@@ -113,7 +116,9 @@ pub(crate) async fn status(options: &Options, arguments: &StatusArguments) -> Re
     for endpoint in endpoints(options, arguments.cluster).await? {
         let call = async |channel| MaintenanceClient::new(channel).status(StatusRequest {}).await;
         match connection::request_of(options, &endpoint, call).await {
-            Ok(response) => responses.push(EndpointResponse { endpoint, response: response.into_inner() }),
+            Ok(response) => {
+                responses.push(EndpointResponse { endpoint, response: response.into_inner() })
+            }
             Err(error) => {
                 eprintln!("Failed to get the status of endpoint {endpoint} ({error})");
                 last_error = Some(error);
@@ -134,7 +139,9 @@ pub(crate) async fn hash(options: &Options, arguments: &HashArguments) -> Result
         let request = HashKvRequest { revision: arguments.rev };
         let call = async |channel| MaintenanceClient::new(channel).hash_kv(request).await;
         match connection::request_of(options, &endpoint, call).await {
-            Ok(response) => responses.push(EndpointResponse { endpoint, response: response.into_inner() }),
+            Ok(response) => {
+                responses.push(EndpointResponse { endpoint, response: response.into_inner() })
+            }
             Err(error) => {
                 eprintln!("Failed to get the hash of endpoint {endpoint} ({error})");
                 last_error = Some(error);
@@ -146,7 +153,10 @@ pub(crate) async fn hash(options: &Options, arguments: &HashArguments) -> Result
 }
 
 /// `tenure members`.
-pub(crate) async fn members(options: &Options, arguments: &MembersArguments) -> Result<(), Failure> {
+pub(crate) async fn members(
+    options: &Options,
+    arguments: &MembersArguments,
+) -> Result<(), Failure> {
     let printer = MembersPrinter::new(options);
     let linearizable = arguments.consistency == Consistency::Linearizable;
     print(&printer.members(&member_list(options, linearizable).await?))

@@ -111,7 +111,10 @@ pub(crate) async fn del(options: &Options, arguments: DelArguments) -> Result<()
 }
 
 /// `tenure compact`.
-pub(crate) async fn compact(options: &Options, arguments: &CompactArguments) -> Result<(), Failure> {
+pub(crate) async fn compact(
+    options: &Options,
+    arguments: &CompactArguments,
+) -> Result<(), Failure> {
     let [revision] = &arguments.revision[..] else {
         return Err(Failure::new(exit::BAD_ARGUMENTS, "compaction command needs 1 argument"));
     };

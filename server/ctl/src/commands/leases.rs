@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use tenure_api::pb::etcdserverpb::lease_client::LeaseClient;
 use tenure_api::pb::etcdserverpb::{
-    LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest, LeaseRevokeRequest,
-    LeaseTimeToLiveRequest,
+    LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
+    LeaseRevokeRequest, LeaseTimeToLiveRequest,
 };
 use tonic::Status;
 use tonic::codegen::tokio_stream;
@@ -66,7 +66,10 @@ impl LeaseArguments {
             return Err(Failure::new(exit::BAD_ARGUMENTS, message));
         };
         i64::from_str_radix(id, 16).map_err(|_| {
-            Failure::new(exit::BAD_ARGUMENTS, format!("invalid lease ID {id:?}: expected hexadecimal"))
+            Failure::new(
+                exit::BAD_ARGUMENTS,
+                format!("invalid lease ID {id:?}: expected hexadecimal"),
+            )
         })
     }
 }
@@ -77,7 +80,10 @@ pub(crate) async fn grant(options: &Options, arguments: &GrantArguments) -> Resu
         return Err(Failure::new(exit::BAD_ARGUMENTS, "lease grant command needs TTL argument"));
     };
     let ttl = ttl.parse().map_err(|_| {
-        Failure::new(exit::BAD_ARGUMENTS, format!("invalid TTL {ttl:?}: expected a number of seconds"))
+        Failure::new(
+            exit::BAD_ARGUMENTS,
+            format!("invalid TTL {ttl:?}: expected a number of seconds"),
+        )
     })?;
     let printer = LeasePrinter::new(options)?;
     let request = LeaseGrantRequest { ttl, id: 0 };
@@ -91,7 +97,8 @@ pub(crate) async fn grant(options: &Options, arguments: &GrantArguments) -> Resu
 pub(crate) async fn revoke(options: &Options, arguments: &LeaseArguments) -> Result<(), Failure> {
     let id = arguments.id("revoke")?;
     let printer = LeasePrinter::new(options)?;
-    let call = async |channel| LeaseClient::new(channel).lease_revoke(LeaseRevokeRequest { id }).await;
+    let call =
+        async |channel| LeaseClient::new(channel).lease_revoke(LeaseRevokeRequest { id }).await;
     let response = connection::request(options, Kind::Write, call).await;
     let response = response.map_err(|failure| failure.within("failed to revoke lease"))?;
     print(&printer.revoked(id, response.get_ref()))
@@ -103,7 +110,10 @@ fn client(options: &Options, connection: Connection) -> LeaseClient<Connection> 
 }
 
 /// `tenure lease timetolive`.
-pub(crate) async fn time_to_live(options: &Options, arguments: &TimeToLiveArguments) -> Result<(), Failure> {
+pub(crate) async fn time_to_live(
+    options: &Options,
+    arguments: &TimeToLiveArguments,
+) -> Result<(), Failure> {
     let (id, keys) = (arguments.lease.id("timetolive")?, arguments.keys);
     let printer = LeasePrinter::new(options)?;
     let request = LeaseTimeToLiveRequest { id, keys };
@@ -121,7 +131,10 @@ pub(crate) async fn list(options: &Options) -> Result<(), Failure> {
 }
 
 /// `tenure lease keep-alive`.
-pub(crate) async fn keep_alive(options: &Options, arguments: &KeepAliveArguments) -> Result<(), Failure> {
+pub(crate) async fn keep_alive(
+    options: &Options,
+    arguments: &KeepAliveArguments,
+) -> Result<(), Failure> {
     let id = arguments.lease.id("keep-alive")?;
     let printer = LeasePrinter::new(options)?;
     loop {
@@ -152,7 +165,10 @@ pub(crate) fn renewal_interval(ttl_s: i64) -> Duration {
 }
 
 /// Renews a lease. Returns its TTL, which is 0 if the lease is gone.
-pub(crate) async fn renew(connection: Connection, id: i64) -> Result<LeaseKeepAliveResponse, Status> {
+pub(crate) async fn renew(
+    connection: Connection,
+    id: i64,
+) -> Result<LeaseKeepAliveResponse, Status> {
     let request = tokio_stream::once(LeaseKeepAliveRequest { id });
     let mut responses = LeaseClient::new(connection).lease_keep_alive(request).await?.into_inner();
     responses.message().await?.ok_or_else(|| Status::unavailable("the stream has ended"))

@@ -85,7 +85,8 @@ pub(crate) async fn lock(options: &Options, arguments: LockArguments) -> Result<
     match ended? {
         End::Done(status) if !status.success() => {
             // `None` if a signal has killed the command.
-            let code = status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(exit::ERROR);
+            let code =
+                status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(exit::ERROR);
             Err(Failure::new(code, format!("exit status {code}")))
         }
         End::Done(_) | End::Signal => released,
@@ -99,7 +100,8 @@ async fn run(command: Vec<OsString>, held: &RangeResponse) -> Result<ExitStatus,
     child.args(&command[1..]).kill_on_drop(true);
     child.env("ETCD_LOCK_KEY", OsString::from_vec(pair.key.to_vec()));
     child.env("ETCD_LOCK_REV", pair.create_revision.to_string());
-    let cannot = |error| Failure::new(exit::ERROR, format!("cannot run {}: {error}", command[0].display()));
+    let cannot =
+        |error| Failure::new(exit::ERROR, format!("cannot run {}: {error}", command[0].display()));
     child.status().await.map_err(cannot)
 }
 
@@ -115,13 +117,24 @@ pub(crate) async fn elect(options: &Options, arguments: ElectArguments) -> Resul
     let mut words = arguments.election_and_proposal.into_iter().map(bytes);
     match (words.next(), words.next(), words.next()) {
         (Some(name), None, None) if arguments.listen => listen(options, name, printer).await,
-        (Some(name), Some(value), None) if !arguments.listen => campaign(options, name, value, printer).await,
-        _ if arguments.listen => Err(bad_arguments("election name expected but got none or too much")),
-        _ => Err(bad_arguments("elect takes one election name argument and an optional proposal argument")),
+        (Some(name), Some(value), None) if !arguments.listen => {
+            campaign(options, name, value, printer).await
+        }
+        _ if arguments.listen => {
+            Err(bad_arguments("election name expected but got none or too much"))
+        }
+        _ => Err(bad_arguments(
+            "elect takes one election name argument and an optional proposal argument",
+        )),
     }
 }
 
-async fn campaign(options: &Options, name: Bytes, value: Bytes, printer: KvPrinter) -> Result<(), Failure> {
+async fn campaign(
+    options: &Options,
+    name: Bytes,
+    value: Bytes,
+    printer: KvPrinter,
+) -> Result<(), Failure> {
     let session = Session::begin(options, ELECTION_TTL_S).await?;
     let lease = session.lease;
     let lead = async {
@@ -148,7 +161,8 @@ async fn listen(options: &Options, name: Bytes, printer: KvPrinter) -> Result<()
                 last_revision = revision;
                 let kvs = leader.kv.into_iter().collect();
                 let response = RangeResponse { header: leader.header, kvs, count: 1, more: false };
-                print(&printer.get(&response)).map_err(|failure| Status::unknown(failure.to_string()))?;
+                print(&printer.get(&response))
+                    .map_err(|failure| Status::unknown(failure.to_string()))?;
             }
         }
         Err(Status::unavailable("the stream has ended"))

@@ -5,7 +5,9 @@ use std::time::Instant;
 use tenure_api::pb::etcdserverpb::alarm_request::AlarmAction;
 use tenure_api::pb::etcdserverpb::downgrade_request::DowngradeAction;
 use tenure_api::pb::etcdserverpb::maintenance_client::MaintenanceClient;
-use tenure_api::pb::etcdserverpb::{AlarmRequest, AlarmResponse, DefragmentRequest, DowngradeRequest};
+use tenure_api::pb::etcdserverpb::{
+    AlarmRequest, AlarmResponse, DefragmentRequest, DowngradeRequest,
+};
 
 use crate::commands::cluster::endpoints;
 use crate::connection::{self, Kind};
@@ -36,7 +38,8 @@ pub(crate) async fn downgrade(
 ) -> Result<(), Failure> {
     let printer = ChangePrinter::new(options)?;
     let request = DowngradeRequest { action: action.into(), version: target_version.to_owned() };
-    let call = async |connection| MaintenanceClient::new(connection).downgrade(request.clone()).await;
+    let call =
+        async |connection| MaintenanceClient::new(connection).downgrade(request.clone()).await;
     let response = connection::request(options, Kind::Write, call).await?.into_inner();
     print(&printer.downgrade(&action.as_str_name().to_ascii_lowercase(), &response))
 }
@@ -71,16 +74,23 @@ fn show(response: &AlarmResponse) -> Result<(), Failure> {
 }
 
 /// `tenure defrag`. Tenure has nothing to defragment, but etcd has.
-pub(crate) async fn defragment(options: &Options, arguments: &DefragArguments) -> Result<(), Failure> {
+pub(crate) async fn defragment(
+    options: &Options,
+    arguments: &DefragArguments,
+) -> Result<(), Failure> {
     let mut has_failed = false;
     for endpoint in endpoints(options, arguments.cluster).await? {
         let began = Instant::now();
-        let call =
-            async |connection| MaintenanceClient::new(connection).defragment(DefragmentRequest {}).await;
+        let call = async |connection| {
+            MaintenanceClient::new(connection).defragment(DefragmentRequest {}).await
+        };
         match connection::request_of(options, &endpoint, call).await {
             Ok(_) => {
                 let took = began.elapsed();
-                print(format!("Finished defragmenting etcd member[{endpoint}]. took {took:?}\n").as_bytes())?;
+                print(
+                    format!("Finished defragmenting etcd member[{endpoint}]. took {took:?}\n")
+                        .as_bytes(),
+                )?;
             }
             Err(error) => {
                 eprintln!("Failed to defragment etcd member[{endpoint}]. ({error})");

@@ -138,12 +138,15 @@ pub(crate) async fn add(options: &Options, arguments: &AddArguments) -> Result<(
     let AddArguments { name, peer_urls, learner, .. } = arguments;
     let call = async |channel| {
         let message = MemberAddRequest { peer_urls: peer_urls.clone(), is_learner: *learner };
-        ClusterClient::new(channel).member_add(with_metadata(message, &[votes(arguments.votes)])).await
+        ClusterClient::new(channel)
+            .member_add(with_metadata(message, &[votes(arguments.votes)]))
+            .await
     };
     let response = connection::request(options, Kind::Write, call).await?.into_inner();
     let added = response.member.clone().unwrap_or_default();
     let what = if added.is_learner { "added as learner to" } else { "added to" };
-    let mut output = printer.change(what, added.id, response.header, Some(&added), &response.members);
+    let mut output =
+        printer.change(what, added.id, response.header, Some(&added), &response.members);
     if printer.is_simple() {
         output.extend(environment(name, &added, &response.members, &peer_urls.join(",")));
     }
@@ -179,8 +182,10 @@ pub(crate) async fn remove(options: &Options, arguments: &RemoveArguments) -> Re
 
 /// `tenure member retain`.
 pub(crate) async fn retain(options: &Options, arguments: &RetainArguments) -> Result<(), Failure> {
-    let stays = |member: &Member| member.peer_urls.iter().any(|url| arguments.peer_urls.contains(url));
-    let (staying, leaving): (Vec<_>, Vec<_>) = rejoin::list(options).await?.into_iter().partition(stays);
+    let stays =
+        |member: &Member| member.peer_urls.iter().any(|url| arguments.peer_urls.contains(url));
+    let (staying, leaving): (Vec<_>, Vec<_>) =
+        rejoin::list(options).await?.into_iter().partition(stays);
     if staying.iter().all(|member| member.is_learner) {
         return Err(Failure::new(
             exit::BAD_ARGUMENTS,
@@ -207,13 +212,19 @@ pub(crate) async fn update(options: &Options, arguments: &UpdateArguments) -> Re
 }
 
 /// `tenure member promote`.
-pub(crate) async fn promote(options: &Options, arguments: &PromoteArguments) -> Result<(), Failure> {
+pub(crate) async fn promote(
+    options: &Options,
+    arguments: &PromoteArguments,
+) -> Result<(), Failure> {
     let (id, force) = (parse_id(&arguments.id)?, arguments.force);
     promote_with(options, id, "promoted in", &[forced(force), votes(arguments.votes)]).await
 }
 
 /// `tenure member replace`.
-pub(crate) async fn replace(options: &Options, arguments: &ReplaceArguments) -> Result<(), Failure> {
+pub(crate) async fn replace(
+    options: &Options,
+    arguments: &ReplaceArguments,
+) -> Result<(), Failure> {
     let (old, new, force) = (parse_id(&arguments.old)?, parse_id(&arguments.new)?, arguments.force);
     let extras = [forced(force), ("tenure-replaces", Some(format!("{old:x}")))];
     promote_with(options, new, &format!("has taken the place of {old:x} in"), &extras).await
@@ -245,7 +256,10 @@ fn done(
 }
 
 /// `tenure move-leader`.
-pub(crate) async fn move_leader(options: &Options, arguments: &MoveLeaderArguments) -> Result<(), Failure> {
+pub(crate) async fn move_leader(
+    options: &Options,
+    arguments: &MoveLeaderArguments,
+) -> Result<(), Failure> {
     let printer = ChangePrinter::new(options)?;
     let target_id = parse_id(&arguments.id)?;
     for endpoint in options.endpoints()? {

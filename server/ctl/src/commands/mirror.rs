@@ -78,7 +78,10 @@ struct Mirror<'a> {
 }
 
 /// `tenure make-mirror`. Returns only on error.
-pub(crate) async fn make_mirror(options: &Options, arguments: MirrorArguments) -> Result<(), Failure> {
+pub(crate) async fn make_mirror(
+    options: &Options,
+    arguments: MirrorArguments,
+) -> Result<(), Failure> {
     let bad_arguments = |message| Failure::new(exit::BAD_ARGUMENTS, message);
     let [endpoints] = &arguments.destination[..] else {
         return Err(bad_arguments("make-mirror takes one destination argument"));
@@ -86,7 +89,8 @@ pub(crate) async fn make_mirror(options: &Options, arguments: MirrorArguments) -
     let prefix = arguments.prefix.clone().into_vec();
     let destination = match (arguments.dest_prefix.into_vec(), arguments.no_dest_prefix) {
         (named, true) if !named.is_empty() => {
-            let message = "`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one";
+            let message =
+                "`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one";
             return Err(bad_arguments(message));
         }
         (named, false) if named.is_empty() => prefix.clone(),
@@ -104,8 +108,11 @@ pub(crate) async fn make_mirror(options: &Options, arguments: MirrorArguments) -
         copied: &copied,
     };
     let copy = async {
-        let start =
-            if arguments.rev > 1 { arguments.rev } else { mirror.copy_all(options, &range).await? + 1 };
+        let start = if arguments.rev > 1 {
+            arguments.rev
+        } else {
+            mirror.copy_all(options, &range).await? + 1
+        };
         mirror.copy_changes(options, range, start).await
     };
     tokio::select! {
@@ -142,8 +149,12 @@ impl Mirror<'_> {
         start: i64,
     ) -> Result<(), Failure> {
         let RangeRequest { key, range_end, .. } = range;
-        let request =
-            WatchCreateRequest { key, range_end, start_revision: start, ..WatchCreateRequest::default() };
+        let request = WatchCreateRequest {
+            key,
+            range_end,
+            start_revision: start,
+            ..WatchCreateRequest::default()
+        };
         let reason = follow(source, request, None, async |response| {
             for events in transactions(&response.events, self.max_txn_ops) {
                 self.write(events.iter().map(|event| self.operation(event)).collect()).await?;
@@ -160,7 +171,10 @@ impl Mirror<'_> {
             EventType::Put => self.put(pair),
             EventType::Delete => {
                 let key = self.prefixes.moved(&pair.key);
-                Request::RequestDeleteRange(DeleteRangeRequest { key, ..DeleteRangeRequest::default() })
+                Request::RequestDeleteRange(DeleteRangeRequest {
+                    key,
+                    ..DeleteRangeRequest::default()
+                })
             }
         }
     }
@@ -173,8 +187,10 @@ impl Mirror<'_> {
     /// Writes in one transaction. If its response is lost, it is retried, which is idempotent.
     async fn write(&mut self, operations: Vec<Request>) -> Result<(), Failure> {
         let count = operations.len() as u64;
-        let success =
-            operations.into_iter().map(|operation| RequestOp { request: Some(operation) }).collect();
+        let success = operations
+            .into_iter()
+            .map(|operation| RequestOp { request: Some(operation) })
+            .collect();
         let txn = TxnRequest { success, ..TxnRequest::default() };
         let write = async |connection| client(self.destination, connection).txn(txn.clone()).await;
         self.connection.request(write).await?;

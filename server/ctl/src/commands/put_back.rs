@@ -16,7 +16,8 @@ use tenure_api::pb::etcdserverpb::lease_client::LeaseClient;
 use tenure_api::pb::etcdserverpb::request_op::Request;
 use tenure_api::pb::etcdserverpb::response_op::Response;
 use tenure_api::pb::etcdserverpb::{
-    Compare, DeleteRangeRequest, LeaseTimeToLiveRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
+    Compare, DeleteRangeRequest, LeaseTimeToLiveRequest, PutRequest, RangeRequest, RequestOp,
+    TxnRequest,
 };
 use tenure_api::pb::mvccpb::KeyValue;
 use tonic::{Code, Status};
@@ -113,7 +114,8 @@ impl PutBack {
                 batch_bytes: 0,
                 counts,
             };
-            let mut next_old = || old.next().transpose().map_err(|why| Failure::new(exit::ERROR, why));
+            let mut next_old =
+                || old.next().transpose().map_err(|why| Failure::new(exit::ERROR, why));
             let mut next = next_old()?;
             if next.is_none() {
                 print(b"No key had this prefix at that moment.\n")?;
@@ -152,7 +154,11 @@ impl PutBack {
 }
 
 impl Writer<'_> {
-    async fn compare(&mut self, present: Option<KeyValue>, old: Option<KeyValue>) -> Result<(), Failure> {
+    async fn compare(
+        &mut self,
+        present: Option<KeyValue>,
+        old: Option<KeyValue>,
+    ) -> Result<(), Failure> {
         let action = match (&present, &old) {
             (Some(present), Some(old)) if is_same(present, old) => return Ok(()),
             (Some(_), None) if self.how.prune => Action::Delete,
@@ -202,7 +208,9 @@ impl Writer<'_> {
             let (some, later) = rest.split_at(rest.len().min(self.max_keys));
             match self.write(some).await? {
                 Ok(()) => rest = later,
-                Err(status) if status.message() == ApiError::TooManyOps.message() && self.max_keys > 1 => {
+                Err(status)
+                    if status.message() == ApiError::TooManyOps.message() && self.max_keys > 1 =>
+                {
                     self.max_keys /= 2;
                 }
                 // One key must not hold up the others.
@@ -247,7 +255,11 @@ impl Writer<'_> {
         // A retry compares again, and so finds its own write.
         let attempt = async |connection| {
             let mut client = client(options, connection);
-            let get = |revision| RangeRequest { key: old.key.clone(), revision, ..RangeRequest::default() };
+            let get = |revision| RangeRequest {
+                key: old.key.clone(),
+                revision,
+                ..RangeRequest::default()
+            };
             let found = client.range(get(0)).await?.into_inner().kvs.pop().unwrap_or_default();
             let written_at = if found.mod_revision == present.mod_revision {
                 client.put(put.clone()).await?.into_inner().header.unwrap_or_default().revision
@@ -257,7 +269,8 @@ impl Writer<'_> {
                 return Ok(Action::SkipChanged);
             };
             let before = written_at - 1;
-            let replaced = client.range(get(before)).await?.into_inner().kvs.pop().unwrap_or_default();
+            let replaced =
+                client.range(get(before)).await?.into_inner().kvs.pop().unwrap_or_default();
             if replaced.mod_revision != present.mod_revision && !is_same(&replaced, old) {
                 return Err(Status::aborted(format!(
                     "it was put over a concurrent write, which `get --rev={before}` shows"
@@ -295,7 +308,10 @@ impl Writer<'_> {
             }))
         };
         let (txn, options) = (
-            TxnRequest { success: batch.iter().map(conditional).collect(), ..TxnRequest::default() },
+            TxnRequest {
+                success: batch.iter().map(conditional).collect(),
+                ..TxnRequest::default()
+            },
             self.options,
         );
         if let Err(status) = check_send_limit(options, &txn) {
@@ -309,7 +325,8 @@ impl Writer<'_> {
             Ok(responses) => responses,
             Err(status) => return Ok(Err(status)),
         };
-        for ((action, present, old), response) in batch.iter().zip(responses.into_inner().responses) {
+        for ((action, present, old), response) in batch.iter().zip(responses.into_inner().responses)
+        {
             let Some(Response::ResponseTxn(response)) = response.response else { continue };
             // If a response was lost, the retry finds its own write.
             let is_done = response.succeeded
@@ -338,7 +355,10 @@ impl Writer<'_> {
         }
         if let Some(count) = self.counts.get(&Action::Fail) {
             print(text.as_bytes())?;
-            return Err(Failure::new(exit::ERROR, format!("the restore failed for {count} of the keys")));
+            return Err(Failure::new(
+                exit::ERROR,
+                format!("the restore failed for {count} of the keys"),
+            ));
         }
         text += match (self.counts.keys().any(|&action| action <= Action::Delete), self.how.apply) {
             (false, _) => "There is nothing to change.\n",
@@ -350,7 +370,12 @@ impl Writer<'_> {
 }
 
 fn put_request(old: &KeyValue) -> PutRequest {
-    PutRequest { key: old.key.clone(), value: old.value.clone(), lease: old.lease, ..PutRequest::default() }
+    PutRequest {
+        key: old.key.clone(),
+        value: old.value.clone(),
+        lease: old.lease,
+        ..PutRequest::default()
+    }
 }
 
 /// A request above the client's own limit would break the connection, and be retried forever.
@@ -363,7 +388,9 @@ fn check_send_limit(options: &Options, request: &impl prost::Message) -> Result<
 fn is_too_large(status: &Status) -> bool {
     match ApiError::from_message(status.message()) {
         Some(error) => error == ApiError::RequestTooLarge,
-        None => status.code() == Code::ResourceExhausted && status.message().contains("larger than max"),
+        None => {
+            status.code() == Code::ResourceExhausted && status.message().contains("larger than max")
+        }
     }
 }
 

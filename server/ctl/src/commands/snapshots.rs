@@ -40,7 +40,8 @@ pub struct StatusArguments {
 /// `tenure snapshot save`.
 pub(crate) async fn save(options: &Options, arguments: &SaveArguments) -> Result<(), Failure> {
     let path = &arguments.file;
-    let call = async |connection| MaintenanceClient::new(connection).snapshot(SnapshotRequest {}).await;
+    let call =
+        async |connection| MaintenanceClient::new(connection).snapshot(SnapshotRequest {}).await;
     let chunks = connection::request(options, Kind::Read, call).await?.into_inner();
     let part = path.with_added_extension("part");
     let saved = receive(chunks, &part).await;
@@ -56,7 +57,8 @@ pub(crate) async fn save(options: &Options, arguments: &SaveArguments) -> Result
 /// Writes the chunks to a file, and syncs it. The last bytes are the checksum of those before them, and are part of the
 /// file. Returns the version of the server.
 async fn receive(mut chunks: Streaming<SnapshotResponse>, path: &Path) -> io::Result<String> {
-    let mut file: File = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+    let mut file: File =
+        OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
     let (mut digest, mut last, mut version) = (Context::new(&SHA256), Vec::new(), String::new());
     let failed = |status: Status| io::Error::other(status.message().to_owned());
     while let Some(chunk) = chunks.message().await.map_err(failed)? {
@@ -77,7 +79,10 @@ async fn receive(mut chunks: Streaming<SnapshotResponse>, path: &Path) -> io::Re
 /// `tenure snapshot status`.
 pub(crate) fn status(options: &Options, arguments: &StatusArguments) -> Result<(), Failure> {
     let [path] = &arguments.file[..] else {
-        return Err(Failure::new(exit::BAD_ARGUMENTS, "snapshot status requires exactly one argument"));
+        return Err(Failure::new(
+            exit::BAD_ARGUMENTS,
+            "snapshot status requires exactly one argument",
+        ));
     };
     let printer = SnapshotPrinter::new(options)?;
     let cannot = |why: String| Failure::new(exit::ERROR, format!("{}: {why}", path.display()));
@@ -97,7 +102,8 @@ fn status_of(file: &dyn tenure_bolt::Source) -> Result<SnapshotStatus, String> {
         };
         status.hash = crc32c::crc32c_append(crc32c::crc32c_append(status.hash, &key), &value);
         if bucket == "key" {
-            is_valid &= count(&key, value, &mut keys).map(|revision| status.revision = revision).is_some();
+            is_valid &=
+                count(&key, value, &mut keys).map(|revision| status.revision = revision).is_some();
         } else if bucket == "meta" && key == "storageVersion" {
             status.version = version(&value).unwrap_or_default();
         }
@@ -163,8 +169,10 @@ mod tests {
     fn snapshot_status_counts_only_live_keys() {
         let records = vec![record(2, b"", "a"), record(3, b"", "b"), record(9, b"t", "a")];
         let version = ("storageVersion".into(), "3.7.0".into());
-        let database = file(&[("alarm", vec![]), ("key", records.clone()), ("meta", vec![version])]);
-        let pairs = records.into_iter().flat_map(|(key, value)| [key, value]).collect::<Vec<_>>().concat();
+        let database =
+            file(&[("alarm", vec![]), ("key", records.clone()), ("meta", vec![version])]);
+        let pairs =
+            records.into_iter().flat_map(|(key, value)| [key, value]).collect::<Vec<_>>().concat();
         let hashed = [&b"alarmkey"[..], &pairs, b"metastorageVersion3.7.0"].concat();
         let expected = SnapshotStatus {
             hash: crc32c::crc32c(&hashed),

@@ -32,11 +32,13 @@ use crate::{Failure, exit, print};
 
 /// Arguments of `txn`.
 #[derive(Clone, Debug, clap::Args)]
-#[command(after_help = "The transaction is read from standard input: comparisons, requests to do if all of \
+#[command(
+    after_help = "The transaction is read from standard input: comparisons, requests to do if all of \
                         them hold, requests to do if not; an empty line ends each part.\n\n  \
                         mod(\"key1\") > \"0\"\n\n  put key1 \"overwrote it\"\n\n  put key1 \"created it\"\n  \
                         put key2 'and another'\n\nComparisons: create, mod, version, value, lease; =, !=, <, >. \
-                        Requests: get, put, del with their options.")]
+                        Requests: get, put, del with their options."
+)]
 pub struct TxnArguments {
     /// Print a prompt for each part
     #[arg(long, short)]
@@ -81,11 +83,15 @@ fn read_part<T>(
     let mut parsed = Vec::new();
     loop {
         let mut line = String::new();
-        input.read_line(&mut line).map_err(|error| invalid(format!("cannot read the input: {error}")))?;
+        input
+            .read_line(&mut line)
+            .map_err(|error| invalid(format!("cannot read the input: {error}")))?;
         if !line.ends_with('\n') {
             // An input without the final empty line may have been cut off, and half a transaction is a
             // different one.
-            return Err(invalid("EOF: each of the three parts must end with an empty line, even the last"));
+            return Err(invalid(
+                "EOF: each of the three parts must end with an empty line, even the last",
+            ));
         }
         match line.trim() {
             "" => return Ok(parsed),
@@ -96,8 +102,11 @@ fn read_part<T>(
 
 /// `mod("key") > "0"`.
 fn parse_compare(line: &str) -> Result<Compare, Failure> {
-    let malformed =
-        || invalid(format!("malformed comparison: {line}; expected something like mod(\"key\") > \"0\""));
+    let malformed = || {
+        invalid(format!(
+            "malformed comparison: {line}; expected something like mod(\"key\") > \"0\""
+        ))
+    };
     let (target, rest) = line.split_once('(').ok_or_else(malformed)?;
     let (key, rest) = unquote_prefix(rest.trim_start()).ok_or_else(malformed)?;
     let rest = rest.trim_start().strip_prefix(')').ok_or_else(malformed)?.trim_start();
@@ -112,7 +121,11 @@ fn parse_compare(line: &str) -> Result<Compare, Failure> {
         "!=" => CompareResult::NotEqual,
         ">" => CompareResult::Greater,
         "<" => CompareResult::Less,
-        other => return Err(invalid(format!("unknown operator {other:?} in {line}; expected =, !=, <, >"))),
+        other => {
+            return Err(invalid(format!(
+                "unknown operator {other:?} in {line}; expected =, !=, <, >"
+            )));
+        }
     };
     let (target, operand) = parse_operand(line, target, operand)?;
     Ok(Compare {
@@ -131,8 +144,9 @@ fn parse_operand(
 ) -> Result<(CompareTarget, TargetUnion), Failure> {
     let number = |radix| {
         let text = std::str::from_utf8(&operand).ok();
-        text.and_then(|text| i64::from_str_radix(text, radix).ok())
-            .ok_or_else(|| invalid(format!("invalid txn compare request: {line}; {target} is a number")))
+        text.and_then(|text| i64::from_str_radix(text, radix).ok()).ok_or_else(|| {
+            invalid(format!("invalid txn compare request: {line}; {target} is a number"))
+        })
     };
     Ok(match target {
         "ver" | "version" => (CompareTarget::Version, TargetUnion::Version(number(10)?)),
@@ -225,12 +239,13 @@ mod tests {
 
     #[test]
     fn a_transaction_has_three_parts() {
-        let text =
-            "mod(\"key1\") > \"0\"\n\n put key1 \"over \\x77rote\"\n get --prefix key\n\ndel 'a b'\n\n";
+        let text = "mod(\"key1\") > \"0\"\n\n put key1 \"over \\x77rote\"\n get --prefix key\n\ndel 'a b'\n\n";
         let txn = read(text).expect("a transaction");
         let op = |request| RequestOp { request: Some(request) };
-        let put = PutRequest { key: "key1".into(), value: "over wrote".into(), ..PutRequest::default() };
-        let get = RangeRequest { key: "key".into(), range_end: "kez".into(), ..RangeRequest::default() };
+        let put =
+            PutRequest { key: "key1".into(), value: "over wrote".into(), ..PutRequest::default() };
+        let get =
+            RangeRequest { key: "key".into(), range_end: "kez".into(), ..RangeRequest::default() };
         let del = DeleteRangeRequest { key: "a b".into(), ..DeleteRangeRequest::default() };
         let compare = Compare {
             result: CompareResult::Greater.into(),
@@ -246,8 +261,8 @@ mod tests {
 
     #[test]
     fn txn_requests_accept_command_line_flag_syntax() {
-        let txn =
-            read("\nget é --prefix=true --limit -1\nget é --prefix=false\n\n\n").expect("a transaction");
+        let txn = read("\nget é --prefix=true --limit -1\nget é --prefix=false\n\n\n")
+            .expect("a transaction");
         let ranges = txn.success.iter().map(|operation| match &operation.request {
             Some(Request::RequestRange(range)) => (range.range_end.clone(), range.limit),
             other => panic!("not a get: {other:?}"),
@@ -269,12 +284,18 @@ mod tests {
             (r#"lease("k") = "7f""#, CompareTarget::Lease, TargetUnion::Lease(0x7f)),
         ] {
             let compare = parse_compare(line).expect(line);
-            assert_eq!((compare.target(), compare.target_union.clone()), (target, Some(operand)), "{line}");
+            assert_eq!(
+                (compare.target(), compare.target_union.clone()),
+                (target, Some(operand)),
+                "{line}"
+            );
             assert_eq!((compare.key.as_ref(), compare.result()), (&b"k"[..], CompareResult::Equal));
         }
-        for (operator, result) in
-            [("=", CompareResult::Equal), ("!=", CompareResult::NotEqual), ("<", CompareResult::Less)]
-        {
+        for (operator, result) in [
+            ("=", CompareResult::Equal),
+            ("!=", CompareResult::NotEqual),
+            ("<", CompareResult::Less),
+        ] {
             let line = format!("mod(\"k\") {operator} \"1\"");
             assert_eq!(parse_compare(&line).expect("a comparison").result(), result);
         }

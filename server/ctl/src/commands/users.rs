@@ -124,7 +124,10 @@ async fn call<T>(
     request: impl AsyncFn(AuthClient<Connection>) -> Result<Response<T>, Status>,
 ) -> Result<T, Failure> {
     let call = async |connection| {
-        request(AuthClient::new(connection).max_decoding_message_size(options.receive_limit_bytes())).await
+        request(
+            AuthClient::new(connection).max_decoding_message_size(options.receive_limit_bytes()),
+        )
+        .await
     };
     Ok(connection::request(options, kind, call).await?.into_inner())
 }
@@ -139,7 +142,9 @@ pub(crate) async fn enable(options: &Options) -> Result<(), Failure> {
         };
         let role = pb::AuthRoleAddRequest { name: "root".into() };
         match auth.role_add(role).await {
-            Err(status) if status.message() != ApiError::RoleAlreadyExist.message() => return Err(status),
+            Err(status) if status.message() != ApiError::RoleAlreadyExist.message() => {
+                return Err(status);
+            }
             Ok(_) | Err(_) => {}
         }
         let grant = pb::AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() };
@@ -152,7 +157,8 @@ pub(crate) async fn enable(options: &Options) -> Result<(), Failure> {
 /// `tenure auth disable`.
 pub(crate) async fn disable(options: &Options) -> Result<(), Failure> {
     let printer = UserPrinter::new(options)?;
-    let disable = async |mut auth: AuthClient<_>| auth.auth_disable(pb::AuthDisableRequest {}).await;
+    let disable =
+        async |mut auth: AuthClient<_>| auth.auth_disable(pb::AuthDisableRequest {}).await;
     let response = call(options, Kind::Write, disable).await?;
     print(&printer.done(response.header.as_ref(), "Authentication Disabled"))
 }
@@ -171,7 +177,9 @@ pub(crate) async fn add(options: &Options, arguments: &AddArguments) -> Result<(
     let (name, password) = match name.split_once(':') {
         _ if *no_password => (name.as_str(), String::new()),
         _ if !new_user_password.is_empty() => (name.as_str(), new_user_password.clone()),
-        Some(("", _)) => return Err(Failure::new(exit::BAD_ARGUMENTS, "empty user name is not allowed")),
+        Some(("", _)) => {
+            return Err(Failure::new(exit::BAD_ARGUMENTS, "empty user name is not allowed"));
+        }
         Some((name, password)) => (name, password.to_owned()),
         None => (name.as_str(), new_password(name, *interactive)?),
     };
@@ -181,7 +189,8 @@ pub(crate) async fn add(options: &Options, arguments: &AddArguments) -> Result<(
         options: Some(UserAddOptions { no_password: *no_password }),
         ..pb::AuthUserAddRequest::default()
     };
-    let response = call(options, Kind::Write, async |mut auth| auth.user_add(request.clone()).await).await?;
+    let response =
+        call(options, Kind::Write, async |mut auth| auth.user_add(request.clone()).await).await?;
     print(&printer.done(response.header.as_ref(), &format!("User {name} created")))
 }
 
@@ -191,7 +200,8 @@ pub(crate) async fn delete(options: &Options, arguments: &UserArguments) -> Resu
     let name = &arguments.name;
     let request = pb::AuthUserDeleteRequest { name: name.clone() };
     let response =
-        call(options, Kind::Write, async |mut auth| auth.user_delete(request.clone()).await).await?;
+        call(options, Kind::Write, async |mut auth| auth.user_delete(request.clone()).await)
+            .await?;
     print(&printer.done(response.header.as_ref(), &format!("User {name} deleted")))
 }
 
@@ -200,7 +210,8 @@ pub(crate) async fn get(options: &Options, arguments: &GetArguments) -> Result<(
     let printer = UserPrinter::new(options)?;
     let name = &arguments.user.name;
     let request = pb::AuthUserGetRequest { name: name.clone() };
-    let user = call(options, Kind::Read, async |mut auth| auth.user_get(request.clone()).await).await?;
+    let user =
+        call(options, Kind::Read, async |mut auth| auth.user_get(request.clone()).await).await?;
     if !arguments.detail {
         return print(&printer.user(user.header.as_ref(), name, &user.roles));
     }
@@ -221,7 +232,10 @@ pub(crate) async fn list(options: &Options) -> Result<(), Failure> {
 }
 
 /// `tenure user passwd`.
-pub(crate) async fn change_password(options: &Options, arguments: &PasswordArguments) -> Result<(), Failure> {
+pub(crate) async fn change_password(
+    options: &Options,
+    arguments: &PasswordArguments,
+) -> Result<(), Failure> {
     let printer = UserPrinter::new(options)?;
     let PasswordArguments { name, interactive } = arguments;
     let request = pb::AuthUserChangePasswordRequest {
@@ -235,23 +249,34 @@ pub(crate) async fn change_password(options: &Options, arguments: &PasswordArgum
 }
 
 /// `tenure user grant-role`.
-pub(crate) async fn grant_role(options: &Options, arguments: &GrantArguments) -> Result<(), Failure> {
+pub(crate) async fn grant_role(
+    options: &Options,
+    arguments: &GrantArguments,
+) -> Result<(), Failure> {
     let printer = UserPrinter::new(options)?;
     let (user, role) = (&arguments.user.name, &arguments.role.role);
     let request = pb::AuthUserGrantRoleRequest { user: user.clone(), role: role.clone() };
     let grant = async |mut auth: AuthClient<_>| auth.user_grant_role(request.clone()).await;
     let response = call(options, Kind::Write, grant).await?;
-    print(&printer.done(response.header.as_ref(), &format!("Role {role} is granted to user {user}")))
+    print(
+        &printer.done(response.header.as_ref(), &format!("Role {role} is granted to user {user}")),
+    )
 }
 
 /// `tenure user revoke-role`.
-pub(crate) async fn revoke_role(options: &Options, arguments: &GrantArguments) -> Result<(), Failure> {
+pub(crate) async fn revoke_role(
+    options: &Options,
+    arguments: &GrantArguments,
+) -> Result<(), Failure> {
     let printer = UserPrinter::new(options)?;
     let (name, role) = (&arguments.user.name, &arguments.role.role);
     let request = pb::AuthUserRevokeRoleRequest { name: name.clone(), role: role.clone() };
     let revoke = async |mut auth: AuthClient<_>| auth.user_revoke_role(request.clone()).await;
     let response = call(options, Kind::Write, revoke).await?;
-    print(&printer.done(response.header.as_ref(), &format!("Role {role} is revoked from user {name}")))
+    print(
+        &printer
+            .done(response.header.as_ref(), &format!("Role {role} is revoked from user {name}")),
+    )
 }
 
 /// `tenure role add`.
@@ -259,17 +284,22 @@ pub(crate) async fn role_add(options: &Options, arguments: &RoleArguments) -> Re
     let printer = UserPrinter::new(options)?;
     let name = &arguments.role;
     let request = pb::AuthRoleAddRequest { name: name.clone() };
-    let response = call(options, Kind::Write, async |mut auth| auth.role_add(request.clone()).await).await?;
+    let response =
+        call(options, Kind::Write, async |mut auth| auth.role_add(request.clone()).await).await?;
     print(&printer.done(response.header.as_ref(), &format!("Role {name} created")))
 }
 
 /// `tenure role delete`.
-pub(crate) async fn role_delete(options: &Options, arguments: &RoleArguments) -> Result<(), Failure> {
+pub(crate) async fn role_delete(
+    options: &Options,
+    arguments: &RoleArguments,
+) -> Result<(), Failure> {
     let printer = UserPrinter::new(options)?;
     let role = &arguments.role;
     let request = pb::AuthRoleDeleteRequest { role: role.clone() };
     let response =
-        call(options, Kind::Write, async |mut auth| auth.role_delete(request.clone()).await).await?;
+        call(options, Kind::Write, async |mut auth| auth.role_delete(request.clone()).await)
+            .await?;
     print(&printer.done(response.header.as_ref(), &format!("Role {role} deleted")))
 }
 
@@ -278,7 +308,8 @@ pub(crate) async fn role_get(options: &Options, arguments: &RoleArguments) -> Re
     let printer = UserPrinter::new(options)?;
     let role = &arguments.role;
     let request = pb::AuthRoleGetRequest { role: role.clone() };
-    let response = call(options, Kind::Read, async |mut auth| auth.role_get(request.clone()).await).await?;
+    let response =
+        call(options, Kind::Read, async |mut auth| auth.role_get(request.clone()).await).await?;
     print(&printer.role(role, &response))
 }
 
@@ -319,7 +350,8 @@ pub(crate) async fn revoke_permission(
     let KeysArguments { keys, prefix, from_key } = arguments.keys.clone();
     let (key, range_end) = key_range(keys, prefix, from_key)?;
     let what = if range_end.is_empty() { "key" } else { "range" };
-    let text = format!("Permission of {what} {} is revoked from role {role}", range(&key, &range_end));
+    let text =
+        format!("Permission of {what} {} is revoked from role {role}", range(&key, &range_end));
     let request = pb::AuthRoleRevokePermissionRequest { role: role.clone(), key, range_end };
     let revoke = async |mut auth: AuthClient<_>| auth.role_revoke_permission(request.clone()).await;
     let response = call(options, Kind::Write, revoke).await?;

@@ -8,7 +8,9 @@ use std::{env, future};
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb::watch_client::WatchClient;
 use tenure_api::pb::etcdserverpb::watch_request::RequestUnion;
-use tenure_api::pb::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse};
+use tenure_api::pb::etcdserverpb::{
+    WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
+};
 use tenure_api::pb::mvccpb::Event;
 use tokio::sync::{mpsc, watch};
 use tonic::codegen::tokio_stream::wrappers::UnboundedReceiverStream;
@@ -119,10 +121,13 @@ pub(crate) async fn follow(
                     continue;
                 }
             };
-            let Some(response) = response else { return Err(Status::unavailable("the stream has ended")) };
+            let Some(response) = response else {
+                return Err(Status::unavailable("the stream has ended"));
+            };
             request.start_revision = next_revision(request.start_revision, &response);
             // The response to a progress request applies to all watches of the stream.
-            let is_unwanted = is_progress(&response) && !wants_progress && response.watch_id != ALL_WATCHES;
+            let is_unwanted =
+                is_progress(&response) && !wants_progress && response.watch_id != ALL_WATCHES;
             if response.created && !response.canceled || is_unwanted {
                 continue;
             }
@@ -157,7 +162,9 @@ async fn open(connection: Connection, create: WatchCreateRequest) -> Result<Stre
     requests.send(create).map_err(|_| Status::internal("the watch stream is closed"))?;
     // A member without a leader reports it, and the watch fails over to another one.
     let mut request = Request::new(UnboundedReceiverStream::new(stream));
-    request.metadata_mut().insert("hasleader", "true".parse().map_err(|_| Status::internal("plain text"))?);
+    request
+        .metadata_mut()
+        .insert("hasleader", "true".parse().map_err(|_| Status::internal("plain text"))?);
     let mut client = WatchClient::new(connection).max_decoding_message_size(usize::MAX);
     Ok((requests, client.watch(request).await?.into_inner()))
 }
@@ -193,7 +200,11 @@ fn reason(response: &WatchResponse) -> String {
 }
 
 /// Prints a response, and runs the command for each of its events.
-fn tell(response: &WatchResponse, printer: WatchPrinter, command: &[OsString]) -> Result<(), Failure> {
+fn tell(
+    response: &WatchResponse,
+    printer: WatchPrinter,
+    command: &[OsString],
+) -> Result<(), Failure> {
     let revision = response.header.as_ref().map_or(0, |header| header.revision);
     if response.events.is_empty() && !response.canceled {
         print(format!("progress notify: {revision}\n").as_bytes())?;
@@ -207,7 +218,12 @@ fn tell(response: &WatchResponse, printer: WatchPrinter, command: &[OsString]) -
     }
 }
 
-fn run(program: &OsString, arguments: &[OsString], revision: i64, event: &Event) -> Result<(), Failure> {
+fn run(
+    program: &OsString,
+    arguments: &[OsString],
+    revision: i64,
+    event: &Event,
+) -> Result<(), Failure> {
     let pair = event.kv.clone().unwrap_or_default();
     let status = Command::new(program)
         .args(arguments)
@@ -218,8 +234,12 @@ fn run(program: &OsString, arguments: &[OsString], revision: i64, event: &Event)
         .status();
     match status {
         Ok(status) if status.success() => Ok(()),
-        Ok(status) => Err(Failure::new(exit::ERROR, format!("{} ended with {status}", program.display()))),
-        Err(error) => Err(Failure::new(exit::ERROR, format!("cannot run {}: {error}", program.display()))),
+        Ok(status) => {
+            Err(Failure::new(exit::ERROR, format!("{} ended with {status}", program.display())))
+        }
+        Err(error) => {
+            Err(Failure::new(exit::ERROR, format!("cannot run {}: {error}", program.display())))
+        }
     }
 }
 
@@ -238,7 +258,10 @@ mod tests {
         assert_eq!(next_revision(5, &created), 5, "nothing of the past was told");
         let kv = Some(KeyValue { mod_revision: 7, ..KeyValue::default() });
         let events = vec![Event { kv, ..Event::default() }];
-        assert_eq!(next_revision(5, &WatchResponse { header, events, ..WatchResponse::default() }), 8);
+        assert_eq!(
+            next_revision(5, &WatchResponse { header, events, ..WatchResponse::default() }),
+            8
+        );
         let progress = WatchResponse { header, ..WatchResponse::default() };
         assert_eq!((next_revision(8, &progress), next_revision(50, &progress)), (31, 50));
         let canceled = WatchResponse { header, canceled: true, ..WatchResponse::default() };

@@ -43,9 +43,15 @@ pub(crate) async fn watch_lines(options: &Options) -> Result<(), Failure> {
 }
 
 /// Starts a watch that prints its events beside the others.
-fn begin(options: &Rc<Options>, words: Vec<OsString>, asked: watch::Receiver<()>) -> Result<(), Failure> {
-    let Line { arguments } = Line::try_parse_from(plain_options(&Line::command(), words.into_iter().skip(1)))
-        .map_err(|error| Failure::new(exit::BAD_ARGUMENTS, error.render().to_string().trim_end()))?;
+fn begin(
+    options: &Rc<Options>,
+    words: Vec<OsString>,
+    asked: watch::Receiver<()>,
+) -> Result<(), Failure> {
+    let Line { arguments } =
+        Line::try_parse_from(plain_options(&Line::command(), words.into_iter().skip(1))).map_err(
+            |error| Failure::new(exit::BAD_ARGUMENTS, error.render().to_string().trim_end()),
+        )?;
     if !arguments.names_a_key() {
         eprintln!("Invalid command watch (command type or key is not provided)");
         return Ok(());
@@ -63,7 +69,10 @@ fn begin(options: &Rc<Options>, words: Vec<OsString>, asked: watch::Receiver<()>
 fn lines() -> Result<mpsc::Receiver<String>, Failure> {
     let (sender, lines) = mpsc::channel(1);
     let read = move || {
-        io::stdin().lines().map_while(Result::ok).try_for_each(|line| sender.blocking_send(line).ok());
+        io::stdin()
+            .lines()
+            .map_while(Result::ok)
+            .try_for_each(|line| sender.blocking_send(line).ok());
     };
     let started = thread::Builder::new().name("standard input".to_owned()).spawn(read);
     started.map_err(|error| Failure::new(exit::ERROR, format!("cannot start: {error}")))?;

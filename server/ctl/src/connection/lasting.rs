@@ -2,7 +2,9 @@
 
 use tonic::{Code, Status};
 
-use super::{Connection, Kind, RETRY_PAUSE, describe, exit_code, is_timeout, open, request, with_deadline};
+use super::{
+    Connection, Kind, RETRY_PAUSE, describe, exit_code, is_timeout, open, request, with_deadline,
+};
 use crate::Failure;
 use crate::options::Options;
 

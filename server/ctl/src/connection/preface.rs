@@ -38,12 +38,16 @@ impl AsyncRead for Observed {
         let Some(sender) = self.sender.take() else { return Poll::Ready(read) };
         let read = read.map_err(tenure_tls::in_words);
         let _ = sender.send(match (&read, buffer.filled().get(start)) {
-            (Err(error), _) if error.kind() != io::ErrorKind::ConnectionReset => Err(error.to_string()),
+            (Err(error), _) if error.kind() != io::ErrorKind::ConnectionReset => {
+                Err(error.to_string())
+            }
             (_, None) if matches!(self.stream, Either::Right(_)) => Err(CLOSED.to_owned()),
             (_, None) => Err(format!("{CLOSED}; if it uses TLS, use https:// or --cacert")),
             // The high byte of the length of a SETTINGS frame.
             (_, Some(0)) => Ok(()),
-            (_, Some(&TLS_ALERT)) => Err("the server expects TLS: use https:// or --cacert".to_owned()),
+            (_, Some(&TLS_ALERT)) => {
+                Err("the server expects TLS: use https:// or --cacert".to_owned())
+            }
             (_, Some(_)) => Err("the server does not speak HTTP/2".to_owned()),
         });
         Poll::Ready(read)

@@ -40,7 +40,8 @@ impl Member {
         let requests = Arc::new(AtomicUsize::new(0));
         let member = Self { behaviour, requests: Arc::clone(&requests) };
         let service = service_fn(move |request: http::Request<Body>| {
-            let (mut grpc, member) = (Grpc::new(tonic_prost::ProstCodec::default()), member.clone());
+            let (mut grpc, member) =
+                (Grpc::new(tonic_prost::ProstCodec::default()), member.clone());
             async move { Ok::<_, std::convert::Infallible>(grpc.unary(member, request).await) }
         });
         tokio::spawn(Server::builder().serve_with_incoming(service, TcpIncoming::from(listener)));
@@ -86,7 +87,10 @@ async fn first_reachable_endpoint_is_used() {
     let options = options_for(&[NOBODY, &member, &other]);
     put(&options).await.expect("a response");
     get(&options).await.expect("a response");
-    assert_eq!((requests.load(Ordering::Relaxed), requests_of_other.load(Ordering::Relaxed)), (2, 0));
+    assert_eq!(
+        (requests.load(Ordering::Relaxed), requests_of_other.load(Ordering::Relaxed)),
+        (2, 0)
+    );
 }
 
 #[tokio::test]
@@ -109,7 +113,10 @@ async fn request_without_a_response_times_out() {
     let (silent, _) = Member::start(Behaviour::Hang).await;
     let options = Options { command_timeout: Duration::from_millis(20), ..options_for(&[&silent]) };
     let failure = put(&options).await.expect_err("nobody answers").to_string();
-    assert!(failure.starts_with("Error: context deadline exceeded (no response within 20ms)"), "{failure}");
+    assert!(
+        failure.starts_with("Error: context deadline exceeded (no response within 20ms)"),
+        "{failure}"
+    );
     assert!(failure.contains("may have been applied"), "{failure}");
 }
 
@@ -129,7 +136,9 @@ async fn other_server(response: &'static [u8]) -> String {
 #[tokio::test]
 async fn commands_that_retry_fail_if_no_endpoint_speaks_http2() {
     const TLS_ALERT: &[u8] = &[21, 3, 3, 0, 2, 2, 50];
-    for (response, reason) in [(TLS_ALERT, "expects TLS"), (b"HTTP/1.1 400 Bad Request\r\n\r\n", "HTTP/2")] {
+    for (response, reason) in
+        [(TLS_ALERT, "expects TLS"), (b"HTTP/1.1 400 Bad Request\r\n\r\n", "HTTP/2")]
+    {
         let options = options_for(&[&other_server(response).await]);
         let call = async |channel| KvClient::new(channel).range(RangeRequest::default()).await;
         let failure = tokio::time::timeout(Duration::from_secs(30), persist(&options, call)).await;
@@ -144,7 +153,9 @@ async fn a_write_skips_a_frozen_endpoint() {
     let (member, requests) = Member::start(Behaviour::Respond).await;
     let timeout = Duration::from_secs(1);
     let options = options_for(&[&other_server(b"").await, &member]);
-    put(&Options { dial_timeout: timeout, command_timeout: timeout, ..options }).await.expect("a response");
+    put(&Options { dial_timeout: timeout, command_timeout: timeout, ..options })
+        .await
+        .expect("a response");
     assert_eq!(requests.load(Ordering::Relaxed), 1);
 }
 
@@ -152,7 +163,10 @@ async fn a_write_skips_a_frozen_endpoint() {
 fn errors_of_etcd_are_shown_as_etcdctl_shows_them() {
     let status = Status::from(ApiError::Compacted);
     let failure = refused("a:1", Kind::Write, &status);
-    assert_eq!(failure.to_string(), "Error: etcdserver: mvcc: required revision has been compacted");
+    assert_eq!(
+        failure.to_string(),
+        "Error: etcdserver: mvcc: required revision has been compacted"
+    );
     let status = Status::unimplemented("no such call");
     let failure = refused("a:1", Kind::Read, &status);
     assert_eq!(failure.to_string(), "Error: rpc error: code = Unimplemented desc = no such call");
@@ -160,7 +174,9 @@ fn errors_of_etcd_are_shown_as_etcdctl_shows_them() {
 
 #[test]
 fn write_without_a_response_reports_an_unknown_outcome() {
-    for status in [Status::from(ApiError::Timeout), Status::deadline_exceeded("no response within 5s")] {
+    for status in
+        [Status::from(ApiError::Timeout), Status::deadline_exceeded("no response within 5s")]
+    {
         let write = refused("a:1", Kind::Write, &status).to_string();
         assert!(write.contains("may have been applied anyway"), "{write}");
         let read = refused("a:1", Kind::Read, &status).to_string();
@@ -174,16 +190,22 @@ fn write_without_a_response_reports_an_unknown_outcome() {
 #[tokio::test]
 async fn error_names_the_unreachable_endpoint() {
     let options = options_for(&[NOBODY, "https://127.0.0.1:1"]);
-    let failure = request(&options, Kind::Read, async |_| Ok(())).await.expect_err("nobody listens");
+    let failure =
+        request(&options, Kind::Read, async |_| Ok(())).await.expect_err("nobody listens");
     let text = failure.to_string();
-    assert!(text.starts_with("Error: no endpoint answers\n  127.0.0.1:1: Connection refused"), "{text}");
+    assert!(
+        text.starts_with("Error: no endpoint answers\n  127.0.0.1:1: Connection refused"),
+        "{text}"
+    );
     assert!(text.contains("https://127.0.0.1:1: Connection refused"), "{text}");
     assert!(text.contains("tenure dev"), "{text}");
 }
 
 #[tokio::test]
 async fn an_endpoint_without_a_port_is_an_error() {
-    for endpoint in ["127.0.0.1", "http://localhost/", "127.0.0.1:99999", "127.0.0.1:", "127.0.0.1:0"] {
+    for endpoint in
+        ["127.0.0.1", "http://localhost/", "127.0.0.1:99999", "127.0.0.1:", "127.0.0.1:0"]
+    {
         let failure = request(&options_for(&[endpoint]), Kind::Read, async |_| Ok(())).await;
         let text = failure.expect_err(endpoint).to_string();
         assert!(text.contains(&format!("{endpoint}: the port is missing")), "{text}");

@@ -8,10 +8,10 @@ use base64::engine::general_purpose::STANDARD;
 use tenure_api::pb::authpb::Permission;
 use tenure_api::pb::etcdserverpb::response_op::Response;
 use tenure_api::pb::etcdserverpb::{
-    AuthRoleGetResponse, AuthStatusResponse, DeleteRangeResponse, DowngradeResponse, HashKvResponse,
-    LeaseGrantResponse, LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseRevokeResponse,
-    LeaseTimeToLiveResponse, Member, PutResponse, RangeResponse, ResponseHeader, ResponseOp, StatusResponse,
-    TxnResponse, WatchResponse,
+    AuthRoleGetResponse, AuthStatusResponse, DeleteRangeResponse, DowngradeResponse,
+    HashKvResponse, LeaseGrantResponse, LeaseKeepAliveResponse, LeaseLeasesResponse,
+    LeaseRevokeResponse, LeaseTimeToLiveResponse, Member, PutResponse, RangeResponse,
+    ResponseHeader, ResponseOp, StatusResponse, TxnResponse, WatchResponse,
 };
 use tenure_api::pb::mvccpb::{Event, KeyValue};
 
@@ -254,7 +254,11 @@ pub(super) fn downgrade(response: &DowngradeResponse) -> String {
 
 /// All users, or some roles.
 pub(super) fn names(header: Option<&ResponseHeader>, kind: &str, names: &[String]) -> String {
-    Object::new().field("header", header.map(plain_header)).list(kind, names, |name| quoted(name)).done().0
+    Object::new()
+        .field("header", header.map(plain_header))
+        .list(kind, names, |name| quoted(name))
+        .done()
+        .0
 }
 
 pub(super) fn role(response: &AuthRoleGetResponse) -> String {
@@ -272,8 +276,11 @@ pub(super) fn auth_status(response: &AuthStatusResponse) -> String {
 }
 
 pub(super) fn watch(response: &WatchResponse) -> String {
-    let events =
-        if response.events.is_empty() { Json("null".to_owned()) } else { list(&response.events, event) };
+    let events = if response.events.is_empty() {
+        Json("null".to_owned())
+    } else {
+        list(&response.events, event)
+    };
     Object::new()
         .field("Header", response.header.as_ref().map(plain_header))
         .field("Events", Some(events))
@@ -293,7 +300,11 @@ fn event(event: &Event) -> Json {
         .done()
 }
 
-fn of_endpoints<T>(responses: &[EndpointResponse<T>], name: &str, to_json: impl Fn(&T) -> Json) -> String {
+fn of_endpoints<T>(
+    responses: &[EndpointResponse<T>],
+    name: &str,
+    to_json: impl Fn(&T) -> Json,
+) -> String {
     if responses.is_empty() {
         // Go's output for a nil slice.
         return "null".to_owned();
@@ -407,6 +418,9 @@ mod tests {
     fn strings_are_escaped_as_go_escapes_them() {
         // The right side is the output of Go's json.Marshal.
         let text = "a\"\\\n\t\u{8}\u{1}<&>\u{2028}é\u{7f}";
-        assert_eq!(quoted(text).0, "\"a\\\"\\\\\\n\\t\\b\\u0001\\u003c\\u0026\\u003e\\u2028é\u{7f}\"");
+        assert_eq!(
+            quoted(text).0,
+            "\"a\\\"\\\\\\n\\t\\b\\u0001\\u003c\\u0026\\u003e\\u2028é\u{7f}\""
+        );
     }
 }

@@ -28,8 +28,9 @@ pub(crate) struct LeasePrinter {
 
 impl LeasePrinter {
     pub(crate) fn new(options: &Options) -> Result<Self, Failure> {
-        let refuse =
-            |name| Err(Failure::new(exit::BAD_FEATURE, format!("{name} not supported as output format")));
+        let refuse = |name| {
+            Err(Failure::new(exit::BAD_FEATURE, format!("{name} not supported as output format")))
+        };
         let format = match options.write_out {
             Format::Simple => LeaseFormat::Simple,
             Format::Json => LeaseFormat::Json,
@@ -43,11 +44,13 @@ impl LeasePrinter {
     pub(crate) fn granted(self, response: &LeaseGrantResponse) -> Vec<u8> {
         let &LeaseGrantResponse { ref header, id, ttl, .. } = response;
         match self.format {
-            LeaseFormat::Simple => format!("lease {id:016x} granted with TTL({ttl}s)\n").into_bytes(),
-            LeaseFormat::Json => json::line(&json::granted_lease(response)),
-            LeaseFormat::Fields => {
-                fields::Writer::new(self.hex).lease(header.as_ref(), Some(id), &[("TTL", ttl)]).done()
+            LeaseFormat::Simple => {
+                format!("lease {id:016x} granted with TTL({ttl}s)\n").into_bytes()
             }
+            LeaseFormat::Json => json::line(&json::granted_lease(response)),
+            LeaseFormat::Fields => fields::Writer::new(self.hex)
+                .lease(header.as_ref(), Some(id), &[("TTL", ttl)])
+                .done(),
         }
     }
 
@@ -64,23 +67,30 @@ impl LeasePrinter {
     pub(crate) fn kept_alive(self, response: &LeaseKeepAliveResponse) -> Vec<u8> {
         let &LeaseKeepAliveResponse { ref header, id, ttl } = response;
         match self.format {
-            LeaseFormat::Simple => format!("lease {id:016x} keepalived with TTL({ttl})\n").into_bytes(),
-            LeaseFormat::Json => json::line(&json::renewed_lease(response)),
-            LeaseFormat::Fields => {
-                fields::Writer::new(self.hex).lease(header.as_ref(), Some(id), &[("TTL", ttl)]).done()
+            LeaseFormat::Simple => {
+                format!("lease {id:016x} keepalived with TTL({ttl})\n").into_bytes()
             }
+            LeaseFormat::Json => json::line(&json::renewed_lease(response)),
+            LeaseFormat::Fields => fields::Writer::new(self.hex)
+                .lease(header.as_ref(), Some(id), &[("TTL", ttl)])
+                .done(),
         }
     }
 
-    pub(crate) fn time_to_live(self, response: &LeaseTimeToLiveResponse, with_keys: bool) -> Vec<u8> {
+    pub(crate) fn time_to_live(
+        self,
+        response: &LeaseTimeToLiveResponse,
+        with_keys: bool,
+    ) -> Vec<u8> {
         let &LeaseTimeToLiveResponse { ref header, id, ttl, granted_ttl, ref keys } = response;
         match self.format {
             LeaseFormat::Simple if granted_ttl == 0 && ttl == -1 => {
                 format!("lease {id:016x} already expired\n").into_bytes()
             }
             LeaseFormat::Simple => {
-                let mut line = format!("lease {id:016x} granted with TTL({granted_ttl}s), remaining({ttl}s)")
-                    .into_bytes();
+                let mut line =
+                    format!("lease {id:016x} granted with TTL({granted_ttl}s), remaining({ttl}s)")
+                        .into_bytes();
                 if with_keys {
                     line.extend_from_slice(b", attached keys([");
                     line.extend_from_slice(&keys.join(&b' '));
@@ -92,7 +102,10 @@ impl LeasePrinter {
             LeaseFormat::Json => json::line(&json::lease_time_to_live(response)),
             LeaseFormat::Fields => {
                 let numbers = [("TTL", ttl), ("GrantedTTL", granted_ttl)];
-                fields::Writer::new(self.hex).lease(header.as_ref(), Some(id), &numbers).keys(keys).done()
+                fields::Writer::new(self.hex)
+                    .lease(header.as_ref(), Some(id), &numbers)
+                    .keys(keys)
+                    .done()
             }
         }
     }
@@ -109,7 +122,8 @@ impl LeasePrinter {
             }
             LeaseFormat::Json => json::line(&json::leases(response)),
             LeaseFormat::Fields => {
-                let writer = fields::Writer::new(self.hex).lease(response.header.as_ref(), None, &[]);
+                let writer =
+                    fields::Writer::new(self.hex).lease(response.header.as_ref(), None, &[]);
                 ids.fold(writer, fields::Writer::lease_id).done()
             }
         }

@@ -14,8 +14,9 @@ mod watch;
 
 use prost::Message;
 use tenure_api::pb::etcdserverpb::{
-    DeleteRangeResponse, DowngradeResponse, HashKvResponse, Member, MemberAddResponse, MemberListResponse,
-    MemberRemoveResponse, PutResponse, RangeResponse, ResponseHeader, StatusResponse, TxnResponse,
+    DeleteRangeResponse, DowngradeResponse, HashKvResponse, Member, MemberAddResponse,
+    MemberListResponse, MemberRemoveResponse, PutResponse, RangeResponse, ResponseHeader,
+    StatusResponse, TxnResponse,
 };
 
 use crate::options::{Format, Options};
@@ -75,14 +76,21 @@ impl KvPrinter {
             Format::Fields => KvFormat::Fields,
             Format::Protobuf => KvFormat::Protobuf,
             Format::Table => {
-                return Err(Failure::new(exit::BAD_FEATURE, "table not supported as output format"));
+                return Err(Failure::new(
+                    exit::BAD_FEATURE,
+                    "table not supported as output format",
+                ));
             }
         };
         Ok(Self { format, hex: options.hex })
     }
 
     /// For `get`, which has options that apply to one format only.
-    pub(crate) fn for_get(options: &Options, count_only: bool, values_only: bool) -> Result<Self, Failure> {
+    pub(crate) fn for_get(
+        options: &Options,
+        count_only: bool,
+        values_only: bool,
+    ) -> Result<Self, Failure> {
         let refuse = |message| Err(Failure::new(exit::BAD_ARGUMENTS, message));
         if count_only && options.write_out != Format::Fields {
             return refuse("--count-only is only for `--write-out=fields`");
@@ -150,7 +158,10 @@ impl EndpointPrinter {
             Format::Fields => EndpointFormat::Fields,
             Format::Table => EndpointFormat::Table,
             Format::Protobuf => {
-                return Err(Failure::new(exit::BAD_FEATURE, "protobuf not supported as output format"));
+                return Err(Failure::new(
+                    exit::BAD_FEATURE,
+                    "protobuf not supported as output format",
+                ));
             }
         };
         Ok(Self { format, hex: options.hex })
@@ -162,7 +173,9 @@ impl EndpointPrinter {
             EndpointFormat::Simple => return simple::health(responses),
             EndpointFormat::Json => json::line(&json::health(responses)),
             EndpointFormat::Fields => fields::Writer::new(self.hex).health(responses).done(),
-            EndpointFormat::Table => table::render(&table::HEALTH_HEADER, &table::health_rows(responses)),
+            EndpointFormat::Table => {
+                table::render(&table::HEALTH_HEADER, &table::health_rows(responses))
+            }
         };
         (output, Vec::new())
     }
@@ -172,7 +185,9 @@ impl EndpointPrinter {
             EndpointFormat::Simple => simple::rows(&table::status_rows(responses)),
             EndpointFormat::Json => json::line(&json::status(responses)),
             EndpointFormat::Fields => fields::Writer::new(self.hex).status(responses).done(),
-            EndpointFormat::Table => table::render(&table::STATUS_HEADER, &table::status_rows(responses)),
+            EndpointFormat::Table => {
+                table::render(&table::STATUS_HEADER, &table::status_rows(responses))
+            }
         }
     }
 
@@ -181,7 +196,9 @@ impl EndpointPrinter {
             EndpointFormat::Simple => simple::rows(&table::hash_rows(responses)),
             EndpointFormat::Json => json::line(&json::hash(responses)),
             EndpointFormat::Fields => fields::Writer::new(self.hex).hash(responses).done(),
-            EndpointFormat::Table => table::render(&table::HASH_HEADER, &table::hash_rows(responses)),
+            EndpointFormat::Table => {
+                table::render(&table::HASH_HEADER, &table::hash_rows(responses))
+            }
         }
     }
 }
@@ -194,9 +211,12 @@ impl MembersPrinter {
     pub(crate) fn members(self, response: &MemberListResponse) -> Vec<u8> {
         match self.format {
             Format::Simple => simple::rows(&table::member_rows(response)),
-            Format::Json => {
-                json::line(&json::members(response.header.as_ref(), None, &response.members, self.hex))
-            }
+            Format::Json => json::line(&json::members(
+                response.header.as_ref(),
+                None,
+                &response.members,
+                self.hex,
+            )),
             Format::Fields => fields::Writer::new(self.hex).members(response).done(),
             Format::Table => table::render(&table::MEMBERS_HEADER, &table::member_rows(response)),
             Format::Protobuf => response.encode_to_vec(),
@@ -222,8 +242,9 @@ pub(crate) struct ChangePrinter {
 impl ChangePrinter {
     /// Refuses unsupported formats, as etcdctl does; but before anything is done.
     pub(crate) fn new(options: &Options) -> Result<Self, Failure> {
-        let refuse =
-            |name| Err(Failure::new(exit::BAD_FEATURE, format!("{name} not supported as output format")));
+        let refuse = |name| {
+            Err(Failure::new(exit::BAD_FEATURE, format!("{name} not supported as output format")))
+        };
         let format = match options.write_out {
             Format::Simple => ChangeFormat::Simple,
             Format::Json => ChangeFormat::Json,
@@ -252,11 +273,15 @@ impl ChangePrinter {
                 let cluster_id = header.unwrap_or_default().cluster_id;
                 format!("Member {id:16x} {what} cluster {cluster_id:16x}\n").into_bytes()
             }
-            ChangeFormat::Json => json::line(&json::members(header.as_ref(), added, members, self.hex)),
+            ChangeFormat::Json => {
+                json::line(&json::members(header.as_ref(), added, members, self.hex))
+            }
             ChangeFormat::Protobuf => {
                 let members = members.to_vec();
                 match added.cloned() {
-                    Some(added) => MemberAddResponse { header, member: Some(added), members }.encode_to_vec(),
+                    Some(added) => {
+                        MemberAddResponse { header, member: Some(added), members }.encode_to_vec()
+                    }
                     // The responses to the other changes have the same fields.
                     None => MemberRemoveResponse { header, members }.encode_to_vec(),
                 }
@@ -268,7 +293,8 @@ impl ChangePrinter {
     pub(crate) fn downgrade(self, action: &str, response: &DowngradeResponse) -> Vec<u8> {
         match self.format {
             ChangeFormat::Simple => {
-                format!("Downgrade {action} success, cluster version {}\n", response.version).into_bytes()
+                format!("Downgrade {action} success, cluster version {}\n", response.version)
+                    .into_bytes()
             }
             ChangeFormat::Json => json::line(&json::downgrade(response)),
             ChangeFormat::Protobuf => response.encode_to_vec(),
@@ -277,7 +303,9 @@ impl ChangePrinter {
 
     pub(crate) fn moved_leader(self, from: u64, to: u64) -> Vec<u8> {
         match self.format {
-            ChangeFormat::Simple => format!("Leadership transferred from {from:x} to {to:x}\n").into_bytes(),
+            ChangeFormat::Simple => {
+                format!("Leadership transferred from {from:x} to {to:x}\n").into_bytes()
+            }
             // The response is empty.
             ChangeFormat::Json => json::line("{}"),
             ChangeFormat::Protobuf => Vec::new(),

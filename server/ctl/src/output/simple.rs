@@ -107,7 +107,9 @@ pub(super) fn health(responses: &[Health]) -> (Vec<u8>, Vec<u8>) {
                     text(*took)
                 )
             }
-            Some(error) => writeln!(errors, "{endpoint} is unhealthy: failed to commit proposal: {error}"),
+            Some(error) => {
+                writeln!(errors, "{endpoint} is unhealthy: failed to commit proposal: {error}")
+            }
         };
         written.expect("a String takes everything");
     }

@@ -106,7 +106,10 @@ fn not_in_use(response: &StatusResponse) -> String {
 }
 
 /// A table with a frame: titles centred, cells aligned right.
-pub(super) fn render<const COLUMNS: usize>(titles: &[&str; COLUMNS], rows: &[[String; COLUMNS]]) -> Vec<u8> {
+pub(super) fn render<const COLUMNS: usize>(
+    titles: &[&str; COLUMNS],
+    rows: &[[String; COLUMNS]],
+) -> Vec<u8> {
     let width_of = |text: &str| text.chars().count();
     let widths: [usize; COLUMNS] = std::array::from_fn(|column| {
         let cells = rows.iter().map(|row| width_of(row[column].trim()));
@@ -118,12 +121,15 @@ pub(super) fn render<const COLUMNS: usize>(titles: &[&str; COLUMNS], rows: &[[St
     let line = |cells: [String; COLUMNS]| format!("│{}│\n", cells.join("│"));
 
     let mut table = border("┌", "┬", "┐");
-    table += &line(std::array::from_fn(|column| format!(" {:^1$} ", titles[column], widths[column])));
+    table +=
+        &line(std::array::from_fn(|column| format!(" {:^1$} ", titles[column], widths[column])));
     if !rows.is_empty() {
         table += &border("├", "┼", "┤");
     }
     for row in rows {
-        table += &line(std::array::from_fn(|column| format!(" {:>1$} ", row[column].trim(), widths[column])));
+        table += &line(std::array::from_fn(|column| {
+            format!(" {:>1$} ", row[column].trim(), widths[column])
+        }));
     }
     table += &border("└", "┴", "┘");
     table.into_bytes()

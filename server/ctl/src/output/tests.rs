@@ -17,8 +17,7 @@ const HEADER: ResponseHeader = ResponseHeader {
 };
 const HEADER_JSON: &str = r#""header":{"cluster_id":324952591200643719,"member_id":3319814642761637952,"revision":14,"raft_term":2}"#;
 const HEADER_FIELDS: &str = "\"ClusterID\" : 324952591200643719\n\"MemberID\" : 3319814642761637952\n\"Revision\" : 14\n\"RaftTerm\" : 2\n";
-const HEADER_HEX_FIELDS: &str =
-    "\"ClusterID\" : 48276a8f75b6a87\n\"MemberID\" : 2e1259d415f2a040\n\"Revision\" : 14\n\"RaftTerm\" : 2\n";
+const HEADER_HEX_FIELDS: &str = "\"ClusterID\" : 48276a8f75b6a87\n\"MemberID\" : 2e1259d415f2a040\n\"Revision\" : 14\n\"RaftTerm\" : 2\n";
 
 fn options(write_out: Format, hex: bool) -> Options {
     Options { write_out, hex, ..Options::usual() }
@@ -78,12 +77,14 @@ fn the_health_of_endpoints() {
 
 #[test]
 fn protobuf_output_is_the_encoded_response() {
-    let response =
-        PutResponse { header: Some(ResponseHeader { revision: 7, ..Default::default() }), prev_kv: None };
+    let response = PutResponse {
+        header: Some(ResponseHeader { revision: 7, ..Default::default() }),
+        prev_kv: None,
+    };
     let printer = KvPrinter::new(&options(Format::Protobuf, false)).expect("a format of keys");
     assert_eq!(printer.put(&response), response.encode_to_vec());
-    let refused =
-        EndpointPrinter::new(&options(Format::Protobuf, false)).expect_err("no format of endpoints");
+    let refused = EndpointPrinter::new(&options(Format::Protobuf, false))
+        .expect_err("no format of endpoints");
     assert_eq!(refused.exit_code, exit::BAD_FEATURE);
 }
 
@@ -114,7 +115,8 @@ fn get_with_an_empty_result() {
 
 #[test]
 fn get_with_options_of_one_format() {
-    let values_only = KvPrinter::for_get(&options(Format::Simple, false), false, true).expect("simple");
+    let values_only =
+        KvPrinter::for_get(&options(Format::Simple, false), false, true).expect("simple");
     assert_eq!(text(values_only.get(&range())), "bar3\n");
     assert!(KvPrinter::for_get(&options(Format::Fields, false), true, false).is_ok());
     for (format, count_only, values_only, exit_code) in [
@@ -131,8 +133,10 @@ fn get_with_options_of_one_format() {
 
 #[test]
 fn binary_values_are_printed_unescaped() {
-    let response =
-        RangeResponse { kvs: vec![KeyValue { value: (&b"\xff\0"[..]).into(), ..pair() }], ..range() };
+    let response = RangeResponse {
+        kvs: vec![KeyValue { value: (&b"\xff\0"[..]).into(), ..pair() }],
+        ..range()
+    };
     assert_eq!(kv_printer(Format::Simple, false).get(&response), b"foo\n\xff\0\n");
 }
 
@@ -142,13 +146,21 @@ fn put() {
     let before = PutResponse { header: Some(HEADER), prev_kv: Some(pair()) };
     assert_eq!(text(kv_printer(Format::Simple, false).put(&nothing_before)), "OK\n");
     assert_eq!(text(kv_printer(Format::Simple, false).put(&before)), "OK\nfoo\nbar3\n");
-    assert_eq!(text(kv_printer(Format::Json, false).put(&nothing_before)), format!("{{{HEADER_JSON}}}\n"));
-    let prev =
-        r#""prev_kv":{"key":"Zm9v","create_revision":2,"mod_revision":4,"version":3,"value":"YmFyMw=="}"#;
-    assert_eq!(text(kv_printer(Format::Json, false).put(&before)), format!("{{{HEADER_JSON},{prev}}}\n"));
+    assert_eq!(
+        text(kv_printer(Format::Json, false).put(&nothing_before)),
+        format!("{{{HEADER_JSON}}}\n")
+    );
+    let prev = r#""prev_kv":{"key":"Zm9v","create_revision":2,"mod_revision":4,"version":3,"value":"YmFyMw=="}"#;
+    assert_eq!(
+        text(kv_printer(Format::Json, false).put(&before)),
+        format!("{{{HEADER_JSON},{prev}}}\n")
+    );
     let prev = "\"PrevKey\" : \"foo\"\n\"PrevCreateRevision\" : 2\n\"PrevModRevision\" : 4\n\
                 \"PrevVersion\" : 3\n\"PrevValue\" : \"bar3\"\n\"PrevLease\" : 0\n";
-    assert_eq!(text(kv_printer(Format::Fields, false).put(&before)), format!("{HEADER_FIELDS}{prev}"));
+    assert_eq!(
+        text(kv_printer(Format::Fields, false).put(&before)),
+        format!("{HEADER_FIELDS}{prev}")
+    );
 }
 
 #[test]
@@ -157,8 +169,7 @@ fn del() {
     let none = DeleteRangeResponse { header: Some(HEADER), ..DeleteRangeResponse::default() };
     assert_eq!(text(kv_printer(Format::Simple, false).del(&one)), "1\nfoo\nbar3\n");
     assert_eq!(text(kv_printer(Format::Simple, false).del(&none)), "0\n");
-    let prev =
-        r#""prev_kvs":[{"key":"Zm9v","create_revision":2,"mod_revision":4,"version":3,"value":"YmFyMw=="}]"#;
+    let prev = r#""prev_kvs":[{"key":"Zm9v","create_revision":2,"mod_revision":4,"version":3,"value":"YmFyMw=="}]"#;
     let json = text(kv_printer(Format::Json, false).del(&one));
     assert_eq!(json, format!("{{{HEADER_JSON},\"deleted\":1,{prev}}}\n"));
     assert_eq!(text(kv_printer(Format::Json, false).del(&none)), format!("{{{HEADER_JSON}}}\n"));
@@ -172,12 +183,16 @@ fn txn() {
     let put = PutResponse { header, prev_kv: None };
     let range = RangeResponse { header, ..range() };
     let operation = |response| ResponseOp { response: Some(response) };
-    let responses = vec![operation(Response::ResponsePut(put)), operation(Response::ResponseRange(range))];
+    let responses =
+        vec![operation(Response::ResponsePut(put)), operation(Response::ResponseRange(range))];
     let txn = TxnResponse { header: Some(HEADER), succeeded: true, responses };
     let failed = TxnResponse { succeeded: false, ..txn.clone() };
 
     assert_eq!(text(kv_printer(Format::Simple, false).txn(&txn)), "SUCCESS\n\nOK\n\nfoo\nbar3\n");
-    assert_eq!(text(kv_printer(Format::Simple, false).txn(&failed)), "FAILURE\n\nOK\n\nfoo\nbar3\n");
+    assert_eq!(
+        text(kv_printer(Format::Simple, false).txn(&failed)),
+        "FAILURE\n\nOK\n\nfoo\nbar3\n"
+    );
     let responses = r#""responses":[{"Response":{"response_put":{"header":{"revision":13}}}},{"Response":{"response_range":{"header":{"revision":13},"kvs":[{"key":"Zm9v","create_revision":2,"mod_revision":4,"version":3,"value":"YmFyMw=="}],"count":1}}}]"#;
     let json = text(kv_printer(Format::Json, false).txn(&txn));
     assert_eq!(json, format!("{{{HEADER_JSON},\"succeeded\":true,{responses}}}\n"));
@@ -217,7 +232,8 @@ fn status() {
         "127.0.0.1:23790, 2e1259d415f2a040, 3.7.3, 3.7.0, 20 kB, 16 kB, 20%, 2.1 GB, true, false, 2, 27, 27, , , false\n"
     );
     let status = r#""version":"3.7.3","dbSize":20480,"leader":3319814642761637952,"raftIndex":27,"raftTerm":2,"raftAppliedIndex":27,"dbSizeInUse":16384,"storageVersion":"3.7.0","dbSizeQuota":2147483648,"downgradeInfo":{}"#;
-    let json = format!("[{{\"Endpoint\":\"127.0.0.1:23790\",\"Status\":{{{HEADER_JSON},{status}}}}}]\n");
+    let json =
+        format!("[{{\"Endpoint\":\"127.0.0.1:23790\",\"Status\":{{{HEADER_JSON},{status}}}}}]\n");
     assert_eq!(printed(Format::Json), json);
     let status = "\"Version\" : \"3.7.3\"\n\"StorageVersion\" : \"3.7.0\"\n\"DBSize\" : 20480\n\
                   \"DBSizeInUse\" : 16384\n\"DBSizeQuota\" : 2147483648\n\"Leader\" : 3319814642761637952\n\
@@ -239,15 +255,21 @@ fn status() {
 
 #[test]
 fn hash() {
-    let response =
-        HashKvResponse { header: Some(HEADER), hash: 3_359_760_049, compact_revision: 6, hash_revision: 14 };
+    let response = HashKvResponse {
+        header: Some(HEADER),
+        hash: 3_359_760_049,
+        compact_revision: 6,
+        hash_revision: 14,
+    };
     let responses = [EndpointResponse { endpoint: "127.0.0.1:23790".into(), response }];
     let printed = |format| text(endpoint_printer(format).hash(&responses));
     assert_eq!(printed(Format::Simple), "127.0.0.1:23790, 3359760049, 14\n");
     let hash = r#""hash":3359760049,"compact_revision":6,"hash_revision":14"#;
-    let json = format!("[{{\"Endpoint\":\"127.0.0.1:23790\",\"HashKV\":{{{HEADER_JSON},{hash}}}}}]\n");
+    let json =
+        format!("[{{\"Endpoint\":\"127.0.0.1:23790\",\"HashKV\":{{{HEADER_JSON},{hash}}}}}]\n");
     assert_eq!(printed(Format::Json), json);
-    let hash = "\"Endpoint\" : \"127.0.0.1:23790\"\n\"Hash\" : 3359760049\n\"HashRevision\" : 14\n\n";
+    let hash =
+        "\"Endpoint\" : \"127.0.0.1:23790\"\n\"Hash\" : 3359760049\n\"HashRevision\" : 14\n\n";
     assert_eq!(printed(Format::Fields), format!("{HEADER_FIELDS}{hash}"));
     assert_eq!(
         printed(Format::Table),

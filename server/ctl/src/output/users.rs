@@ -35,11 +35,20 @@ impl UserPrinter {
 
     /// A change that was made.
     pub(crate) fn done(self, header: Option<&ResponseHeader>, text: &str) -> Vec<u8> {
-        if self.is_json { json::line(&json::header(header)) } else { format!("{text}\n").into_bytes() }
+        if self.is_json {
+            json::line(&json::header(header))
+        } else {
+            format!("{text}\n").into_bytes()
+        }
     }
 
     /// All users, or all roles.
-    pub(crate) fn names(self, header: Option<&ResponseHeader>, kind: &str, names: &[String]) -> Vec<u8> {
+    pub(crate) fn names(
+        self,
+        header: Option<&ResponseHeader>,
+        kind: &str,
+        names: &[String],
+    ) -> Vec<u8> {
         if self.is_json {
             return json::line(&json::names(header, kind, names));
         }
@@ -47,11 +56,17 @@ impl UserPrinter {
     }
 
     /// A user with its roles.
-    pub(crate) fn user(self, header: Option<&ResponseHeader>, name: &str, roles: &[String]) -> Vec<u8> {
+    pub(crate) fn user(
+        self,
+        header: Option<&ResponseHeader>,
+        name: &str,
+        roles: &[String],
+    ) -> Vec<u8> {
         if self.is_json {
             return json::line(&json::names(header, "roles", roles));
         }
-        let roles: Vec<&str> = iter::once("Roles:").chain(roles.iter().map(String::as_str)).collect();
+        let roles: Vec<&str> =
+            iter::once("Roles:").chain(roles.iter().map(String::as_str)).collect();
         format!("User: {name}\n{}\n", roles.join(" ")).into_bytes()
     }
 
@@ -63,12 +78,17 @@ impl UserPrinter {
         let mut text = format!("Role {name}\n");
         for (title, kind) in [("KV Read:", Type::Read), ("KV Write:", Type::Write)] {
             writeln!(text, "{title}").expect("a String takes everything");
-            let is_so = |permission: &&Permission| [kind, Type::Readwrite].contains(&permission.perm_type());
+            let is_so = |permission: &&Permission| {
+                [kind, Type::Readwrite].contains(&permission.perm_type())
+            };
             for permission in response.perm.iter().filter(is_so) {
                 let Permission { key, range_end, .. } = permission;
-                let prefix = String::from_utf8_lossy(if prefix_end(key) == range_end { key } else { b"" });
-                let prefix = if prefix.is_empty() { String::new() } else { format!(" (prefix {prefix})") };
-                writeln!(text, "\t{}{prefix}", range(key, range_end)).expect("a String takes everything");
+                let prefix =
+                    String::from_utf8_lossy(if prefix_end(key) == range_end { key } else { b"" });
+                let prefix =
+                    if prefix.is_empty() { String::new() } else { format!(" (prefix {prefix})") };
+                writeln!(text, "\t{}{prefix}", range(key, range_end))
+                    .expect("a String takes everything");
             }
         }
         text.into_bytes()

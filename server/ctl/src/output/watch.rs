@@ -23,8 +23,9 @@ pub(crate) struct WatchPrinter {
 
 impl WatchPrinter {
     pub(crate) fn new(options: &Options) -> Result<Self, Failure> {
-        let refuse =
-            |name| Err(Failure::new(exit::BAD_FEATURE, format!("{name} not supported as output format")));
+        let refuse = |name| {
+            Err(Failure::new(exit::BAD_FEATURE, format!("{name} not supported as output format")))
+        };
         let format = match options.write_out {
             Format::Simple => WatchFormat::Simple,
             Format::Json => WatchFormat::Json,
@@ -37,7 +38,9 @@ impl WatchPrinter {
 
     pub(crate) fn response(self, response: &WatchResponse) -> Vec<u8> {
         match self.format {
-            WatchFormat::Simple => simple::Writer::new(self.hex, false).events(&response.events).done(),
+            WatchFormat::Simple => {
+                simple::Writer::new(self.hex, false).events(&response.events).done()
+            }
             WatchFormat::Json => json::line(&json::watch(response)),
             WatchFormat::Fields => fields::Writer::new(self.hex).watch(response).done(),
         }

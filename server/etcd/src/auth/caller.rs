@@ -45,7 +45,9 @@ impl Credentials {
     pub(crate) async fn caller(&self, service: &Service) -> Result<Option<Caller>, Error> {
         let Some(text) = &self.token else {
             let name = self.common_name.as_deref().filter(|_| service.is_auth_enabled());
-            return Ok(name.map(|name| Caller::User { name: name.to_owned(), proof: Proof::Certificate }));
+            return Ok(
+                name.map(|name| Caller::User { name: name.to_owned(), proof: Proof::Certificate })
+            );
         };
         let text = text.to_str().map_err(|_| Error::INVALID_TOKEN)?;
         let text = text.strip_prefix("Bearer ").unwrap_or(text);

@@ -25,7 +25,8 @@ pub(super) async fn wait(service: &Service, kind: Kind) -> Result<(), ApiError> 
         AuthReadiness::OfOwnLog => is_status || is_local,
         AuthReadiness::NotWhileAlone | AuthReadiness::Blocked | AuthReadiness::Yes => true,
     };
-    match timeout(MAX_WAIT, known.wait_for(is_decided)).await.map(|known| known.map(|known| *known)) {
+    match timeout(MAX_WAIT, known.wait_for(is_decided)).await.map(|known| known.map(|known| *known))
+    {
         Ok(Ok(AuthReadiness::Yes)) => Ok(()),
         Ok(Ok(AuthReadiness::OfOwnLog | AuthReadiness::Blocked)) if is_status => Ok(()),
         // Its handler refuses the actions that change something.

@@ -19,8 +19,8 @@ use tenure_kv::Kv;
 use tenure_store::checkpoint::{CheckpointError, Imported, import};
 use tenure_store::znodes::Tree;
 use tenure_store::{
-    Alarm, AlarmKind, Event, EventKind, LARGE_VALUE_BYTES, Permission, Revision, StoredValue, Value,
-    ValueFile, ValueRef, is_movable,
+    Alarm, AlarmKind, Event, EventKind, LARGE_VALUE_BYTES, Permission, Revision, StoredValue,
+    Value, ValueFile, ValueRef, is_movable,
 };
 
 use crate::backup::save::{Lease, Role, User, ZNODES_BUCKET};
@@ -56,7 +56,9 @@ pub enum RestoreError {
     #[error("the file is damaged: its checksum is wrong")]
     Checksum,
     /// There is no checksum.
-    #[error("snapshot missing hash but --skip-hash-check=false: was the file copied from a data directory?")]
+    #[error(
+        "snapshot missing hash but --skip-hash-check=false: was the file copied from a data directory?"
+    )]
     NoChecksum,
     /// The disk has failed.
     #[error(transparent)]
@@ -71,7 +73,9 @@ pub enum RestoreError {
         bucket: &'static str,
     },
     /// The raised revision leaves no room for further ones.
-    #[error("--bump-revision is too large: the revision must stay at or below {MAX_BUMPED_REVISION}")]
+    #[error(
+        "--bump-revision is too large: the revision must stay at or below {MAX_BUMPED_REVISION}"
+    )]
     Bump,
     /// The keys could not have come about so.
     #[error("the keys are inconsistent: {0}")]
@@ -119,13 +123,15 @@ pub fn read_snapshot(file: File, options: RestoreOptions) -> Result<(Kv, u64), R
     let mut term = Some(0);
     read(&file, "meta", |key, value| {
         if key == "term" {
-            term = value[..].try_into().ok().map(u64::from_be_bytes).filter(|&term| term <= MAX_TERM);
+            term =
+                value[..].try_into().ok().map(u64::from_be_bytes).filter(|&term| term <= MAX_TERM);
         }
     })?;
     let term = term.ok_or(RestoreError::Record { bucket: "meta" })?;
     let begins_timeline = !options.keeps_revisions;
     // The history would be compacted in a moment.
-    let options = RestoreOptions { marks_compacted: options.marks_compacted || begins_timeline, ..options };
+    let options =
+        RestoreOptions { marks_compacted: options.marks_compacted || begins_timeline, ..options };
     Ok((load(file, options, Imported { tree, begins_timeline, ..Imported::default() })?, term))
 }
 
@@ -188,8 +194,8 @@ fn load(file: File, options: RestoreOptions, rest: Imported) -> Result<Kv, Resto
         compact_revision = now;
     }
     let records = compacted(records, compact_revision);
-    let mut store =
-        import(now, compact_revision, records, leases_and_users(&file, rest)?).map_err(RestoreError::Keys)?;
+    let mut store = import(now, compact_revision, records, leases_and_users(&file, rest)?)
+        .map_err(RestoreError::Keys)?;
     if !options.keep_leases {
         store.fence_leases();
     }
@@ -229,7 +235,8 @@ fn revision(key: &[u8]) -> Option<(Revision, bool)> {
 
 fn record(key: &[u8], value: Bytes, is_small_state: bool) -> Option<(Revision, Event)> {
     let (revision, is_deletion) = revision(key)?;
-    let KeyValue { key, create_revision, version, value, lease, .. } = KeyValue::decode(value).ok()?;
+    let KeyValue { key, create_revision, version, value, lease, .. } =
+        KeyValue::decode(value).ok()?;
     let kind = if is_deletion { EventKind::Delete } else { EventKind::Put };
     let mod_revision = revision.main;
     // `etcdutl snapshot restore --bump-revision` leaves an empty record, which HashKV covers from then on. As in etcd, it is kept as
@@ -239,7 +246,9 @@ fn record(key: &[u8], value: Bytes, is_small_state: bool) -> Option<(Revision, E
     // Copies: as slices they would keep their whole page in memory.
     let (key, value) = (
         Bytes::copy_from_slice(&key),
-        if value.len() < LARGE_VALUE_BYTES && (is_small_state || !is_movable(value.len(), lease != 0)) {
+        if value.len() < LARGE_VALUE_BYTES
+            && (is_small_state || !is_movable(value.len(), lease != 0))
+        {
             value.to_vec().into()
         } else {
             Value::Stored(StoredValue { reference: ValueRef::of(revision, &value), file: None })
@@ -252,7 +261,9 @@ fn record(key: &[u8], value: Bytes, is_small_state: bool) -> Option<(Revision, E
 /// What a compaction leaves. etcd may not have finished the last one when the snapshot was made.
 fn compacted(mut records: Vec<(Revision, Event)>, compact_revision: i64) -> Vec<(Revision, Event)> {
     let mut newest = BTreeMap::new();
-    for (revision, event) in records.iter().take_while(|(revision, _)| revision.main <= compact_revision) {
+    for (revision, event) in
+        records.iter().take_while(|(revision, _)| revision.main <= compact_revision)
+    {
         newest.insert(event.kv.key.clone(), *revision);
     }
     let is_left = |(revision, event): &(Revision, Event)| {
@@ -277,7 +288,8 @@ fn leases_and_users(file: &File, mut imported: Imported) -> Result<Imported, Res
         }
     }
     for User { name, password, roles, options } in all(file, "authUsers")? {
-        let password = Some(password).filter(|_| !options.is_some_and(|options| options.no_password));
+        let password =
+            Some(password).filter(|_| !options.is_some_and(|options| options.no_password));
         let roles = roles.iter().map(|role| escaped(role)).collect();
         if imported.users.insert(escaped(&name), (password, roles)).is_some() {
             return Err(RestoreError::Record { bucket: "authUsers" });
@@ -302,7 +314,9 @@ fn escaped(name: &[u8]) -> String {
 }
 
 /// As in etcd, an unknown type allows nothing.
-pub fn permission(authpb::Permission { perm_type, key, range_end }: authpb::Permission) -> Permission {
+pub fn permission(
+    authpb::Permission { perm_type, key, range_end }: authpb::Permission,
+) -> Permission {
     let is = |kind| [kind, Type::Readwrite].map(i32::from).contains(&perm_type);
     Permission { reads: is(Type::Read), writes: is(Type::Write), key, range_end }
 }

@@ -54,7 +54,8 @@ pub(crate) fn stream(
         let send = |chunk: SnapshotResponse| {
             let (bytes, deadline) = (chunk.blob.len(), timeout.deadline());
             // A timer can only be made within the runtime.
-            let sent = runtime.block_on(async { timeout_at(deadline, chunks.send(Ok(chunk))).await });
+            let sent =
+                runtime.block_on(async { timeout_at(deadline, chunks.send(Ok(chunk))).await });
             let Ok(sent) = sent else {
                 client.iter().for_each(Reservation::on_stall);
                 tracing::warn!("aborted a snapshot: the client reads too slowly");
@@ -80,8 +81,11 @@ pub(crate) fn write(
     read: ReadValue,
     mut send: impl FnMut(SnapshotResponse) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let values =
-        Arc::new(ValueSource { read, is_laid_out: AtomicBool::new(false), failure: OnceLock::new() });
+    let values = Arc::new(ValueSource {
+        read,
+        is_laid_out: AtomicBool::new(false),
+        failure: OnceLock::new(),
+    });
     let file = File::new(buckets(state, raft_term, values.clone()));
     values.is_laid_out.store(true, Ordering::Relaxed);
     let mut remaining_bytes = file.len_bytes();
@@ -115,7 +119,9 @@ pub fn write_snapshot(state: &Snapshot, raft_term: u64, out: &mut dyn io::Write)
 }
 
 fn read_offline() -> ReadValue {
-    Box::new(|stored| stored.read().map_err(|error| Error::Internal(UnreadableValue(error).to_string())))
+    Box::new(|stored| {
+        stored.read().map_err(|error| Error::Internal(UnreadableValue(error).to_string()))
+    })
 }
 
 /// Writes the database of an etcd member. `own` may change the pairs of each bucket but that of the keys.
@@ -240,13 +246,19 @@ fn buckets(state: &Snapshot, raft_term: u64, values: Arc<ValueSource>) -> Vec<Bu
         ("storageVersion".into(), STORAGE_VERSION.into()),
     ];
     if state.compact_revision() > 0 {
-        let compacted = Bytes::from(revision_key(Revision { main: state.compact_revision(), sub: 0 }));
-        meta.extend(["scheduledCompactRev", "finishedCompactRev"].map(|key| (key.into(), compacted.clone())));
+        let compacted =
+            Bytes::from(revision_key(Revision { main: state.compact_revision(), sub: 0 }));
+        meta.extend(
+            ["scheduledCompactRev", "finishedCompactRev"]
+                .map(|key| (key.into(), compacted.clone())),
+        );
     }
     let lease = |lease: &tenure_store::Lease| {
-        let remaining_s = lease.end_us.saturating_sub(state.time_us()).div_ceil(1_000_000).max(1) as i64;
+        let remaining_s =
+            lease.end_us.saturating_sub(state.time_us()).div_ceil(1_000_000).max(1) as i64;
         let remaining_s = if remaining_s < lease.ttl_s { remaining_s } else { 0 };
-        let record = Lease { id: lease.id, ttl_s: lease.ttl_s, remaining_s, is_fenced: lease.is_fenced() };
+        let record =
+            Lease { id: lease.id, ttl_s: lease.ttl_s, remaining_s, is_fenced: lease.is_fenced() };
         (big_endian(lease.id as u64), record.encode_to_vec().into())
     };
     let leases = state.leases().map(lease).collect();
@@ -258,7 +270,8 @@ fn buckets(state: &Snapshot, raft_term: u64, values: Arc<ValueSource>) -> Vec<Bu
     let user = |(name, user): (&String, &tenure_store::User)| {
         let name = Bytes::from(name.clone());
         let password = user.password.clone().unwrap_or_default();
-        let options = Some(tenure_api::pb::authpb::UserAddOptions { no_password: user.password.is_none() });
+        let options =
+            Some(tenure_api::pb::authpb::UserAddOptions { no_password: user.password.is_none() });
         let roles = user.roles.iter().map(|role| role.clone().into()).collect();
         let value = User { name: name.clone(), password, roles, options };
         (name, value.encode_to_vec().into())
@@ -272,7 +285,8 @@ fn buckets(state: &Snapshot, raft_term: u64, values: Arc<ValueSource>) -> Vec<Bu
     let tree = state.tree().clone();
     let znodes = move || -> Pairs { Box::new((0..).map(big_endian).zip(tree.backup())) };
     // etcd ignores a bucket that it does not know.
-    let znodes = state.tree().is_used().then(|| Bucket { name: ZNODES_BUCKET, pairs: Box::new(znodes) });
+    let znodes =
+        state.tree().is_used().then(|| Bucket { name: ZNODES_BUCKET, pairs: Box::new(znodes) });
     let state = state.clone();
     let changes = move || -> Pairs {
         let values = values.clone();
@@ -285,7 +299,10 @@ fn buckets(state: &Snapshot, raft_term: u64, values: Arc<ValueSource>) -> Vec<Bu
         Bucket { name: "auth", pairs: few(auth) },
         Bucket { name: "authUsers", pairs: few(users) },
         Bucket { name: "authRoles", pairs: few(roles) },
-        Bucket { name: "cluster", pairs: few(vec![("clusterVersion".into(), STORAGE_VERSION.into())]) },
+        Bucket {
+            name: "cluster",
+            pairs: few(vec![("clusterVersion".into(), STORAGE_VERSION.into())]),
+        },
         Bucket { name: "alarm", pairs: few(Vec::new()) },
         Bucket { name: "members", pairs: few(Vec::new()) },
         Bucket { name: "members_removed", pairs: few(Vec::new()) },
@@ -303,12 +320,18 @@ mod tests {
     #[tokio::test]
     async fn a_stalled_snapshot_reader_does_not_block_others() {
         let mut store = Store::new();
-        let put = PutRequest { key: "k".into(), value: vec![7; 1_000_000].into(), ..PutRequest::default() };
+        let put = PutRequest {
+            key: "k".into(),
+            value: vec![7; 1_000_000].into(),
+            ..PutRequest::default()
+        };
         assert!(store.apply(1, &Command::put(put)).result.is_ok());
-        let (pool, all) = (BlockingPool::start().expect("threads"), Arc::new(MemoryBudget::default()));
+        let (pool, all) =
+            (BlockingPool::start().expect("threads"), Arc::new(MemoryBudget::default()));
         let begin = |host: u8| {
-            all.client(Some([10, 0, 0, host].into()))
-                .serve(|| stream(&pool, store.snapshot(), 1, Box::new(|_| unreachable!("it is in memory"))))
+            all.client(Some([10, 0, 0, host].into())).serve(|| {
+                stream(&pool, store.snapshot(), 1, Box::new(|_| unreachable!("it is in memory")))
+            })
         };
         let held: Vec<_> = std::iter::from_fn(|| begin(1).ok()).collect();
         assert!(held.len() > 1);

@@ -79,7 +79,10 @@ enum Segment {
 
 impl Chunks {
     /// The response to a range.
-    pub(crate) fn range(responder: Responder, selection: store::Selection) -> Result<Chunks, EncodeError> {
+    pub(crate) fn range(
+        responder: Responder,
+        selection: store::Selection,
+    ) -> Result<Chunks, EncodeError> {
         Chunks::of_selection(responder.header(selection.revision), selection).bounded()
     }
 
@@ -104,7 +107,10 @@ impl Chunks {
     /// The response to a range, from what [`Self::encode_range`] has returned.
     pub(crate) fn encoded_range(responder: Responder, revision: i64, body: Bytes) -> Chunks {
         let mut chunks = Chunks::default();
-        chunks.push(&pb::RangeResponse { header: Some(responder.header(revision)), ..Default::default() });
+        chunks.push(&pb::RangeResponse {
+            header: Some(responder.header(revision)),
+            ..Default::default()
+        });
         chunks.len += body.len();
         chunks.segments.push_back(Segment::Encoded(body));
         chunks
@@ -145,14 +151,20 @@ impl Chunks {
     }
 
     /// The next chunk, of at most `at_most` bytes; a single pair may be longer.
-    pub(crate) fn next_chunk(&mut self, at_most: usize, read: Read<'_>) -> Result<Option<Bytes>, Error> {
+    pub(crate) fn next_chunk(
+        &mut self,
+        at_most: usize,
+        read: Read<'_>,
+    ) -> Result<Option<Bytes>, Error> {
         let mut chunk = Vec::new();
         let capacity = at_most.saturating_add(LONG_VALUE_BYTES).min(self.len);
         while chunk.len() < at_most
             && let Some(segment) = self.segments.front_mut()
         {
             match segment {
-                Segment::Encoded(bytes) if bytes.len() >= LONG_VALUE_BYTES && !chunk.is_empty() => break,
+                Segment::Encoded(bytes) if bytes.len() >= LONG_VALUE_BYTES && !chunk.is_empty() => {
+                    break;
+                }
                 Segment::Encoded(bytes) if bytes.len() >= LONG_VALUE_BYTES => {
                     let bytes = bytes.split_to(bytes.len().min(at_most));
                     self.drop_empty();
@@ -185,7 +197,11 @@ impl Chunks {
                     let range = Chunks::of_deferred(deferred).map_err(store::Rejection::from)?;
                     assert_eq!(range.len, *len, "a state that is kept shows the same again");
                     self.segments.pop_front();
-                    range.segments.into_iter().rev().for_each(|segment| self.segments.push_front(segment));
+                    range
+                        .segments
+                        .into_iter()
+                        .rev()
+                        .for_each(|segment| self.segments.push_front(segment));
                 }
             }
         }
@@ -219,8 +235,7 @@ impl Chunks {
     /// The pairs themselves if they are few: to find them may have taken a look at many.
     fn of_deferred_or_few(deferred: store::DeferredRange) -> Result<Chunks, ValueError> {
         let chunks = Chunks::of_deferred(&deferred)?;
-        let is_many =
-            |segment: &Segment| matches!(segment, Segment::Pairs { pairs, .. } if pairs.len() > FEW_PAIRS);
+        let is_many = |segment: &Segment| matches!(segment, Segment::Pairs { pairs, .. } if pairs.len() > FEW_PAIRS);
         if !chunks.segments.iter().any(is_many) {
             return Ok(chunks);
         }
@@ -249,7 +264,11 @@ impl Chunks {
     fn of_delete(header: pb::ResponseHeader, response: store::DeleteRangeResponse) -> Chunks {
         let store::DeleteRangeResponse { revision: _, deleted, prev_kvs } = response;
         let mut chunks = Chunks::default();
-        chunks.push(&pb::DeleteRangeResponse { header: Some(header), deleted, prev_kvs: Vec::new() });
+        chunks.push(&pb::DeleteRangeResponse {
+            header: Some(header),
+            deleted,
+            prev_kvs: Vec::new(),
+        });
         chunks.push_pairs(DELETE_PREV_KVS, prev_kvs.into());
         chunks
     }
@@ -278,16 +297,19 @@ impl Chunks {
     }
 
     /// Inside a transaction a header contains only the revision.
-    fn of_op(response: store::ResponseOp, is_over: &dyn Fn() -> bool) -> Result<Chunks, EncodeError> {
+    fn of_op(
+        response: store::ResponseOp,
+        is_over: &dyn Fn() -> bool,
+    ) -> Result<Chunks, EncodeError> {
         let header = |revision| pb::ResponseHeader { revision, ..Default::default() };
         Ok(match response {
             store::ResponseOp::Range(response) => {
                 Chunks::of_range(header(response.revision), response).within(OP_RANGE)
             }
             store::ResponseOp::Deferred(_) if is_over() => return Err(EncodeError::TooMuchWork),
-            store::ResponseOp::Deferred(deferred) => {
-                Chunks::of_deferred_or_few(deferred).map_err(EncodeError::Unreadable)?.within(OP_RANGE)
-            }
+            store::ResponseOp::Deferred(deferred) => Chunks::of_deferred_or_few(deferred)
+                .map_err(EncodeError::Unreadable)?
+                .within(OP_RANGE),
             store::ResponseOp::Put(response) => {
                 Chunks::of_put(header(response.revision), response).within(OP_PUT)
             }
@@ -329,7 +351,11 @@ impl Chunks {
     }
 
     fn bounded(self) -> Result<Chunks, EncodeError> {
-        if self.len > MAX_MESSAGE_BYTES { Err(EncodeError::TooLong { found: self.len }) } else { Ok(self) }
+        if self.len > MAX_MESSAGE_BYTES {
+            Err(EncodeError::TooLong { found: self.len })
+        } else {
+            Ok(self)
+        }
     }
 }
 
@@ -387,7 +413,8 @@ mod tests {
         let mut store = Store::new();
         store.values_mut().set_threshold(200);
         for number in 0..1_000 {
-            let value_bytes = if number % 97 == 0 { LONG_VALUE_BYTES + number } else { number % 300 };
+            let value_bytes =
+                if number % 97 == 0 { LONG_VALUE_BYTES + number } else { number % 300 };
             apply(&mut store, &Command::put(put(format!("{number:04}"), value_bytes)));
         }
         store
@@ -420,10 +447,15 @@ mod tests {
             RangeRequest { key: "nothing".into(), ..RangeRequest::default() },
         ] {
             let selection = state.select(&request).expect("it is there");
-            let whole = RESPONDER.range(state.range(&request).expect("it is there")).encode_to_vec();
+            let whole =
+                RESPONDER.range(state.range(&request).expect("it is there")).encode_to_vec();
             for at_most in [1, 1_000, 100_000, 1 << 30] {
-                let chunks = Chunks::range(RESPONDER, selection.clone()).expect("it is short enough");
-                assert!(put_together(chunks, at_most) == whole, "{request:?} in chunks of {at_most}");
+                let chunks =
+                    Chunks::range(RESPONDER, selection.clone()).expect("it is short enough");
+                assert!(
+                    put_together(chunks, at_most) == whole,
+                    "{request:?} in chunks of {at_most}"
+                );
             }
         }
     }
@@ -435,7 +467,8 @@ mod tests {
             success: vec![RequestOp::Range(all()), RequestOp::Put(put("0000".to_owned(), 3))],
             ..TxnRequest::default()
         };
-        let delete = store::DeleteRangeRequest { key: "1".into(), range_end: "2".into(), prev_kv: true };
+        let delete =
+            store::DeleteRangeRequest { key: "1".into(), range_end: "2".into(), prev_kv: true };
         apply(&mut store, &Command::put(put("1".to_owned(), LONG_VALUE_BYTES)));
         let point = RangeRequest { key: "0001".into(), ..RangeRequest::default() };
         let success = vec![
@@ -446,11 +479,13 @@ mod tests {
             RequestOp::Range(point),
         ];
         let command = Command::txn(TxnRequest { success, ..TxnRequest::default() });
-        let store::Response::Keys(store::KeyResponse::Txn(response)) = apply(&mut store, &command) else {
+        let store::Response::Keys(store::KeyResponse::Txn(response)) = apply(&mut store, &command)
+        else {
             panic!("of a transaction")
         };
         assert!(matches!(response.responses[1], store::ResponseOp::Deferred(_)));
-        let whole = RESPONDER.txn(response.clone().settled().expect("nothing is read")).encode_to_vec();
+        let whole =
+            RESPONDER.txn(response.clone().settled().expect("nothing is read")).encode_to_vec();
         let over = Chunks::txn(RESPONDER, response.clone(), &|| true).map(drop);
         assert_eq!(over, Err(EncodeError::TooMuchWork));
         let chunks = Chunks::txn(RESPONDER, response, &|| false).expect("it is short enough");
@@ -460,7 +495,8 @@ mod tests {
     #[test]
     fn the_chunks_of_a_delete_put_together_are_the_message() {
         let mut store = store();
-        let delete = store::DeleteRangeRequest { key: "0".into(), range_end: "1".into(), prev_kv: true };
+        let delete =
+            store::DeleteRangeRequest { key: "0".into(), range_end: "1".into(), prev_kv: true };
         let store::Response::Keys(store::KeyResponse::DeleteRange(response)) =
             apply(&mut store, &Command::delete_range(delete))
         else {
@@ -480,7 +516,8 @@ mod tests {
         }
         let success = vec![RequestOp::Range(all()); 127];
         let command = Command::txn(TxnRequest { success, ..TxnRequest::default() });
-        let store::Response::Keys(store::KeyResponse::Txn(response)) = apply(&mut store, &command) else {
+        let store::Response::Keys(store::KeyResponse::Txn(response)) = apply(&mut store, &command)
+        else {
             panic!("of a transaction")
         };
         let refused = Chunks::txn(RESPONDER, response, &|| false).expect_err("2.5 GB");

@@ -183,7 +183,10 @@ mod tests {
         let reason = status.metadata().get(REASON).and_then(|reason| reason.to_str().ok());
         assert_eq!(reason, Some("would need 3 of 4 votes, 2 are reachable"));
         let status = refused_change(&ChangeRefusal::NoVoters);
-        assert_eq!(ApiError::from_message(status.message()), Some(ApiError::MemberNotEnoughStarted));
+        assert_eq!(
+            ApiError::from_message(status.message()),
+            Some(ApiError::MemberNotEnoughStarted)
+        );
         assert!(status.metadata().get(REASON).is_none());
     }
 

@@ -84,7 +84,9 @@ impl IntoStore for pb::RequestOp {
         match self.request {
             Some(Request::RequestRange(range)) => store::RequestOp::Range(range.into_store()),
             Some(Request::RequestPut(put)) => store::RequestOp::Put(put.into_store()),
-            Some(Request::RequestDeleteRange(delete)) => store::RequestOp::DeleteRange(delete.into_store()),
+            Some(Request::RequestDeleteRange(delete)) => {
+                store::RequestOp::DeleteRange(delete.into_store())
+            }
             Some(Request::RequestTxn(txn)) => store::RequestOp::Txn(txn.into_store()),
             None => store::RequestOp::Unset,
         }
@@ -96,7 +98,12 @@ impl IntoStore for pb::Compare {
 
     fn into_store(self) -> store::Compare {
         let pb::Compare { result, target, key, range_end, target_union } = self;
-        store::Compare { key, range_end, relation: relation(result), operand: operand(target, target_union) }
+        store::Compare {
+            key,
+            range_end,
+            relation: relation(result),
+            operand: operand(target, target_union),
+        }
     }
 }
 
@@ -198,7 +205,8 @@ mod tests {
     #[test]
     fn enum_numbers_that_etcd_does_not_define_stay_visible() {
         let range = |sort_order, sort_target| {
-            let request = pb::RangeRequest { key: "k".into(), sort_order, sort_target, ..Default::default() };
+            let request =
+                pb::RangeRequest { key: "k".into(), sort_order, sort_target, ..Default::default() };
             store::check_range(&request.into_store())
         };
         assert_eq!(range(2, 4), Ok(()));
@@ -218,11 +226,20 @@ mod tests {
     #[test]
     fn mismatched_compare_operand_defaults_to_zero() {
         let modified = CompareTarget::Mod.into();
-        assert_eq!(operand(modified, Some(TargetUnion::ModRevision(7))), store::Operand::ModRevision(7));
-        assert_eq!(operand(modified, Some(TargetUnion::Version(7))), store::Operand::ModRevision(0));
+        assert_eq!(
+            operand(modified, Some(TargetUnion::ModRevision(7))),
+            store::Operand::ModRevision(7)
+        );
+        assert_eq!(
+            operand(modified, Some(TargetUnion::Version(7))),
+            store::Operand::ModRevision(0)
+        );
         assert_eq!(operand(modified, None), store::Operand::ModRevision(0));
         let value = CompareTarget::Value.into();
-        assert_eq!(operand(value, Some(TargetUnion::Lease(7))), store::Operand::Value(Bytes::new()));
+        assert_eq!(
+            operand(value, Some(TargetUnion::Lease(7))),
+            store::Operand::Value(Bytes::new())
+        );
     }
 
     #[test]
@@ -235,9 +252,11 @@ mod tests {
 
     #[test]
     fn a_transaction_keeps_its_shape() {
-        let put = pb::PutRequest { key: "k".into(), value: "v".into(), lease: 7, ..Default::default() };
+        let put =
+            pb::PutRequest { key: "k".into(), value: "v".into(), lease: 7, ..Default::default() };
         let put = pb::RequestOp { request: Some(Request::RequestPut(put)) };
-        let delete = pb::DeleteRangeRequest { key: "a".into(), range_end: "b".into(), prev_kv: true };
+        let delete =
+            pb::DeleteRangeRequest { key: "a".into(), range_end: "b".into(), prev_kv: true };
         let delete = pb::RequestOp { request: Some(Request::RequestDeleteRange(delete)) };
         let inner = pb::TxnRequest { failure: vec![delete], ..Default::default() };
         let inner = pb::RequestOp { request: Some(Request::RequestTxn(inner)) };
@@ -248,12 +267,21 @@ mod tests {
             range_end: "d".into(),
             target_union: Some(TargetUnion::CreateRevision(9)),
         };
-        let request = pb::TxnRequest { compare: vec![compare], success: vec![put, inner], failure: vec![] };
+        let request =
+            pb::TxnRequest { compare: vec![compare], success: vec![put, inner], failure: vec![] };
 
-        let put = store::PutRequest { key: "k".into(), value: "v".into(), lease: 7, ..Default::default() };
-        let delete = store::DeleteRangeRequest { key: "a".into(), range_end: "b".into(), prev_kv: true };
-        let inner =
-            store::TxnRequest { failure: vec![store::RequestOp::DeleteRange(delete)], ..Default::default() };
+        let put = store::PutRequest {
+            key: "k".into(),
+            value: "v".into(),
+            lease: 7,
+            ..Default::default()
+        };
+        let delete =
+            store::DeleteRangeRequest { key: "a".into(), range_end: "b".into(), prev_kv: true };
+        let inner = store::TxnRequest {
+            failure: vec![store::RequestOp::DeleteRange(delete)],
+            ..Default::default()
+        };
         let compare = store::Compare {
             key: "c".into(),
             range_end: "d".into(),
@@ -273,7 +301,8 @@ mod tests {
         let key = || store::RangeRequest { key: "k".into(), ..Default::default() };
         let ascending = store::RangeRequest { sort_order: store::SortOrder::Ascend, ..key() };
         let descending = store::RangeRequest { sort_order: store::SortOrder::Descend, ..key() };
-        let by_value = store::RangeRequest { sort_target: store::SortTarget::Value, ..ascending.clone() };
+        let by_value =
+            store::RangeRequest { sort_target: store::SortTarget::Value, ..ascending.clone() };
         let bounded = store::RangeRequest { max_create_revision: 5, ..key() };
         let check = |request: &store::RangeRequest| {
             check_range_stream(request).map_err(|status| ApiError::from_message(status.message()))

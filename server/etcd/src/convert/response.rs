@@ -45,7 +45,10 @@ impl Responder {
     }
 
     /// The response to a delete.
-    pub(crate) fn delete_range(self, response: store::DeleteRangeResponse) -> pb::DeleteRangeResponse {
+    pub(crate) fn delete_range(
+        self,
+        response: store::DeleteRangeResponse,
+    ) -> pb::DeleteRangeResponse {
         delete_range(self.header(response.revision), response)
     }
 
@@ -62,7 +65,12 @@ impl Responder {
     /// The response to HashKV; `revision` is the store's, not the one that was hashed.
     pub(crate) fn hash_kv(self, revision: i64, hash: store::HashKv) -> pb::HashKvResponse {
         let store::HashKv { hash, compact_revision, hash_revision } = hash;
-        pb::HashKvResponse { header: Some(self.header(revision)), hash, compact_revision, hash_revision }
+        pb::HashKvResponse {
+            header: Some(self.header(revision)),
+            hash,
+            compact_revision,
+            hash_revision,
+        }
     }
 
     /// The response to MemberList.
@@ -80,7 +88,10 @@ fn put(header: pb::ResponseHeader, response: store::PutResponse) -> pb::PutRespo
     pb::PutResponse { header: Some(header), prev_kv: response.prev_kv.map(key_value) }
 }
 
-fn delete_range(header: pb::ResponseHeader, response: store::DeleteRangeResponse) -> pb::DeleteRangeResponse {
+fn delete_range(
+    header: pb::ResponseHeader,
+    response: store::DeleteRangeResponse,
+) -> pb::DeleteRangeResponse {
     let store::DeleteRangeResponse { revision: _, deleted, prev_kvs } = response;
     pb::DeleteRangeResponse { header: Some(header), deleted, prev_kvs: key_values(prev_kvs) }
 }
@@ -98,12 +109,18 @@ fn response_op(response: store::ResponseOp) -> pb::ResponseOp {
         store::ResponseOp::Range(response) => {
             Response::ResponseRange(range(header(response.revision), response))
         }
-        store::ResponseOp::Deferred(_) => unreachable!("a response with deferred reads is sent in chunks"),
-        store::ResponseOp::Put(response) => Response::ResponsePut(put(header(response.revision), response)),
+        store::ResponseOp::Deferred(_) => {
+            unreachable!("a response with deferred reads is sent in chunks")
+        }
+        store::ResponseOp::Put(response) => {
+            Response::ResponsePut(put(header(response.revision), response))
+        }
         store::ResponseOp::DeleteRange(response) => {
             Response::ResponseDeleteRange(delete_range(header(response.revision), response))
         }
-        store::ResponseOp::Txn(response) => Response::ResponseTxn(txn(header(response.revision), response)),
+        store::ResponseOp::Txn(response) => {
+            Response::ResponseTxn(txn(header(response.revision), response))
+        }
     };
     pb::ResponseOp { response: Some(response) }
 }
@@ -115,7 +132,14 @@ fn key_values(pairs: Vec<store::KeyValue>) -> Vec<mvccpb::KeyValue> {
 /// A pair as clients see it. Its value must be loaded.
 pub(crate) fn key_value(pair: store::KeyValue) -> mvccpb::KeyValue {
     let store::KeyValue { key, create_revision, mod_revision, version, value, lease } = pair;
-    mvccpb::KeyValue { key, create_revision, mod_revision, version, value: value.into_bytes(), lease }
+    mvccpb::KeyValue {
+        key,
+        create_revision,
+        mod_revision,
+        version,
+        value: value.into_bytes(),
+        lease,
+    }
 }
 
 /// A member as clients see it; the configuration says whether it is a learner.
@@ -167,8 +191,12 @@ mod tests {
 
     #[test]
     fn headers_identify_the_member_and_the_revision() {
-        let range =
-            RESPONDER.range(store::RangeResponse { revision: 9, kvs: vec![pair()], more: true, count: 8 });
+        let range = RESPONDER.range(store::RangeResponse {
+            revision: 9,
+            kvs: vec![pair()],
+            more: true,
+            count: 8,
+        });
         let header = pb::ResponseHeader { cluster_id: 1, member_id: 2, revision: 9, raft_term: 3 };
         let kvs = vec![pair_of_api()];
         assert_eq!(range, pb::RangeResponse { header: Some(header), kvs, more: true, count: 8 });
@@ -185,13 +213,18 @@ mod tests {
         let txn = RESPONDER.txn(store::TxnResponse { revision: 9, succeeded: false, responses });
 
         let header = pb::ResponseHeader { revision: 9, ..Default::default() };
-        let delete =
-            pb::DeleteRangeResponse { header: Some(header), deleted: 1, prev_kvs: vec![pair_of_api()] };
+        let delete = pb::DeleteRangeResponse {
+            header: Some(header),
+            deleted: 1,
+            prev_kvs: vec![pair_of_api()],
+        };
         let empty = Some(pb::ResponseHeader::default());
         let inner = pb::TxnResponse { header: empty, succeeded: true, responses: vec![] };
         let operation = |response| pb::ResponseOp { response: Some(response) };
-        let expected =
-            [operation(Response::ResponseDeleteRange(delete)), operation(Response::ResponseTxn(inner))];
+        let expected = [
+            operation(Response::ResponseDeleteRange(delete)),
+            operation(Response::ResponseTxn(inner)),
+        ];
         assert_eq!(txn.header, Some(RESPONDER.header(9)));
         assert_eq!(txn.responses, expected);
     }

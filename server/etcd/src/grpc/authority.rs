@@ -40,7 +40,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for MaskedAuthority<S> {
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for MaskedAuthority<S> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        data: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, data)
     }
 

@@ -55,17 +55,25 @@ pub(crate) struct Cancellation {
 
 impl Cancellation {
     /// What the metadata of a call ask for, if anything.
-    pub(crate) fn of(headers: &HeaderMap, leader_loss: &LeaderLoss) -> Result<Option<Cancellation>, Status> {
+    pub(crate) fn of(
+        headers: &HeaderMap,
+        leader_loss: &LeaderLoss,
+    ) -> Result<Option<Cancellation>, Status> {
         let malformed = |text| Status::internal(format!("malformed grpc-timeout: {text:?}"));
-        let timeout = headers.get(GRPC_TIMEOUT).map(|text| parse(text).ok_or_else(|| malformed(text)));
+        let timeout =
+            headers.get(GRPC_TIMEOUT).map(|text| parse(text).ok_or_else(|| malformed(text)));
         let deadline = timeout.transpose()?.and_then(|timeout| Instant::now().checked_add(timeout));
         let requires_leader = headers.get(HAS_LEADER).is_some_and(|value| value == "true");
         let leader_loss = requires_leader.then(|| leader_loss.clone());
-        Ok((deadline.is_some() || requires_leader).then_some(Cancellation { deadline, leader_loss }))
+        Ok((deadline.is_some() || requires_leader)
+            .then_some(Cancellation { deadline, leader_loss }))
     }
 
     /// Applies it to a response and its body.
-    pub(crate) async fn apply(self, response: impl Future<Output = Response<Body>>) -> Response<Body> {
+    pub(crate) async fn apply(
+        self,
+        response: impl Future<Output = Response<Body>>,
+    ) -> Response<Body> {
         let response = match self.deadline {
             None => Ok(response.await),
             Some(deadline) => timeout_at(deadline, response).await,
@@ -73,7 +81,13 @@ impl Cancellation {
         let Ok(response) = response else { return expired().into_http() };
         response.map(|body| {
             let messages = Messages::default();
-            Body::new(Cancellable { body, cancellation: self, messages, timer: None, leader_lost: None })
+            Body::new(Cancellable {
+                body,
+                cancellation: self,
+                messages,
+                timer: None,
+                leader_lost: None,
+            })
         })
     }
 }
@@ -87,7 +101,10 @@ fn expired() -> Status {
 fn parse(text: &HeaderValue) -> Option<Duration> {
     let text = text.to_str().ok()?;
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
-    if digits.is_empty() || digits.len() > MAX_DIGITS || !digits.bytes().all(|digit| digit.is_ascii_digit()) {
+    if digits.is_empty()
+        || digits.len() > MAX_DIGITS
+        || !digits.bytes().all(|digit| digit.is_ascii_digit())
+    {
         return None;
     }
     let number: u64 = digits.parse().ok()?;
@@ -218,11 +235,16 @@ mod tests {
     ) -> (watch::Sender<Leadership>, Sender<Result<Bytes, Status>>, Body) {
         let (leader, leadership) = watch::channel(leadership(1));
         let headers = HeaderMap::from_iter([(name, HeaderValue::from_static(value))]);
-        let cancellation = Cancellation::of(&headers, &LeaderLoss { leadership, grace_period: GRACE_PERIOD });
+        let cancellation =
+            Cancellation::of(&headers, &LeaderLoss { leadership, grace_period: GRACE_PERIOD });
         let (sender, data) = channel(4);
-        let response = Response::new(Body::new(axum::body::Body::from_stream(ReceiverStream::new(data))));
         let response =
-            cancellation.expect("it is valid").expect("it asks for it").apply(async { response }).await;
+            Response::new(Body::new(axum::body::Body::from_stream(ReceiverStream::new(data))));
+        let response = cancellation
+            .expect("it is valid")
+            .expect("it asks for it")
+            .apply(async { response })
+            .await;
         (leader, sender, response.into_body())
     }
 
@@ -237,10 +259,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_call_ends_at_the_client_deadline() {
-        let cancellation = Cancellation { deadline: Some(Instant::now() + GRACE_PERIOD), leader_loss: None };
-        let status =
-            Status::from_header_map(cancellation.apply(pending()).await.headers()).expect("a status");
-        assert_eq!((status.code(), status.message()), (Code::DeadlineExceeded, "context deadline exceeded"));
+        let cancellation =
+            Cancellation { deadline: Some(Instant::now() + GRACE_PERIOD), leader_loss: None };
+        let status = Status::from_header_map(cancellation.apply(pending()).await.headers())
+            .expect("a status");
+        assert_eq!(
+            (status.code(), status.message()),
+            (Code::DeadlineExceeded, "context deadline exceeded")
+        );
     }
 
     #[tokio::test(start_paused = true)]

@@ -96,7 +96,12 @@ struct LargeBody {
 }
 
 impl LargeBody {
-    fn new(pool: &Arc<BlockingPool>, message: Message, permit: Permit, stall_timeout: Duration) -> LargeBody {
+    fn new(
+        pool: &Arc<BlockingPool>,
+        message: Message,
+        permit: Permit,
+        stall_timeout: Duration,
+    ) -> LargeBody {
         let left_bytes = message.left_bytes();
         let chunks = response_stream::send(message, pool, Some(permit), stall_timeout);
         LargeBody { chunks, next: Next::Prefix, left_bytes }
@@ -167,7 +172,8 @@ mod tests {
             let put = PutRequest { key, value: vec![7; 1_000].into(), ..PutRequest::default() };
             assert!(store.apply(number, &Command::put(put)).result.is_ok());
         }
-        let all = RangeRequest { key: "0".into(), range_end: "1".into(), ..RangeRequest::default() };
+        let all =
+            RangeRequest { key: "0".into(), range_end: "1".into(), ..RangeRequest::default() };
         store.snapshot().select(&all).expect("the latest revision")
     }
 
@@ -220,7 +226,8 @@ mod tests {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         assert!(frame(&mut body).await.is_some_and(|made_before| made_before.is_ok()));
-        let late = frame(&mut body).await.expect("an end").map(drop).map_err(|status| status.code());
+        let late =
+            frame(&mut body).await.expect("an end").map(drop).map_err(|status| status.code());
         assert_eq!(late, Err(tonic::Code::DeadlineExceeded));
         assert!(frame(&mut body).await.is_none());
     }

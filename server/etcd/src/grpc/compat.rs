@@ -132,7 +132,9 @@ mod tests {
             ("/a.B", "malformed method name: \"/a.B\"", "malformed method name: \"/a.B\""),
             ("/a.B/", "unknown service a.B", "unknown method  for service a.B"),
         ] {
-            for (status, text) in [(unknown_service(path), of_service), (unknown_method(path), of_method)] {
+            for (status, text) in
+                [(unknown_service(path), of_service), (unknown_method(path), of_method)]
+            {
                 assert_eq!((status.code(), status.message()), (Code::Unimplemented, text));
             }
         }
@@ -141,15 +143,21 @@ mod tests {
     #[test]
     fn only_http2_with_grpcs_content_type_is_a_call() {
         let is_taken = |version, content_type| {
-            let headers =
-                HeaderMap::from_iter([(header::CONTENT_TYPE, HeaderValue::from_static(content_type))]);
+            let headers = HeaderMap::from_iter([(
+                header::CONTENT_TYPE,
+                HeaderValue::from_static(content_type),
+            )]);
             is_call(version, &headers)
         };
-        for content_type in ["application/grpc", "application/grpc+proto", "application/grpc;charset=utf-8"] {
+        for content_type in
+            ["application/grpc", "application/grpc+proto", "application/grpc;charset=utf-8"]
+        {
             assert!(is_taken(Version::HTTP_2, content_type), "{content_type}");
             assert!(!is_taken(Version::HTTP_11, content_type), "{content_type}");
         }
-        for content_type in ["text/plain", "text/plain;application/grpc", "application/grpc-web", ""] {
+        for content_type in
+            ["text/plain", "text/plain;application/grpc", "application/grpc-web", ""]
+        {
             assert!(!is_taken(Version::HTTP_2, content_type), "{content_type}");
         }
         assert!(!is_call(Version::HTTP_2, &HeaderMap::new()));

@@ -37,10 +37,14 @@ mod tests {
 
     #[test]
     fn messages_are_counted_across_chunk_boundaries() {
-        let body = [&[0, 0, 0, 0, 3, 7, 7, 7][..], &[0; 5], &[1, 0, 0, 1, 0], &[0; 256], &[0; 5]].concat();
+        let body =
+            [&[0, 0, 0, 0, 3, 7, 7, 7][..], &[0; 5], &[1, 0, 0, 1, 0], &[0; 256], &[0; 5]].concat();
         for chunk_bytes in 1..=body.len() {
             let mut messages = Messages::default();
-            assert_eq!(body.chunks(chunk_bytes).map(|chunk| messages.begun_in(chunk)).sum::<u64>(), 4);
+            assert_eq!(
+                body.chunks(chunk_bytes).map(|chunk| messages.begun_in(chunk)).sum::<u64>(),
+                4
+            );
         }
     }
 }

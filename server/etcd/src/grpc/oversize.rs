@@ -26,19 +26,23 @@ pub(crate) fn max_message_bytes(max_request_bytes: usize) -> usize {
 
 /// etcd's error in place of the library's error for a message that is too long.
 pub(crate) fn in_etcds_words(status: &Status) -> Option<Status> {
-    let unpacked = status.message().strip_prefix(UNPACKED).and_then(|rest| rest.strip_suffix(EXCEEDED));
+    let unpacked =
+        status.message().strip_prefix(UNPACKED).and_then(|rest| rest.strip_suffix(EXCEEDED));
     if let Some(limit) = unpacked {
         let text = format!("grpc: received message after decompression larger than max {limit}");
         return Some(Status::resource_exhausted(text));
     }
-    let rest = status.message().strip_prefix(FOUND).filter(|_| status.code() == Code::OutOfRange)?;
+    let rest =
+        status.message().strip_prefix(FOUND).filter(|_| status.code() == Code::OutOfRange)?;
     let (found, limit) = rest.strip_suffix(" bytes")?.split_once(LIMIT)?;
     Some(too_long(found, limit))
 }
 
 /// etcd's error for a message that is too long.
 fn too_long(found: impl Display, limit: impl Display) -> Status {
-    Status::resource_exhausted(format!("grpc: received message larger than max ({found} vs. {limit})"))
+    Status::resource_exhausted(format!(
+        "grpc: received message larger than max ({found} vs. {limit})"
+    ))
 }
 
 /// Refuses a message of more than `max_bytes`.

@@ -107,7 +107,8 @@ impl<B> Counted<B> {
                 *missing_bytes = u32::from_be_bytes(length) as usize;
                 if compression != 0 {
                     // Its largest possible size when decompressed, up to the longest allowed message.
-                    *message_bytes += missing_bytes.saturating_mul(MAX_EXPANSION).min(self.max_message_bytes);
+                    *message_bytes +=
+                        missing_bytes.saturating_mul(MAX_EXPANSION).min(self.max_message_bytes);
                 }
             }
             if *prefix_bytes == PREFIX_BYTES && *missing_bytes == 0 {
@@ -144,10 +145,14 @@ where
                 let counted = frame.data_ref().map_or(Ok(()), |data| self.count(data));
                 Poll::Ready(Some(counted.map(|()| frame).map_err(to_status)))
             }
-            Poll::Ready(Some(Err(error))) => Poll::Ready(Some(Err(Status::from_error(error.into())))),
+            Poll::Ready(Some(Err(error))) => {
+                Poll::Ready(Some(Err(Status::from_error(error.into()))))
+            }
             Poll::Ready(None) => Poll::Ready(None),
             // Between two messages a stream may be idle for any time.
-            Poll::Pending if self.is_stream && self.has_begun && !self.is_amid_a_message() => Poll::Pending,
+            Poll::Pending if self.is_stream && self.has_begun && !self.is_amid_a_message() => {
+                Poll::Pending
+            }
             Poll::Pending => {
                 let alarm = self.alarm.get_or_insert_with(|| Box::pin(sleep(MAX_STALL)));
                 std::task::ready!(alarm.as_mut().poll(cx));
@@ -185,7 +190,11 @@ mod tests {
     }
 
     fn counted<B>(client: &Arc<Client>, body: B) -> Counted<B> {
-        Counted::new(body, Reservation::begin(client, []).expect("space for a request"), MAX_MESSAGE_BYTES)
+        Counted::new(
+            body,
+            Reservation::begin(client, []).expect("space for a request"),
+            MAX_MESSAGE_BYTES,
+        )
     }
 
     fn prefix(is_compressed: bool, length: u32) -> Vec<u8> {
@@ -205,7 +214,10 @@ mod tests {
                 Err(error) => break error,
             }
         };
-        assert_eq!((bodies.len(), error), (139, Error::Overloaded(tenure_service::Limit::ClientMemory)));
+        assert_eq!(
+            (bodies.len(), error),
+            (139, Error::Overloaded(tenure_service::Limit::ClientMemory))
+        );
         let mut of_other = counted(&all.client(Some([10, 0, 0, 2].into())), Body::empty());
         of_other.count(&prefix(false, 1_900_001)).expect("a prefix is nothing");
         of_other.count(&half_sent).expect("there is space");
@@ -216,7 +228,8 @@ mod tests {
     #[test]
     fn messages_are_delimited_across_chunk_boundaries() {
         let (_, client) = clients();
-        let stream = [prefix(false, 3), vec![1; 3], prefix(false, 0), prefix(false, 9), vec![2; 9]].concat();
+        let stream =
+            [prefix(false, 3), vec![1; 3], prefix(false, 0), prefix(false, 9), vec![2; 9]].concat();
         for chunk_bytes in 1..=stream.len() {
             let mut body = counted(&client, Body::empty());
             let of_request = client.reserved();
@@ -254,7 +267,9 @@ mod tests {
             mut self: Pin<&mut Self>,
             _: &mut Context<'_>,
         ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-            self.0.pop().map_or(Poll::Pending, |chunk| Poll::Ready(Some(Ok(Frame::data(chunk.into())))))
+            self.0
+                .pop()
+                .map_or(Poll::Pending, |chunk| Poll::Ready(Some(Ok(Frame::data(chunk.into())))))
         }
     }
 
@@ -263,7 +278,8 @@ mod tests {
         let (_, client) = clients();
         let of = |chunks| counted(&client, Chunks(chunks));
         let mut stopped = of(vec![vec![1; 3], prefix(false, 4)]);
-        let mut next = async || std::future::poll_fn(|cx| Pin::new(&mut stopped).poll_frame(cx)).await;
+        let mut next =
+            async || std::future::poll_fn(|cx| Pin::new(&mut stopped).poll_frame(cx)).await;
         assert!(next().await.expect("the prefix").is_ok());
         assert!(next().await.expect("most of it").is_ok());
         let status = next().await.expect("an end").expect_err("it did not come");
@@ -274,12 +290,17 @@ mod tests {
         assert_eq!(end.expect("an end").expect_err("nothing came").code(), Code::DeadlineExceeded);
 
         let mut unended = of(vec![prefix(false, 0)]);
-        let mut next = async || std::future::poll_fn(|cx| Pin::new(&mut unended).poll_frame(cx)).await;
+        let mut next =
+            async || std::future::poll_fn(|cx| Pin::new(&mut unended).poll_frame(cx)).await;
         assert!(next().await.expect("a message").is_ok());
-        assert_eq!(next().await.expect("an end").expect_err("it is unary").code(), Code::DeadlineExceeded);
+        assert_eq!(
+            next().await.expect("an end").expect_err("it is unary").code(),
+            Code::DeadlineExceeded
+        );
 
         let mut resting = of(vec![prefix(false, 0)]).streaming();
-        let mut next = async || std::future::poll_fn(|cx| Pin::new(&mut resting).poll_frame(cx)).await;
+        let mut next =
+            async || std::future::poll_fn(|cx| Pin::new(&mut resting).poll_frame(cx)).await;
         assert!(next().await.expect("a message").is_ok());
         assert!(tokio::time::timeout(MAX_STALL * 100, next()).await.is_err(), "it waits on");
     }

@@ -66,7 +66,8 @@ pub(crate) struct ResponseBody {
 
 impl ResponseBody {
     fn new(body: Body, reserved: Option<Arc<Reservation>>, cx: &mut Context<'_>) -> ResponseBody {
-        let mut response = ResponseBody { body, first: None, reserved, included_bytes: INCLUDED_BYTES };
+        let mut response =
+            ResponseBody { body, first: None, reserved, included_bytes: INCLUDED_BYTES };
         if !response.body.is_end_stream()
             && let Poll::Ready(first) = response.poll_next(cx)
         {

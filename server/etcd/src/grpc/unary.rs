@@ -45,7 +45,10 @@ where
 }
 
 /// Reads a body to its end, and returns its first message.
-async fn read<B, In>(body: &mut B, mut admit: impl FnMut(usize) -> Result<(), Status>) -> Result<In, Status>
+async fn read<B, In>(
+    body: &mut B,
+    mut admit: impl FnMut(usize) -> Result<(), Status>,
+) -> Result<In, Status>
 where
     B: HttpBody<Data = Bytes, Error = Status> + Unpin,
     In: Message + Default,
@@ -59,8 +62,8 @@ where
             length = whole_length(&bytes, &mut admit)?;
         }
     }
-    let length =
-        length.ok_or_else(|| Status::internal("the request body ends in the middle of a message"))?;
+    let length = length
+        .ok_or_else(|| Status::internal("the request body ends in the middle of a message"))?;
     bytes.advance(PREFIX_BYTES);
     bytes.truncate(length);
     In::decode(bytes.freeze()).map_err(|error| Status::internal(error.to_string()))
@@ -71,12 +74,15 @@ fn whole_length(
     bytes: &[u8],
     mut admit: impl FnMut(usize) -> Result<(), Status>,
 ) -> Result<Option<usize>, Status> {
-    let Some((&[compression, length @ ..], rest)) = bytes.split_first_chunk::<PREFIX_BYTES>() else {
+    let Some((&[compression, length @ ..], rest)) = bytes.split_first_chunk::<PREFIX_BYTES>()
+    else {
         return Ok(None);
     };
     let length = u32::from_be_bytes(length) as usize;
     if compression != 0 {
-        return Err(Status::internal("the message is compressed, but the request has no grpc-encoding"));
+        return Err(Status::internal(
+            "the message is compressed, but the request has no grpc-encoding",
+        ));
     }
     admit(length)?;
     Ok((rest.len() >= length).then_some(length))
@@ -166,7 +172,8 @@ mod tests {
             ("too long", b"\0\0\0\0\x09"),
         ] {
             let decoder = ProstDecoder::<PutRequest>::default();
-            let mut library = Streaming::new_request(decoder, in_chunks(bytes, 99), None, Some(MAX_BYTES));
+            let mut library =
+                Streaming::new_request(decoder, in_chunks(bytes, 99), None, Some(MAX_BYTES));
             let expected = match library.message().await {
                 Ok(message) => message.ok_or(Code::Internal),
                 Err(status) => Err(oversize::in_etcds_words(&status).unwrap_or(status).code()),
@@ -174,7 +181,11 @@ mod tests {
             for chunk_bytes in 1..20 {
                 let admit = |length| oversize::check(length, MAX_BYTES);
                 let found = read(&mut in_chunks(bytes, chunk_bytes), admit).await;
-                assert_eq!(found.map_err(|status| status.code()), expected, "{what} in {chunk_bytes}s");
+                assert_eq!(
+                    found.map_err(|status| status.code()),
+                    expected,
+                    "{what} in {chunk_bytes}s"
+                );
             }
         }
     }

@@ -47,7 +47,11 @@ impl<S: AsyncWrite + Unpin> Coalescing<S> {
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for Coalescing<S> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        data: &[u8],
+    ) -> Poll<io::Result<usize>> {
         let Coalescing { stream, held } = &mut *self;
         loop {
             if data.len() <= MAX_COPIED_BYTES && held.len() + data.len() <= MAX_HELD_BYTES {
@@ -106,7 +110,9 @@ mod tests {
         }
         let mut received = [0; 10_000];
         let nothing = std::future::poll_fn(|cx| {
-            Poll::Ready(Pin::new(&mut client).poll_read(cx, &mut ReadBuf::new(&mut [0])).is_pending())
+            Poll::Ready(
+                Pin::new(&mut client).poll_read(cx, &mut ReadBuf::new(&mut [0])).is_pending(),
+            )
         });
         assert!(nothing.await, "nothing has left");
         server.flush().await.expect("there is space");

@@ -60,13 +60,21 @@ impl Cors {
 
     /// Whether a WebSocket may be opened. Browsers do not apply CORS to these, so its rule is applied here: a foreign
     /// page must be allowed, and `*` does not cover credentials that the browser adds by itself.
-    pub(crate) fn admits_websocket<B>(&self, request: &Request<B>, has_ambient_credentials: bool) -> bool {
+    pub(crate) fn admits_websocket<B>(
+        &self,
+        request: &Request<B>,
+        has_ambient_credentials: bool,
+    ) -> bool {
         let Some(origin) = request.headers().get(header::ORIGIN) else { return true };
         let page = origin.to_str().ok().and_then(|origin| origin.split_once("://"));
         if page.is_some_and(|(_, page)| page.eq_ignore_ascii_case(authority(request))) {
             return true;
         }
-        if self.origins.is_empty() { !has_ambient_credentials } else { self.readers(Some(origin)).is_some() }
+        if self.origins.is_empty() {
+            !has_ambient_credentials
+        } else {
+            self.readers(Some(origin)).is_some()
+        }
     }
 
     fn readers(&self, origin: Option<&HeaderValue>) -> Option<HeaderValue> {
@@ -135,7 +143,10 @@ mod tests {
             Err(response) => (Some(response.status().as_u16()), *response),
         };
         let readers = response.headers().get(header::ACCESS_CONTROL_ALLOW_ORIGIN);
-        assert_eq!(readers.is_some(), response.headers().contains_key(header::ACCESS_CONTROL_ALLOW_HEADERS));
+        assert_eq!(
+            readers.is_some(),
+            response.headers().contains_key(header::ACCESS_CONTROL_ALLOW_HEADERS)
+        );
         (status, readers.map(|origin| origin.to_str().expect("text").to_owned()))
     }
 

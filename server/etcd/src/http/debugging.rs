@@ -28,19 +28,24 @@ const SECRET_FLAGS: [&str; 4] = ["-password", "-digest", "-discovery-user", "-di
 pub(crate) fn router(handle: Handle, on_log_level: OnLogLevel) -> Router {
     Router::new()
         .route("/debug/vars", get(variables).head(not_allowed).fallback(not_allowed))
-        .route(LOG_LEVEL, put(move |State(handle), request| set_level(handle, request, on_log_level)))
+        .route(
+            LOG_LEVEL,
+            put(move |State(handle), request| set_level(handle, request, on_log_level)),
+        )
         .with_state(handle)
 }
 
 /// etcd's variables, without those of Go's runtime.
 async fn variables(State(handle): State<Handle>) -> Response {
-    let words = without_secrets(std::env::args_os().map(|word| word.to_string_lossy().into_owned()));
+    let words =
+        without_secrets(std::env::args_os().map(|word| word.to_string_lossy().into_owned()));
     let body = json!({
         "cmdline": words,
         "file_descriptor_limit": getrlimit(Resource::Nofile).current,
         "raft.status": handle.status().await.ok().map(|status| raft_status(&status.replica)),
     });
-    ([(header::CONTENT_TYPE, "application/json; charset=utf-8")], format!("{body}\n")).into_response()
+    ([(header::CONTENT_TYPE, "application/json; charset=utf-8")], format!("{body}\n"))
+        .into_response()
 }
 
 /// Anybody may read the variables.
@@ -60,7 +65,8 @@ fn without_secrets(words: impl Iterator<Item = String>) -> Vec<String> {
 
 fn raft_status(ReplicaStatus { raft, lags, .. }: &ReplicaStatus) -> Value {
     let hex = |member: Option<NodeId>| format!("{:x}", member.map_or(0, NodeId::as_u64));
-    let progress = |lag: &Lag| (hex(Some(lag.follower)), json!({ "match": raft.last.index.0 - lag.entries }));
+    let progress =
+        |lag: &Lag| (hex(Some(lag.follower)), json!({ "match": raft.last.index.0 - lag.entries }));
     json!({
         "id": hex(Some(raft.id)),
         "term": raft.hard_state.current_term.0,
@@ -81,7 +87,9 @@ async fn set_level(handle: Handle, request: Request, on_log_level: OnLogLevel) -
     )
     .await;
     // The table of rules does not have this path, so it needs `root`.
-    if let Err(status) = identify(&handle.service, LOG_LEVEL, &Credentials::new(&head.headers, None)).await {
+    if let Err(status) =
+        identify(&handle.service, LOG_LEVEL, &Credentials::new(&head.headers, None)).await
+    {
         return gateway::failed(&status).into_response();
     }
     let Some(level) = body.ok().and_then(Result::ok).and_then(|body| level_in(&body)) else {

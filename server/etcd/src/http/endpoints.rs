@@ -17,7 +17,8 @@ use crate::services::alarms;
 use crate::version::{API_VERSION, VERSION, storage_version};
 
 /// The header that Go's server sends with every error, and etcd with every response of a probe.
-pub(crate) const NOSNIFF: (HeaderName, &str) = (HeaderName::from_static("x-content-type-options"), "nosniff");
+pub(crate) const NOSNIFF: (HeaderName, &str) =
+    (HeaderName::from_static("x-content-type-options"), "nosniff");
 /// A member that cannot confirm a read within this time is unhealthy.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -70,26 +71,35 @@ async fn version(State(handle): State<Handle>) -> Response {
 
 /// etcd's health: there is a leader, and a read can be served. `serializable=true` checks this
 /// member alone.
-async fn health(State(handle): State<Handle>, Query(query): Query<Vec<(String, String)>>) -> Response {
-    let is_serializable = query.iter().any(|(name, value)| name == "serializable" && value == "true");
+async fn health(
+    State(handle): State<Handle>,
+    Query(query): Query<Vec<(String, String)>>,
+) -> Response {
+    let is_serializable =
+        query.iter().any(|(name, value)| name == "serializable" && value == "true");
     let excludes = |alarm| query.iter().any(|(name, value)| name == "exclude" && value == alarm);
     let status = handle.status().await.ok();
-    let reason = if !excludes("NOSPACE") && status.as_ref().is_some_and(|status| status.refuses_puts) {
-        Some("ALARM NOSPACE".to_owned())
-    } else if !excludes("CORRUPT") && status.as_ref().is_some_and(alarms::is_corrupt) {
-        Some("ALARM CORRUPT".to_owned())
-    } else if handle.service.leadership().borrow().leader_id.is_none() && !is_serializable {
-        Some("RAFT NO LEADER".to_owned())
-    } else {
-        let read = async {
-            if is_serializable { handle.status().await.map(drop) } else { handle.read().await.map(drop) }
+    let reason =
+        if !excludes("NOSPACE") && status.as_ref().is_some_and(|status| status.refuses_puts) {
+            Some("ALARM NOSPACE".to_owned())
+        } else if !excludes("CORRUPT") && status.as_ref().is_some_and(alarms::is_corrupt) {
+            Some("ALARM CORRUPT".to_owned())
+        } else if handle.service.leadership().borrow().leader_id.is_none() && !is_serializable {
+            Some("RAFT NO LEADER".to_owned())
+        } else {
+            let read = async {
+                if is_serializable {
+                    handle.status().await.map(drop)
+                } else {
+                    handle.read().await.map(drop)
+                }
+            };
+            match tokio::time::timeout(HEALTH_TIMEOUT, read).await {
+                Ok(Ok(())) => None,
+                Ok(Err(error)) => Some(format!("RANGE ERROR:{}", error.message())),
+                Err(_) => Some(format!("RANGE ERROR:{}", ApiError::Timeout)),
+            }
         };
-        match tokio::time::timeout(HEALTH_TIMEOUT, read).await {
-            Ok(Ok(())) => None,
-            Ok(Err(error)) => Some(format!("RANGE ERROR:{}", error.message())),
-            Err(_) => Some(format!("RANGE ERROR:{}", ApiError::Timeout)),
-        }
-    };
     match reason {
         // JSON with the content type of plain text, as in etcd.
         None => json!({ "health": "true", "reason": "" }).to_string().into_response(),

@@ -52,7 +52,8 @@ pub(crate) fn router(handle: Handle) -> Router {
 
 /// Runs some checks; a request for a list may exclude some.
 fn probe_route(checks: &'static [Check], is_list: bool) -> MethodRouter<Handle> {
-    let handler = move |State(handle): State<Handle>, Query(query): Query<Vec<(String, String)>>| async move {
+    let handler = move |State(handle): State<Handle>,
+                        Query(query): Query<Vec<(String, String)>>| async move {
         let is_excluded = |check: &Check| {
             is_list && query.iter().any(|(name, value)| name == "exclude" && value == check.name())
         };
@@ -86,7 +87,9 @@ impl Check {
             }
             Check::NonLearner => Ok(()),
             Check::DataCorruption => match handle.status().await {
-                Ok(status) if alarms::is_corrupt(&status) => Err("alarm activated: CORRUPT".to_owned()),
+                Ok(status) if alarms::is_corrupt(&status) => {
+                    Err("alarm activated: CORRUPT".to_owned())
+                }
                 Ok(_) => Ok(()),
                 Err(error) => Err(error.message().to_owned()),
             },

@@ -56,7 +56,11 @@ struct Traffic {
 
 impl CallMetrics {
     /// Registers counters for each method of the API, and histograms if the calls `are_timed`.
-    pub(super) fn register(registry: &mut Registry, are_timed: bool, slow: Duration) -> CallMetrics {
+    pub(super) fn register(
+        registry: &mut Registry,
+        are_timed: bool,
+        slow: Duration,
+    ) -> CallMetrics {
         let [started, handled, received, sent] = [(); 4].map(|()| Counters::default());
         let [received_bytes, sent_bytes] = [(); 2].map(|()| Counter::default());
         let seconds = Family::<Labels, Histogram>::new_with_constructor(|| Histogram::new(BUCKETS));
@@ -68,7 +72,8 @@ impl CallMetrics {
                 ("grpc_service", service),
                 ("grpc_type", kind(&method).to_owned()),
             ];
-            let may_last = method.is_server_streaming() || methods::Method::at(&path).kind == Kind::Waiting;
+            let may_last =
+                method.is_server_streaming() || methods::Method::at(&path).kind == Kind::Waiting;
             let metrics = Method {
                 path: path.clone(),
                 started: started.get_or_create_owned(&labels),
@@ -78,7 +83,10 @@ impl CallMetrics {
                     messages: received.get_or_create_owned(&labels),
                     bytes: received_bytes.clone(),
                 },
-                sent: Traffic { messages: sent.get_or_create_owned(&labels), bytes: sent_bytes.clone() },
+                sent: Traffic {
+                    messages: sent.get_or_create_owned(&labels),
+                    bytes: sent_bytes.clone(),
+                },
                 seconds: are_timed.then(|| seconds.get_or_create_owned(&labels)),
                 slow: if may_last { Duration::MAX } else { slow },
                 slow_calls: Mutex::default(),
@@ -86,15 +94,24 @@ impl CallMetrics {
             };
             (path, Arc::new(metrics))
         };
-        let methods = DESCRIPTORS.services().flat_map(|service| service.methods().collect::<Vec<_>>());
+        let methods =
+            DESCRIPTORS.services().flat_map(|service| service.methods().collect::<Vec<_>>());
         let methods = methods.map(metrics_of).collect();
         registry.register("grpc_server_started", "RPCs started", started);
         registry.register("grpc_server_handled", "RPCs completed", handled);
         registry.register("grpc_server_msg_received", "Messages from clients", received);
         registry.register("grpc_server_msg_sent", "Messages to clients", sent);
-        registry.register("etcd_network_client_grpc_received_bytes", "Bytes from clients", received_bytes);
+        registry.register(
+            "etcd_network_client_grpc_received_bytes",
+            "Bytes from clients",
+            received_bytes,
+        );
         registry.register("etcd_network_client_grpc_sent_bytes", "Bytes to clients", sent_bytes);
-        registry.register("grpc_server_handling_seconds", "RPC latency (with --metrics=extensive)", seconds);
+        registry.register(
+            "grpc_server_handling_seconds",
+            "RPC latency (with --metrics=extensive)",
+            seconds,
+        );
         CallMetrics(methods)
     }
 
@@ -141,7 +158,8 @@ impl Drop for Call {
             seconds.observe(took.as_secs_f64());
         }
         if took > method.slow
-            && let Some(times) = method.slow_calls.lock().unwrap_or_else(PoisonError::into_inner).again()
+            && let Some(times) =
+                method.slow_calls.lock().unwrap_or_else(PoisonError::into_inner).again()
         {
             tracing::warn!(call = method.path, ?took, code = ?self.code, times, "request stats");
         }
@@ -195,7 +213,9 @@ impl<B: HttpBody<Data = Bytes, Error = Status> + Unpin> HttpBody for Metered<B> 
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        Poll::Ready(ready!(Pin::new(&mut self.body).poll_frame(cx)).inspect(|frame| self.count(frame)))
+        Poll::Ready(
+            ready!(Pin::new(&mut self.body).poll_frame(cx)).inspect(|frame| self.count(frame)),
+        )
     }
 
     fn is_end_stream(&self) -> bool {

@@ -10,7 +10,8 @@ use prometheus_client::encoding::text::encode_registry;
 use prometheus_client::registry::Registry;
 
 /// The content type of what [`text`] returns, as etcd has it.
-pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores";
+pub(crate) const CONTENT_TYPE: &str =
+    "text/plain; version=0.0.4; charset=utf-8; escaping=underscores";
 
 /// All metrics of a registry.
 pub(crate) fn text(registry: &Registry) -> String {
@@ -41,7 +42,8 @@ fn from_open_metrics(open_metrics: &str) -> String {
     for line in open_metrics.lines() {
         if let Some(of_family) = line.strip_prefix("# HELP ") {
             help = of_family.split_once(' ').map(|(_, help)| help);
-        } else if let Some((name, kind)) = line.strip_prefix("# TYPE ").and_then(|rest| rest.split_once(' '))
+        } else if let Some((name, kind)) =
+            line.strip_prefix("# TYPE ").and_then(|rest| rest.split_once(' '))
         {
             let (name, kind) = family(name, kind);
             if let Some(help) = help.take() {
@@ -78,7 +80,9 @@ mod tests {
 
     fn is_name(name: &str) -> bool {
         name.starts_with(|first: char| first.is_ascii_alphabetic() || first == '_')
-            && name.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '_' || letter == ':')
+            && name
+                .chars()
+                .all(|letter| letter.is_ascii_alphanumeric() || letter == '_' || letter == ':')
     }
 
     /// Checks the rules of the format, and returns every family's name and type.
@@ -98,9 +102,10 @@ mod tests {
                     }
                     (Some("TYPE"), Some(name), Some(kind)) => {
                         assert_eq!(helped, Some(name), "the help stands above");
-                        let (_, suffixes) = TYPES.iter().find(|known| known.0 == kind).unwrap_or_else(|| {
-                            panic!("{name}: no such type: {kind}");
-                        });
+                        let (_, suffixes) =
+                            TYPES.iter().find(|known| known.0 == kind).unwrap_or_else(|| {
+                                panic!("{name}: no such type: {kind}");
+                            });
                         current = Some((name, suffixes));
                         families.insert((name, kind));
                     }
@@ -125,7 +130,12 @@ mod tests {
     fn newer_fields_are_converted_to_the_older_format() {
         let mut registry = Registry::default();
         registry.register("build", "About this build", Info::new(vec![("os", "linux")]));
-        registry.register_with_unit("waited", "A path: C:\\", Unit::Seconds, Counter::<u64>::default());
+        registry.register_with_unit(
+            "waited",
+            "A path: C:\\",
+            Unit::Seconds,
+            Counter::<u64>::default(),
+        );
         assert_eq!(
             text(&registry),
             "# HELP build_info About this build.\n# TYPE build_info gauge\nbuild_info{os=\"linux\"} 1\n\

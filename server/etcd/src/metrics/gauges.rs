@@ -95,14 +95,23 @@ impl Gauges {
         for (kind, gauge) in backup.problems() {
             problems.get_or_create(&[("kind", kind)]).set(gauge.get());
         }
-        self.0.register("tenure_backup_problem", "Whether the continuous backup needs an operator", problems);
+        self.0.register(
+            "tenure_backup_problem",
+            "Whether the continuous backup needs an operator",
+            problems,
+        );
     }
 
     fn identity(&mut self, status: &tenure_kv::Status) {
         let cluster = status.downgrade.unwrap_or(CLUSTER_VERSION);
         let cluster = format!("{}.{}", cluster.major, cluster.minor);
         self.by("etcd_server_id", "server_id", [(hex(status.replica.raft.id), 1)], "This member");
-        self.by("etcd_server_version", "server_version", [(API_VERSION, 1)], "The version of the API");
+        self.by(
+            "etcd_server_version",
+            "server_version",
+            [(API_VERSION, 1)],
+            "The version of the API",
+        );
         self.by(
             "etcd_cluster_version",
             "cluster_version",
@@ -116,10 +125,18 @@ impl Gauges {
         let tenure_replica::ReplicaStatus { raft, lags, .. } = &status.replica;
         let is_learner = status.replica.configuration.learners.contains_key(&raft.id);
         self.one("etcd_server_has_leader", raft.leader_id.is_some(), "Whether a leader is known");
-        self.one("etcd_server_is_leader", raft.leader_id == Some(raft.id), "Whether this member leads");
+        self.one(
+            "etcd_server_is_leader",
+            raft.leader_id == Some(raft.id),
+            "Whether this member leads",
+        );
         self.one("etcd_server_is_learner", is_learner, "Whether this member is a learner");
         self.one("etcd_server_proposals_committed_total", raft.commit_index.0, "The commit index");
-        self.one("etcd_server_proposals_applied_total", raft.last_applied.0, "The last applied index");
+        self.one(
+            "etcd_server_proposals_applied_total",
+            raft.last_applied.0,
+            "The last applied index",
+        );
         self.one("tenure_term", raft.hard_state.current_term.0, "The current term");
         let stages = [
             ("appended", raft.last.index.0),
@@ -130,9 +147,19 @@ impl Gauges {
         ];
         self.by("tenure_log_index", "stage", stages, "The last entry that has reached a stage");
         let entries = lags.iter().map(|lag| (hex(lag.follower), lag.entries));
-        self.by("tenure_follower_lag_entries", "To", entries, "Follower lag in entries (leader only)");
+        self.by(
+            "tenure_follower_lag_entries",
+            "To",
+            entries,
+            "Follower lag in entries (leader only)",
+        );
         let bytes = lags.iter().map(|lag| (hex(lag.follower), lag.bytes));
-        self.by("tenure_follower_lag_bytes", "To", bytes, "Estimated follower lag in bytes (leader only)");
+        self.by(
+            "tenure_follower_lag_bytes",
+            "To",
+            bytes,
+            "Estimated follower lag in bytes (leader only)",
+        );
     }
 
     fn state(&mut self, Moment { status, auth_revision, .. }: &Moment) {
@@ -145,12 +172,20 @@ impl Gauges {
         self.one("etcd_mvcc_db_total_size_in_use_in_bytes", bytes, "Same as the total size");
         self.one("etcd_server_quota_backend_bytes", quota, "The storage quota; 0 if unlimited");
         self.one("etcd_debugging_mvcc_current_revision", status.revision, "The store's revision");
-        self.one("etcd_debugging_mvcc_compact_revision", status.compact_revision, "The last compaction");
+        self.one(
+            "etcd_debugging_mvcc_compact_revision",
+            status.compact_revision,
+            "The last compaction",
+        );
         self.one("etcd_debugging_mvcc_keys_total", status.keys, "Keys that are present");
         self.one("etcd_debugging_auth_revision", *auth_revision, "The revision of users and roles");
         self.one("tenure_leases", status.leases, "Active leases");
         self.one("tenure_alarms", status.alarms.len(), "Alarms in the replicated state");
-        self.one("tenure_refuses_puts", status.refuses_puts, "Whether puts are refused for lack of space");
+        self.one(
+            "tenure_refuses_puts",
+            status.refuses_puts,
+            "Whether puts are refused for lack of space",
+        );
         self.one(
             "tenure_members_low_on_space",
             status.replica.short.len(),
@@ -208,7 +243,11 @@ impl Gauges {
         );
     }
 
-    fn load(&mut self, Moment { status, writes, clients, cached_bytes, .. }: &Moment, gauges: &WatchGauges) {
+    fn load(
+        &mut self,
+        Moment { status, writes, clients, cached_bytes, .. }: &Moment,
+        gauges: &WatchGauges,
+    ) {
         let WatchGauges { watches, streams, cursors, queued_bytes, deleted_file_bytes } = gauges;
         self.one(
             "tenure_watch_deleted_file_bytes",
@@ -227,10 +266,19 @@ impl Gauges {
         );
         self.one("etcd_debugging_mvcc_watcher_total", watches.get(), "Watches at this member");
         self.one("etcd_debugging_mvcc_watch_stream_total", streams.get(), "Streams of watches");
-        self.one("etcd_debugging_mvcc_slow_watcher_total", cursors.get(), "Watches that read the history");
+        self.one(
+            "etcd_debugging_mvcc_slow_watcher_total",
+            cursors.get(),
+            "Watches that read the history",
+        );
         let queues = [("writes", writes), ("clients", clients)];
         let reserved = queues.map(|(name, queue)| (name, queue.used as u64));
-        self.by("tenure_queue_bytes", "queue", reserved, "Bytes of in-flight writes and client buffers");
+        self.by(
+            "tenure_queue_bytes",
+            "queue",
+            reserved,
+            "Bytes of in-flight writes and client buffers",
+        );
         let limits = queues.map(|(name, queue)| (name, queue.limit as u64));
         self.by("tenure_queue_limit_bytes", "queue", limits, "Limit of each queue");
         let parts = [

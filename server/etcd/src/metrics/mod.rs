@@ -36,7 +36,11 @@ impl Metrics {
             registry.register_collector(Box::new(ProcessMetrics::new()));
         }
         let mut all = Metrics {
-            calls: CallMetrics::register(&mut registry, options.are_calls_timed, options.slow_request),
+            calls: CallMetrics::register(
+                &mut registry,
+                options.are_calls_timed,
+                options.slow_request,
+            ),
             registry,
             service: service.metrics().clone(),
         };
@@ -49,13 +53,25 @@ impl Metrics {
         let tenure_service::Metrics { connections, zookeeper, .. } = &self.service;
         for (name, help, gauge) in [
             ("tenure_clients", "Connections of clients", &connections.open),
-            ("tenure_max_clients", "Client connection limit; further connections wait", &connections.limit),
-            ("tenure_zookeeper_connections", "Connections at the ZooKeeper port", &zookeeper.connections),
+            (
+                "tenure_max_clients",
+                "Client connection limit; further connections wait",
+                &connections.limit,
+            ),
+            (
+                "tenure_zookeeper_connections",
+                "Connections at the ZooKeeper port",
+                &zookeeper.connections,
+            ),
             ("tenure_zookeeper_watches", "Watches of ZooKeeper connections", &zookeeper.watches),
             ("tenure_zookeeper_sessions", "ZooKeeper sessions in the cluster", &zookeeper.sessions),
             ("tenure_zookeeper_znodes", "Znodes", &zookeeper.znodes),
             ("tenure_zookeeper_ephemerals", "Ephemeral znodes", &zookeeper.ephemerals),
-            ("tenure_zookeeper_size_bytes", "Size of the znodes and sessions", &zookeeper.size_bytes),
+            (
+                "tenure_zookeeper_size_bytes",
+                "Size of the znodes and sessions",
+                &zookeeper.size_bytes,
+            ),
             ("tenure_zookeeper_zxid", "The last zxid that was applied", &zookeeper.zxid),
         ] {
             self.registry.register(name, help, gauge.clone());
@@ -66,7 +82,11 @@ impl Metrics {
                 "Writes that were refused or timed out",
                 &member.proposals_failed,
             ),
-            ("etcd_server_read_indexes_failed", "Reads that were refused or timed out", &member.reads_failed),
+            (
+                "etcd_server_read_indexes_failed",
+                "Reads that were refused or timed out",
+                &member.reads_failed,
+            ),
             (
                 "etcd_debugging_lease_renewed",
                 "Renewals that this member has answered",
@@ -99,7 +119,11 @@ impl Metrics {
         }
         let (fsync, checkpoint) = (&member.fsync_seconds, &member.snapshot_seconds);
         for (name, help, histogram) in [
-            ("etcd_disk_wal_fsync_duration_seconds", "Latency of WAL writes, including fsync", fsync),
+            (
+                "etcd_disk_wal_fsync_duration_seconds",
+                "Latency of WAL writes, including fsync",
+                fsync,
+            ),
             (
                 "etcd_disk_backend_commit_duration_seconds",
                 "Same as the WAL fsync latency: there is no backend commit",
@@ -117,7 +141,11 @@ impl Metrics {
 
     fn register_cluster(&mut self, MemberMetrics { elections, peers, archive, .. }: MemberMetrics) {
         let registry = &mut self.registry;
-        registry.register("etcd_server_leader_changes_seen", "Leader changes seen", elections.leader_changes);
+        registry.register(
+            "etcd_server_leader_changes_seen",
+            "Leader changes seen",
+            elections.leader_changes,
+        );
         registry.register(
             "tenure_backup_uploaded_bytes",
             "Bytes uploaded to the continuous backup",
@@ -138,7 +166,11 @@ impl Metrics {
             "Whether the backup's current timeline has a gap (leader only)",
             archive.has_gap,
         );
-        registry.register("tenure_elections", "Elections that this member has begun", elections.campaigns);
+        registry.register(
+            "tenure_elections",
+            "Elections that this member has begun",
+            elections.campaigns,
+        );
         registry.register(
             "tenure_step_downs",
             "How often this member has stopped leading",
@@ -146,16 +178,31 @@ impl Metrics {
         );
         let network = registry.sub_registry_with_prefix("etcd_network");
         network.register("peer_sent_bytes", "Bytes sent to a member", peers.sent_bytes);
-        network.register("peer_received_bytes", "Bytes received from a member", peers.received_bytes);
-        network.register("peer_sent_failures", "Messages that could not be sent to a member", peers.not_sent);
-        network.register("active_peers", "Whether there is a connection to a member", peers.is_connected);
+        network.register(
+            "peer_received_bytes",
+            "Bytes received from a member",
+            peers.received_bytes,
+        );
+        network.register(
+            "peer_sent_failures",
+            "Messages that could not be sent to a member",
+            peers.not_sent,
+        );
+        network.register(
+            "active_peers",
+            "Whether there is a connection to a member",
+            peers.is_connected,
+        );
         let help = "Round-trip time of heartbeats that confirm reads (leader only)";
         network.register("peer_round_trip_time_seconds", help, peers.round_trips);
     }
 
     /// All metrics as text.
     pub(crate) fn text(&self, moment: &Moment) -> String {
-        exposition::text(&gauges::of(moment, &self.service.watches, self.service.local_ranges.get()))
-            + &exposition::text(&self.registry)
+        exposition::text(&gauges::of(
+            moment,
+            &self.service.watches,
+            self.service.local_ranges.get(),
+        )) + &exposition::text(&self.registry)
     }
 }

@@ -35,8 +35,9 @@ impl Collector for ProcessMetrics {
         let cpu = clock_gettime(ClockId::ProcessCPUTime);
         let cpu_s = ConstCounter::new(cpu.tv_sec as f64 + cpu.tv_nsec as f64 / 1e9);
         add("process_cpu_seconds", "CPU time that the process has used", &cpu_s)?;
-        let max_fds =
-            ConstGauge::new(getrlimit(Resource::Nofile).current.map_or(f64::INFINITY, |most| most as f64));
+        let max_fds = ConstGauge::new(
+            getrlimit(Resource::Nofile).current.map_or(f64::INFINITY, |most| most as f64),
+        );
         add("process_max_fds", "How many files the process may have open", &max_fds)?;
         // Only Linux has these files.
         if let Ok(open) = fs::read_dir("/proc/self/fd") {
@@ -46,7 +47,9 @@ impl Collector for ProcessMetrics {
                 &ConstGauge::new(open.count() as i64),
             )?;
         }
-        if let Some(bytes) = resident_bytes(&fs::read_to_string("/proc/self/status").unwrap_or_default()) {
+        if let Some(bytes) =
+            resident_bytes(&fs::read_to_string("/proc/self/status").unwrap_or_default())
+        {
             add("process_resident_memory_bytes", "Resident memory size", &ConstGauge::new(bytes))?;
         }
         Ok(())
@@ -66,7 +69,10 @@ mod tests {
 
     #[test]
     fn resident_memory_is_parsed_from_proc_status() {
-        assert_eq!(resident_bytes("Name:\ttenure\nVmHWM:\t   7 kB\nVmRSS:\t    5120 kB\n"), Some(5 << 20));
+        assert_eq!(
+            resident_bytes("Name:\ttenure\nVmHWM:\t   7 kB\nVmRSS:\t    5120 kB\n"),
+            Some(5 << 20)
+        );
         assert_eq!(resident_bytes("VmRSS: many\n"), None);
         assert_eq!(resident_bytes(""), None);
     }

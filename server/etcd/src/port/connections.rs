@@ -58,8 +58,10 @@ pub fn serve(
         let serve = |(scope, listener): (Scope, Listener)| {
             let address = tracing::field::display(&listener.socket);
             tracing::info!(address, traffic = ?scope, tls = listener.tls.is_some(), "serving client traffic");
-            let connections = if scope == Scope::Probes { &connections.for_probes() } else { connections };
-            let port = Arc::new(ClientPort { services: services.clone(), http: http.clone(), scope });
+            let connections =
+                if scope == Scope::Probes { &connections.for_probes() } else { connections };
+            let port =
+                Arc::new(ClientPort { services: services.clone(), http: http.clone(), scope });
             port.serve(connections.listen(listener), handle.service.stopping().clone())
         };
         listeners.into_iter().map(serve).collect()
@@ -89,10 +91,15 @@ impl ClientPort {
         graceful.shutdown().await;
     }
 
-    async fn serve_http(self: Arc<Self>, Accepted { stream, slot, client, .. }: Accepted, graceful: Watcher) {
+    async fn serve_http(
+        self: Arc<Self>,
+        Accepted { stream, slot, client, .. }: Accepted,
+        graceful: Watcher,
+    ) {
         let service = ConnectionServices::new(&self.services, &stream, self.scope, slot, client);
         let upgrade = service.upgrade();
-        let stream = TokioIo::new(Coalescing::new(MaskedAuthority::new(FirstBytesTimeout::new(stream))));
+        let stream =
+            TokioIo::new(Coalescing::new(MaskedAuthority::new(FirstBytesTimeout::new(stream))));
         let connection = self.http.serve_connection_with_upgrades(stream, service).into_owned();
         if let Err(error) = graceful.watch(connection).await {
             tracing::debug!(%error, "client connection failed");
@@ -149,7 +156,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for FirstBytesTimeout<S> {
         let before = buffer.filled().len();
         if let Poll::Ready(result) = Pin::new(&mut self.stream).poll_read(cx, buffer) {
             if self.alarm.is_some() {
-                self.missing_bytes = self.missing_bytes.saturating_sub(buffer.filled().len() - before);
+                self.missing_bytes =
+                    self.missing_bytes.saturating_sub(buffer.filled().len() - before);
                 if self.missing_bytes == 0 {
                     self.alarm = None;
                 }
@@ -158,12 +166,19 @@ impl<S: AsyncRead + Unpin> AsyncRead for FirstBytesTimeout<S> {
         }
         let Some(alarm) = &mut self.alarm else { return Poll::Pending };
         ready!(alarm.as_mut().poll(cx));
-        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "timed out waiting for the first request")))
+        Poll::Ready(Err(io::Error::new(
+            io::ErrorKind::TimedOut,
+            "timed out waiting for the first request",
+        )))
     }
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for FirstBytesTimeout<S> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        data: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, data)
     }
 

@@ -65,12 +65,17 @@ impl Handlers {
     /// Serves a call. An unknown method gets `Unimplemented` without a message, as from a generated server.
     pub(crate) async fn call(&self, request: http::Request<Body>) -> http::Response<Body> {
         if request.uri().path() == KEEP_ALIVE {
-            return self.grpc(ProstCodec::default()).streaming(KeepAlive(&self.lease), request).await;
+            return self
+                .grpc(ProstCodec::default())
+                .streaming(KeepAlive(&self.lease), request)
+                .await;
         }
         match find(request.uri().path()) {
             // To the library, a unary response is a stream of one message.
             Some((path, method)) => {
-                self.grpc(ErasedCodec).server_streaming(Bound { handlers: self, path, method }, request).await
+                self.grpc(ErasedCodec)
+                    .server_streaming(Bound { handlers: self, path, method }, request)
+                    .await
             }
             None => Status::unimplemented("").into_http(),
         }

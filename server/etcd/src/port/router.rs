@@ -75,8 +75,10 @@ impl Services {
     pub(crate) async fn new(handle: &Handle, options: &Options) -> Services {
         let max_bytes = oversize::max_message_bytes(handle.service.max_request_bytes());
         let transfer_timeout = Duration::from_millis(options.election_timeout_ms * 2);
-        let quota_bytes = options.quota_bytes.map_or(0, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX));
-        let maintenance = MaintenanceService { handle: handle.clone(), transfer_timeout, quota_bytes };
+        let quota_bytes =
+            options.quota_bytes.map_or(0, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX));
+        let maintenance =
+            MaintenanceService { handle: handle.clone(), transfer_timeout, quota_bytes };
         let handlers = Handlers {
             handle: handle.clone(),
             kv: KvService::new(handle.clone()),
@@ -125,7 +127,8 @@ impl Services {
             }
             None => compat::unknown_service(request.uri().path()).into_http(),
         };
-        gateway::serve(self.handle.service.pool(), &reserved, self.max_message_bytes, request, call).await
+        gateway::serve(self.handle.service.pool(), &reserved, self.max_message_bytes, request, call)
+            .await
     }
 
     /// The steps around each gRPC call, from the outermost on.
@@ -195,7 +198,9 @@ impl Services {
             let (writes, mut is_first_chunk) = (self.handle.service.writes().clone(), true);
             move |length| {
                 fits(length)?;
-                writes.check_arriving(length, std::mem::take(&mut is_first_chunk)).map_err(to_status)
+                writes
+                    .check_arriving(length, std::mem::take(&mut is_first_chunk))
+                    .map_err(to_status)
             }
         };
         match request
@@ -252,8 +257,10 @@ async fn still_identified<T>(
     if identified_at.is_some_and(|at| at.elapsed() > PROMPTLY) {
         // All methods of KV have one rule. Boxed, to keep the future of the usual request small.
         let credentials = Credentials::of(request);
-        match Box::pin(async move { identify(&handle.service, "/etcdserverpb.KV/Range", &credentials).await })
-            .await?
+        match Box::pin(async move {
+            identify(&handle.service, "/etcdserverpb.KV/Range", &credentials).await
+        })
+        .await?
         {
             Some(caller) => request.extensions_mut().insert(Arc::new(caller)),
             None => request.extensions_mut().remove(),
@@ -326,14 +333,20 @@ impl ConnectionServices {
         self.upgrade.clone()
     }
 
-    fn open_websocket(&self, reserved: Arc<Reservation>, request: Request<Incoming>) -> Response<Body> {
-        let has_ambient_credentials = self.has_certificate || websocket::cookie(request.headers()).is_some();
+    fn open_websocket(
+        &self,
+        reserved: Arc<Reservation>,
+        request: Request<Incoming>,
+    ) -> Response<Body> {
+        let has_ambient_credentials =
+            self.has_certificate || websocket::cookie(request.headers()).is_some();
         if !self.services.cors.admits_websocket(&request, has_ambient_credentials) {
             return websocket::forbidden();
         }
         let (services, of_call) = (self.services.clone(), reserved.clone());
-        let post: Post =
-            Box::new(|request| Box::pin(async move { services.serve_json(of_call, request).await }));
+        let post: Post = Box::new(|request| {
+            Box::pin(async move { services.serve_json(of_call, request).await })
+        });
         self.upgrade.accept(request, reserved, self.services.max_message_bytes, post)
     }
 
@@ -345,7 +358,9 @@ impl ConnectionServices {
                 let response = self.open_websocket(reserved, request);
                 return Box::pin(async { Ok(response) });
             }
-            return Box::pin(async move { Ok(services.serve_json(reserved, request.map(Body::new)).await) });
+            return Box::pin(async move {
+                Ok(services.serve_json(reserved, request.map(Body::new)).await)
+            });
         }
         let reply = services.endpoints.clone().call(request);
         Box::pin(async { Ok(reply.await?.map(Body::new)) })
@@ -392,13 +407,17 @@ impl hyper::service::Service<Request<Incoming>> for ConnectionServices {
 
     fn call(&self, request: Request<Incoming>) -> PendingResponse {
         self.slot.on_request();
-        let headers = request.headers().iter().map(|(name, value)| name.as_str().len() + value.len());
+        let headers =
+            request.headers().iter().map(|(name, value)| name.as_str().len() + value.len());
         match Reservation::begin(&self.client, headers) {
-            Ok(reserved) => PendingResponse::new(self.respond(reserved.clone(), request), Some(reserved)),
+            Ok(reserved) => {
+                PendingResponse::new(self.respond(reserved.clone(), request), Some(reserved))
+            }
             Err(error) => {
                 let is_call = compat::is_call(request.version(), request.headers());
                 let refusal = to_status(error);
-                let response = if is_call { refusal.into_http() } else { gateway::failed(&refusal) };
+                let response =
+                    if is_call { refusal.into_http() } else { gateway::failed(&refusal) };
                 PendingResponse::new(Box::pin(async { Ok(response) }), None)
             }
         }

@@ -48,7 +48,10 @@ pub(crate) fn text(alarm: &pb::AlarmMember) -> String {
 }
 
 /// Lists alarms, raises one, or disarms one.
-pub(crate) async fn alarm(handle: &Handle, request: &pb::AlarmRequest) -> Result<pb::AlarmResponse, Status> {
+pub(crate) async fn alarm(
+    handle: &Handle,
+    request: &pb::AlarmRequest,
+) -> Result<pb::AlarmResponse, Status> {
     let (action, member, wanted) = (request.action(), request.member_id, request.alarm());
     let kinds: &[AlarmKind] = match wanted {
         pb::AlarmType::None => &[],
@@ -92,7 +95,8 @@ pub(crate) async fn alarm(handle: &Handle, request: &pb::AlarmRequest) -> Result
             for &alarm in &disarmed {
                 handle.execute(ClusterCommand::Disarm(alarm), 0).await?;
             }
-            let is_meant = |alarm: &pb::AlarmMember| alarm.member_id == member && alarm.alarm() == wanted;
+            let is_meant =
+                |alarm: &pb::AlarmMember| alarm.member_id == member && alarm.alarm() == wanted;
             let was_short = wanted == pb::AlarmType::Nospace
                 && status.replica.short.iter().any(|id| id.as_u64() == member);
             // That of lost values stays as long as they do.

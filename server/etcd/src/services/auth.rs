@@ -30,11 +30,20 @@ impl AuthService {
         command: UserCommand,
     ) -> Result<Option<pb::ResponseHeader>, Status> {
         self.handle.admit(request)?;
-        Ok(Some(self.handle.of(request).execute(command, request.get_ref().encoded_len()).await?.header()))
+        Ok(Some(
+            self.handle
+                .of(request)
+                .execute(command, request.get_ref().encoded_len())
+                .await?
+                .header(),
+        ))
     }
 
     /// The latest state, and the header of a response from it.
-    async fn read<T>(&self, request: &Request<T>) -> Result<(Snapshot, Option<pb::ResponseHeader>), Status> {
+    async fn read<T>(
+        &self,
+        request: &Request<T>,
+    ) -> Result<(Snapshot, Option<pb::ResponseHeader>), Status> {
         self.handle.admit(request)?;
         let ReadPoint { state, raft_term, .. } = self.handle.read().await?;
         let header = Some(self.handle.responder(raft_term).header(state.revision()));
@@ -87,13 +96,15 @@ impl Auth for AuthService {
         &self,
         request: Request<pb::AuthUserAddRequest>,
     ) -> Result<Response<pb::AuthUserAddResponse>, Status> {
-        let pb::AuthUserAddRequest { name, password, options, hashed_password } = request.get_ref().clone();
+        let pb::AuthUserAddRequest { name, password, options, hashed_password } =
+            request.get_ref().clone();
         if name.is_empty() {
             return Err(ApiError::UserEmpty.into());
         }
         self.permit_root(&request).await?;
         let has_password = !options.is_some_and(|options| options.no_password);
-        let password = if has_password { Some(self.hash(password, &hashed_password).await?) } else { None };
+        let password =
+            if has_password { Some(self.hash(password, &hashed_password).await?) } else { None };
         let header = self.change(&request, UserCommand::AddUser { name, password }).await?;
         Ok(Response::new(pb::AuthUserAddResponse { header }))
     }
@@ -105,7 +116,8 @@ impl Auth for AuthService {
         let (state, header) = self.read(&request).await?;
         let name = &request.get_ref().name;
         let handle = self.handle.of(&request);
-        let is_own = matches!(handle.service.caller(), Some(Caller::User { name: own, .. }) if own == name);
+        let is_own =
+            matches!(handle.service.caller(), Some(Caller::User { name: own, .. }) if own == name);
         handle.permit(&state, if is_own { Access::AnyUser } else { Access::Root })?;
         let roles = state.users().user(name).ok_or(ApiError::UserNotFound)?.roles.clone();
         Ok(Response::new(pb::AuthUserGetResponse { header, roles }))
@@ -122,7 +134,8 @@ impl Auth for AuthService {
             let users = state.users().users().map(|(name, _)| name.clone()).collect();
             pb::AuthUserListResponse { header, users }
         };
-        let is_long = |state: &Snapshot| lists::are_long(state.users().users().map(|(name, _)| name.len()));
+        let is_long =
+            |state: &Snapshot| lists::are_long(state.users().users().map(|(name, _)| name.len()));
         lists::respond(&self.handle.of(&request), Access::Root, is_long, list).await
     }
 
@@ -139,7 +152,8 @@ impl Auth for AuthService {
         &self,
         request: Request<pb::AuthUserChangePasswordRequest>,
     ) -> Result<Response<pb::AuthUserChangePasswordResponse>, Status> {
-        let pb::AuthUserChangePasswordRequest { name, password, hashed_password } = request.get_ref().clone();
+        let pb::AuthUserChangePasswordRequest { name, password, hashed_password } =
+            request.get_ref().clone();
         self.permit_root(&request).await?;
         let password = self.hash(password, &hashed_password).await?;
         let header = self.change(&request, UserCommand::ChangePassword { name, password }).await?;
@@ -188,7 +202,8 @@ impl Auth for AuthService {
         handle.permit(&state, if is_own { Access::AnyUser } else { Access::Root })?;
         let permissions = state.users().role(role).ok_or(ApiError::RoleNotFound)?;
         let (key, range_end) = (Bytes::new(), Bytes::from_static(b"\0"));
-        let everything = (role == ROOT).then_some(Permission { reads: true, writes: true, key, range_end });
+        let everything =
+            (role == ROOT).then_some(Permission { reads: true, writes: true, key, range_end });
         let perm = permissions.iter().chain(&everything).map(permission).collect();
         Ok(Response::new(pb::AuthRoleGetResponse { header, perm }))
     }
@@ -204,7 +219,8 @@ impl Auth for AuthService {
             let roles = state.users().roles().map(|(name, _)| name.clone()).collect();
             pb::AuthRoleListResponse { header, roles }
         };
-        let is_long = |state: &Snapshot| lists::are_long(state.users().roles().map(|(name, _)| name.len()));
+        let is_long =
+            |state: &Snapshot| lists::are_long(state.users().roles().map(|(name, _)| name.len()));
         lists::respond(&self.handle.of(&request), Access::Root, is_long, list).await
     }
 
@@ -224,13 +240,15 @@ impl Auth for AuthService {
         let pb::AuthRoleGrantPermissionRequest { name: role, perm } = request.get_ref().clone();
         let perm = perm.ok_or(ApiError::PermissionNotGiven)?;
         // An unknown type must not be taken for the default, which is to read.
-        let (reads, writes) = match Type::try_from(perm.perm_type).map_err(|_| ApiError::InvalidAuthMgmt)? {
-            Type::Read => (true, false),
-            Type::Write => (false, true),
-            Type::Readwrite => (true, true),
-        };
+        let (reads, writes) =
+            match Type::try_from(perm.perm_type).map_err(|_| ApiError::InvalidAuthMgmt)? {
+                Type::Read => (true, false),
+                Type::Write => (false, true),
+                Type::Readwrite => (true, true),
+            };
         let permission = Permission { reads, writes, key: perm.key, range_end: perm.range_end };
-        let header = self.change(&request, UserCommand::GrantPermission { role, permission }).await?;
+        let header =
+            self.change(&request, UserCommand::GrantPermission { role, permission }).await?;
         Ok(Response::new(pb::AuthRoleGrantPermissionResponse { header }))
     }
 
@@ -238,8 +256,10 @@ impl Auth for AuthService {
         &self,
         request: Request<pb::AuthRoleRevokePermissionRequest>,
     ) -> Result<Response<pb::AuthRoleRevokePermissionResponse>, Status> {
-        let pb::AuthRoleRevokePermissionRequest { role, key, range_end } = request.get_ref().clone();
-        let header = self.change(&request, UserCommand::RevokePermission { role, key, range_end }).await?;
+        let pb::AuthRoleRevokePermissionRequest { role, key, range_end } =
+            request.get_ref().clone();
+        let header =
+            self.change(&request, UserCommand::RevokePermission { role, key, range_end }).await?;
         Ok(Response::new(pb::AuthRoleRevokePermissionResponse { header }))
     }
 }
@@ -251,7 +271,10 @@ impl AuthService {
         if !password.is_empty() {
             return self.handle.service.hash_password(password).await.map_err(to_status);
         }
-        STANDARD.decode(hashed_password).map(Bytes::from).map_err(|_| Status::unknown(NO_PASSWORD_USER))
+        STANDARD
+            .decode(hashed_password)
+            .map(Bytes::from)
+            .map_err(|_| Status::unknown(NO_PASSWORD_USER))
     }
 
     /// Before a password is hashed, which takes a while: only root may cause that work.

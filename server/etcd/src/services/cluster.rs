@@ -15,8 +15,9 @@ use crate::handle::Handle;
 
 /// All members of a configuration, by id.
 fn list(configuration: &Configuration) -> Vec<pb::Member> {
-    let member =
-        |id: NodeId| response::member(id, MemberInfo::of(configuration, id), !configuration.is_voter(id));
+    let member = |id: NodeId| {
+        response::member(id, MemberInfo::of(configuration, id), !configuration.is_voter(id))
+    };
     configuration.members().map(member).collect()
 }
 
@@ -40,13 +41,17 @@ struct Extras {
 
 impl Extras {
     fn of<T>(request: &Request<T>) -> Result<Extras, Status> {
-        let text = |name| request.metadata().get(name).map(|value| value.to_str().unwrap_or_default());
+        let text =
+            |name| request.metadata().get(name).map(|value| value.to_str().unwrap_or_default());
         let invalid = |name, what| Status::invalid_argument(format!("{name} must be {what}"));
         let votes = text(VOTES).map(|votes| votes.parse().ok().filter(|&votes| votes > 0));
-        let replaces = text(REPLACES).map(|id| u64::from_str_radix(id, 16).ok().and_then(NodeId::new));
+        let replaces =
+            text(REPLACES).map(|id| u64::from_str_radix(id, 16).ok().and_then(NodeId::new));
         Ok(Extras {
             force: text(FORCE) == Some("true"),
-            votes: votes.map(|votes| votes.ok_or_else(|| invalid(VOTES, "a number of votes"))).transpose()?,
+            votes: votes
+                .map(|votes| votes.ok_or_else(|| invalid(VOTES, "a number of votes")))
+                .transpose()?,
             replaces: replaces
                 .map(|id| id.ok_or_else(|| invalid(REPLACES, "a hexadecimal member id")))
                 .transpose()?,
@@ -79,7 +84,10 @@ async fn make(
         ));
     }
     handle.service.change_members(change, force).await.map_err(to_status)?;
-    Ok((handle.responder_now().cluster_header(), list(&handle.status().await?.replica.configuration)))
+    Ok((
+        handle.responder_now().cluster_header(),
+        list(&handle.status().await?.replica.configuration),
+    ))
 }
 
 #[tonic::async_trait]
@@ -107,11 +115,16 @@ impl Cluster for ClusterService {
         let peer_urls = peer_urls(&texts)?;
         // Practically unique: etcd hashes the time for it.
         let id = node_id(self.handle.service.host().random())?;
-        let learner = if is_learner { Learner::Waits } else { Learner::Joins { votes: votes.unwrap_or(1) } };
+        let learner =
+            if is_learner { Learner::Waits } else { Learner::Joins { votes: votes.unwrap_or(1) } };
         let change = MemberChange::Add { id, peer_urls: peer_urls.clone(), learner };
         let (header, members) = make(&self.handle.of(&request), change, force).await?;
         let member = pb::Member { id: id.as_u64(), peer_urls, is_learner, ..pb::Member::default() };
-        Ok(Response::new(pb::MemberAddResponse { header: Some(header), member: Some(member), members }))
+        Ok(Response::new(pb::MemberAddResponse {
+            header: Some(header),
+            member: Some(member),
+            members,
+        }))
     }
 
     async fn member_remove(
@@ -121,7 +134,8 @@ impl Cluster for ClusterService {
         self.handle.admit(&request)?;
         let Extras { force, .. } = Extras::of(&request)?;
         let id = node_id(request.get_ref().id)?;
-        let (header, members) = make(&self.handle.of(&request), MemberChange::Remove { id }, force).await?;
+        let (header, members) =
+            make(&self.handle.of(&request), MemberChange::Remove { id }, force).await?;
         Ok(Response::new(pb::MemberRemoveResponse { header: Some(header), members }))
     }
 

@@ -66,7 +66,9 @@ mod tests {
         for text in ["3.6", "3.6.0", "3.6.21", "03.6"] {
             assert_eq!(parse(text), Ok(ApiVersion { major: 3, minor: 6 }), "{text}");
         }
-        for text in ["", "x", "3", "3.", "v3.6", "3.6.x", "3.6.0.0", " 3.6", "+3.6", "3.-6", "3.999"] {
+        for text in
+            ["", "x", "3", "3.", "v3.6", "3.6.x", "3.6.0.0", " 3.6", "+3.6", "3.-6", "3.999"]
+        {
             assert_eq!(parse(text), Err(ApiError::WrongDowngradeVersionFormat), "{text:?}");
         }
     }

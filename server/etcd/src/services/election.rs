@@ -37,7 +37,8 @@ impl Election for ElectionService {
         let Held { claim, revision } =
             handle.service.lock(name.clone(), lease, value).await.map_err(lock_status)?;
         let header = Some(handle.responder_now().header(revision));
-        let leader = pb::LeaderKey { name, key: claim.key, rev: claim.fencing_token, lease: claim.lease };
+        let leader =
+            pb::LeaderKey { name, key: claim.key, rev: claim.fencing_token, lease: claim.lease };
         Ok(Response::new(pb::CampaignResponse { header, leader: Some(leader) }))
     }
 
@@ -49,7 +50,8 @@ impl Election for ElectionService {
         let handle = self.handle.of(&request);
         let pb::ProclaimRequest { leader, value } = request.into_inner();
         let pb::LeaderKey { key, rev, .. } = leader.ok_or_else(no_leader_field)?;
-        let put = PutRequest { key: key.clone(), value, ignore_lease: true, ..PutRequest::default() };
+        let put =
+            PutRequest { key: key.clone(), value, ignore_lease: true, ..PutRequest::default() };
         let proclaimed = handle
             .service
             .execute_for_lock(lock::if_held(key, rev, RequestOp::Put(put)))
@@ -97,14 +99,20 @@ impl Election for ElectionService {
     ) -> Result<Response<pb::ResignResponse>, Status> {
         self.handle.admit(&request)?;
         let handle = self.handle.of(&request);
-        let pb::LeaderKey { key, rev, .. } = request.into_inner().leader.ok_or_else(no_leader_field)?;
-        let resigned = handle.service.execute_for_lock(lock::release(key, rev)).await.map_err(lock_status)?;
+        let pb::LeaderKey { key, rev, .. } =
+            request.into_inner().leader.ok_or_else(no_leader_field)?;
+        let resigned =
+            handle.service.execute_for_lock(lock::release(key, rev)).await.map_err(lock_status)?;
         Ok(Response::new(pb::ResignResponse { header: Some(handle.header(resigned.revision)) }))
     }
 }
 
 /// The claim of the current leader.
-async fn holder(handle: &Handle, state: &Snapshot, name: &[u8]) -> Result<Option<KeyValue>, Status> {
+async fn holder(
+    handle: &Handle,
+    state: &Snapshot,
+    name: &[u8],
+) -> Result<Option<KeyValue>, Status> {
     handle.service.first(state, lock::holder(name)).await.map_err(lock_status)
 }
 
@@ -172,7 +180,8 @@ impl Observer {
     /// Waits until there is a claim or a new value under the name.
     async fn await_claim(&self, after: i64) -> Result<(), Status> {
         let (key, range_end) = lock::interval(&self.name);
-        let request = WatchRequest { key, range_end, start_revision: after + 1, ..WatchRequest::default() };
+        let request =
+            WatchRequest { key, range_end, start_revision: after + 1, ..WatchRequest::default() };
         let mut responses = self.handle.service.watches().watch(vec![request]);
         while !matches!(
             responses.next().await.map_err(to_status)?.body,

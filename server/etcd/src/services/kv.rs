@@ -7,12 +7,14 @@ use tenure_api::pb::etcdserverpb::kv_server::Kv;
 use tenure_kv::ReadPoint;
 use tenure_service::AT_ONCE;
 use tenure_service::admission::fair_queue::Permit;
-use tenure_store::{Access, HasValues, RangeRequest, Rejection, Selection, Snapshot, SortTarget, TxnRequest};
+use tenure_store::{
+    Access, HasValues, RangeRequest, Rejection, Selection, Snapshot, SortTarget, TxnRequest,
+};
 use tonic::{Request, Response, Status};
 
 use crate::convert::{
-    Chunks, EncodeError, IntoStore, ReadValue, Responder, check_range_stream, executed_status, rejected,
-    to_status,
+    Chunks, EncodeError, IntoStore, ReadValue, Responder, check_range_stream, executed_status,
+    rejected, to_status,
 };
 use crate::grpc::chunked_body::LargeResponse;
 use crate::grpc::session;
@@ -53,7 +55,9 @@ impl KvService {
     /// The error of a read that may have compared values from files.
     fn rejected(&self, rejection: Rejection) -> Status {
         match rejection {
-            Rejection::Unreadable(error) => to_status(self.handle.service.values().on_unreadable(error)),
+            Rejection::Unreadable(error) => {
+                to_status(self.handle.service.values().on_unreadable(error))
+            }
             rejection => rejected(rejection),
         }
     }
@@ -84,7 +88,10 @@ impl KvService {
 
 #[tonic::async_trait]
 impl Kv for KvService {
-    async fn range(&self, request: Request<pb::RangeRequest>) -> Result<Response<pb::RangeResponse>, Status> {
+    async fn range(
+        &self,
+        request: Request<pb::RangeRequest>,
+    ) -> Result<Response<pb::RangeResponse>, Status> {
         if request.get_ref().serializable {
             self.handle.admit_at_learner(&request)?;
         } else {
@@ -99,7 +106,9 @@ impl Kv for KvService {
         self.handle.service.metrics().local_ranges.inc();
         if let Some(selection) = select_at_once(&state, &request)? {
             drop(state);
-            return Ok(Response::new(responder.range(service.load(selection.into_response()).await?)));
+            return Ok(Response::new(
+                responder.range(service.load(selection.into_response()).await?),
+            ));
         }
         // Boxed: there are many small ones at a time, which should not need space for this.
         Box::pin(service.range_at_length(request, is_serializable, state, responder)).await
@@ -126,8 +135,12 @@ impl Kv for KvService {
         let read_value: ReadValue = Box::new(move |value| values.read(value));
         if let Some(selection) = select_at_once(&state, &request)? {
             let pairs = service.load(selection.pairs.collect::<Vec<_>>()).await?.into();
-            let chunks =
-                RangeChunks::new(Selection { pairs, ..selection }, responder, read_value, max_chunk_bytes);
+            let chunks = RangeChunks::new(
+                Selection { pairs, ..selection },
+                responder,
+                read_value,
+                max_chunk_bytes,
+            );
             return Ok(Response::new(chunks.send(pool, None)));
         }
         let Admitted { read, response, state, responder } =
@@ -136,12 +149,16 @@ impl Kv for KvService {
             let (_read, state) = (read, state);
             state.select(&request)
         });
-        let selection = selection.await.map_err(|_| ApiError::Stopped)?.map_err(|why| self.rejected(why))?;
+        let selection =
+            selection.await.map_err(|_| ApiError::Stopped)?.map_err(|why| self.rejected(why))?;
         let chunks = RangeChunks::new(selection, responder, read_value, max_chunk_bytes);
         Ok(Response::new(chunks.send(pool, Some(response))))
     }
 
-    async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
+    async fn put(
+        &self,
+        request: Request<pb::PutRequest>,
+    ) -> Result<Response<pb::PutResponse>, Status> {
         self.handle.admit(&request)?;
         let (serial, service) = (session::serial(&request)?, self.of(&request));
         let request = request.into_inner();
@@ -167,7 +184,10 @@ impl Kv for KvService {
         Box::pin(self.respond_in_chunks(move |_| Chunks::delete_range(responder, response))).await
     }
 
-    async fn txn(&self, request: Request<pb::TxnRequest>) -> Result<Response<pb::TxnResponse>, Status> {
+    async fn txn(
+        &self,
+        request: Request<pb::TxnRequest>,
+    ) -> Result<Response<pb::TxnResponse>, Status> {
         self.handle.admit(&request)?;
         let (serial, service) = (session::serial(&request)?, self.of(&request));
         let request = request.into_inner();
@@ -181,7 +201,8 @@ impl Kv for KvService {
         if response.size_bytes() <= AT_ONCE.bytes {
             return Ok(Response::new(responder.txn(self.load_executed(response).await?)));
         }
-        Box::pin(self.respond_in_chunks(move |is_over| Chunks::txn(responder, response, is_over))).await
+        Box::pin(self.respond_in_chunks(move |is_over| Chunks::txn(responder, response, is_over)))
+            .await
     }
 
     async fn compact(
@@ -266,8 +287,12 @@ impl KvService {
             self.admit_large_read(is_serializable, Access::Txn(&request), state, responder).await?;
         let this = self.clone();
         let chunks = pool.run_in_steps(move |is_over| {
-            let (_read, response) =
-                (read, state.read_txn_lazily(&request, MAX_COMPARED_KEYS).map_err(|why| this.rejected(why))?);
+            let (_read, response) = (
+                read,
+                state
+                    .read_txn_lazily(&request, MAX_COMPARED_KEYS)
+                    .map_err(|why| this.rejected(why))?,
+            );
             let response = response.ok_or_else(|| rejected(Rejection::TooManyOps))?;
             Chunks::txn(responder, response, is_over).map_err(|why| this.not_encoded(why))
         });
@@ -291,8 +316,10 @@ impl KvService {
             return Ok(Admitted { read, response, state, responder });
         }
         pool.discard(state);
-        let (response, read) =
-            (pool.response_permit().await.map_err(to_status)?, pool.read_permit().await.map_err(to_status)?);
+        let (response, read) = (
+            pool.response_permit().await.map_err(to_status)?,
+            pool.read_permit().await.map_err(to_status)?,
+        );
         let (state, responder) = self.state(is_serializable, access).await?;
         Ok(Admitted { read, response, state, responder })
     }

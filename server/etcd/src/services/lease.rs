@@ -87,7 +87,8 @@ impl Lease for LeaseService {
         let handle = self.handle.clone();
         let pb::LeaseTimeToLiveRequest { id, keys } = request.into_inner();
         let access = if keys { Access::KeysOfLease(id) } else { Access::AnyUser };
-        let is_long = |state: &Snapshot| keys && lists::are_long(state.leased_keys(id).map(Bytes::len));
+        let is_long =
+            |state: &Snapshot| keys && lists::are_long(state.leased_keys(id).map(Bytes::len));
         let forwarded = match handle.service.predecessor() {
             Some(predecessor) => {
                 predecessor.remaining_s(id).await.map_err(|failure| to_status(failure.into()))?

@@ -17,7 +17,10 @@ pub(crate) struct LockService {
 
 #[tonic::async_trait]
 impl Lock for LockService {
-    async fn lock(&self, request: Request<pb::LockRequest>) -> Result<Response<pb::LockResponse>, Status> {
+    async fn lock(
+        &self,
+        request: Request<pb::LockRequest>,
+    ) -> Result<Response<pb::LockResponse>, Status> {
         self.handle.admit(&request)?;
         let handle = self.handle.of(&request);
         let pb::LockRequest { name, lease } = request.into_inner();

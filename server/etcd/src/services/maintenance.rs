@@ -41,16 +41,26 @@ impl Maintenance for MaintenanceService {
         let raft_term = status.replica.raft.hard_state.current_term.0;
         // A size of zero never occurs with etcd: its etcdctl divides by it.
         let size_bytes = status.replica.state_bytes.max(1) as i64;
-        let mut errors =
-            if status.replica.raft.leader_id.is_none() { vec![NO_LEADER.to_owned()] } else { Vec::new() };
-        errors.extend(alarms::active(&status, self.handle.service.no_space()).iter().map(alarms::text));
+        let mut errors = if status.replica.raft.leader_id.is_none() {
+            vec![NO_LEADER.to_owned()]
+        } else {
+            Vec::new()
+        };
+        errors.extend(
+            alarms::active(&status, self.handle.service.no_space()).iter().map(alarms::text),
+        );
         // Other users must not see the names of all keys.
         if status.has_lost_values
             && self.handle.service.knows_users()
             && self.handle.of(&request).service.permit_here(Access::Root).await.is_ok()
         {
-            errors
-                .extend(self.handle.service.lost_values().iter().map(|it| format!("lost the value of {it}")));
+            errors.extend(
+                self.handle
+                    .service
+                    .lost_values()
+                    .iter()
+                    .map(|it| format!("lost the value of {it}")),
+            );
         }
         Ok(Response::new(pb::StatusResponse {
             header: Some(self.handle.responder(raft_term).header(status.revision)),
@@ -64,12 +74,17 @@ impl Maintenance for MaintenanceService {
             errors,
             // As in the member list. (Whether requests are served depends on the configuration in
             // force.)
-            is_learner: !status.replica.configuration.is_voter(self.handle.service.identity().member_id),
+            is_learner: !status
+                .replica
+                .configuration
+                .is_voter(self.handle.service.identity().member_id),
             storage_version: storage_version(status.downgrade),
             db_size_quota: self.quota_bytes,
             downgrade_info: Some(pb::DowngradeInfo {
                 enabled: status.downgrade.is_some(),
-                target_version: status.downgrade.map_or_else(String::new, |it| storage_version(Some(it))),
+                target_version: status
+                    .downgrade
+                    .map_or_else(String::new, |it| storage_version(Some(it))),
             }),
         }))
     }
@@ -98,7 +113,10 @@ impl Maintenance for MaintenanceService {
 
     /// etcd hashes its file, for tests only; here the state is hashed, which is equal on all members at
     /// equal applied indexes.
-    async fn hash(&self, request: Request<pb::HashRequest>) -> Result<Response<pb::HashResponse>, Status> {
+    async fn hash(
+        &self,
+        request: Request<pb::HashRequest>,
+    ) -> Result<Response<pb::HashResponse>, Status> {
         self.handle.admit(&request)?;
         let (state, responder) = self.handle.of(&request).state_for_root().await?;
         let header = Some(responder.header(state.revision()));
@@ -124,10 +142,13 @@ impl Maintenance for MaintenanceService {
             return Err(ApiError::NotLeader.into());
         }
         self.handle.of(&request).permit(&self.handle.read().await?.state, Access::Root)?;
-        let target = NodeId::new(request.get_ref().target_id).ok_or(ApiError::BadLeaderTransferee)?;
+        let target =
+            NodeId::new(request.get_ref().target_id).ok_or(ApiError::BadLeaderTransferee)?;
         self.handle.service.member().transfer_leadership(Some(target)).await.map_err(
             |failure| match failure {
-                TransferFailure::Refused(TransferError::NotLeader { .. }) => ApiError::NotLeader.into(),
+                TransferFailure::Refused(TransferError::NotLeader { .. }) => {
+                    ApiError::NotLeader.into()
+                }
                 TransferFailure::Refused(TransferError::NotAVoter { .. }) => {
                     ApiError::BadLeaderTransferee.into()
                 }
@@ -142,7 +163,10 @@ impl Maintenance for MaintenanceService {
         }
     }
 
-    async fn alarm(&self, request: Request<pb::AlarmRequest>) -> Result<Response<pb::AlarmResponse>, Status> {
+    async fn alarm(
+        &self,
+        request: Request<pb::AlarmRequest>,
+    ) -> Result<Response<pb::AlarmResponse>, Status> {
         self.handle.admit(&request)?;
         Ok(Response::new(alarms::alarm(&self.handle.of(&request), request.get_ref()).await?))
     }
@@ -166,7 +190,8 @@ impl Maintenance for MaintenanceService {
         let values = self.handle.service.values().clone();
         let read = Box::new(move |value: &_| values.read(value));
         Ok(Response::new(
-            save::stream(self.handle.service.pool(), state, responder.raft_term, read).map_err(to_status)?,
+            save::stream(self.handle.service.pool(), state, responder.raft_term, read)
+                .map_err(to_status)?,
         ))
     }
 

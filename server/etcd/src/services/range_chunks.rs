@@ -148,7 +148,12 @@ mod tests {
 
     fn chunks_of(state: &Snapshot, request: &RangeRequest) -> RangeChunks {
         let read = Box::new(|_: &_| unreachable!("all values are in memory"));
-        RangeChunks::new(state.select(request).expect("the revision is there"), RESPONDER, read, 10_000)
+        RangeChunks::new(
+            state.select(request).expect("the revision is there"),
+            RESPONDER,
+            read,
+            10_000,
+        )
     }
 
     fn chunks(state: &Snapshot, request: &RangeRequest) -> Vec<pb::RangeResponse> {
@@ -168,7 +173,9 @@ mod tests {
             let last = given.last().expect("a chunk at least");
             assert_eq!((last.more, last.count), (whole.more, whole.count), "limit {limit}");
             assert_eq!(last.header, whole.header);
-            assert!(given[..given.len() - 1].iter().all(|chunk| chunk.header.is_none() && !chunk.more));
+            assert!(
+                given[..given.len() - 1].iter().all(|chunk| chunk.header.is_none() && !chunk.more)
+            );
             let kvs: Vec<_> = given.into_iter().flat_map(|chunk| chunk.kvs).collect();
             assert_eq!(kvs, whole.kvs, "limit {limit}");
         }
@@ -186,7 +193,8 @@ mod tests {
     fn count_only_and_empty_ranges_are_one_chunk() {
         let given = chunks(&state(30), &RangeRequest { count_only: true, ..all() });
         assert_eq!((given.len(), given[0].count, given[0].kvs.len()), (1, 30, 0));
-        let given = chunks(&state(30), &RangeRequest { key: "x".into(), ..RangeRequest::default() });
+        let given =
+            chunks(&state(30), &RangeRequest { key: "x".into(), ..RangeRequest::default() });
         assert_eq!((given.len(), given[0].count, given[0].more), (1, 0, false));
         assert!(given[0].header.is_some());
     }

@@ -39,7 +39,8 @@ impl SharedRanges {
             return None;
         }
         // Copies: as parts of the message they would keep all of it in memory.
-        let [key, range_end] = [&wanted.key, &wanted.range_end].map(|key| Bytes::copy_from_slice(key));
+        let [key, range_end] =
+            [&wanted.key, &wanted.range_end].map(|key| Bytes::copy_from_slice(key));
         let (this, shared) = (self.clone(), Shared::default());
         let expiring = Arc::downgrade(&shared);
         ranges.push_front((RangeRequest { key, range_end, ..wanted }, shared));
@@ -64,7 +65,10 @@ mod tests {
     async fn identical_ranges_at_one_revision_are_shared_until_they_expire() {
         let (ranges, latest) =
             (SharedRanges::default(), RangeRequest { key: "a".into(), ..RangeRequest::default() });
-        assert!(ranges.find(&latest, 7).is_none(), "the first client does not wait for the whole response");
+        assert!(
+            ranges.find(&latest, 7).is_none(),
+            "the first client does not wait for the whole response"
+        );
         let shared = ranges.find(&latest, 7).expect("it is the second");
         let fixed = RangeRequest { revision: 7, ..latest.clone() };
         assert!(ranges.find(&fixed, 9).is_some_and(|same| Arc::ptr_eq(&same, &shared)));

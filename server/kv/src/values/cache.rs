@@ -11,7 +11,10 @@ use tenure_store::ValueRef;
 /// What an entry takes besides its value.
 const ENTRY_BYTES: usize = 128;
 
-#[expect(clippy::disallowed_types, reason = "its hasher has no random keys, and nothing iterates over it")]
+#[expect(
+    clippy::disallowed_types,
+    reason = "its hasher has no random keys, and nothing iterates over it"
+)]
 type Generation = std::collections::HashMap<ValueRef, Bytes, BuildHasherDefault<DefaultHasher>>;
 
 /// A bounded cache of values. Values never change, so nothing is invalidated.

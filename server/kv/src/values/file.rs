@@ -68,7 +68,9 @@ impl File {
         if stored.len() == len as usize {
             return Ok(stored.into());
         }
-        Ok(decompress(&stored, &self.dictionary, len as usize).ok_or(io::ErrorKind::InvalidData)?.into())
+        Ok(decompress(&stored, &self.dictionary, len as usize)
+            .ok_or(io::ErrorKind::InvalidData)?
+            .into())
     }
 }
 
@@ -100,12 +102,14 @@ pub(super) fn write(
     compresses: bool,
     get: &mut dyn FnMut(ValueRef) -> Option<Bytes>,
 ) -> io::Result<usize> {
-    let (mut compressor, dictionary) = compresses.then(|| compressor_for(values, get)).flatten().unzip();
+    let (mut compressor, dictionary) =
+        compresses.then(|| compressor_for(values, get)).flatten().unzip();
     let (mut tail, mut offset, mut count) = (dictionary.unwrap_or_default(), 0_u32, 0);
     let (dictionary_len, mut previous_main) = (tail.len() as u32, 0);
     for &reference in values {
         let Some(value) = get(reference) else { continue };
-        let stored = compressor.as_mut().map_or(&value[..], |compressor| compressor.compress(&value));
+        let stored =
+            compressor.as_mut().map_or(&value[..], |compressor| compressor.compress(&value));
         out.write_all(stored)?;
         put_entry(reference, stored.len() as u32, previous_main, &mut tail);
         previous_main = reference.revision.main;
@@ -130,11 +134,13 @@ fn compressor_for(
     let mut dictionary = vec![0];
     // Samples and probes are spread over the whole file, and at even and odd positions.
     let spread = |number: usize| {
-        2 * ((number.reverse_bits() as u128 * values.len().div_ceil(2) as u128) >> usize::BITS) as usize
+        2 * ((number.reverse_bits() as u128 * values.len().div_ceil(2) as u128) >> usize::BITS)
+            as usize
     };
     for number in 0..MAX_SAMPLES.min(values.len() / 2) {
         let sample = get(values[spread(number)]).unwrap_or_default();
-        let taken = sample.len().min(SAMPLE_BYTES).min((max_bytes + 1).saturating_sub(dictionary.len()));
+        let taken =
+            sample.len().min(SAMPLE_BYTES).min((max_bytes + 1).saturating_sub(dictionary.len()));
         dictionary.extend_from_slice(&sample[..taken]);
         if dictionary.len() > max_bytes {
             break;
@@ -162,17 +168,26 @@ mod tests {
     }
 
     fn encode(values: &[Bytes]) -> Vec<u8> {
-        let references: Vec<_> = values.iter().enumerate().map(|(at, value)| reference(at, value)).collect();
+        let references: Vec<_> =
+            values.iter().enumerate().map(|(at, value)| reference(at, value)).collect();
         let (mut out, mut get) =
             (Vec::new(), |it: ValueRef| values.get(it.revision.main as usize - 2).cloned());
-        assert_eq!(write(&mut out, &references, true, &mut get).expect("it is memory"), values.len());
+        assert_eq!(
+            write(&mut out, &references, true, &mut get).expect("it is memory"),
+            values.len()
+        );
         out
     }
 
     fn open(content: &[u8]) -> io::Result<File> {
         let disk = MemoryDisk::new();
         disk.place("file", content);
-        let info = FileInfo { id: FileId(1), cursor: 0, len_bytes: content.len() as u64, is_damaged: false };
+        let info = FileInfo {
+            id: FileId(1),
+            cursor: 0,
+            len_bytes: content.len() as u64,
+            is_damaged: false,
+        };
         File::open(info, disk.share("file")?)
     }
 
@@ -208,13 +223,16 @@ mod tests {
         let values = [vec![b'a'; 700].into(), "abc".repeat(300).into(), values(1, 0).remove(0)];
         let content = encode(&values);
         let truncated = (0..content.len()).map(|len| content[..len].to_vec());
-        let flipped = (0..content.len())
-            .map(|at| [&content[..at], &[content[at] ^ 1 << (at % 8)], &content[at + 1..]].concat());
+        let flipped = (0..content.len()).map(|at| {
+            [&content[..at], &[content[at] ^ 1 << (at % 8)], &content[at + 1..]].concat()
+        });
         for file in truncated.chain(flipped).filter_map(|content| open(&content).ok()) {
             let file: Arc<dyn ValueFile> = Arc::new(file);
             for (at, value) in values.iter().enumerate() {
-                let stored =
-                    tenure_store::StoredValue { reference: reference(at, value), file: Some(file.clone()) };
+                let stored = tenure_store::StoredValue {
+                    reference: reference(at, value),
+                    file: Some(file.clone()),
+                };
                 assert!(stored.read().ok().is_none_or(|read| read == value));
             }
         }

@@ -102,8 +102,11 @@ pub(super) struct FileSet {
 impl FileSet {
     /// The position of the file with a revision's value, and of the value in it.
     pub(super) fn find(&self, revision: Revision) -> Option<(usize, usize)> {
-        let mut candidates =
-            self.open.iter().enumerate().filter(|(_, it)| (it.span.0..=it.span.1).contains(&revision.main));
+        let mut candidates = self
+            .open
+            .iter()
+            .enumerate()
+            .filter(|(_, it)| (it.span.0..=it.span.1).contains(&revision.main));
         candidates.find_map(|(at, it)| Some((at, it.file.table.find(revision)?.0)))
     }
 

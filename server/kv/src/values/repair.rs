@@ -25,8 +25,13 @@ fn put_reference(ValueRef { revision, len, crc }: ValueRef, out: &mut Vec<u8>) {
 }
 
 fn take_reference(input: &mut Bytes) -> Option<ValueRef> {
-    let revision = Revision { main: input.try_get_i64_le().ok()?, sub: input.try_get_u32_le().ok()? };
-    Some(ValueRef { revision, len: input.try_get_u32_le().ok()?, crc: input.try_get_u32_le().ok()? })
+    let revision =
+        Revision { main: input.try_get_i64_le().ok()?, sub: input.try_get_u32_le().ok()? };
+    Some(ValueRef {
+        revision,
+        len: input.try_get_u32_le().ok()?,
+        crc: input.try_get_u32_le().ok()?,
+    })
 }
 
 /// The first of these values, as many as fit into one response.
@@ -45,8 +50,11 @@ pub(crate) fn request(storage: &Storage, attempt: u64) -> Option<Bytes> {
     // The multiples of the golden ratio are spread evenly, however many there are.
     let fraction = u128::from(attempt.wrapping_mul(0x9e37_79b9_7f4a_7c15));
     let offset = (fraction * (last.revision.main - first.revision.main + 1) as u128) >> 64;
-    let start =
-        ValueRef { revision: Revision { main: first.revision.main + offset as i64, sub: 0 }, len: 0, crc: 0 };
+    let start = ValueRef {
+        revision: Revision { main: first.revision.main + offset as i64, sub: 0 },
+        len: 0,
+        crc: 0,
+    };
     let mut out = Vec::new();
     batch(storage.damaged.range(start..).chain(storage.damaged.range(..start)).copied())
         .for_each(|value| put_reference(value, &mut out));
@@ -82,7 +90,9 @@ pub(crate) fn serve(store: &Store, request: &Bytes) -> Option<Bytes> {
 /// Takes the values of a response that are still damaged. They are unsaved until the next checkpoint. Returns whether there were any.
 pub(crate) fn repair(storage: &mut Storage, store: &mut Store, response: &Bytes) -> bool {
     let (mut response, mut is_repaired) = (response.clone(), false);
-    while let Some(reference) = take_reference(&mut response).filter(|it| it.len as usize <= response.len()) {
+    while let Some(reference) =
+        take_reference(&mut response).filter(|it| it.len as usize <= response.len())
+    {
         let value = response.split_to(reference.len as usize);
         if reference.matches(&value) && storage.damaged.remove(&reference).is_some() {
             store.values_mut().add_unsaved(reference, value);

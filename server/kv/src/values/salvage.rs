@@ -34,7 +34,8 @@ impl Salvage {
                 Ok(applied) => break applied,
                 Err(error) => error.value,
             };
-            let operand = command.compared_values().into_iter().find(|operand| lost.matches(operand));
+            let operand =
+                command.compared_values().into_iter().find(|operand| lost.matches(operand));
             let substitute = operand.cloned().unwrap_or_else(|| {
                 replaced.insert(lost);
                 placeholder(lost)
@@ -57,9 +58,11 @@ impl Salvage {
         let is_lost = |value: &ValueRef| store.values().get(*value).read().is_err();
         let stored = store.puts().filter(|(_, value)| value.bytes().is_none());
         // In the order of the files.
-        let stored: BTreeSet<_> = stored.map(|(revision, value)| value.reference(revision)).collect();
+        let stored: BTreeSet<_> =
+            stored.map(|(revision, value)| value.reference(revision)).collect();
         let state = store.snapshot();
-        let lost = state.lost_values(&stored.into_iter().filter(is_lost).map(|it| it.revision).collect());
+        let lost =
+            state.lost_values(&stored.into_iter().filter(is_lost).map(|it| it.revision).collect());
         Salvaged {
             state: state.without_values(&lost),
             lost,

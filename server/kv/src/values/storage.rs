@@ -11,7 +11,8 @@ use std::sync::Arc;
 use imbl::OrdSet;
 use tenure_replica::{FileId, SnapshotFiles};
 use tenure_store::{
-    Cursor, MOVABLE_VALUE_BYTES, Revision, Store, StoredValue, Value, ValueError, ValueFile, ValueRef,
+    Cursor, MOVABLE_VALUE_BYTES, Revision, Store, StoredValue, Value, ValueError, ValueFile,
+    ValueRef,
 };
 
 use super::file::{self, File};
@@ -171,8 +172,12 @@ impl Storage {
         }
         for (revision, value) in store.puts().filter(|(_, value)| value.bytes().is_none()) {
             let reference = value.reference(revision);
-            let is_kept = store.values().is_unsaved(reference) || self.files.find(revision).is_some();
-            assert!(is_kept || self.damaged.contains(&reference), "the value of {revision:?} is nowhere");
+            let is_kept =
+                store.values().is_unsaved(reference) || self.files.find(revision).is_some();
+            assert!(
+                is_kept || self.damaged.contains(&reference),
+                "the value of {revision:?} is nowhere"
+            );
         }
     }
 
@@ -204,13 +209,20 @@ impl Storage {
     }
 
     fn needs_scan(&self, store: &Store) -> bool {
-        let Some(dropped_bytes) = self.scanned_at.map(|at| self.dropped_bytes - at) else { return true };
+        let Some(dropped_bytes) = self.scanned_at.map(|at| self.dropped_bytes - at) else {
+            return true;
+        };
         // A compaction may have dropped a value that no member can repair.
-        dropped_bytes > 0 && (!self.damaged.is_empty() || dropped_bytes >= store.size_bytes() / SCAN_FRACTION)
+        dropped_bytes > 0
+            && (!self.damaged.is_empty() || dropped_bytes >= store.size_bytes() / SCAN_FRACTION)
     }
 
     /// See [`Files::save_files`](tenure_replica::StateMachine::save_files).
-    pub(crate) fn save(&mut self, store: &mut Store, files: &mut dyn SnapshotFiles) -> io::Result<()> {
+    pub(crate) fn save(
+        &mut self,
+        store: &mut Store,
+        files: &mut dyn SnapshotFiles,
+    ) -> io::Result<()> {
         let (listed, has_repairs) = (files.list(), self.repaired > self.saved_repairs);
         // Also if there is nothing to do, or the member would take one checkpoint after another.
         self.saved_repairs = self.repaired;
@@ -237,7 +249,8 @@ impl Storage {
             set.lost.iter().for_each(|lost| files.remove(lost.info.id));
         }
         set.open.iter().filter(|it| !it.is_live()).for_each(|it| files.remove(it.file.id));
-        let mut values: Vec<_> = store.values().unsaved().map(|(reference, _)| *reference).collect();
+        let mut values: Vec<_> =
+            store.values().unsaved().map(|(reference, _)| *reference).collect();
         if self.import.is_some() {
             values.extend(missing);
         } else {
@@ -256,8 +269,9 @@ impl Storage {
         };
         for &at in &rewritten {
             // A newer file may have another copy.
-            let is_current =
-                |value: &ValueRef| self.files.find(value.revision).is_some_and(|(found, _)| found == at);
+            let is_current = |value: &ValueRef| {
+                self.files.find(value.revision).is_some_and(|(found, _)| found == at)
+            };
             values.extend(self.files.open[at].live_values().filter(is_current));
         }
         values.sort_unstable();
@@ -289,8 +303,11 @@ impl Storage {
         let (mut unsaved, mut damaged, mut missing) = (BTreeSet::new(), OrdSet::new(), Vec::new());
         let set = Arc::make_mut(&mut self.files);
         // A repaired value replaces the copy in a file.
-        for (at, _) in
-            store.values().unsaved().filter_map(|(value, _)| set.find(value.revision)).collect::<Vec<_>>()
+        for (at, _) in store
+            .values()
+            .unsaved()
+            .filter_map(|(value, _)| set.find(value.revision))
+            .collect::<Vec<_>>()
         {
             set.open[at].is_damaged = true;
         }
@@ -299,7 +316,8 @@ impl Storage {
         // A value that is in its record counts too: in a segment from another member, that record may have it by reference.
         let needed = store.puts().filter(|&(revision, value)| {
             // Its checksum is computed only if a repair has brought a copy.
-            if !unsaved_revisions.contains(&revision) && (value.bytes().is_some() || self.damaged.is_empty())
+            if !unsaved_revisions.contains(&revision)
+                && (value.bytes().is_some() || self.damaged.is_empty())
             {
                 return true;
             }
@@ -319,12 +337,14 @@ impl Storage {
 
     /// The positions of the files that the next checkpoint rewrites.
     fn next_rewrites(&self) -> Vec<usize> {
-        let candidates = || self.files.open.iter().enumerate().filter(|(_, it)| !it.is_stuck && it.is_live());
+        let candidates =
+            || self.files.open.iter().enumerate().filter(|(_, it)| !it.is_stuck && it.is_live());
         let is_small = |it: &Listed| it.live_bytes < self.full_file_bytes() / SMALL_FRACTION;
         let merges = candidates().filter(|(_, it)| is_small(it)).count() >= MAX_SMALL_FILES;
         let is_sparse = |it: &Listed| it.live_bytes < it.plain_bytes - it.plain_bytes / 3;
-        let mut due: Vec<_> =
-            candidates().filter(|(_, it)| it.is_damaged || is_sparse(it) || merges && is_small(it)).collect();
+        let mut due: Vec<_> = candidates()
+            .filter(|(_, it)| it.is_damaged || is_sparse(it) || merges && is_small(it))
+            .collect();
         // Then the oldest, so that neighbours end up in one file.
         due.sort_by_key(|(_, it)| (!it.is_damaged, it.file.id));
         let (mut rewritten, mut bytes) = (Vec::new(), 0);
@@ -365,14 +385,17 @@ impl Storage {
             };
             let (cursor, mut count) = (Cursor::from(some[some.len() - 1].revision.main).into(), 0);
             let id = files.create(cursor, &mut |out| {
-                file::write(out, some, self.options.compresses, &mut get).map(|written| count = written)
+                file::write(out, some, self.options.compresses, &mut get)
+                    .map(|written| count = written)
             })?;
             if count == 0 {
                 files.remove(id);
             }
         }
         match unreadable.first_key_value().filter(|_| self.import.is_some()) {
-            Some((_, &error)) => Err(io::Error::other(UnreadableValue(ValueError { file: None, ..error }))),
+            Some((_, &error)) => {
+                Err(io::Error::other(UnreadableValue(ValueError { file: None, ..error })))
+            }
             None => Ok(unreadable.into_keys().collect()),
         }
     }
@@ -400,12 +423,16 @@ impl Storage {
             }
         }
         if !new.is_empty() {
-            store
-                .values_mut()
-                .retain_unsaved(|value| !set.find(value.revision).is_some_and(|(at, _)| new.contains(&at)));
+            store.values_mut().retain_unsaved(|value| {
+                !set.find(value.revision).is_some_and(|(at, _)| new.contains(&at))
+            });
         }
-        let file_bytes =
-            set.open.iter().map(|it| it.len_bytes).chain(set.lost.iter().map(|it| it.info.len_bytes)).sum();
+        let file_bytes = set
+            .open
+            .iter()
+            .map(|it| it.len_bytes)
+            .chain(set.lost.iter().map(|it| it.info.len_bytes))
+            .sum();
         let plain_bytes = set.open.iter().map(|it| it.plain_bytes).sum();
         self.totals.largest_file_bytes = set.open.iter().map(|it| it.len_bytes).max().unwrap_or(0);
         (self.files, self.import, self.version) = (Arc::new(set), None, self.version + 1);

@@ -99,8 +99,10 @@ impl Cursor {
         let main = self.previous_main.checked_add_unsigned(take_varint(&mut rest)?)?;
         let mut small = || u32::try_from(take_varint(&mut rest)?).ok();
         let (sub, len, saved_bytes) = (small()?, small()?, small()?);
-        let value = ValueRef { revision: Revision { main, sub }, len, crc: rest.try_get_u32_le().ok()? };
-        let stored = self.value_offset..self.value_offset.checked_add(len.checked_sub(saved_bytes)?)?;
+        let value =
+            ValueRef { revision: Revision { main, sub }, len, crc: rest.try_get_u32_le().ok()? };
+        let stored =
+            self.value_offset..self.value_offset.checked_add(len.checked_sub(saved_bytes)?)?;
         let table_offset = u32::try_from(table.len() - rest.len()).ok()?;
         *self = Cursor { previous_main: main, table_offset, value_offset: stored.end };
         Some(Entry { value, stored })
@@ -109,8 +111,10 @@ impl Cursor {
 
 /// Appends the entry of a value that takes `stored_bytes` in the file. `previous_main` is 0 for the first one.
 pub(super) fn put_entry(value: ValueRef, stored_bytes: u32, previous_main: i64, out: &mut Vec<u8>) {
-    let delta = u64::try_from(value.revision.main - previous_main).expect("values ascend by revision");
-    for mut number in [delta, value.revision.sub.into(), value.len.into(), (value.len - stored_bytes).into()]
+    let delta =
+        u64::try_from(value.revision.main - previous_main).expect("values ascend by revision");
+    for mut number in
+        [delta, value.revision.sub.into(), value.len.into(), (value.len - stored_bytes).into()]
     {
         while number >= 0x80 {
             out.push(number as u8 | 0x80);
@@ -142,9 +146,10 @@ mod tests {
     fn every_value_is_found_and_no_other() {
         // Gaps of any size, as a restore leaves them, and revisions with several values.
         let mains = (1..60).map(|number: i64| number * number + (number / 50) * (1 << 60));
-        let revisions =
-            mains.flat_map(|main| (0..=main as u32 % 3).map(move |sub| Revision { main, sub: 2 * sub }));
-        let values: Vec<_> = revisions.map(|revision| ValueRef { revision, len: 300, crc: 7 }).collect();
+        let revisions = mains
+            .flat_map(|main| (0..=main as u32 % 3).map(move |sub| Revision { main, sub: 2 * sub }));
+        let values: Vec<_> =
+            revisions.map(|revision| ValueRef { revision, len: 300, crc: 7 }).collect();
         let (mut bytes, mut previous_main) = (Vec::new(), 0);
         for &value in &values {
             put_entry(value, 100, previous_main, &mut bytes);
@@ -161,7 +166,9 @@ mod tests {
                 (position, entry.value, entry.stored),
                 (at, *value, 100 * at as u32..100 * (at as u32 + 1))
             );
-            assert!(table.find(Revision { sub: value.revision.sub + 1, ..value.revision }).is_none());
+            assert!(
+                table.find(Revision { sub: value.revision.sub + 1, ..value.revision }).is_none()
+            );
         }
         assert!(table.find(Revision { main: 0, sub: 0 }).is_none());
     }

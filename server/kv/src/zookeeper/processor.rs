@@ -8,8 +8,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tenure_raft::Time;
 use tenure_store::znodes::{
-    Access, Batch, Change, Connect, Effect, Identity, Outcome, Readers, Session, Tree, TreeCommand, Write,
-    grace_us, read_ahead,
+    Access, Batch, Change, Connect, Effect, Identity, Outcome, Readers, Session, Tree, TreeCommand,
+    Write, grace_us, read_ahead,
 };
 
 pub use self::renewal::Renewal;
@@ -152,12 +152,15 @@ impl<T> Processor<T> {
 
     /// The resource usage of a connection.
     pub fn usage(&self, id: u64) -> Usage {
-        self.connections.get(&id).map_or(Usage { is_closed: true, ..Usage::default() }, |connection| Usage {
-            requests: connection.queue.len(),
-            request_bytes: connection.queued_bytes,
-            watch_bytes: connection.event_bytes + self.watches.bytes_of(id),
-            is_closed: connection.is_closed,
-        })
+        self.connections.get(&id).map_or(
+            Usage { is_closed: true, ..Usage::default() },
+            |connection| Usage {
+                requests: connection.queue.len(),
+                request_bytes: connection.queued_bytes,
+                watch_bytes: connection.event_bytes + self.watches.bytes_of(id),
+                is_closed: connection.is_closed,
+            },
+        )
     }
 
     /// At most how much memory only the unsent responses of a connection keep alive, counting those that were taken last.
@@ -170,7 +173,12 @@ impl<T> Processor<T> {
 
     /// Adds a connection, and returns the command to propose for its handshake. That goes through the log also for an existing
     /// session: it fences the old connection, and afterwards this member has everything that the client has seen.
-    pub fn connect(&mut self, now: Time, connect: Connect, identities: Arc<[Identity]>) -> TreeCommand {
+    pub fn connect(
+        &mut self,
+        now: Time,
+        connect: Connect,
+        identities: Arc<[Identity]>,
+    ) -> TreeCommand {
         let connection = Connection {
             session: None,
             identities,
@@ -197,7 +205,9 @@ impl<T> Processor<T> {
 
     /// Queues a request that took `bytes` on the wire.
     pub fn push(&mut self, id: u64, tag: T, request: Request, bytes: usize) {
-        let Some(connection) = self.connections.get_mut(&id).filter(|it| !it.is_closed) else { return };
+        let Some(connection) = self.connections.get_mut(&id).filter(|it| !it.is_closed) else {
+            return;
+        };
         let (identities, bytes) = (connection.identities.clone(), QUEUED_BYTES + bytes);
         connection.queued_bytes += bytes;
         connection.queue.push_back(Pending { tag, request, identities, bytes });
@@ -208,12 +218,16 @@ impl<T> Processor<T> {
     pub fn poll(&mut self, id: u64, now: Time, time_ms: i64) -> Option<(TreeCommand, usize)> {
         let connection = self.connections.get_mut(&id).filter(|it| !it.is_closed)?;
         let session = connection.session?;
-        let (age_us, grace_us) = (now.since_us(connection.renewed_at), grace_us(session.timeout_ms));
-        let is_local =
-            |pending: &Pending<T>| age_us < grace_us && pending.request.is_local(self.are_reads_linearizable);
+        let (age_us, grace_us) =
+            (now.since_us(connection.renewed_at), grace_us(session.timeout_ms));
+        let is_local = |pending: &Pending<T>| {
+            age_us < grace_us && pending.request.is_local(self.are_reads_linearizable)
+        };
         let mut has_served = false;
         // The oldest reads precede the entry in flight, so they need not wait for it, even if it has a barrier for them.
-        while connection.output_bytes < MAX_OUTPUT_BYTES && connection.queue.front().is_some_and(is_local) {
+        while connection.output_bytes < MAX_OUTPUT_BYTES
+            && connection.queue.front().is_some_and(is_local)
+        {
             let identities = connection.queue[0].identities.clone();
             connection.serve_read(id, &self.tree, &mut self.watches, &mut Access::new(&identities));
             has_served = true;
@@ -224,7 +238,8 @@ impl<T> Processor<T> {
         if connection.in_flight.is_some() || !has_work && !needs_renewal {
             return None;
         }
-        let (writes, requests, bytes) = connection.next_batch(if has_work { MAX_BATCH_BYTES } else { 0 });
+        let (writes, requests, bytes) =
+            connection.next_batch(if has_work { MAX_BATCH_BYTES } else { 0 });
         let has_writes = writes.iter().any(|write| !matches!(write, Write::Barrier));
         connection.in_flight = Some(InFlight { requests, since: now, time_ms, has_writes });
         let first = connection.queue.front().filter(|_| has_writes);
@@ -240,14 +255,18 @@ impl<T> Processor<T> {
         let Some(connection) = self.connections.get_mut(&id) else { return Vec::new() };
         self.event_bytes -= std::mem::take(&mut connection.event_bytes);
         connection.output_bytes = 0;
-        connection.pinned = [Pinned { bytes: 0, since: self.tree.replaced_bytes() }, connection.pinned[0]];
+        connection.pinned =
+            [Pinned { bytes: 0, since: self.tree.replaced_bytes() }, connection.pinned[0]];
         std::mem::take(&mut connection.output)
     }
 
     /// Ends a connection after the output that it has. Its session goes on.
     pub fn close(&mut self, id: u64) {
-        let Some(connection) = self.connections.get_mut(&id).filter(|it| !it.is_closed) else { return };
-        (connection.is_closed, connection.queue, connection.queued_bytes) = (true, VecDeque::new(), 0);
+        let Some(connection) = self.connections.get_mut(&id).filter(|it| !it.is_closed) else {
+            return;
+        };
+        (connection.is_closed, connection.queue, connection.queued_bytes) =
+            (true, VecDeque::new(), 0);
         if let Some(session) = connection.session {
             self.by_session.remove(&session.id);
         }
@@ -306,8 +325,8 @@ impl<T> Processor<T> {
         };
         let proposer = outcome.connection.filter(is_awaited);
         // All requests of a batch have the same identities.
-        let identities =
-            proposer.and_then(|id| Some(self.connections.get(&id)?.queue.front()?.identities.clone()));
+        let identities = proposer
+            .and_then(|id| Some(self.connections.get(&id)?.queue.front()?.identities.clone()));
         let mut access = Access::new(identities.as_deref().unwrap_or_default());
         for (at, effect) in outcome.effects.iter().enumerate() {
             // The znodes of a large transaction are scattered in memory.
@@ -330,7 +349,8 @@ impl<T> Processor<T> {
                 self.respond(id, effect, &mut access);
             }
         }
-        let Some((id, connection)) = proposer.and_then(|id| Some((id, self.connections.get_mut(&id)?)))
+        let Some((id, connection)) =
+            proposer.and_then(|id| Some((id, self.connections.get_mut(&id)?)))
         else {
             return;
         };
@@ -344,7 +364,9 @@ impl<T> Processor<T> {
         if matches!(effect, Effect::Changed(_) | Effect::Ended(_)) {
             return;
         }
-        let Some(connection) = self.connections.get_mut(&id).filter(|it| !it.is_closed) else { return };
+        let Some(connection) = self.connections.get_mut(&id).filter(|it| !it.is_closed) else {
+            return;
+        };
         match effect {
             Effect::Attached(session) => {
                 connection.session = Some(*session);
@@ -359,7 +381,11 @@ impl<T> Processor<T> {
             }
             Effect::Done { zxid, result } => {
                 let tag = connection.pop().tag;
-                connection.send(Output::Response { tag, zxid: *zxid, result: Response::of_write(result) });
+                connection.send(Output::Response {
+                    tag,
+                    zxid: *zxid,
+                    result: Response::of_write(result),
+                });
             }
             Effect::Barrier(tree) => {
                 while connection.in_flight.is_some_and(|it| it.requests > 0)
@@ -390,8 +416,9 @@ impl<T> Processor<T> {
             let path = path.get_or_insert_with(|| Bytes::copy_from_slice(node.path())).clone();
             let output = Output::Event { zxid: *zxid, event: *event, path };
             // Each watch takes time, and so does the ACL, also if it denies the event.
-            let bytes =
-                output.cost_bytes() + (watches.len() - 1) * QUEUED_BYTES + node.acl_bytes() / ACL_DISCOUNT;
+            let bytes = output.cost_bytes()
+                + (watches.len() - 1) * QUEUED_BYTES
+                + node.acl_bytes() / ACL_DISCOUNT;
             // As in ZooKeeper, a one-shot watch is used up even so.
             if readers.get_or_insert_with(|| Readers::of(node)).include(&connection.identities) {
                 connection.send(output);
@@ -420,7 +447,13 @@ impl<T> Connection<T> {
     }
 
     /// Serves the oldest request.
-    fn serve_read(&mut self, id: u64, tree: &Arc<Tree>, watches: &mut Watches, access: &mut Access<'_>) {
+    fn serve_read(
+        &mut self,
+        id: u64,
+        tree: &Arc<Tree>,
+        watches: &mut Watches,
+        access: &mut Access<'_>,
+    ) {
         let Pending { tag, request: Request::Read(read), bytes, .. } = self.pop() else {
             unreachable!("the oldest request is a read")
         };
@@ -428,7 +461,8 @@ impl<T> Connection<T> {
         self.output_bytes += bytes;
         let session = self.session.map_or(0, |session| session.id);
         let checked_bytes = access.checked_bytes();
-        let mut reading = Reading { tree, watches, connection: id, session, access, missed: Vec::new() };
+        let mut reading =
+            Reading { tree, watches, connection: id, session, access, missed: Vec::new() };
         let result = reading.serve(read);
         self.output_bytes += reading.access.checked_bytes() - checked_bytes;
         for (event, path) in reading.missed {
@@ -443,8 +477,10 @@ impl<T> Connection<T> {
         let Some(identities) = self.queue.front().map(|first| first.identities.clone()) else {
             return (writes, 0, 0);
         };
-        for pending in
-            self.queue.iter_mut().take_while(|pending| Arc::ptr_eq(&pending.identities, &identities))
+        for pending in self
+            .queue
+            .iter_mut()
+            .take_while(|pending| Arc::ptr_eq(&pending.identities, &identities))
         {
             if bytes >= max_bytes {
                 break;

@@ -44,8 +44,12 @@ impl Reading<'_, '_> {
             Read::GetAllChildrenNumber { path } => {
                 Response::Descendants(self.tree.clone(), self.readable(&path, perms::READ)?)
             }
-            Read::GetEphemerals { prefix } => Response::Ephemerals(self.tree.clone(), self.session, prefix),
-            Read::Multi(reads) => Response::Results(reads.into_iter().map(|read| self.serve(read)).collect()),
+            Read::GetEphemerals { prefix } => {
+                Response::Ephemerals(self.tree.clone(), self.session, prefix)
+            }
+            Read::Multi(reads) => {
+                Response::Results(reads.into_iter().map(|read| self.serve(read)).collect())
+            }
             Read::AddWatch { path, kind } => {
                 self.watch_if(true, &path, kind);
                 Response::Empty
@@ -80,9 +84,13 @@ impl Reading<'_, '_> {
     }
 
     /// A one-shot watch whose znode has changed since is triggered at once. Persistent ones report nothing that they have missed.
-    fn set_watches(&mut self, SetWatches { zxid, data, exist, child, persistent, recursive }: SetWatches) {
+    fn set_watches(
+        &mut self,
+        SetWatches { zxid, data, exist, child, persistent, recursive }: SetWatches,
+    ) {
         for path in data {
-            let changed = |node: &Node| (node.stat().mzxid > zxid).then_some(EventType::DataChanged);
+            let changed =
+                |node: &Node| (node.stat().mzxid > zxid).then_some(EventType::DataChanged);
             self.resume(
                 self.tree.get(&path).map_or(Some(EventType::Deleted), changed),
                 path,
@@ -93,14 +101,17 @@ impl Reading<'_, '_> {
             self.resume(self.tree.get(&path).map(|_| EventType::Created), path, WatchKinds::DATA);
         }
         for path in child {
-            let changed = |node: &Node| (node.stat().pzxid > zxid).then_some(EventType::ChildrenChanged);
+            let changed =
+                |node: &Node| (node.stat().pzxid > zxid).then_some(EventType::ChildrenChanged);
             self.resume(
                 self.tree.get(&path).map_or(Some(EventType::Deleted), changed),
                 path,
                 WatchKinds::CHILD,
             );
         }
-        for (paths, kind) in [(persistent, WatchKinds::PERSISTENT), (recursive, WatchKinds::RECURSIVE)] {
+        for (paths, kind) in
+            [(persistent, WatchKinds::PERSISTENT), (recursive, WatchKinds::RECURSIVE)]
+        {
             for path in paths {
                 self.resume(None, path, kind);
             }

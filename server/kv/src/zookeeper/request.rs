@@ -102,10 +102,12 @@ impl Response {
         match self {
             Response::Empty | Response::Aborted(..) => 0,
             Response::Node(node) | Response::MaskedAcl(node) => node.size_bytes(),
-            Response::Children(tree, _) | Response::Descendants(tree, _) | Response::Ephemerals(tree, ..) => {
-                tree.size_bytes()
+            Response::Children(tree, _)
+            | Response::Descendants(tree, _)
+            | Response::Ephemerals(tree, ..) => tree.size_bytes(),
+            Response::Results(results) => {
+                results.iter().flatten().map(Response::pinned_bytes).sum()
             }
-            Response::Results(results) => results.iter().flatten().map(Response::pinned_bytes).sum(),
         }
     }
 
@@ -165,7 +167,11 @@ pub enum Output<T> {
 impl<T> Output<T> {
     /// The size of the znodes that it keeps alive, whatever happens to them in the tree.
     pub fn pinned_bytes(&self) -> u64 {
-        if let Output::Response { result: Ok(response), .. } = self { response.pinned_bytes() } else { 0 }
+        if let Output::Response { result: Ok(response), .. } = self {
+            response.pinned_bytes()
+        } else {
+            0
+        }
     }
 
     /// An estimate of the work of encoding it, in bytes.

@@ -26,13 +26,19 @@ impl Member {
     }
 
     fn connect(&mut self, connection: u64) {
-        let connect = Connect { connection, last_zxid: 0, timeout_ms: 4_000, session: 0, password: [1; 16] };
+        let connect =
+            Connect { connection, last_zxid: 0, timeout_ms: 4_000, session: 0, password: [1; 16] };
         let command = self.processor.connect(Time(0), connect, Arc::new([]));
         self.apply(command);
     }
 
     fn apply(&mut self, command: TreeCommand) {
-        assert!(self.store.apply(self.store.applied_index() + 1, &Command::Znodes(command)).result.is_ok());
+        assert!(
+            self.store
+                .apply(self.store.applied_index() + 1, &Command::Znodes(command))
+                .result
+                .is_ok()
+        );
         self.processor.advance(&self.store.take_outcome(), self.store.tree().clone());
     }
 
@@ -45,12 +51,20 @@ impl Member {
     }
 
     fn watch(&mut self, path: String) {
-        self.call(WATCHER, Request::Read(Read::AddWatch { path: path.into(), kind: WatchKinds::PERSISTENT }));
+        self.call(
+            WATCHER,
+            Request::Read(Read::AddWatch { path: path.into(), kind: WatchKinds::PERSISTENT }),
+        );
     }
 
     fn create(&mut self, path: &'static str, acl: Acl) {
-        let create =
-            Op::Create { path: path.into(), data: None, acl, kind: Kind::Persistent, is_sequential: false };
+        let create = Op::Create {
+            path: path.into(),
+            data: None,
+            acl,
+            kind: Kind::Persistent,
+            is_sequential: false,
+        };
         self.call(WRITER, Request::Write(Write::One(create)));
     }
 }
@@ -85,7 +99,10 @@ fn many_watchers_share_one_limit_on_events() {
     member.create("/a", Acl::default());
     for id in 3..1_000 {
         member.connect(id);
-        member.call(id, Request::Read(Read::AddWatch { path: "/a".into(), kind: WatchKinds::PERSISTENT }));
+        member.call(
+            id,
+            Request::Read(Read::AddWatch { path: "/a".into(), kind: WatchKinds::PERSISTENT }),
+        );
     }
     let set = Op::SetData { path: "/a".into(), data: None, version: -1 };
     member.call(WRITER, Request::Write(Write::Multi(vec![set; 1_000])));
@@ -106,7 +123,10 @@ fn an_unsent_child_list_counts_replaced_znodes_as_pinned() {
     };
     member.call(WRITER, set(100_000));
     member.processor.take_output(WATCHER);
-    member.call(WATCHER, Request::Read(Read::GetChildren { path: "/zookeeper".into(), watch: false }));
+    member.call(
+        WATCHER,
+        Request::Read(Read::GetChildren { path: "/zookeeper".into(), watch: false }),
+    );
     assert_eq!(member.processor.pinned_bytes(WATCHER), 0);
     member.call(WRITER, set(0));
     assert!(member.processor.pinned_bytes(WATCHER) > 100_000);

@@ -58,7 +58,10 @@ impl Watches {
 
     /// How many connections have watches, and on how many paths.
     pub(super) fn spread(&self) -> (usize, usize) {
-        (self.by_connection.values().filter(|own| !own.paths.is_empty()).count(), self.by_path.len())
+        (
+            self.by_connection.values().filter(|own| !own.paths.is_empty()).count(),
+            self.by_path.len(),
+        )
     }
 
     /// The memory of a connection's watches.
@@ -81,7 +84,8 @@ impl Watches {
     /// Removes up to `count` watched paths of a connection, and returns whether that was all.
     pub(super) fn remove_some(&mut self, connection: u64, count: usize) -> bool {
         for _ in 0..count {
-            let Some(path) = self.by_connection.get(&connection).and_then(|own| own.paths.first()).cloned()
+            let Some(path) =
+                self.by_connection.get(&connection).and_then(|own| own.paths.first()).cloned()
             else {
                 self.by_connection.remove(&connection);
                 return true;
@@ -94,7 +98,9 @@ impl Watches {
     /// The connections that get an event for a change, ascending, once for each watched path. Their one-shot watches are used up.
     pub(super) fn trigger(&mut self, path: &[u8], event: EventType) -> Vec<u64> {
         let (mut connections, triggered) = (Vec::new(), WatchKinds::triggered_by(event));
-        for (connection, kinds) in self.by_path.get(path).cloned().unwrap_or_default().into_iter().rev() {
+        for (connection, kinds) in
+            self.by_path.get(path).cloned().unwrap_or_default().into_iter().rev()
+        {
             if kinds & triggered != 0 {
                 connections.push(connection);
             }
@@ -106,8 +112,11 @@ impl Watches {
         while self.recursive > 0 && triggered & WatchKinds::RECURSIVE.0 != 0 && below != b"/" {
             let Some(ancestor) = parent_path(below) else { break };
             let watchers = self.by_path.get(ancestor).into_iter().flatten();
-            connections
-                .extend(watchers.filter(|(_, kinds)| kinds & WatchKinds::RECURSIVE.0 != 0).map(|(id, _)| id));
+            connections.extend(
+                watchers
+                    .filter(|(_, kinds)| kinds & WatchKinds::RECURSIVE.0 != 0)
+                    .map(|(id, _)| id),
+            );
             below = ancestor;
         }
         connections.sort_unstable();
@@ -127,7 +136,8 @@ impl Watches {
         let is_recursive = |kinds: u8| usize::from(kinds & WatchKinds::RECURSIVE.0 != 0);
         self.count = self.count + kinds.count_ones() as usize - before.count_ones() as usize;
         self.recursive = self.recursive + is_recursive(kinds) - is_recursive(before);
-        let shared = self.by_path.get_key_value(path).map_or_else(|| path.into(), |(path, _)| path.clone());
+        let shared =
+            self.by_path.get_key_value(path).map_or_else(|| path.into(), |(path, _)| path.clone());
         let watchers = self.by_path.entry(shared.clone()).or_insert_with(|| Vec::with_capacity(1));
         match watchers.binary_search_by_key(&connection, |(id, _)| *id) {
             Ok(at) if kinds != 0 => watchers[at].1 = kinds,

@@ -58,7 +58,9 @@ fn a_diverged_member_is_reported_in_an_alarm_and_stops() {
     put_some(&mut cluster, leader);
     let (index, hash) = captured.take().pop().expect("it tells its state");
     cluster.deliver(other, leader, PeerMessage::StateHash { index, hash });
-    cluster.run_until("it stops", |cluster| cluster.members[&other].replica.halt() == Some(Halt::Diverged));
+    cluster.run_until("it stops", |cluster| {
+        cluster.members[&other].replica.halt() == Some(Halt::Diverged)
+    });
     // The others go on, and name it.
     put_some(&mut cluster, leader);
     for (number, member) in cluster.members.iter().filter(|(number, _)| **number != other) {

@@ -33,8 +33,11 @@ fn requests(number: u64) -> Vec<Request> {
     let mut requests: Vec<Request> =
         vec![Box::new(move |cluster| cluster.put(1, &format!("key {number}"), "value"))];
     match number % 4 {
-        1 => requests.push(Box::new(move |cluster| cluster.put(1, &format!("gone {}", number / 4), "value"))),
-        2 => requests.push(Box::new(move |cluster| cluster.delete(1, &format!("gone {}", number / 4)))),
+        1 => requests.push(Box::new(move |cluster| {
+            cluster.put(1, &format!("gone {}", number / 4), "value")
+        })),
+        2 => requests
+            .push(Box::new(move |cluster| cluster.delete(1, &format!("gone {}", number / 4)))),
         3 => requests.push(Box::new(|cluster| cluster.compact(1))),
         _ => {}
     }
@@ -55,12 +58,19 @@ fn write_alone(cluster: &mut Cluster, writes: u64) -> u64 {
         }
         for request in requests(number) {
             let request = request(cluster);
-            while cluster.members.get(&1).is_some_and(|member| !member.replies.contains_key(&request)) {
+            while cluster
+                .members
+                .get(&1)
+                .is_some_and(|member| !member.replies.contains_key(&request))
+            {
                 cluster.tick();
             }
             let Some(member) = cluster.members.get_mut(&1) else { return number };
             let reply = member.replies.remove(&request);
-            assert!(matches!(reply, Some(Reply::Write(Ok(Written { result: Ok(_), .. })))), "{reply:?}");
+            assert!(
+                matches!(reply, Some(Reply::Write(Ok(Written { result: Ok(_), .. })))),
+                "{reply:?}"
+            );
         }
     }
     writes
@@ -70,11 +80,17 @@ fn write_alone(cluster: &mut Cluster, writes: u64) -> u64 {
 fn come_back(disks: &Disks, acknowledged: u64) -> Cluster {
     let mut cluster = Cluster::of(0, options());
     cluster.resize(1);
-    cluster.boot(1, disks.clone()).unwrap_or_else(|error| panic!("it starts after a crash: {error}"));
+    cluster
+        .boot(1, disks.clone())
+        .unwrap_or_else(|error| panic!("it starts after a crash: {error}"));
     cluster.await_leader();
     for number in 0..acknowledged {
         let found = cluster.get_versioned(1, &format!("key {number}"));
-        assert_eq!(found, Some(("value".to_owned(), 1)), "write {number} of {acknowledged} was acknowledged");
+        assert_eq!(
+            found,
+            Some(("value".to_owned(), 1)),
+            "write {number} of {acknowledged} was acknowledged"
+        );
         if number % 4 == 2 {
             assert_eq!(cluster.get(1, &format!("gone {}", number / 4)), None, "it was deleted");
         }
@@ -109,7 +125,10 @@ fn cut_everywhere(which: fn(&Disks) -> &MemoryDisk, writes: u64, at_least: u64) 
             come_back(&disks, acknowledged);
         }
         if through {
-            assert!(changes >= at_least, "the workload changes the disk often, not only {changes} times");
+            assert!(
+                changes >= at_least,
+                "the workload changes the disk often, not only {changes} times"
+            );
             return segments;
         }
     }
@@ -161,7 +180,9 @@ fn cut_install_everywhere(which: fn(&Disks) -> &MemoryDisk, at_least: u64) {
             let through = cluster.members.contains_key(&behind);
             cluster.members.remove(&behind);
             crash(&disks, how);
-            cluster.boot(behind, disks).unwrap_or_else(|error| panic!("it starts after a crash: {error}"));
+            cluster
+                .boot(behind, disks)
+                .unwrap_or_else(|error| panic!("it starts after a crash: {error}"));
             cluster.assert_equal_states();
             for number in [0, 20, 39] {
                 assert_eq!(cluster.get(behind, &format!("key {number}")).as_deref(), Some("value"));
@@ -169,7 +190,10 @@ fn cut_install_everywhere(which: fn(&Disks) -> &MemoryDisk, at_least: u64) {
             cluster.restart(behind);
             cluster.assert_equal_states();
             if through && how.0 == Crash::Process {
-                assert!(changes >= at_least, "installing changes the disk, not only {changes} times");
+                assert!(
+                    changes >= at_least,
+                    "installing changes the disk, not only {changes} times"
+                );
                 return;
             }
         }

@@ -42,7 +42,9 @@ fn a_member_that_is_older_than_the_cluster_stops() {
     cluster.members.insert(follower, is_older.expect("its log is empty"));
     let leader = cluster.await_leader();
     assert_ne!(leader, follower);
-    cluster.run_until("it is told the level", |cluster| cluster.members[&follower].replica.halt().is_some());
+    cluster.run_until("it is told the level", |cluster| {
+        cluster.members[&follower].replica.halt().is_some()
+    });
     let halt = cluster.members[&follower].replica.halt();
     assert_eq!(
         halt,
@@ -56,5 +58,9 @@ fn a_member_that_is_older_than_the_cluster_stops() {
     let request = cluster.write(leader, &newest());
     let reply = cluster.await_reply(leader, request);
     assert!(matches!(reply, Reply::Write(Ok(_))), "{reply:?}");
-    assert_eq!(cluster.members[&follower].replica.store().applied_index(), applied, "it goes no further");
+    assert_eq!(
+        cluster.members[&follower].replica.store().applied_index(),
+        applied,
+        "it goes no further"
+    );
 }

@@ -129,7 +129,13 @@ fn a_first_copy_that_comes_too_late_is_refused_or_dropped_but_never_executed() {
     let request = cluster.put(origin, "key", "late");
     cluster.tick();
     let now = cluster.now;
-    cluster.members.get_mut(&old).unwrap().replica.transfer_leadership(now, Some(id(third))).unwrap();
+    cluster
+        .members
+        .get_mut(&old)
+        .unwrap()
+        .replica
+        .transfer_leadership(now, Some(id(third)))
+        .unwrap();
     cluster.run_until("the transfer", |cluster| cluster.leader() == Some(third));
     pass_all(&mut cluster);
     assert!(is_done(&cluster.await_reply(origin, request)), "offered to the new leader");
@@ -146,7 +152,8 @@ fn a_first_copy_that_comes_too_late_is_refused_or_dropped_but_never_executed() {
 #[test]
 fn a_lost_forward_costs_a_retry_and_not_the_whole_timeout() {
     // The timeout of reads is separate, and must not affect writes.
-    let options = Options { read_retry_us: 6_000_000, forward_repeat_us: 200_000, ..Options::default() };
+    let options =
+        Options { read_retry_us: 6_000_000, forward_repeat_us: 200_000, ..Options::default() };
     let mut cluster = Cluster::new(options.clone());
     let leader = cluster.await_leader();
     let follower = leader % 3 + 1;
@@ -181,7 +188,8 @@ fn a_slow_request_is_not_sent_twice() {
         );
         usize::from(!is_append)
     });
-    let requests: Vec<_> = (0..8).map(|n| cluster.put(follower, &format!("key{n}"), "value")).collect();
+    let requests: Vec<_> =
+        (0..8).map(|n| cluster.put(follower, &format!("key{n}"), "value")).collect();
     let started = cluster.now;
     cluster.run_until("three seconds", |cluster| cluster.now.since_us(started) >= 3_000_000);
     let (forwards, questions) = *passed.borrow();
@@ -208,7 +216,8 @@ fn only_what_was_lost_is_sent_again() {
         // The third forward is lost.
         usize::from(*count != 3)
     });
-    let requests: Vec<_> = (0..8).map(|n| cluster.put(follower, &format!("key{n}"), "value")).collect();
+    let requests: Vec<_> =
+        (0..8).map(|n| cluster.put(follower, &format!("key{n}"), "value")).collect();
     for request in requests {
         assert!(is_done(&cluster.await_reply(follower, request)));
     }
@@ -223,7 +232,8 @@ fn forwarded_bytes_in_flight_are_bounded() {
     let follower = leader % 3 + 1;
     let captured = capture(&mut cluster, 0);
     let value = "v".repeat(150);
-    let requests: Vec<_> = (0..5).map(|n| cluster.put(follower, &format!("key{n}"), &value)).collect();
+    let requests: Vec<_> =
+        (0..5).map(|n| cluster.put(follower, &format!("key{n}"), &value)).collect();
     cluster.tick();
     let forwarded: usize = captured
         .borrow()
@@ -269,7 +279,9 @@ fn an_unanswered_write_is_unknown_but_a_rejected_one_is_not() {
     let follower = leader % 3 + 1;
     capture(&mut cluster, 0);
     let request = cluster.put(follower, "key", "lost");
-    let Reply::Write(Err(failure)) = cluster.await_reply(follower, request) else { panic!("it was lost") };
+    let Reply::Write(Err(failure)) = cluster.await_reply(follower, request) else {
+        panic!("it was lost")
+    };
     assert_eq!(failure, Failure::TimedOut);
     assert!(!failure.is_certainly_not_done());
 
@@ -288,7 +300,9 @@ fn an_unanswered_write_is_unknown_but_a_rejected_one_is_not() {
         }
         cluster.tick();
     }
-    let Reply::Write(Err(failure)) = cluster.await_reply(follower, request) else { panic!("it never left") };
+    let Reply::Write(Err(failure)) = cluster.await_reply(follower, request) else {
+        panic!("it never left")
+    };
     assert!(failure.is_certainly_not_done(), "{failure:?}");
     assert_eq!(cluster.get(follower, "key"), None);
 }

@@ -107,7 +107,8 @@ fn members_on_full_disks_read_delete_compact_restart_and_continue() {
 
 #[test]
 fn log_that_is_held_for_a_dead_bucket_is_released_without_refusing_a_put() {
-    let options = Options { max_unarchived_bytes: 1 << 30, catch_up_bytes: RESERVE_BYTES, ..options() };
+    let options =
+        Options { max_unarchived_bytes: 1 << 30, catch_up_bytes: RESERVE_BYTES, ..options() };
     let mut cluster = Cluster::of(1, options);
     cluster.members[&1].disks.log.set_capacity_bytes(Some(10 * (16 << 10)));
     cluster.await_leader();
@@ -139,7 +140,9 @@ fn one_full_disk_does_not_block_writes_and_its_member_catches_up() {
     let leader = cluster.await_leader();
     let full = leader % 3 + 1;
     limit(&cluster, full);
-    (0..300).for_each(|key| assert_eq!(put(&mut cluster, leader, key), Ok(()), "two of three have space"));
+    (0..300).for_each(|key| {
+        assert_eq!(put(&mut cluster, leader, key), Ok(()), "two of three have space")
+    });
     assert!(cluster.members.contains_key(&full), "it does not stop");
     for member in cluster.members.values() {
         let status = member.replica.status();

@@ -8,8 +8,8 @@ use tenure_disk::{Disk, MemoryDisk, keep_space, lacks_space};
 use tenure_kv::{Kv, KvReplica, Proposal, Replica, Written};
 use tenure_raft::{Configuration, Index, NodeId, RoleKind, Time};
 use tenure_replica::{
-    CheckpointWorker, IdentityError, Job, LogDone, LogJob, LogWorker, MemberChange, MemberInfo, MemberRecord,
-    Options, PeerMessage, RequestId, Start, State, prepare_log, recover, start,
+    CheckpointWorker, IdentityError, Job, LogDone, LogJob, LogWorker, MemberChange, MemberInfo,
+    MemberRecord, Options, PeerMessage, RequestId, Start, State, prepare_log, recover, start,
 };
 use tenure_store::{Command, DeleteRangeRequest, PutRequest, RangeRequest};
 use tenure_wal::WalError;
@@ -86,15 +86,27 @@ impl Member {
         let found = MemberRecord::load(&disks.member)?;
         prepare_log(found.is_some(), disks.log.clone(), log_options())?;
         // A joining member learns from the log which members exist.
-        let founders = if number <= size { first_configuration(size) } else { Configuration::default() };
-        let mut record = found.unwrap_or_else(|| MemberRecord::new(1, id(number), number, founders));
+        let founders =
+            if number <= size { first_configuration(size) } else { Configuration::default() };
+        let mut record =
+            found.unwrap_or_else(|| MemberRecord::new(1, id(number), number, founders));
         record.count_start(number << 32 | record.identity.boot);
         record.save(&disks.member)?;
         keep_space(&disks.member)?;
-        let started = start(how(record, options), machine, disks.log.clone(), disks.snap.clone(), now)?;
+        let started =
+            start(how(record, options), machine, disks.log.clone(), disks.snap.clone(), now)?;
         let (replica, log, checkpoints) = (started.replica, started.log, started.checkpoints);
         let (log_jobs, replies) = (VecDeque::new(), BTreeMap::new());
-        Ok(Member { replica, log, log_jobs, lacks_space: false, checkpoints, disks, replies, failed: None })
+        Ok(Member {
+            replica,
+            log,
+            log_jobs,
+            lacks_space: false,
+            checkpoints,
+            disks,
+            replies,
+            failed: None,
+        })
     }
 
     /// Does a job; a disk failure stops the member, as it stops a server.
@@ -199,7 +211,8 @@ impl Cluster {
     }
 
     pub(crate) fn boot(&mut self, number: u64, disks: Disks) -> Result<(), Box<dyn Error>> {
-        let member = Member::open(number, self.size, &self.options, self.machine.clone(), disks, self.now)?;
+        let member =
+            Member::open(number, self.size, &self.options, self.machine.clone(), disks, self.now)?;
         self.members.insert(number, member);
         Ok(())
     }
@@ -208,7 +221,8 @@ impl Cluster {
     pub(crate) fn go_on_alone(&self, disks: &Disks) -> Result<(), Box<dyn Error>> {
         let how = how(MemberRecord::load(&disks.member)?.ok_or("it has never run")?, &self.options);
         let mut state = State::new(machine(), Index(0));
-        recover(&how, &mut state, disks.log.clone(), disks.snap.clone())?.force_new_cluster(&how, state)?;
+        recover(&how, &mut state, disks.log.clone(), disks.snap.clone())?
+            .force_new_cluster(&how, state)?;
         Ok(())
     }
 
@@ -287,17 +301,22 @@ impl Cluster {
 
     pub(crate) fn leader(&self) -> Option<u64> {
         let leads = |member: &Member| member.replica.node().role() == RoleKind::Leader;
-        let leaders =
-            self.members.iter().filter(|(number, member)| leads(member) && Some(**number) != self.cut_off);
+        let leaders = self
+            .members
+            .iter()
+            .filter(|(number, member)| leads(member) && Some(**number) != self.cut_off);
         leaders.map(|(&number, _)| number).next()
     }
 
     /// Waits until all reachable members know the leader.
     pub(crate) fn await_leader(&mut self) -> u64 {
         self.run_until("a leader", |cluster| {
-            let connected = cluster.members.iter().filter(|(number, _)| Some(**number) != cluster.cut_off);
+            let connected =
+                cluster.members.iter().filter(|(number, _)| Some(**number) != cluster.cut_off);
             let known = connected.map(|(_, member)| member.replica.node().leader_id());
-            cluster.leader().is_some_and(|leader| known.into_iter().all(|known| known == Some(id(leader))))
+            cluster
+                .leader()
+                .is_some_and(|leader| known.into_iter().all(|known| known == Some(id(leader))))
         });
         self.leader().unwrap()
     }
@@ -312,7 +331,8 @@ impl Cluster {
     }
 
     pub(crate) fn delete(&mut self, at: u64, key: &str) -> RequestId {
-        let request = DeleteRangeRequest { key: key.to_owned().into(), ..DeleteRangeRequest::default() };
+        let request =
+            DeleteRangeRequest { key: key.to_owned().into(), ..DeleteRangeRequest::default() };
         self.write(at, &Command::delete_range(request))
     }
 
@@ -327,7 +347,12 @@ impl Cluster {
         self.members.get_mut(&at).unwrap().replica.propose(now, &Proposal(command.clone()))
     }
 
-    pub(crate) fn change_members(&mut self, at: u64, change: MemberChange, force: bool) -> RequestId {
+    pub(crate) fn change_members(
+        &mut self,
+        at: u64,
+        change: MemberChange,
+        force: bool,
+    ) -> RequestId {
         let now = self.now;
         self.members.get_mut(&at).unwrap().replica.change_members(now, change, force, None)
     }
@@ -350,10 +375,9 @@ impl Cluster {
         let state = self.members[&at].replica.store().snapshot();
         let range = RangeRequest { key: key.to_owned().into(), ..RangeRequest::default() };
         let response = state.range(&range).unwrap();
-        response
-            .kvs
-            .first()
-            .map(|pair| (String::from_utf8(pair.value.read().unwrap().to_vec()).unwrap(), pair.version))
+        response.kvs.first().map(|pair| {
+            (String::from_utf8(pair.value.read().unwrap().to_vec()).unwrap(), pair.version)
+        })
     }
 
     pub(crate) fn get(&mut self, at: u64, key: &str) -> Option<String> {
@@ -368,13 +392,19 @@ impl Cluster {
 
     pub(crate) fn assert_equal_states(&mut self) {
         self.run_until("all have applied the same", |cluster| {
-            let applied: Vec<u64> =
-                cluster.members.values().map(|member| member.replica.store().applied_index()).collect();
+            let applied: Vec<u64> = cluster
+                .members
+                .values()
+                .map(|member| member.replica.store().applied_index())
+                .collect();
             applied.iter().all(|&index| index == applied[0])
         });
         let hashes: Vec<_> =
             self.members.values().map(|member| member.replica.store().state_hash()).collect();
-        assert!(hashes.iter().all(|&hash| hash == hashes[0]), "equal states at an equal index: {hashes:?}");
+        assert!(
+            hashes.iter().all(|&hash| hash == hashes[0]),
+            "equal states at an equal index: {hashes:?}"
+        );
     }
 }
 

@@ -26,7 +26,8 @@ impl Machine {
     fn new(max_dead_bytes: u64) -> Machine {
         let (store, segments) = (Store::new(), Vec::new());
         let mut empty = State::new(Kv::default(), Index(0));
-        let (worker, _) = CheckpointWorker::open(MemoryDisk::new(), max_dead_bytes, &mut empty).unwrap();
+        let (worker, _) =
+            CheckpointWorker::open(MemoryDisk::new(), max_dead_bytes, &mut empty).unwrap();
         let mut machine = Machine { store, segments, worker, written_bytes: 0 };
         (0..KEYS).for_each(|key| machine.put(key));
         machine.checkpoint();
@@ -103,7 +104,11 @@ fn large_files_are_written_again_less_often() {
         machine.checkpoint();
         assert!(machine.segments.len() <= 10, "{} files", machine.segments.len());
     }
-    assert!(machine.written_bytes < 2 * CHECKPOINTS * LARGE_BYTES, "{} bytes", machine.written_bytes);
+    assert!(
+        machine.written_bytes < 2 * CHECKPOINTS * LARGE_BYTES,
+        "{} bytes",
+        machine.written_bytes
+    );
 }
 
 #[test]

@@ -3,7 +3,8 @@
 use tenure_kv::{Kv, Proposal, Written};
 use tenure_raft::{AppendReply, Configuration, Envelope, Learner, Message, RoleKind};
 use tenure_replica::{
-    ChangeFailure, ChangeRefusal, FeatureLevel, MemberChange, MemberInfo, Options, PeerMessage, StateMachine,
+    ChangeFailure, ChangeRefusal, FeatureLevel, MemberChange, MemberInfo, Options, PeerMessage,
+    StateMachine,
 };
 use tenure_store::Command;
 
@@ -24,7 +25,12 @@ fn promote(number: u64, replaces: Option<u64>) -> MemberChange {
 const JOINS: Learner = Learner::Joins { votes: 1 };
 
 /// Requests a change, and waits for the response.
-fn change(cluster: &mut Cluster, at: u64, change: MemberChange, force: bool) -> Result<(), ChangeRefusal> {
+fn change(
+    cluster: &mut Cluster,
+    at: u64,
+    change: MemberChange,
+    force: bool,
+) -> Result<(), ChangeRefusal> {
     let request = cluster.change_members(at, change, force);
     match cluster.await_reply(at, request) {
         Reply::Change(Ok(_)) => Ok(()),
@@ -38,7 +44,9 @@ fn shows(cluster: &Cluster, at: u64) -> String {
 }
 
 fn await_configuration(cluster: &mut Cluster, wanted: &str) {
-    cluster.run_until(wanted, |cluster| cluster.members.keys().all(|&at| shows(cluster, at) == wanted));
+    cluster.run_until(wanted, |cluster| {
+        cluster.members.keys().all(|&at| shows(cluster, at) == wanted)
+    });
 }
 
 fn put(cluster: &mut Cluster, at: u64, key: &str) {
@@ -95,7 +103,10 @@ fn founders_publish_their_member_info_promptly() {
     }
     for (at, of) in [(1, 2), (2, 3), (3, 1)] {
         let info = cluster.info(at, of);
-        assert_eq!((info.name, info.peer_urls, info.directory_id), (format!("m{of}"), url(of), Some(of)));
+        assert_eq!(
+            (info.name, info.peer_urls, info.directory_id),
+            (format!("m{of}"), url(of), Some(of))
+        );
         assert_eq!(info.feature_level, Some(FeatureLevel(Kv::FEATURE_LEVEL)));
     }
 }
@@ -138,10 +149,19 @@ fn a_learner_waits_to_be_promoted_and_is_refused_before_it_has_caught_up() {
     let (mut cluster, leader) = cluster();
     let at = follower_of(leader);
     assert_eq!(change(&mut cluster, at, add(4, Learner::Waits), false), Ok(()));
-    assert_eq!(change(&mut cluster, at, add(5, Learner::Waits), false), Err(ChangeRefusal::TooManyLearners));
+    assert_eq!(
+        change(&mut cluster, at, add(5, Learner::Waits), false),
+        Err(ChangeRefusal::TooManyLearners)
+    );
     assert_eq!(change(&mut cluster, at, promote(4, None), false), Err(ChangeRefusal::NotCaughtUp));
-    assert_eq!(change(&mut cluster, at, promote(9, None), false), Err(ChangeRefusal::MemberNotFound));
-    assert_eq!(change(&mut cluster, at, promote(leader, None), false), Err(ChangeRefusal::NotALearner));
+    assert_eq!(
+        change(&mut cluster, at, promote(9, None), false),
+        Err(ChangeRefusal::MemberNotFound)
+    );
+    assert_eq!(
+        change(&mut cluster, at, promote(leader, None), false),
+        Err(ChangeRefusal::NotALearner)
+    );
     cluster.boot(4, Disks::default()).unwrap();
     cluster.run_until("the learner has caught up", |cluster| {
         cluster.members[&leader].replica.node().is_caught_up(id(4))
@@ -159,7 +179,10 @@ fn a_removed_member_is_forgotten_and_its_id_is_never_reused() {
     assert_eq!(cluster.members[&at].replica.removed_members(), [id(gone)]);
     assert_eq!(cluster.info(at, gone), MemberInfo::default());
     assert_eq!(change(&mut cluster, at, remove(gone), false), Err(ChangeRefusal::MemberNotFound));
-    assert_eq!(change(&mut cluster, at, add(gone, JOINS), false), Err(ChangeRefusal::MemberNotFound));
+    assert_eq!(
+        change(&mut cluster, at, add(gone, JOINS), false),
+        Err(ChangeRefusal::MemberNotFound)
+    );
     cluster.members.remove(&gone);
     put(&mut cluster, at, "after");
     cluster.assert_equal_states();
@@ -190,14 +213,21 @@ fn c4_a_leader_that_is_asked_to_remove_itself_answers_and_another_one_leads() {
         let (mut cluster, leader) = cluster();
         let at = if ask_the_leader { leader } else { follower_of(leader) };
         assert_eq!(change(&mut cluster, at, remove(leader), false), Ok(()));
-        cluster.run_until("the removed one knows", |cluster| cluster.members[&leader].replica.is_removed());
+        cluster.run_until("the removed one knows", |cluster| {
+            cluster.members[&leader].replica.is_removed()
+        });
         let peer = follower_of(leader);
-        cluster
-            .run_until("a peer knows", |cluster| cluster.members[&peer].replica.hello(id(leader)).is_removed);
+        cluster.run_until("a peer knows", |cluster| {
+            cluster.members[&peer].replica.hello(id(leader)).is_removed
+        });
         let hello = cluster.members[&peer].replica.hello(id(leader));
         let removed = &mut cluster.members.get_mut(&leader).expect("it runs").replica;
         removed.on_hello(&hello);
-        assert_eq!(removed.halt(), None, "a handshake does not cut short the time for its last responses");
+        assert_eq!(
+            removed.halt(),
+            None,
+            "a handshake does not cut short the time for its last responses"
+        );
         cluster.members.remove(&leader);
         let next = cluster.await_leader();
         assert_ne!(next, leader);
@@ -235,7 +265,10 @@ fn a_membership_change_survives_a_leader_change() {
             cluster.tick();
         }
         cluster.cut_off = Some(leader);
-        assert!(matches!(cluster.await_reply(at, request), Reply::Change(Ok(_))), "after {ticks_before}");
+        assert!(
+            matches!(cluster.await_reply(at, request), Reply::Change(Ok(_))),
+            "after {ticks_before}"
+        );
         cluster.cut_off = None;
         cluster.boot(4, Disks::default()).unwrap();
         await_configuration(&mut cluster, "{n1 n2 n3 n4}");
@@ -276,7 +309,8 @@ fn a_quorum_of_an_outdated_configuration_does_not_extend_timers() {
     cluster.network = Box::new(move |from, to, message| {
         let minority = [from, to].map(|end| end == stale || end == leader);
         usize::from(
-            minority == [false; 2] || minority == [true; 2] && !matches!(message, PeerMessage::Raft(_)),
+            minority == [false; 2]
+                || minority == [true; 2] && !matches!(message, PeerMessage::Raft(_)),
         )
     });
     cluster.run_until("a new leader", |it| {
@@ -377,7 +411,10 @@ fn a_change_without_a_reachable_quorum_is_refused_unless_forced() {
     assert!(cluster.members[&leader].replica.node().configuration().is_joint(), "forced");
     assert!(!cluster.members[&leader].replies.contains_key(&request), "but not done");
     cluster.cut_off = None;
-    assert!(matches!(cluster.await_reply(leader, request), Reply::Change(Ok(_))), "somebody came back");
+    assert!(
+        matches!(cluster.await_reply(leader, request), Reply::Change(Ok(_))),
+        "somebody came back"
+    );
 }
 
 #[test]
@@ -445,7 +482,10 @@ fn deposed_leader_does_not_confirm_a_change_from_stale_state() {
     let request = cluster.change_members(old, update(old), false);
     cluster.tick();
     assert_eq!(cluster.members[&old].replica.node().role(), RoleKind::Leader, "it does not know");
-    assert!(!cluster.members[&old].replies.contains_key(&request), "it was moved to another address");
+    assert!(
+        !cluster.members[&old].replies.contains_key(&request),
+        "it was moved to another address"
+    );
     cluster.network = Box::new(|_, _, _| 1);
     assert!(matches!(cluster.await_reply(old, request), Reply::Change(Ok(_))));
     assert_eq!(cluster.info(new, old).peer_urls, url(old));
@@ -481,7 +521,8 @@ fn a_follower_that_is_asked_to_remove_itself_answers_under_load() {
     let last = last.last().unwrap();
     cluster.network = Box::new(move |from, to, _| usize::from((from, to) != (gone, leader)));
     cluster.await_reply(leader, last);
-    cluster.run_until("it answers", |cluster| cluster.members[&gone].replies.contains_key(&request));
+    cluster
+        .run_until("it answers", |cluster| cluster.members[&gone].replies.contains_key(&request));
     assert!(matches!(cluster.members[&gone].replies[&request], Reply::Change(Ok(_))));
 }
 
@@ -505,7 +546,8 @@ fn peer_url_update_survives_the_first_publish() {
     let mut cluster = Cluster::new(Options::default());
     publish(&mut cluster);
     let update = |number| MemberChange::Update { id: id(number), peer_urls: url(10 + number) };
-    let asked = [1, 2, 3].map(|at| (at, cluster.change_members(at, update(follower_of(at)), false)));
+    let asked =
+        [1, 2, 3].map(|at| (at, cluster.change_members(at, update(follower_of(at)), false)));
     let leader = cluster.await_leader();
     for (at, request) in asked {
         assert!(matches!(cluster.await_reply(at, request), Reply::Change(Ok(_))));
@@ -530,11 +572,16 @@ fn the_leader_refuses_a_change_whose_caller_is_not_root() {
         cluster.await_reply(follower, request);
     }
     for name in ["ann", "root"] {
-        let (now, caller) = (cluster.now, Caller::User { name: name.into(), proof: Proof::Certificate });
+        let (now, caller) =
+            (cluster.now, Caller::User { name: name.into(), proof: Proof::Certificate });
         let replica = &mut cluster.members.get_mut(&follower).unwrap().replica;
-        let request = replica.change_members(now, add(4, Learner::Waits), false, Some(caller.to_bytes()));
-        let Reply::Change(outcome) = cluster.await_reply(follower, request) else { panic!("no change") };
-        let expected = (name == "ann").then_some(ChangeFailure::Refused(ChangeRefusal::PermissionDenied));
+        let request =
+            replica.change_members(now, add(4, Learner::Waits), false, Some(caller.to_bytes()));
+        let Reply::Change(outcome) = cluster.await_reply(follower, request) else {
+            panic!("no change")
+        };
+        let expected =
+            (name == "ann").then_some(ChangeFailure::Refused(ChangeRefusal::PermissionDenied));
         assert_eq!(outcome.err(), expected, "{name}");
     }
 }

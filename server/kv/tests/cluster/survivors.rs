@@ -42,7 +42,8 @@ fn loss() -> (u64, Disks, Cluster) {
     }
     let survivor = leader % 3 + 1;
     cluster.cut_off = Some(survivor % 3 + 1);
-    cluster.network = Box::new(move |_, to, message| usize::from(to != survivor || !tells_commit(message)));
+    cluster.network =
+        Box::new(move |_, to, message| usize::from(to != survivor || !tells_commit(message)));
     put(&mut cluster, leader, WRITES - 1);
     let log = cluster.members[&survivor].replica.node().log();
     assert!(log.commit_index() < log.persisted_index(), "it does not know of the last write");
@@ -67,7 +68,10 @@ fn assert_alone(cluster: &mut Cluster, survivor: u64, disks: Disks) {
     }
     let replica = &cluster.members[&survivor].replica;
     replica.store().check_invariants();
-    assert!((1..=3).all(|number| replica.removed_members().contains(&id(number)) == (number != survivor)));
+    assert!(
+        (1..=3)
+            .all(|number| replica.removed_members().contains(&id(number)) == (number != survivor))
+    );
 }
 
 #[test]
@@ -82,7 +86,10 @@ fn a_survivor_keeps_all_that_was_acknowledged_and_takes_in_new_members() {
     cluster.go_on_alone(&disks).unwrap();
     assert_alone(&mut cluster, survivor, disks);
     let term = cluster.members[&survivor].replica.node().current_term();
-    assert!(term > Term(lost_term.0 + 1000), "no entry of the lost members has the place of a new one");
+    assert!(
+        term > Term(lost_term.0 + 1000),
+        "no entry of the lost members has the place of a new one"
+    );
     for number in [4, 5] {
         let learner = Learner::Joins { votes: 1 };
         let add = MemberChange::Add { id: id(number), peer_urls: url(number), learner };
@@ -112,8 +119,11 @@ fn survives_power_loss_during_force_new_cluster() {
             for how in crashes(3) {
                 let disks = disks.fork();
                 crash(&disks, how);
-                cluster.boot(survivor, disks.clone()).unwrap_or_else(|error| panic!("it starts: {error}"));
-                let members = cluster.members[&survivor].replica.applied_configuration().members().count();
+                cluster
+                    .boot(survivor, disks.clone())
+                    .unwrap_or_else(|error| panic!("it starts: {error}"));
+                let members =
+                    cluster.members[&survivor].replica.applied_configuration().members().count();
                 cluster.members.clear();
                 assert!(members == 1 || result.is_err() && members == 3, "{members} members");
                 if members > 1 {

@@ -9,7 +9,9 @@ use tenure_kv::{KvReplica, Written};
 use tenure_raft::{EntryId, Envelope, Index, Message, RoleKind, Term, Time};
 use tenure_replica::identity::IdentityFault;
 use tenure_replica::{Acknowledged, Failure, Halt, Options, PeerMessage, Reply};
-use tenure_store::{Command, KeyResponse, PutRequest, RangeRequest, RequestOp, Response, TxnRequest};
+use tenure_store::{
+    Command, KeyResponse, PutRequest, RangeRequest, RequestOp, Response, TxnRequest,
+};
 
 use crate::harness::{Cluster, Disks, Member, id, machine};
 
@@ -19,7 +21,10 @@ fn m7_a_write_at_any_member_is_read_at_every_member() {
     cluster.await_leader();
     for at in 1..=3 {
         let request = cluster.put(at, "where", &format!("member {at}"));
-        assert!(matches!(cluster.await_reply(at, request), Reply::Write(Ok(Written { result: Ok(_), .. }))));
+        assert!(matches!(
+            cluster.await_reply(at, request),
+            Reply::Write(Ok(Written { result: Ok(_), .. }))
+        ));
         for reader in 1..=3 {
             assert_eq!(cluster.get(reader, "where"), Some(format!("member {at}")));
         }
@@ -35,14 +40,20 @@ fn responses_are_built_only_for_waiting_clients() {
     let leader = cluster.await_leader();
     let put = |number| PutRequest { key: format!("{number:04}").into(), ..PutRequest::default() };
     let puts = (0..2_000).map(|number| RequestOp::Put(put(number))).collect();
-    let filled = cluster.write(leader, &Command::txn(TxnRequest { success: puts, ..TxnRequest::default() }));
-    assert!(matches!(cluster.await_reply(leader, filled), Reply::Write(Ok(Written { result: Ok(_), .. }))));
+    let filled =
+        cluster.write(leader, &Command::txn(TxnRequest { success: puts, ..TxnRequest::default() }));
+    assert!(matches!(
+        cluster.await_reply(leader, filled),
+        Reply::Write(Ok(Written { result: Ok(_), .. }))
+    ));
     let list = RangeRequest { key: "0".into(), range_end: "9".into(), ..RangeRequest::default() };
     let mut success = vec![RequestOp::Range(list); 100_000];
     success.push(RequestOp::Put(put(2_000)));
-    let asked = cluster.write(leader, &Command::txn(TxnRequest { success, ..TxnRequest::default() }));
-    let Reply::Write(Ok(Written { result: Ok(Response::Keys(KeyResponse::Txn(response))), .. })) =
-        cluster.await_reply(leader, asked)
+    let asked =
+        cluster.write(leader, &Command::txn(TxnRequest { success, ..TxnRequest::default() }));
+    let Reply::Write(Ok(Written {
+        result: Ok(Response::Keys(KeyResponse::Txn(response))), ..
+    })) = cluster.await_reply(leader, asked)
     else {
         panic!("a response to a transaction")
     };
@@ -82,7 +93,10 @@ fn e8_a_write_at_an_isolated_leader_is_neither_acknowledged_nor_applied() {
     assert!(!cluster.members[&old].replies.contains_key(&lost), "nothing is known of it yet");
     cluster.cut_off = None;
     // Once an entry of the new term is applied, the old attempt is certainly over, and the write is proposed again.
-    assert!(matches!(cluster.await_reply(old, lost), Reply::Write(Ok(Written { result: Ok(_), .. }))));
+    assert!(matches!(
+        cluster.await_reply(old, lost),
+        Reply::Write(Ok(Written { result: Ok(_), .. }))
+    ));
     cluster.assert_equal_states();
 }
 
@@ -138,7 +152,13 @@ fn p1_only_acknowledged_entries_are_reported() {
     cluster.await_reply(old, request);
     cluster.cut_off = Some(silent);
     let now = cluster.now;
-    cluster.members.get_mut(&old).unwrap().replica.transfer_leadership(now, Some(id(next))).unwrap();
+    cluster
+        .members
+        .get_mut(&old)
+        .unwrap()
+        .replica
+        .transfer_leadership(now, Some(id(next)))
+        .unwrap();
     cluster.run_until("the next leads", |cluster| cluster.leader() == Some(next));
     let request = cluster.put(next, "key", "value");
     cluster.await_reply(next, request);
@@ -147,7 +167,8 @@ fn p1_only_acknowledged_entries_are_reported() {
     let said = [old, silent].map(|member| replica.acknowledged_by(id(member)).term == term);
     assert_eq!(said, [true, false], "the other has not heard of this term");
     // The others learn it from the leader, including the leader's own index.
-    let has_heard = |cluster: &Cluster| cluster.members[&old].replica.acknowledged_by(id(next)).term == term;
+    let has_heard =
+        |cluster: &Cluster| cluster.members[&old].replica.acknowledged_by(id(next)).term == term;
     cluster.run_until("the leader has said what it has", has_heard);
     // A restarted member begins with what it had acknowledged, in the same term or a later one.
     let had = cluster.members[&next].replica.acknowledged_by(id(old));
@@ -192,9 +213,18 @@ fn l4_leadership_is_handed_over_and_writes_continue() {
     let old = cluster.await_leader();
     let target = old % 3 + 1;
     let now = cluster.now;
-    cluster.members.get_mut(&old).unwrap().replica.transfer_leadership(now, Some(id(target))).unwrap();
+    cluster
+        .members
+        .get_mut(&old)
+        .unwrap()
+        .replica
+        .transfer_leadership(now, Some(id(target)))
+        .unwrap();
     let request = cluster.put(old, "during", "transfer");
-    assert!(matches!(cluster.await_reply(old, request), Reply::Write(Ok(Written { result: Ok(_), .. }))));
+    assert!(matches!(
+        cluster.await_reply(old, request),
+        Reply::Write(Ok(Written { result: Ok(_), .. }))
+    ));
     assert_eq!(cluster.leader(), Some(target));
     assert!(cluster.now.0 < 5_000_000, "no election timeout had to pass");
 }
@@ -213,7 +243,9 @@ fn p2_a_crash_between_an_installed_checkpoint_and_the_log_does_no_harm() {
     // A member with the leader's checkpoints, and a log that does not contain their last entry.
     let snap = cluster.members[&leader].disks.snap.clone();
     let disks = Disks { snap, ..Disks::default() };
-    let open = |disks: &Disks| Member::open(leader, 3, &options, machine(), disks.clone(), Time(0)).unwrap();
+    let open = |disks: &Disks| {
+        Member::open(leader, 3, &options, machine(), disks.clone(), Time(0)).unwrap()
+    };
     let member = open(&disks);
     let node = member.replica.node();
     assert!(node.log().last_applied().0 >= 80, "it starts from the checkpoint");
@@ -266,7 +298,10 @@ fn p3_a_follower_is_sent_only_what_it_lacks() {
     let sent_bytes = Rc::new(Cell::new(0));
     let counter = Rc::clone(&sent_bytes);
     cluster.network = Box::new(move |_, _, message| {
-        if let PeerMessage::Raft(Envelope { message: Message::InstallSnapshot { chunk, .. }, .. }) = message {
+        if let PeerMessage::Raft(Envelope {
+            message: Message::InstallSnapshot { chunk, .. }, ..
+        }) = message
+        {
             counter.set(counter.get() + chunk.data.len());
         }
         1
@@ -313,8 +348,10 @@ fn watch_transfers(cluster: &mut Cluster) -> Transfers {
     let transfers: Transfers = Default::default();
     let (begun, arrive) = (Rc::clone(&transfers.0), Rc::clone(&transfers.1));
     cluster.network = Box::new(move |_, _, message| {
-        let PeerMessage::Raft(Envelope { message: Message::InstallSnapshot { snapshot, chunk }, .. }) =
-            message
+        let PeerMessage::Raft(Envelope {
+            message: Message::InstallSnapshot { snapshot, chunk },
+            ..
+        }) = message
         else {
             return 1;
         };
@@ -335,7 +372,8 @@ fn p2_a_snapshot_transfer_completes_despite_newer_checkpoints() {
     cluster.cut_off_for_long(behind);
     let write = |cluster: &mut Cluster, count: u64| {
         for number in 0..count {
-            let request = cluster.put(leader, &format!("key {}", number % 20), &format!("value {number}"));
+            let request =
+                cluster.put(leader, &format!("key {}", number % 20), &format!("value {number}"));
             cluster.await_reply(leader, request);
         }
     };
@@ -389,8 +427,11 @@ fn p2_the_log_retained_for_a_follower_is_bounded_in_bytes() {
 #[test]
 fn p3_catch_up_entries_are_bounded_in_bytes_and_not_read_at_start() {
     const MOST_BYTES: u64 = 50_000;
-    let mut cluster =
-        Cluster::new(Options { checkpoint_entries: 100, catch_up_bytes: MOST_BYTES, ..Options::default() });
+    let mut cluster = Cluster::new(Options {
+        checkpoint_entries: 100,
+        catch_up_bytes: MOST_BYTES,
+        ..Options::default()
+    });
     let leader = cluster.await_leader();
     let value = "v".repeat(1_000);
     for number in 0..320 {
@@ -409,7 +450,11 @@ fn p3_catch_up_entries_are_bounded_in_bytes_and_not_read_at_start() {
     let log = cluster.members[&leader].replica.node().log();
     let above = log.last_index().0 - log.snapshot().last_included.index.0;
     assert!(above < 100);
-    assert!(log.recent_bytes() as u64 <= above * 1_200, "{} bytes are in memory", log.recent_bytes());
+    assert!(
+        log.recent_bytes() as u64 <= above * 1_200,
+        "{} bytes are in memory",
+        log.recent_bytes()
+    );
     // They are read when a follower needs them.
     let behind = leader % 3 + 1;
     let (begun, _) = watch_transfers(&mut cluster);

@@ -3,12 +3,12 @@
 use bytes::Bytes;
 use tenure_kv::Written;
 use tenure_raft::{
-    ClusterTime, Entry, EntryId, Envelope, Index, LogSlice, Message, NodeId, Payload, Round, Snapshot,
-    SnapshotChunk, Term,
+    ClusterTime, Entry, EntryId, Envelope, Index, LogSlice, Message, NodeId, Payload, Round,
+    Snapshot, SnapshotChunk, Term,
 };
 use tenure_replica::{
-    ChangeMembers, Failure, Forward, ForwardRefusal, ForwardRefused, MemberChange, Options, PeerMessage,
-    Reply, RequestId,
+    ChangeMembers, Failure, Forward, ForwardRefusal, ForwardRefused, MemberChange, Options,
+    PeerMessage, Reply, RequestId,
 };
 use tenure_store::{Command, PutRequest};
 
@@ -27,7 +27,11 @@ fn command_of(member: u64, boot: u64, attempt: u64, command: &Command) -> Bytes 
 }
 
 fn put(key: &'static str) -> Command {
-    Command::put(PutRequest { key: key.into(), value: "of an unknown peer".into(), ..PutRequest::default() })
+    Command::put(PutRequest {
+        key: key.into(),
+        value: "of an unknown peer".into(),
+        ..PutRequest::default()
+    })
 }
 
 fn raft(to: u64, term: Term, message: Message) -> PeerMessage {
@@ -44,9 +48,13 @@ fn lies(cluster: &Cluster, to: u64) -> Vec<PeerMessage> {
     let entry = Entry { id: EntryId::new(last.index.next(), next), time: ClusterTime(0), payload };
     let slice = LogSlice::parse(last, vec![entry]).unwrap();
     let far = EntryId::new(Index(1 << 40), next);
-    let snapshot =
-        Snapshot { last_included: far, time: ClusterTime(0), configuration: node.configuration().clone() };
-    let lie = SnapshotChunk { data: Bytes::from_static(b"lie"), done: true, ..SnapshotChunk::default() };
+    let snapshot = Snapshot {
+        last_included: far,
+        time: ClusterTime(0),
+        configuration: node.configuration().clone(),
+    };
+    let lie =
+        SnapshotChunk { data: Bytes::from_static(b"lie"), done: true, ..SnapshotChunk::default() };
     let vote = |leadership_transfer| Message::RequestVote { last: far, leadership_transfer };
     let consensus = [
         vote(false),
@@ -74,7 +82,8 @@ fn lies(cluster: &Cluster, to: u64) -> Vec<PeerMessage> {
         change,
         force: true,
     }));
-    for why in [ForwardRefusal::NotLeader, ForwardRefusal::Overloaded, ForwardRefusal::Unsupported] {
+    for why in [ForwardRefusal::NotLeader, ForwardRefusal::Overloaded, ForwardRefusal::Unsupported]
+    {
         let boot = cluster.members[&to].replica.identity().boot;
         lies.push(PeerMessage::ForwardRefused(ForwardRefused {
             term,
@@ -93,11 +102,13 @@ fn an_unknown_peer_changes_nothing_where_there_is_a_leader() {
     let request = cluster.put(leader, "key", "value");
     cluster.await_reply(leader, request);
     cluster.run_until("all know all", |cluster| {
-        let commits = cluster.members.values().map(|member| member.replica.node().log().commit_index());
+        let commits =
+            cluster.members.values().map(|member| member.replica.node().log().commit_index());
         commits.collect::<std::collections::BTreeSet<_>>().len() == 1
     });
     // A pending write: messages about it from a non-member must be ignored.
-    cluster.network = Box::new(|_, _, message| usize::from(!matches!(message, PeerMessage::Forward(_))));
+    cluster.network =
+        Box::new(|_, _, message| usize::from(!matches!(message, PeerMessage::Forward(_))));
     let follower = leader % 3 + 1;
     let waiting = cluster.put(follower, "key", "new value");
     cluster.tick();
@@ -203,7 +214,8 @@ fn a_forward_that_the_leader_cannot_execute_is_certainly_not_done() {
         bytes[0] = 2;
         Bytes::from(bytes)
     };
-    let wrong = |member: NodeId, boot, attempt| command_of(member.as_u64(), boot, attempt, &put(""));
+    let wrong =
+        |member: NodeId, boot, attempt| command_of(member.as_u64(), boot, attempt, &put(""));
     let last = |cluster: &Cluster| cluster.members[&leader].replica.node().log().last();
     for command in [&unknown as &dyn Fn(NodeId, u64, u64) -> Bytes, &newer, &wrong] {
         let request = cluster.put(follower, "key", "value");
@@ -227,15 +239,19 @@ fn leadership_is_not_handed_to_a_member_that_has_just_died() {
     let (dead, behind) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     // The member that will die has the whole log, the other one almost all of it.
     cluster.network = Box::new(move |from, to, message| {
-        let is_append =
-            matches!(message, PeerMessage::Raft(Envelope { message: Message::AppendEntries { .. }, .. }));
+        let is_append = matches!(
+            message,
+            PeerMessage::Raft(Envelope { message: Message::AppendEntries { .. }, .. })
+        );
         usize::from(!(is_append && to == behind && from == leader))
     });
     let request = cluster.put(leader, "key", "value");
     cluster.await_reply(leader, request);
     cluster.network = Box::new(move |from, to, message| {
-        let is_append =
-            matches!(message, PeerMessage::Raft(Envelope { message: Message::AppendEntries { .. }, .. }));
+        let is_append = matches!(
+            message,
+            PeerMessage::Raft(Envelope { message: Message::AppendEntries { .. }, .. })
+        );
         let is_lost = [from, to].contains(&dead) || is_append && to == behind;
         usize::from(!is_lost)
     });

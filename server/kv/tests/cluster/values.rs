@@ -21,7 +21,10 @@ fn put_in_file(cluster: &mut Cluster, key: &str, value: &str) {
 /// The restart makes it open them again.
 fn damage_files(cluster: &mut Cluster, number: u64) {
     let disk = &cluster.members[&number].disks.snap;
-    disk.names().iter().filter(|name| name.contains(".data")).for_each(|name| disk.flip(name, 0, 1));
+    disk.names()
+        .iter()
+        .filter(|name| name.contains(".data"))
+        .for_each(|name| disk.flip(name, 0, 1));
     cluster.restart(number);
 }
 
@@ -70,14 +73,17 @@ fn a_snapshot_lacks_a_damaged_value_only_if_no_voter_has_it() {
         } else {
             // The second has the value, but is not heard.
             cluster.network = Box::new(|from, _, message| {
-                usize::from(from != 2 || !matches!(message, PeerMessage::Repair(Repair::Response(_))))
+                usize::from(
+                    from != 2 || !matches!(message, PeerMessage::Repair(Repair::Response(_))),
+                )
             });
         }
         lead(&mut cluster, 1);
         cluster.cut_off = None;
         cluster.boot(3, behind).unwrap();
-        cluster
-            .run_until("the value is lost", |cluster| cluster.members[&1].replica.lost_values().len() == 1);
+        cluster.run_until("the value is lost", |cluster| {
+            cluster.members[&1].replica.lost_values().len() == 1
+        });
         (0..3_000).for_each(|_| cluster.tick());
         assert_eq!(cluster.members[&3].replica.store().revision(), if is_lost { 2 } else { 1 });
     }
@@ -86,7 +92,8 @@ fn a_snapshot_lacks_a_damaged_value_only_if_no_voter_has_it() {
 #[test]
 fn files_grow_so_that_their_number_stays_within_its_limit() {
     let values = ValueOptions { file_bytes: 4_000, max_files: 16, ..ValueOptions::default() };
-    let mut cluster = Cluster::with_machine(1, Options::default(), Kv::default().with_values(values));
+    let mut cluster =
+        Cluster::with_machine(1, Options::default(), Kv::default().with_values(values));
     let value = |number: usize| format!("{number:04}").repeat(250);
     for number in 0..200 {
         put_in_file(&mut cluster, &number.to_string(), &value(number));

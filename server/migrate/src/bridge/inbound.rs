@@ -2,8 +2,8 @@
 
 use tenure_kv::{KvReplica, Replica};
 use tenure_raft::{
-    ClusterTime, Entry, EntryId, Envelope, Index, LogSlice, Message, NodeId, Payload, ReadId, Round, Term,
-    Time,
+    ClusterTime, Entry, EntryId, Envelope, Index, LogSlice, Message, NodeId, Payload, ReadId,
+    Round, Term, Time,
 };
 use tenure_replica::PeerMessage;
 
@@ -28,19 +28,28 @@ impl Bridge {
             (Term(message.term), EntryId::new(Index(message.index), Term(message.log_term)));
         let node = replica.node();
         if matches!(message.kind, kind::PRE_VOTE | kind::VOTE)
-            && node.leader_id().is_none_or(|leader| self.presence.get(&leader) != Some(&Presence::Etcd))
+            && node
+                .leader_id()
+                .is_none_or(|leader| self.presence.get(&leader) != Some(&Presence::Etcd))
         {
             self.relay(from, last, transport);
         }
         let message = match message.kind {
             kind::APPEND
-                if self.resync.as_mut().is_some_and(|it| it.rejects(replica, message, transport)) =>
+                if self
+                    .resync
+                    .as_mut()
+                    .is_some_and(|it| it.rejects(replica, message, transport)) =>
             {
                 return Ok(());
             }
             kind::APPEND => match self.slice(replica, message) {
-                Ok(Some(slice)) => Message::AppendEntries { slice, leader_commit: Index(message.commit) },
-                Err(error) if node.knows(from) || node.configuration().is_empty() => return Err(error),
+                Ok(Some(slice)) => {
+                    Message::AppendEntries { slice, leader_commit: Index(message.commit) }
+                }
+                Err(error) if node.knows(from) || node.configuration().is_empty() => {
+                    return Err(error);
+                }
                 Ok(None) | Err(_) => return Ok(()),
             },
             kind::HEARTBEAT => {
@@ -58,11 +67,13 @@ impl Bridge {
                 let proposed_term = std::mem::replace(&mut term, Term(message.term - 1));
                 Message::PreVote { proposed_term, last }
             }
-            kind::VOTE => {
-                Message::RequestVote { last, leadership_transfer: message.context == CAMPAIGN_TRANSFER }
-            }
+            kind::VOTE => Message::RequestVote {
+                last,
+                leadership_transfer: message.context == CAMPAIGN_TRANSFER,
+            },
             kind::READ_INDEX_RESPONSE => {
-                let Some(read) = message.entries.first().and_then(|entry| entry.data.last_chunk()) else {
+                let Some(read) = message.entries.first().and_then(|entry| entry.data.last_chunk())
+                else {
                     return Ok(());
                 };
                 Message::ReadIndexReply {
@@ -84,11 +95,20 @@ impl Bridge {
 
     /// etcd's leader has sent a snapshot. Returns whether the member needs it: then it gets no further input, and must be restarted
     /// with that state.
-    pub fn on_snapshot(&mut self, now: Time, replica: &mut Replica, message: &raftpb::Message) -> bool {
+    pub fn on_snapshot(
+        &mut self,
+        now: Time,
+        replica: &mut Replica,
+        message: &raftpb::Message,
+    ) -> bool {
         let metadata = message.snapshot.as_ref().and_then(|snapshot| snapshot.metadata.as_ref());
-        let (Some(from), Some(metadata)) = (self.sender_of(replica, message), metadata) else { return false };
-        let (node, last) = (replica.node(), EntryId::new(Index(metadata.index), Term(metadata.term)));
-        let is_believed = node.knows(from) || node.configuration().is_empty() || node.leader_id().is_none();
+        let (Some(from), Some(metadata)) = (self.sender_of(replica, message), metadata) else {
+            return false;
+        };
+        let (node, last) =
+            (replica.node(), EntryId::new(Index(metadata.index), Term(metadata.term)));
+        let is_believed =
+            node.knows(from) || node.configuration().is_empty() || node.leader_id().is_none();
         if message.term < node.current_term().0 || metadata.term > message.term || !is_believed {
             return false;
         }
@@ -117,8 +137,8 @@ impl Bridge {
 
     /// None if the message is to be ignored. After the fence, etcd must not even learn of the new term: it would campaign above it.
     fn sender_of(&self, replica: &Replica, message: &raftpb::Message) -> Option<NodeId> {
-        let is_for_us =
-            message.to == replica.node().id().as_u64() && (1..Term::FENCE.0).contains(&message.term);
+        let is_for_us = message.to == replica.node().id().as_u64()
+            && (1..Term::FENCE.0).contains(&message.term);
         NodeId::new(message.from)
             .filter(|_| is_for_us && replica.node().follows_predecessor() && !self.is_installing)
     }
@@ -131,7 +151,9 @@ impl Bridge {
     ) -> Result<Option<LogSlice>, UnknownEntry> {
         let (node, log) = (replica.node(), replica.node().log());
         let prev = EntryId::new(Index(append.index), Term(append.log_term));
-        if append.term < node.current_term().0 || prev.index > log.commit_index() && !log.matches(prev) {
+        if append.term < node.current_term().0
+            || prev.index > log.commit_index() && !log.matches(prev)
+        {
             // It is rejected. Its entries cannot be translated without the members before them.
             return Ok(LogSlice::parse(prev, Vec::new()).ok());
         }
@@ -145,7 +167,9 @@ impl Bridge {
                 continue;
             }
             let meaning = match meaning(entry, self.options.rules)? {
-                Meaning::Command(_, command) if is_undecidable(&command, replica.store().users()) => {
+                Meaning::Command(_, command)
+                    if is_undecidable(&command, replica.store().users()) =>
+                {
                     Meaning::Unknown("a transaction that only etcd can authorize")
                 }
                 meaning => meaning,
@@ -153,7 +177,8 @@ impl Bridge {
             if let Meaning::Unknown(_) = meaning {
                 self.unknown_index = id.index;
             }
-            self.token_events.extend(meaning.token_event().map(|event| (id.index, (id.term, event))));
+            self.token_events
+                .extend(meaning.token_event().map(|event| (id.index, (id.term, event))));
             entries.push(translate(entry, meaning, &mut configuration, self.options.rules)?);
         }
         if !entries.is_empty() {

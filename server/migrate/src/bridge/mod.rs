@@ -90,8 +90,16 @@ impl Bridge {
     }
 
     /// A probe of a member has ended, or the connection to it has.
-    pub fn on_presence(&mut self, now: Time, replica: &mut Replica, peer: NodeId, presence: Presence) {
-        if self.presence.insert(peer, presence) == Some(Presence::Etcd) && presence != Presence::Etcd {
+    pub fn on_presence(
+        &mut self,
+        now: Time,
+        replica: &mut Replica,
+        peer: NodeId,
+        presence: Presence,
+    ) {
+        if self.presence.insert(peer, presence) == Some(Presence::Etcd)
+            && presence != Presence::Etcd
+        {
             replica.on_unreachable(now, peer);
         }
         self.update_switch(now, replica);
@@ -129,7 +137,8 @@ impl Bridge {
 
     /// Allows the switch if no etcd can be expected to lead.
     fn update_switch(&self, now: Time, replica: &mut Replica) {
-        let may_be_etcd = |id| self.presence.get(&id).is_none_or(|&presence| presence == Presence::Etcd);
+        let may_be_etcd =
+            |id| self.presence.get(&id).is_none_or(|&presence| presence == Presence::Etcd);
         let is_hopeless = replica.node().leaderless_us(now) >= self.options.patience_us;
         let is_allowed = is_hopeless || !other_voters(replica).any(may_be_etcd);
         replica.allow_switch(now, is_allowed && !self.is_installing && !self.needs_etcd(replica));
@@ -146,11 +155,18 @@ impl Bridge {
 
     /// A voter that runs etcd.
     fn etcd_besides(&self, replica: &Replica, leader: NodeId) -> Option<NodeId> {
-        other_voters(replica).find(|id| *id != leader && self.presence.get(id) == Some(&Presence::Etcd))
+        other_voters(replica)
+            .find(|id| *id != leader && self.presence.get(id) == Some(&Presence::Etcd))
     }
 
     /// Proposes the entry that makes a token. It is lost if there is no leader.
-    pub fn log_in(&mut self, replica: &Replica, user: String, prefix: String, transport: Transport<'_>) {
+    pub fn log_in(
+        &mut self,
+        replica: &Replica,
+        user: String,
+        prefix: String,
+        transport: Transport<'_>,
+    ) {
         let node = replica.node();
         if let Some(leader) = node.leader_id().filter(|_| node.follows_predecessor()) {
             let request = translate::login(node.id(), user, prefix);
@@ -177,7 +193,11 @@ impl Bridge {
         if self.appends.front().is_some_and(|(first, _)| first.term != append.term) {
             (self.appends, self.appends_bytes) = (VecDeque::new(), 0);
         }
-        let bytes = append.entries.iter().map(|entry| entry.data.len() + size_of::<raftpb::Message>()).sum();
+        let bytes = append
+            .entries
+            .iter()
+            .map(|entry| entry.data.len() + size_of::<raftpb::Message>())
+            .sum();
         self.appends.push_back((append.clone(), bytes));
         self.appends_bytes += bytes;
         while self.appends_bytes > MAX_RELAYED_BYTES && self.appends.len() > 1 {
@@ -203,8 +223,9 @@ impl Bridge {
     /// etcd's leader wants this member to take over, as it does when it is stopped. Returns whether to campaign.
     fn on_timeout_now(&self, replica: &Replica, leader: NodeId, transport: Transport<'_>) -> bool {
         let successor = self.etcd_besides(replica, leader);
-        let tenures =
-            1 + other_voters(replica).filter(|id| self.presence.get(id) == Some(&Presence::Tenure)).count();
+        let tenures = 1 + other_voters(replica)
+            .filter(|id| self.presence.get(id) == Some(&Presence::Tenure))
+            .count();
         if successor.is_none()
             && 2 * tenures > replica.node().configuration().voters.len()
             && !self.needs_etcd(replica)

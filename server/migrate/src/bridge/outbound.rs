@@ -4,8 +4,8 @@ use bytes::Bytes;
 use tenure_kv::{KvReplica, Replica};
 use tenure_raft::{AppendReply, Envelope, Index, Message, NodeId, Term, Time};
 use tenure_replica::{
-    ChangeMembers, ChangeRefusal, ChangeResponse, Forward, ForwardRefusal, ForwardRefused, MemberChange,
-    MemberInfo, MembersChanged, PeerMessage, ProposalId, command_bytes,
+    ChangeMembers, ChangeRefusal, ChangeResponse, Forward, ForwardRefusal, ForwardRefused,
+    MemberChange, MemberInfo, MembersChanged, PeerMessage, ProposalId, command_bytes,
 };
 use tenure_store::Command;
 
@@ -15,8 +15,14 @@ use crate::translate;
 
 /// A proposal for the leader of a term. etcd's own have no term, and may be appended by a later leader. With one, it is ignored
 /// once that term is over: so the replica knows when a write was not executed, and can propose it again.
-pub(super) fn proposal(from: NodeId, leader: NodeId, term: Term, requests: Vec<Bytes>) -> raftpb::Message {
-    let entries = requests.into_iter().map(|data| raftpb::Entry { data, ..Default::default() }).collect();
+pub(super) fn proposal(
+    from: NodeId,
+    leader: NodeId,
+    term: Term,
+    requests: Vec<Bytes>,
+) -> raftpb::Message {
+    let entries =
+        requests.into_iter().map(|data| raftpb::Entry { data, ..Default::default() }).collect();
     let (to, from) = (leader.as_u64(), from.as_u64());
     raftpb::Message { kind: kind::PROPOSE, to, from, term: term.0, entries, ..Default::default() }
 }
@@ -45,13 +51,17 @@ impl Bridge {
             // Its etcd may have led this member, which does not forget a leader while it is no voter in its own log.
             PeerMessage::Raft(_) => return Some(message),
             // etcd cannot tell whether it has a proposal, and would execute a repeated one twice.
-            _ if replica.node().follows_predecessor() && replica.node().leader_id() == Some(to) => {}
+            _ if replica.node().follows_predecessor() && replica.node().leader_id() == Some(to) => {
+            }
             message => return Some(message),
         }
         None
     }
 
-    fn translate(&mut self, Envelope { from, to, term, message }: Envelope) -> Option<raftpb::Message> {
+    fn translate(
+        &mut self,
+        Envelope { from, to, term, message }: Envelope,
+    ) -> Option<raftpb::Message> {
         let of = |kind| raftpb::Message {
             kind,
             to: to.as_u64(),
@@ -73,8 +83,11 @@ impl Bridge {
             Message::NewerTerm => of(kind::APPEND_RESPONSE),
             Message::HeartbeatReply { round } => {
                 let answered = self.contexts.partition_point(|(other, _)| *other <= round);
-                let (_, context) =
-                    self.contexts.drain(..answered).next_back().filter(|(other, _)| *other == round)?;
+                let (_, context) = self
+                    .contexts
+                    .drain(..answered)
+                    .next_back()
+                    .filter(|(other, _)| *other == round)?;
                 raftpb::Message { context, ..of(kind::HEARTBEAT_RESPONSE) }
             }
             Message::RequestVoteReply { granted } => {
@@ -101,7 +114,9 @@ impl Bridge {
 
 fn is_for_etcd(envelope: &Envelope) -> bool {
     let term = match envelope.message {
-        Message::PreVote { proposed_term, .. } | Message::PreVoteReply { proposed_term, .. } => proposed_term,
+        Message::PreVote { proposed_term, .. } | Message::PreVoteReply { proposed_term, .. } => {
+            proposed_term
+        }
         _ => envelope.term,
     };
     term.max(envelope.term) < Term::FENCE
@@ -118,7 +133,8 @@ fn forward_writes(
     forward.commands.retain(|bytes| {
         let id = ProposalId::of(bytes).expect("the replica has encoded it");
         let command = command_bytes(bytes).and_then(|bytes| Command::decode(&bytes).ok());
-        let request = command.and_then(|command| translate::proposal(id, command, replica.store().users()));
+        let request =
+            command.and_then(|command| translate::proposal(id, command, replica.store().users()));
         attempts.extend(request.is_none().then_some(id.attempt));
         request.map(|request| requests.push(request)).is_some()
     });

@@ -55,9 +55,12 @@ pub(super) fn may_be_reordered(before: &Users, after: &Users) -> bool {
     // Only a grant that adds a permission sorts them.
     let has_grown = |name: &str, now: &[Permission]| {
         let earlier = before.role(name).unwrap_or_default();
-        now.len() > earlier.len() || now.iter().any(|it| earlier.iter().all(|other| other.key != it.key))
+        now.len() > earlier.len()
+            || now.iter().any(|it| earlier.iter().all(|other| other.key != it.key))
     };
-    after.roles().any(|(name, permissions)| is_ambiguous(permissions) && has_grown(name, permissions))
+    after
+        .roles()
+        .any(|(name, permissions)| is_ambiguous(permissions) && has_grown(name, permissions))
 }
 
 impl Resync {
@@ -74,14 +77,21 @@ impl Resync {
     pub(super) fn on_time(&mut self, now: Time, replica: &Replica, transport: Transport<'_>) {
         let (node, log) = (replica.node(), replica.node().log());
         let (own, term) = (node.id(), node.current_term());
-        let Some(leader) = node.leader_id().filter(|_| term == self.acknowledged_in) else { return };
+        let Some(leader) = node.leader_id().filter(|_| term == self.acknowledged_in) else {
+            return;
+        };
         if log.commit_index() < self.fill_to {
             self.not_before = now.after(PAUSE_US);
             let count = self.fill_to.0.saturating_sub(log.last_index().0).min(FILL_ENTRIES);
             let is_due = self.filling.0 <= log.commit_index() || self.filling.1 <= now;
             if is_due && count > 0 && FILLED_LENGTHS.contains(&self.fill_to.0) {
                 self.filling = (Index(log.last_index().0 + count), self.not_before);
-                transport(outbound::proposal(own, leader, term, vec![translate::no_op(own); count as usize]));
+                transport(outbound::proposal(
+                    own,
+                    leader,
+                    term,
+                    vec![translate::no_op(own); count as usize],
+                ));
             }
         } else if self.not_before <= now
             && log.term_at(log.commit_index()) == Some(term)
@@ -90,13 +100,20 @@ impl Resync {
             self.not_before = now.after(PAUSE_US);
             // The higher term makes it a follower, which may then take the message.
             let (to, from, term) = (leader.as_u64(), own.as_u64(), term.0 + 1);
-            transport(raftpb::Message { kind: kind::TIMEOUT_NOW, to, from, term, ..Default::default() });
+            transport(raftpb::Message {
+                kind: kind::TIMEOUT_NOW,
+                to,
+                from,
+                term,
+                ..Default::default()
+            });
         }
     }
 
     /// The leader's snapshot lacks committed entries. After a restart it may need this member to commit them again.
     pub(super) fn on_stale_snapshot(&mut self, now: Time, term: Term) {
-        (self.acknowledged_in, self.not_before) = (self.acknowledged_in.max(term), now.after(PAUSE_US));
+        (self.acknowledged_in, self.not_before) =
+            (self.acknowledged_in.max(term), now.after(PAUSE_US));
     }
 
     /// Rejects an append, if that can lead to a snapshot. Returns whether it has.
@@ -112,8 +129,10 @@ impl Resync {
         if append.index == 0 {
             let length = replica.node().log().last_index().0.max(append.commit);
             // Beyond these lengths only the clients fill it.
-            let fill_to =
-                FILLED_LENGTHS.into_iter().find(|&it| it > length).unwrap_or(length.saturating_mul(2));
+            let fill_to = FILLED_LENGTHS
+                .into_iter()
+                .find(|&it| it > length)
+                .unwrap_or(length.saturating_mul(2));
             (self.acknowledged_in, self.fill_to) = (Term(append.term), Index(fill_to));
             return false;
         }

@@ -50,8 +50,12 @@ pub fn check(
         };
         return Err(MigrateError::Refused(format!("there is nothing to take over: {why}")));
     }
-    load(layout, &Source::read(layout, Rules { max_learners, ..Rules::default() })?, memory_budget_bytes)
-        .map(|(_, report)| report)
+    load(
+        layout,
+        &Source::read(layout, Rules { max_learners, ..Rules::default() })?,
+        memory_budget_bytes,
+    )
+    .map(|(_, report)| report)
 }
 
 /// The state in the database, if it fits into the memory and onto the disk.
@@ -60,7 +64,8 @@ pub(super) fn load(
     source: &Source,
     memory_budget_bytes: Option<u64>,
 ) -> Result<(Kv, Report), MigrateError> {
-    let machine = load_database(&source.database, source.snapshot.last_included, memory_budget_bytes)?;
+    let machine =
+        load_database(&source.database, source.snapshot.last_included, memory_budget_bytes)?;
     let store = machine.store();
     let disk_bytes = store.size_bytes() + RESERVE_BYTES;
     for (path, needed_bytes) in
@@ -105,7 +110,10 @@ pub(super) fn load(
         last: source.last(),
         memory_bytes: memory_bytes(store),
         disk_bytes,
-        warnings: warnings.into_iter().filter_map(|(holds, warning)| holds.then_some(warning)).collect(),
+        warnings: warnings
+            .into_iter()
+            .filter_map(|(holds, warning)| holds.then_some(warning))
+            .collect(),
     };
     Ok((machine, report))
 }
@@ -117,8 +125,8 @@ pub(super) fn load_database(
     memory_budget_bytes: Option<u64>,
 ) -> Result<Kv, MigrateError> {
     let file = database.file.try_clone().map_err(failed("open", &database.path))?;
-    let machine =
-        tenure_etcd::read_database(file, last.index.0).map_err(|why| damaged(&database.path, why))?;
+    let machine = tenure_etcd::read_database(file, last.index.0)
+        .map_err(|why| damaged(&database.path, why))?;
     let needed_bytes = memory_bytes(machine.store());
     if let Some(budget_bytes) = memory_budget_bytes.filter(|&bytes| bytes < needed_bytes) {
         let why = format!(
@@ -137,8 +145,8 @@ fn memory_bytes(store: &Store) -> u64 {
 }
 
 fn free_bytes(directory: &Path) -> Result<u64, MigrateError> {
-    let status =
-        rustix::fs::statvfs(directory).map_err(|errno| failed("examine", directory)(errno.into()))?;
+    let status = rustix::fs::statvfs(directory)
+        .map_err(|errno| failed("examine", directory)(errno.into()))?;
     Ok(status.f_bavail.saturating_mul(status.f_frsize))
 }
 
@@ -155,10 +163,21 @@ impl Report {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let version = self.minor.map_or_else(String::new, |minor| format!(" 3.{minor}"));
-        writeln!(f, "etcd{version}: member {} of cluster {:x}", hex(self.member_id), self.cluster_id)?;
+        writeln!(
+            f,
+            "etcd{version}: member {} of cluster {:x}",
+            hex(self.member_id),
+            self.cluster_id
+        )?;
         for (&id, member) in &self.members.by_id {
             let role = if member.is_learner { "learner" } else { "voter" };
-            writeln!(f, "  {role} {} {} {}", hex(id), member.info.name, member.info.peer_urls.join(","))?;
+            writeln!(
+                f,
+                "  {role} {} {} {}",
+                hex(id),
+                member.info.name,
+                member.info.peer_urls.join(",")
+            )?;
         }
         let Report { revision, keys, leases, users, applied, last, .. } = self;
         writeln!(f, "database: revision {revision}, {keys} keys, {leases} leases, {users} users")?;
@@ -168,7 +187,8 @@ impl fmt::Display for Report {
             applied.index,
             last.index.0 - applied.index.0
         )?;
-        let (disk, memory) = (self.disk_bytes.div_ceil(1 << 20), self.memory_bytes.div_ceil(1 << 20));
+        let (disk, memory) =
+            (self.disk_bytes.div_ceil(1 << 20), self.memory_bytes.div_ceil(1 << 20));
         writeln!(
             f,
             "needs: at most {disk} MiB of free disk space, and a memory budget of {memory} MiB for these keys"

@@ -56,10 +56,9 @@ pub fn export(
     if !Layout::new(data_dir, wal_dir).is_tenures() {
         return refused(format!("{} is not a Tenure data directory", data_dir.display()));
     }
-    if output
-        .read_dir()
-        .is_ok_and(|mut entries| entries.any(|entry| entry.is_ok_and(|it| it.file_name() != "lost+found")))
-    {
+    if output.read_dir().is_ok_and(|mut entries| {
+        entries.any(|entry| entry.is_ok_and(|it| it.file_name() != "lost+found"))
+    }) {
         return refused(format!("{} is not empty", output.display()));
     }
     let options = Options::new("export", data_dir, "").log_dir(wal_dir.map(Path::to_owned));
@@ -77,9 +76,15 @@ pub fn export(
         );
     }
     let members = Members::of(&configuration);
-    let is_wanted = |id, name: &str| member.map_or(id == identity.member_id, |wanted| wanted == name);
-    let Some((&member_id, own)) = members.by_id.iter().find(|(id, it)| is_wanted(**id, &it.info.name)) else {
-        return refused(format!("{} is not a member of the cluster", member.unwrap_or("this server")));
+    let is_wanted =
+        |id, name: &str| member.map_or(id == identity.member_id, |wanted| wanted == name);
+    let Some((&member_id, own)) =
+        members.by_id.iter().find(|(id, it)| is_wanted(**id, &it.info.name))
+    else {
+        return refused(format!(
+            "{} is not a member of the cluster",
+            member.unwrap_or("this server")
+        ));
     };
     let store = state.machine().store();
     let term = 2 + u64::from(checksum(store, &members)?) % TERMS;
@@ -109,15 +114,26 @@ pub fn export(
 /// Of all that etcd gets. The time that leases have left is not part of it.
 fn checksum(store: &Store, members: &Members) -> Result<u32, MigrateError> {
     let state = store.snapshot();
-    let keys =
-        state.hash_kv(0).map_err(|why| MigrateError::Refused(format!("cannot read the keys: {why}")))?;
+    let keys = state
+        .hash_kv(0)
+        .map_err(|why| MigrateError::Refused(format!("cannot read the keys: {why}")))?;
     let mut leases: Vec<_> = state.leases().map(|lease| (lease.id, lease.ttl_s)).collect();
     leases.sort_unstable();
     let users = (state.users().revision(), state.users().is_enabled());
-    let alarms: Vec<_> =
-        store.alarms().filter_map(alarm_member).map(|alarm| (alarm.member_id, alarm.alarm)).collect();
-    let all =
-        json!([keys.hash, keys.compact_revision, state.revision(), leases, users, alarms, members.to_list()]);
+    let alarms: Vec<_> = store
+        .alarms()
+        .filter_map(alarm_member)
+        .map(|alarm| (alarm.member_id, alarm.alarm))
+        .collect();
+    let all = json!([
+        keys.hash,
+        keys.compact_revision,
+        state.revision(),
+        leases,
+        users,
+        alarms,
+        members.to_list()
+    ]);
     Ok(crc32c::crc32c(all.to_string().as_bytes()))
 }
 
@@ -144,7 +160,8 @@ fn write_member(
     File::create(&path).and_then(write).map_err(failed("write", &path))?;
     let conf_state = Some(members.conf_state());
     let snapshot_metadata = SnapshotMetadata { conf_state: conf_state.clone(), index: INDEX, term };
-    let snapshot = Snapshot { data: members.to_v2_store().into(), metadata: Some(snapshot_metadata) };
+    let snapshot =
+        Snapshot { data: members.to_v2_store().into(), metadata: Some(snapshot_metadata) };
     write_durably(&snap_dir.join(snap::file_name(term, INDEX)), &snap::encode(&snapshot))?;
     let records = [
         Record::Metadata(metadata),
@@ -156,12 +173,19 @@ fn write_member(
 }
 
 /// Adds what a member's database has and a backup has not. It names no version, so that any etcd from 3.5 on takes it for its own.
-fn own_pairs(bucket: &str, pairs: &mut Vec<(Bytes, Bytes)>, store: &Store, members: &Members, term: u64) {
+fn own_pairs(
+    bucket: &str,
+    pairs: &mut Vec<(Bytes, Bytes)>,
+    store: &Store,
+    members: &Members,
+    term: u64,
+) {
     let number = |number: u64| Bytes::copy_from_slice(&number.to_be_bytes());
     match bucket {
         "meta" => {
             let ids = members.conf_state();
-            let conf_state = json!({"voters": ids.voters, "learners": ids.learners, "auto_leave": false});
+            let conf_state =
+                json!({"voters": ids.voters, "learners": ids.learners, "auto_leave": false});
             pairs.retain(|(key, _)| key.ends_with(b"CompactRev"));
             pairs.push(("consistent_index".into(), number(INDEX)));
             pairs.push(("term".into(), number(term)));
@@ -169,10 +193,16 @@ fn own_pairs(bucket: &str, pairs: &mut Vec<(Bytes, Bytes)>, store: &Store, membe
         }
         "cluster" => pairs.clear(),
         "members" => pairs.extend(
-            members.by_id.iter().map(|(&id, it)| (hex(id).into(), it.to_json(id).to_string().into())),
+            members
+                .by_id
+                .iter()
+                .map(|(&id, it)| (hex(id).into(), it.to_json(id).to_string().into())),
         ),
         "alarm" => pairs.extend(
-            store.alarms().filter_map(alarm_member).map(|it| (it.encode_to_vec().into(), Bytes::new())),
+            store
+                .alarms()
+                .filter_map(alarm_member)
+                .map(|it| (it.encode_to_vec().into(), Bytes::new())),
         ),
         _ => {}
     }
@@ -180,7 +210,8 @@ fn own_pairs(bucket: &str, pairs: &mut Vec<(Bytes, Bytes)>, store: &Store, membe
 
 impl fmt::Display for Exported {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Exported { output, name, member_id, cluster_id, revision, applied_index, term, znodes } = self;
+        let Exported { output, name, member_id, cluster_id, revision, applied_index, term, znodes } =
+            self;
         writeln!(
             f,
             "exported member {name} ({}) of cluster {cluster_id:x} to {}",

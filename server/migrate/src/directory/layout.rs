@@ -35,7 +35,8 @@ pub struct Layout {
 impl Layout {
     /// The paths for a data directory and `--wal-dir`.
     pub fn new(data_dir: &Path, wal_dir: Option<&Path>) -> Layout {
-        let log_dir = wal_dir.map_or_else(|| data_dir.join(MEMBER_DIR).join(LOG_DIR), Path::to_owned);
+        let log_dir =
+            wal_dir.map_or_else(|| data_dir.join(MEMBER_DIR).join(LOG_DIR), Path::to_owned);
         Layout { data_dir: data_dir.to_owned(), log_dir }
     }
 
@@ -106,8 +107,11 @@ impl Layout {
 
     /// The names and paths of etcd's files of a directory, in the order of the names, also if an interrupted take-over has moved them.
     pub(crate) fn etcd_files(&self, directory: &Path) -> Vec<(String, PathBuf)> {
-        let mut found =
-            if self.unfinished().exists() { files(&directory.join(BACKUP_DIR)) } else { Vec::new() };
+        let mut found = if self.unfinished().exists() {
+            files(&directory.join(BACKUP_DIR))
+        } else {
+            Vec::new()
+        };
         // An etcd that was started in between may have made an empty database before it exited.
         let in_place: Vec<_> = files(directory)
             .into_iter()
@@ -141,7 +145,9 @@ impl Layout {
     pub(crate) fn move_aside(&self) -> Result<(), MigrateError> {
         self.keep_etcd_out()?;
         let directories = [self.snap_dir(), self.log_dir.clone()];
-        directories.iter().try_for_each(|directory| create_directory(&directory.join(BACKUP_DIR)))?;
+        directories
+            .iter()
+            .try_for_each(|directory| create_directory(&directory.join(BACKUP_DIR)))?;
         write_durably(
             &self.unfinished(),
             b"Tenure was interrupted while it took over this directory. Start it again.\n",
@@ -210,7 +216,9 @@ impl Layout {
             .into_iter()
             .filter(|(name, _)| wal::sequence_of(name).is_some());
         let mut owners = segments.filter_map(|(_, path)| wal::owner_of(File::open(path).ok()?));
-        match owners.find(|it| (it.cluster_id, it.member_id) != (own.cluster_id, own.member_id.as_u64())) {
+        match owners
+            .find(|it| (it.cluster_id, it.member_id) != (own.cluster_id, own.member_id.as_u64()))
+        {
             Some(other) => Err(MigrateError::Refused(format!(
                 "{} has the WAL of member {:x} of cluster {:x}, and the data directory is that of member {:x} of cluster {:x}: check \
                  --wal-dir. Nothing is removed",
@@ -243,7 +251,9 @@ fn is_etcds(name: &str) -> bool {
 /// An error in listing a directory is reported when it is opened next.
 fn files(directory: &Path) -> Vec<(String, PathBuf)> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-    entries.filter_map(|entry| Some((entry.file_name().into_string().ok()?, entry.path()))).collect()
+    entries
+        .filter_map(|entry| Some((entry.file_name().into_string().ok()?, entry.path())))
+        .collect()
 }
 
 fn sync(directory: &Path) -> Result<(), MigrateError> {

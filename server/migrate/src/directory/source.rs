@@ -9,7 +9,9 @@ use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use tenure_raft::{ClusterTime, Configuration, Entry, EntryId, HardState, Index, NodeId, Snapshot, Term};
+use tenure_raft::{
+    ClusterTime, Configuration, Entry, EntryId, HardState, Index, NodeId, Snapshot, Term,
+};
 use tenure_replica::inherit::InheritedLog;
 use tenure_store::{Caller, CallerCommand, Command, ROOT};
 
@@ -71,15 +73,18 @@ impl Database {
         let (index, term) =
             (number("consistent_index").unwrap_or(0), number("term").filter(|&term| term > 0));
         let mut minor = None;
-        for version in
-            ["clusterVersion", "storageVersion"].into_iter().filter_map(get).map(String::from_utf8_lossy)
+        for version in ["clusterVersion", "storageVersion"]
+            .into_iter()
+            .filter_map(get)
+            .map(String::from_utf8_lossy)
         {
             // The version of a cluster until its leader has reached every founder.
             if version == "3.0.0" {
                 minor = term.is_none().then_some(OLDEST_MINOR);
                 continue;
             }
-            let known = minor_version(&version).filter(|minor| (OLDEST_MINOR..=NEWEST_MINOR).contains(minor));
+            let known = minor_version(&version)
+                .filter(|minor| (OLDEST_MINOR..=NEWEST_MINOR).contains(minor));
             let why = format!(
                 "{} was written by etcd {version}, but this Tenure supports only 3.{OLDEST_MINOR} to 3.{NEWEST_MINOR}: upgrade the older \
                  program, or migrate with a snapshot",
@@ -87,8 +92,10 @@ impl Database {
             );
             minor = minor.max(Some(known.ok_or(MigrateError::Unsupported { why })?));
         }
-        let records: Vec<_> =
-            pairs("members")?.iter().filter_map(|(_, value)| serde_json::from_slice(value).ok()).collect();
+        let records: Vec<_> = pairs("members")?
+            .iter()
+            .filter_map(|(_, value)| serde_json::from_slice(value).ok())
+            .collect();
         let removed = pairs("members_removed")?
             .iter()
             .filter_map(|(id, _)| parse_id(str::from_utf8(id).ok()?))
@@ -119,15 +126,25 @@ impl Database {
         tenure_bolt::read_all(&self.file, |_, _| {}).map_err(|why| damaged(&self.path, why))?;
         let members = self.members_at(snapshot, V2Store::decode(&snapshot.data));
         let is_valid = members.is_some_and(|members| members.configuration().check().is_ok());
-        if is_valid { Ok(()) } else { Err(damaged(&self.path, "cannot determine the snapshot's membership")) }
+        if is_valid {
+            Ok(())
+        } else {
+            Err(damaged(&self.path, "cannot determine the snapshot's membership"))
+        }
     }
 
     /// The members at a snapshot that was made with this database.
-    pub(crate) fn members_at(&self, snapshot: &raftpb::Snapshot, store: V2Store) -> Option<Members> {
+    pub(crate) fn members_at(
+        &self,
+        snapshot: &raftpb::Snapshot,
+        store: V2Store,
+    ) -> Option<Members> {
         let mut expected = snapshot.metadata.as_ref()?.conf_state.clone()?;
         expected.voters.sort_unstable();
         expected.learners.sort_unstable();
-        [store.members, self.members.clone()].into_iter().find(|members| members.conf_state() == expected)
+        [store.members, self.members.clone()]
+            .into_iter()
+            .find(|members| members.conf_state() == expected)
     }
 }
 
@@ -151,8 +168,10 @@ impl Outline {
             Record::Snapshot(mark) => self.marks.push((mark.index, mark.term)),
             Record::Entry(entry) => {
                 let continued = self.run.filter(|&(_, last)| entry.index <= last.saturating_add(1));
-                self.run =
-                    Some((continued.map_or(entry.index, |(first, _)| first.min(entry.index)), entry.index));
+                self.run = Some((
+                    continued.map_or(entry.index, |(first, _)| first.min(entry.index)),
+                    entry.index,
+                ));
                 self.recent.push(entry);
             }
         }
@@ -180,7 +199,8 @@ impl Source {
         let [Metadata { member_id, cluster_id }] = outline.metadata[..] else {
             return Err(damaged(log_dir, "the WAL has missing or conflicting member metadata"));
         };
-        let member_id = NodeId::new(member_id).ok_or_else(|| damaged(log_dir, "the WAL has no member id"))?;
+        let member_id =
+            NodeId::new(member_id).ok_or_else(|| damaged(log_dir, "the WAL has no member id"))?;
         let (start, database, store) = base(layout, &outline)?;
         let entries = entries_after(&segments, start, database.index, rules)?;
         let last_index = start.index.0 + entries.len() as u64;
@@ -189,13 +209,21 @@ impl Source {
         {
             return Err(damaged(&segments[segments.len() - 1], wal::WalError::Damaged(offset)));
         }
-        if entries.iter().zip(start.index.0 + 1..).any(|(logged, index)| logged.entry.index != index)
+        if entries
+            .iter()
+            .zip(start.index.0 + 1..)
+            .any(|(logged, index)| logged.entry.index != index)
             || outline.state.commit > last_index.max(database.index)
         {
-            return Err(damaged(log_dir, format!("entries after {} are missing from the WAL", start.index)));
+            return Err(damaged(
+                log_dir,
+                format!("entries after {} are missing from the WAL", start.index),
+            ));
         }
-        let hard_state =
-            HardState { current_term: Term(outline.state.term), voted_for: NodeId::new(outline.state.vote) };
+        let hard_state = HardState {
+            current_term: Term(outline.state.term),
+            voted_for: NodeId::new(outline.state.vote),
+        };
         let mut source = Source {
             cluster_id,
             member_id,
@@ -225,7 +253,8 @@ impl Source {
         commit_index: u64,
         rules: Rules,
     ) -> Result<(), MigrateError> {
-        let unsupported = |error: UnknownEntry| MigrateError::Unsupported { why: error.to_string() };
+        let unsupported =
+            |error: UnknownEntry| MigrateError::Unsupported { why: error.to_string() };
         self.has_v2_keys |= entries.iter().any(|logged| logged.meaning == Ok(Meaning::V2Write));
         let mut entries = entries.into_iter().peekable();
         // Older versions do not count entries without an effect on the database in its index.
@@ -244,7 +273,8 @@ impl Source {
         }
         if let Database { index, term: Some(term), .. } = self.database
             && (self.snapshot.last_included.index.0 < index
-                || self.snapshot.last_included.index.0 == index && self.snapshot.last_included.term.0 < term)
+                || self.snapshot.last_included.index.0 == index
+                    && self.snapshot.last_included.term.0 < term)
         {
             // etcd may apply an entry before it has written it to its own WAL.
             (self.snapshot.last_included, members) =
@@ -276,11 +306,16 @@ impl Source {
         let last_included = self.snapshot.last_included;
         let (start, recent) = outline.recent.through(last_included, &outline.marks, rules);
         let translated = recent.into_iter().map(|(entry, meaning)| {
-            translate(&entry, self.database.executable(meaning), &mut Configuration::default(), rules)
+            translate(
+                &entry,
+                self.database.executable(meaning),
+                &mut Configuration::default(),
+                rules,
+            )
         });
         let entries: Vec<Entry> = translated.collect::<Result<_, _>>().unwrap_or_default();
-        let is_possible =
-            start.term > Term(0) && [start].into_iter().chain(entries.iter().map(|it| it.id)).is_sorted();
+        let is_possible = start.term > Term(0)
+            && [start].into_iter().chain(entries.iter().map(|it| it.id)).is_sorted();
         self.log_start = last_included;
         if is_possible && !entries.is_empty() {
             self.log_start = start;
@@ -291,7 +326,10 @@ impl Source {
     fn validate(&mut self, layout: &Layout) -> Result<(), MigrateError> {
         let last_included = self.snapshot.last_included;
         if last_included.index.0 < self.database.index {
-            return Err(damaged(layout.log_dir(), "the WAL ends before the last entry in the database"));
+            return Err(damaged(
+                layout.log_dir(),
+                "the WAL ends before the last entry in the database",
+            ));
         }
         if last_included.index.0 == 0 || self.snapshot.configuration.check().is_err() {
             return Err(damaged(
@@ -303,7 +341,8 @@ impl Source {
             let why = "the member has been permanently removed from the cluster, and its data directory cannot be used again";
             return Err(MigrateError::Unsupported { why: why.to_owned() });
         }
-        let ids = || [last_included].into_iter().chain(self.log.entries.iter().map(|entry| entry.id));
+        let ids =
+            || [last_included].into_iter().chain(self.log.entries.iter().map(|entry| entry.id));
         let last_term = ids().last().map_or(Term(0), |id| id.term);
         if self.log.hard_state.current_term < last_term {
             // The state is written after the entries. This member has sent nothing in that term.
@@ -324,14 +363,18 @@ impl Source {
 /// The segments of the WAL, in order.
 pub(crate) fn segments(layout: &Layout) -> Result<Vec<PathBuf>, MigrateError> {
     let files = layout.etcd_files(layout.log_dir()).into_iter();
-    let segments: Vec<_> = files.filter_map(|(name, path)| Some((wal::sequence_of(&name)?, path))).collect();
+    let segments: Vec<_> =
+        files.filter_map(|(name, path)| Some((wal::sequence_of(&name)?, path))).collect();
     if segments.is_empty() {
         let why = "no etcd WAL found: pass the --wal-dir that etcd used. A database alone may lack acknowledged writes; \
                    `tenure snapshot restore --skip-hash-check` reads it";
-        return Err(MigrateError::Unsupported { why: format!("{}: {why}", layout.log_dir().display()) });
+        return Err(MigrateError::Unsupported {
+            why: format!("{}: {why}", layout.log_dir().display()),
+        });
     }
     // etcd needs none before a missing one, if a later snapshot covers them.
-    let first = segments.windows(2).rposition(|pair| pair[0].0 + 1 != pair[1].0).map_or(0, |gap| gap + 1);
+    let first =
+        segments.windows(2).rposition(|pair| pair[0].0 + 1 != pair[1].0).map_or(0, |gap| gap + 1);
     Ok(segments.into_iter().skip(first).map(|(_, path)| path).collect())
 }
 
@@ -359,16 +402,22 @@ fn read_log(segments: &[PathBuf], take: &mut dyn FnMut(Record)) -> Result<End, M
 fn base(layout: &Layout, outline: &Outline) -> Result<(EntryId, Database, V2Store), MigrateError> {
     let (snap_dir, files) = (layout.snap_dir(), layout.etcd_files(&layout.snap_dir()));
     let find = |name: &str| files.iter().find(|(other, _)| other == name).map(|(_, path)| path);
-    let mut marks: Vec<_> =
-        outline.marks.iter().filter(|(index, _)| (1..=outline.state.commit).contains(index)).collect();
+    let mut marks: Vec<_> = outline
+        .marks
+        .iter()
+        .filter(|(index, _)| (1..=outline.state.commit).contains(index))
+        .collect();
     marks.sort_unstable();
-    let snapshot =
-        marks.iter().rev().filter(|(index, _)| outline.follows(*index)).find_map(|&&(index, term)| {
-            let snapshot = snap::decode(fs::read(find(&snap::file_name(term, index))?).ok()?.into())?;
+    let snapshot = marks.iter().rev().filter(|(index, _)| outline.follows(*index)).find_map(
+        |&&(index, term)| {
+            let snapshot =
+                snap::decode(fs::read(find(&snap::file_name(term, index))?).ok()?.into())?;
             Some((EntryId::new(Index(index), Term(term)), snapshot))
-        });
-    let mut database =
-        Database::open(find("db").ok_or_else(|| damaged(&snap_dir.join("db"), "the database is missing"))?)?;
+        },
+    );
+    let mut database = Database::open(
+        find("db").ok_or_else(|| damaged(&snap_dir.join("db"), "the database is missing"))?,
+    )?;
     // etcd may have been stopped between receiving a database and renaming it.
     if let Some(&&(index, _)) = marks.last().filter(|(index, _)| database.index < *index)
         && let Some(received) = find(&snap::received_database_name(index))
@@ -376,7 +425,8 @@ fn base(layout: &Layout, outline: &Outline) -> Result<(EntryId, Database, V2Stor
         database = Database::open(received)?;
     }
     let Some((last, snapshot)) = snapshot else {
-        let Some(term) = database.term.filter(|_| !outline.follows(0) || outline.run.is_none()) else {
+        let Some(term) = database.term.filter(|_| !outline.follows(0) || outline.run.is_none())
+        else {
             return Ok((EntryId::ZERO, database, V2Store::default()));
         };
         let store = V2Store { members: database.members.clone(), has_keys: false };

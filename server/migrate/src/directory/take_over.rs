@@ -39,7 +39,8 @@ pub struct EtcdLock {
 impl EtcdLock {
     /// Fails if an etcd runs on the directory.
     pub fn take(layout: &Layout) -> Result<EtcdLock, MigrateError> {
-        let found = layout.etcd_files(&layout.snap_dir()).into_iter().find(|(name, _)| name == "db");
+        let found =
+            layout.etcd_files(&layout.snap_dir()).into_iter().find(|(name, _)| name == "db");
         let Some((_, path)) = found else { return Ok(EtcdLock { _database: None }) };
         let file = File::open(&path).map_err(failed("open", &path))?;
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {
@@ -53,7 +54,9 @@ impl EtcdLock {
 /// The first half of a take-over, which changes nothing.
 pub(crate) fn read(options: &Options) -> Result<Source, MigrateError> {
     tracing::info!(data_dir = %options.data_dir.display(), "taking over the data directory of etcd");
-    with_progress("reading etcd's WAL", None, || Source::read(&Layout::of(options), Rules::of(options)))
+    with_progress("reading etcd's WAL", None, || {
+        Source::read(&Layout::of(options), Rules::of(options))
+    })
 }
 
 /// The second half.
@@ -63,8 +66,9 @@ pub(crate) fn convert(
     memory_budget_bytes: Option<u64>,
 ) -> Result<(), MigrateError> {
     let (layout, started) = (Layout::of(options), Instant::now());
-    let (machine, report) =
-        with_progress("reading etcd's database", None, || load(&layout, &source, memory_budget_bytes))?;
+    let (machine, report) = with_progress("reading etcd's database", None, || {
+        load(&layout, &source, memory_budget_bytes)
+    })?;
     report.log();
     let Source { cluster_id, member_id, snapshot, removed, log_start, log, .. } = source;
     let configuration = snapshot.configuration.clone();
@@ -96,19 +100,28 @@ pub fn finish_snapshot(options: &Options) -> Result<(), MigrateError> {
     {
         let database = Database::open(&database_path)?;
         let members = database.members_at(&snapshot, V2Store::decode(&snapshot.data));
-        let members =
-            members.ok_or_else(|| damaged(&message_path, "cannot determine the snapshot's membership"))?;
+        let members = members
+            .ok_or_else(|| damaged(&message_path, "cannot determine the snapshot's membership"))?;
         let metadata = snapshot.metadata.unwrap_or_default();
         let last_included = match database.term {
-            Some(term) if database.index > metadata.index => EntryId::new(Index(database.index), Term(term)),
+            Some(term) if database.index > metadata.index => {
+                EntryId::new(Index(database.index), Term(term))
+            }
             _ => EntryId::new(Index(metadata.index), Term(metadata.term)),
         };
         tracing::info!(last = %last_included, "installing a snapshot from etcd's leader");
-        let machine =
-            with_progress("reading etcd's database", None, || load_database(&database, last_included, None))?;
-        let snapshot =
-            Snapshot { last_included, time: ClusterTime(0), configuration: members.configuration() };
-        write_state(options, InheritedState { machine, snapshot, removed: members.removed, origin })?;
+        let machine = with_progress("reading etcd's database", None, || {
+            load_database(&database, last_included, None)
+        })?;
+        let snapshot = Snapshot {
+            last_included,
+            time: ClusterTime(0),
+            configuration: members.configuration(),
+        };
+        write_state(
+            options,
+            InheritedState { machine, snapshot, removed: members.removed, origin },
+        )?;
     }
     remove_durably(&message_path)?;
     remove_durably(&database_path)
@@ -116,7 +129,9 @@ pub fn finish_snapshot(options: &Options) -> Result<(), MigrateError> {
 
 fn write_state(options: &Options, state: InheritedState<Kv>) -> Result<(), MigrateError> {
     let directory = Layout::of(options).snap_dir();
-    Ok(with_progress("writing the checkpoint", Some(&directory), || inherit::write_state(options, state))?)
+    Ok(with_progress("writing the checkpoint", Some(&directory), || {
+        inherit::write_state(options, state)
+    })?)
 }
 
 /// Logs a step while it takes long, with the growth of the directory that it writes to.
@@ -130,7 +145,8 @@ fn with_progress<T>(step: &str, directory: Option<&Path>, work: impl FnOnce() ->
     std::thread::scope(|scope| {
         scope.spawn(move || {
             while ended.recv_timeout(PROGRESS_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                let written_mib = directory.map(|it| size_bytes(it).saturating_sub(before_bytes) >> 20);
+                let written_mib =
+                    directory.map(|it| size_bytes(it).saturating_sub(before_bytes) >> 20);
                 tracing::info!(elapsed_s = started.elapsed().as_secs(), written_mib, "{step}");
             }
         });

@@ -63,7 +63,13 @@ impl Members {
     /// The members of a Raft configuration.
     pub fn of(configuration: &Configuration) -> Members {
         let member = |id| {
-            (id, Member { info: MemberInfo::of(configuration, id), is_learner: !configuration.is_voter(id) })
+            (
+                id,
+                Member {
+                    info: MemberInfo::of(configuration, id),
+                    is_learner: !configuration.is_voter(id),
+                },
+            )
         };
         Members { by_id: configuration.members().map(member).collect(), removed: Vec::new() }
     }
@@ -95,7 +101,9 @@ impl Members {
 
     /// Reads a list of records, as at `/members`.
     pub fn from_list(records: &[Value]) -> Members {
-        let member = |record: &Value| Some((NodeId::new(record["id"].as_u64()?)?, Member::from_json(record)));
+        let member = |record: &Value| {
+            Some((NodeId::new(record["id"].as_u64()?)?, Member::from_json(record)))
+        };
         Members { by_id: records.iter().filter_map(member).collect(), removed: Vec::new() }
     }
 
@@ -123,11 +131,13 @@ impl Members {
                 ("raftAttributes", json!({"peerURLs": info.peer_urls, "isLearner": is_learner})),
                 ("attributes", json!({"name": info.name, "clientURLs": info.client_urls})),
             ];
-            let parts = parts.map(|(name, value)| node(format!("{path}/{name}"), value.to_string(), None));
+            let parts =
+                parts.map(|(name, value)| node(format!("{path}/{name}"), value.to_string(), None));
             directory(path, parts.into())
         };
         let members = directory("/0/members".to_owned(), self.by_id.iter().map(member).collect());
-        let tops = vec![directory("/0".to_owned(), vec![members]), directory("/1".to_owned(), Vec::new())];
+        let tops =
+            vec![directory("/0".to_owned(), vec![members]), directory("/1".to_owned(), Vec::new())];
         json!({"Root": directory("/".to_owned(), tops), "CurrentIndex": 1, "CurrentVersion": 2})
             .to_string()
             .into()
@@ -147,7 +157,8 @@ impl V2Store {
     /// Reads it; what cannot be read is empty.
     pub fn decode(bytes: &[u8]) -> V2Store {
         let store: Value = serde_json::from_slice(bytes).unwrap_or_default();
-        let (own, keys) = (&store["Root"]["Children"]["0"]["Children"], &store["Root"]["Children"]["1"]);
+        let (own, keys) =
+            (&store["Root"]["Children"]["0"]["Children"], &store["Root"]["Children"]["1"]);
         let children = |node: &Value| node["Children"].as_object().cloned().unwrap_or_default();
         let member = |(id, node): (String, Value)| {
             let part = |name: &str| {
@@ -157,12 +168,18 @@ impl V2Store {
             let (raft, published) = (part("raftAttributes"), part("attributes"));
             Some((
                 parse_id(&id)?,
-                Member { info: MemberInfo { peer_urls: raft.info.peer_urls, ..published.info }, ..raft },
+                Member {
+                    info: MemberInfo { peer_urls: raft.info.peer_urls, ..published.info },
+                    ..raft
+                },
             ))
         };
         let members = Members {
             by_id: children(&own["members"]).into_iter().filter_map(member).collect(),
-            removed: children(&own["removed_members"]).keys().filter_map(|id| parse_id(id)).collect(),
+            removed: children(&own["removed_members"])
+                .keys()
+                .filter_map(|id| parse_id(id))
+                .collect(),
         };
         V2Store { members, has_keys: !children(keys).is_empty() }
     }

@@ -118,12 +118,15 @@ impl Reader {
     ) -> Result<End, WalError> {
         let mut offset = 0;
         loop {
-            let Ok(header) = <[u8; 8]>::try_from(read_up_to(input, 8)?) else { return Ok(End::Clean) };
+            let Ok(header) = <[u8; 8]>::try_from(read_up_to(input, 8)?) else {
+                return Ok(End::Clean);
+            };
             let header = u64::from_le_bytes(header);
             if header == 0 {
                 return Ok(if has_data(input)? { End::Gap(offset) } else { End::Clean });
             }
-            let (len, padding) = (header & LENGTH_MASK, if header >> 63 == 1 { header >> 56 & 7 } else { 0 });
+            let (len, padding) =
+                (header & LENGTH_MASK, if header >> 63 == 1 { header >> 56 & 7 } else { 0 });
             if len > MAX_RECORD_BYTES {
                 return Err(WalError::Damaged(offset));
             }
@@ -214,7 +217,9 @@ pub fn encode_segment(records: &[Record]) -> Vec<u8> {
         crc = crc32c::crc32c_append(crc, &data);
         let record = RawRecord { kind, crc, data: data.into() }.encode_to_vec();
         let (len, padding) = (record.len() as u64, record.len().next_multiple_of(8) - record.len());
-        out.extend(if padding == 0 { len } else { len | (0x80 | padding as u64) << 56 }.to_le_bytes());
+        out.extend(
+            if padding == 0 { len } else { len | (0x80 | padding as u64) << 56 }.to_le_bytes(),
+        );
         out.extend(record.into_iter().chain(std::iter::repeat_n(0, padding)));
     }
     out
@@ -267,7 +272,10 @@ mod tests {
     fn a_segment_must_continue_the_checksum() {
         let (segment, mut reader) = (encode_segment(&entries()), Reader::default());
         assert!(reader.read_segment(&mut &segment[..], &mut drop).is_ok());
-        assert!(matches!(reader.read_segment(&mut &segment[..], &mut drop), Err(WalError::Damaged(0))));
+        assert!(matches!(
+            reader.read_segment(&mut &segment[..], &mut drop),
+            Err(WalError::Damaged(0))
+        ));
     }
 
     proptest! {

@@ -50,7 +50,11 @@ impl Client {
     }
 
     /// Sends a request, and returns when the headers of the response have arrived.
-    pub(super) async fn send(&self, url: &Url, mut request: Request<Body>) -> io::Result<Response<Incoming>> {
+    pub(super) async fn send(
+        &self,
+        url: &Url,
+        mut request: Request<Body>,
+    ) -> io::Result<Response<Incoming>> {
         let host = if url.socket().is_some() { "localhost" } else { url.address() };
         request.headers_mut().insert(header::HOST, host.parse().map_err(io::Error::other)?);
         let idle = {
@@ -89,7 +93,8 @@ impl Client {
             tcp.set_nodelay(true)?;
         }
         let stream = tls::connect(url, socket, &self.tls).await?;
-        let (sender, connection) = handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
+        let (sender, connection) =
+            handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
         // It ends with the sender and the last body.
         tokio::spawn(connection);
         Ok(sender)

@@ -47,8 +47,10 @@ impl Driver {
         recovered: &Recovered<Kv>,
     ) -> Driver {
         let patience_us = (PATIENCE * options.election_timeout).as_micros() as u64;
-        let bridge =
-            Bridge::new(bridge::Options { rules: Rules::of(options), patience_us }, recovered.replica());
+        let bridge = Bridge::new(
+            bridge::Options { rules: Rules::of(options), patience_us },
+            recovered.replica(),
+        );
         let (events, dialed, tasks) = Default::default();
         Driver {
             shared,
@@ -78,7 +80,9 @@ impl Driver {
         match replica.settlement() {
             Settlement::Pending | Settlement::Rejected(_) => {}
             Settlement::Replaced => self.shared.restart.notify_one(),
-            Settlement::Disputed | Settlement::Settled => drop(self.shared.is_verified.send_replace(true)),
+            Settlement::Disputed | Settlement::Settled => {
+                drop(self.shared.is_verified.send_replace(true))
+            }
         }
     }
 
@@ -96,15 +100,17 @@ impl Driver {
         let urls = |info: &MemberInfo| -> Vec<Url> {
             info.peer_urls.iter().filter_map(|url| url.parse().ok()).collect()
         };
-        for (_, (_, task)) in
-            self.dialed.extract_if(.., |id, (dialed, _)| members.get(id).map(urls).as_ref() != Some(dialed))
+        for (_, (_, task)) in self
+            .dialed
+            .extract_if(.., |id, (dialed, _)| members.get(id).map(urls).as_ref() != Some(dialed))
         {
             task.abort();
         }
         while self.tasks.try_join_next().is_some() {}
         for (id, info) in members {
-            let dial =
-                || (urls(&info), self.tasks.spawn(streams::dial(self.shared.clone(), id, urls(&info))));
+            let dial = || {
+                (urls(&info), self.tasks.spawn(streams::dial(self.shared.clone(), id, urls(&info))))
+            };
             self.dialed.entry(id).or_insert_with(dial);
         }
     }
@@ -136,9 +142,13 @@ impl Predecessor<Kv> for Driver {
                 Event::Snapshot(message, reply) => {
                     let _ = reply.send(self.bridge.on_snapshot(now, replica, &message));
                 }
-                Event::Presence(peer, presence) => self.bridge.on_presence(now, replica, peer, presence),
+                Event::Presence(peer, presence) => {
+                    self.bridge.on_presence(now, replica, peer, presence)
+                }
                 Event::Removed => return Err(PredecessorError::Removed),
-                Event::Login { user, prefix } => self.bridge.log_in(replica, user, prefix, transport),
+                Event::Login { user, prefix } => {
+                    self.bridge.log_in(replica, user, prefix, transport)
+                }
                 Event::Differs => replica.reject_state(),
                 Event::Suspect(suspect) => self.bridge.set_suspect(suspect),
                 Event::Tick => self.bridge.on_time(now, replica, transport),
@@ -169,7 +179,8 @@ impl Predecessor<Kv> for Driver {
         let now = (replica.membership_version(), node.leader_id());
         let before = self.seen.replace(now);
         if before.is_none() {
-            let (events, mut ticks) = (self.shared.events.clone(), tokio::time::interval(self.tick));
+            let (events, mut ticks) =
+                (self.shared.events.clone(), tokio::time::interval(self.tick));
             ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
             self.tasks.spawn(async move {
                 while events.send(Event::Tick).await.is_ok() {
@@ -181,7 +192,10 @@ impl Predecessor<Kv> for Driver {
             self.sync_members(replica);
             let is_leader = |id: &NodeId| node.leader_id() == Some(*id);
             let urls = |of_leader| {
-                self.dialed.iter().filter(move |(id, _)| is_leader(id) == of_leader).map(|(_, it)| &it.0)
+                self.dialed
+                    .iter()
+                    .filter(move |(id, _)| is_leader(id) == of_leader)
+                    .map(|(_, it)| &it.0)
             };
             self.shared.view.send_replace(View {
                 is_following: true,

@@ -51,7 +51,10 @@ pub(super) fn new(shared: Arc<Shared>) -> HttpHandler {
             let stream = TokioIo::new(tokio::io::join(Cursor::new(first_bytes).chain(read), write));
             let service = service_fn(move |request| respond(shared.clone(), request));
             let mut builder = http1::Builder::new();
-            builder.timer(TokioTimer::new()).header_read_timeout(READ_TIMEOUT).max_buf_size(64 << 10);
+            builder
+                .timer(TokioTimer::new())
+                .header_read_timeout(READ_TIMEOUT)
+                .max_buf_size(64 << 10);
             // etcd resets its connections when it stops.
             let _ = builder.serve_connection(stream, service).await;
         })
@@ -59,7 +62,10 @@ pub(super) fn new(shared: Arc<Shared>) -> HttpHandler {
 }
 
 /// Never with 403 or 410: an etcd then exits as a removed member, and some supervisors delete its data.
-async fn respond(shared: Arc<Shared>, request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
+async fn respond(
+    shared: Arc<Shared>,
+    request: Request<Incoming>,
+) -> Result<Response<Body>, Infallible> {
     let version = request.headers().get(SERVER_VERSION).cloned();
     let mut response = match (request.method(), request.uri().path()) {
         (&Method::GET, "/version") => own_version(&shared),
@@ -79,13 +85,18 @@ async fn respond(shared: Arc<Shared>, request: Request<Incoming>) -> Result<Resp
         _ => error(StatusCode::NOT_FOUND, "404 page not found"),
     };
     let headers = response.headers_mut();
-    headers.insert(CLUSTER_ID, format!("{:x}", shared.cluster_id).parse().expect("hexadecimal digits"));
-    headers.insert(TENURE, if shared.is_following() { FOLLOWING } else { "member" }.parse().expect("a word"));
-    // etcd takes the streams of an older version only if it knows that version.
-    headers.extend(
-        version
-            .map(|version| (SERVER_VERSION.parse::<hyper::header::HeaderName>().expect("a name"), version)),
+    headers.insert(
+        CLUSTER_ID,
+        format!("{:x}", shared.cluster_id).parse().expect("hexadecimal digits"),
     );
+    headers.insert(
+        TENURE,
+        if shared.is_following() { FOLLOWING } else { "member" }.parse().expect("a word"),
+    );
+    // etcd takes the streams of an older version only if it knows that version.
+    headers.extend(version.map(|version| {
+        (SERVER_VERSION.parse::<hyper::header::HeaderName>().expect("a name"), version)
+    }));
     Ok(response)
 }
 
@@ -110,7 +121,9 @@ fn as_json(value: &Value) -> Response<Body> {
 fn own_version(shared: &Shared) -> Response<Body> {
     if !shared.is_following() {
         let cluster = format!("3.{NEWEST_MINOR}.0");
-        return as_json(&json!({"etcdserver": API_VERSION, "etcdcluster": cluster, "storage": cluster}));
+        return as_json(
+            &json!({"etcdserver": API_VERSION, "etcdcluster": cluster, "storage": cluster}),
+        );
     }
     match lock(&shared.version).as_ref().and_then(|bytes| serde_json::from_slice(bytes).ok()) {
         Some(version) => as_json(&version),
@@ -121,8 +134,11 @@ fn own_version(shared: &Shared) -> Response<Body> {
 fn members(shared: &Shared) -> Response<Body> {
     let record = |member: &ClusterMember| {
         let ClusterMember { id, name, peer_urls, client_urls, is_learner, .. } = member.clone();
-        Member { info: MemberInfo { name, peer_urls, client_urls, ..MemberInfo::default() }, is_learner }
-            .to_json(id)
+        Member {
+            info: MemberInfo { name, peer_urls, client_urls, ..MemberInfo::default() },
+            is_learner,
+        }
+        .to_json(id)
     };
     match shared.members.get() {
         Some(members) => as_json(&members.borrow().iter().map(record).collect()),
@@ -180,7 +196,9 @@ async fn raft(
 async fn receive_message(shared: &Shared, body: Body) -> io::Result<()> {
     // The slot first: it bounds the memory of the messages that are being read.
     let slot = shared.posts.acquire().await.map_err(io::Error::other)?;
-    let bytes = timeout(READ_TIMEOUT, to_bytes(body, MAX_MESSAGE_BYTES)).await?.map_err(io::Error::other)?;
+    let bytes = timeout(READ_TIMEOUT, to_bytes(body, MAX_MESSAGE_BYTES))
+        .await?
+        .map_err(io::Error::other)?;
     let _ = shared.events.send(Event::Message(raftpb::Message::decode(bytes)?)).await;
     drop(slot);
     Ok(())
@@ -195,7 +213,8 @@ async fn receive_snapshot(shared: &Arc<Shared>, body: Body) -> io::Result<()> {
         .map_err(|_| io::Error::other("another snapshot is being received"))?;
     let mut reader = Reader::new(body);
     let message = reader.message().await?;
-    let snapshot = message.snapshot.clone().ok_or_else(|| io::Error::other("the message has no snapshot"))?;
+    let snapshot =
+        message.snapshot.clone().ok_or_else(|| io::Error::other("the message has no snapshot"))?;
     let sender = message.from;
     let (database_path, message_path) = shared.layout.received_snapshot();
     tracing::info!(
@@ -207,7 +226,9 @@ async fn receive_snapshot(shared: &Arc<Shared>, body: Body) -> io::Result<()> {
         store(spawn_blocking(move || File::create(path)).await??, reader).await?;
         let (path, snapshot) = (database_path.clone(), snapshot.clone());
         // What cannot be installed must not replace the state.
-        spawn_blocking(move || Database::open(&path)?.validate(&snapshot)).await?.map_err(io::Error::other)
+        spawn_blocking(move || Database::open(&path)?.validate(&snapshot))
+            .await?
+            .map_err(io::Error::other)
     };
     let stored = stored.await;
     let shared = shared.clone();

@@ -34,10 +34,13 @@ fn client(options: &Options) -> Result<Client, MigrateError> {
 }
 
 async fn get(client: &Client, url: &Url, path: &str) -> Option<(hyper::HeaderMap, Value)> {
-    let response =
-        client.call(url, client::request(Method::GET, path, Body::empty()), RESPONSE_TIMEOUT).await.ok()?;
-    let value =
-        serde_json::from_slice(response.body()).ok().filter(|_| response.status() == StatusCode::OK)?;
+    let response = client
+        .call(url, client::request(Method::GET, path, Body::empty()), RESPONSE_TIMEOUT)
+        .await
+        .ok()?;
+    let value = serde_json::from_slice(response.body())
+        .ok()
+        .filter(|_| response.status() == StatusCode::OK)?;
     Some((response.into_parts().0.headers, value))
 }
 
@@ -46,7 +49,8 @@ async fn check_versions(client: &Client, urls: &[Url]) -> Result<(), MigrateErro
     for (url, response) in
         urls.iter().zip(join_all(urls.iter().map(|url| get(client, url, "/version"))).await)
     {
-        if let Some(version) = response.as_ref().and_then(|(_, response)| response["etcdserver"].as_str())
+        if let Some(version) =
+            response.as_ref().and_then(|(_, response)| response["etcdserver"].as_str())
             && !minor_version(version)
                 .is_some_and(|minor| (OLDEST_FOLLOWED_MINOR..=NEWEST_MINOR).contains(&minor))
         {
@@ -76,7 +80,9 @@ pub async fn take_over(
 fn check_name(options: &Options, source: &Source) -> Result<(), MigrateError> {
     let members = Members::of(&source.snapshot.configuration).by_id;
     match members.get(&source.member_id).map(|own| &own.info.name) {
-        Some(own) if *own != options.name && members.values().any(|it| it.info.name == options.name) => {
+        Some(own)
+            if *own != options.name && members.values().any(|it| it.info.name == options.name) =>
+        {
             let why = format!(
                 "the WAL in {} belongs to member {own}, not to {}: check --name, --data-dir and --wal-dir",
                 Layout::of(options).log_dir().display(),
@@ -146,7 +152,8 @@ pub async fn join(options: &Options) -> Result<(), MigrateError> {
             info.peer_urls.len() == own.len() && info.peer_urls.iter().all(|url| own.contains(url))
         };
         for (cluster_id, members) in clusters {
-            let Some((&member_id, member)) = members.by_id.iter().find(|(_, member)| is_own(&member.info))
+            let Some((&member_id, member)) =
+                members.by_id.iter().find(|(_, member)| is_own(&member.info))
             else {
                 continue;
             };
@@ -162,9 +169,14 @@ pub async fn join(options: &Options) -> Result<(), MigrateError> {
                 cluster = format!("{cluster_id:x}"),
                 "joining an etcd cluster"
             );
-            let contacts = members.by_id.into_iter().map(|(id, member)| (id, member.info)).collect();
-            let inherited =
-                InheritedMember { cluster_id, member_id, configuration: Configuration::default(), contacts };
+            let contacts =
+                members.by_id.into_iter().map(|(id, member)| (id, member.info)).collect();
+            let inherited = InheritedMember {
+                cluster_id,
+                member_id,
+                configuration: Configuration::default(),
+                contacts,
+            };
             inherit::claim::<Kv>(options, inherited)?;
             return Layout::of(options).keep_etcd_out();
         }

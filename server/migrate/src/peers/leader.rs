@@ -37,8 +37,11 @@ impl Shared {
         let mut view = self.view.subscribe();
         let attempts = async {
             for number in 0.. {
-                let ready =
-                    view.wait_for(|view| !view.is_following || !view.leader.is_empty()).await.ok()?.clone();
+                let ready = view
+                    .wait_for(|view| !view.is_following || !view.leader.is_empty())
+                    .await
+                    .ok()?
+                    .clone();
                 let url = ready.leader.get(number % ready.leader.len().max(1))?.clone();
                 tokio::select! {
                     result = attempt(url) => match result {
@@ -69,7 +72,9 @@ impl Shared {
                 // The leader's address may be a Tenure member's by now.
                 _ if response.headers().contains_key(client::TENURE) => None,
                 StatusCode::OK => ttl(response.into_body()),
-                StatusCode::NOT_FOUND if response.body().starts_with(b"lease not found") => Some(missing),
+                StatusCode::NOT_FOUND if response.body().starts_with(b"lease not found") => {
+                    Some(missing)
+                }
                 _ => None,
             }
         })
@@ -78,7 +83,8 @@ impl Shared {
 
     /// Waits until an etcd has applied all that it knows to be committed, as it does before it looks up a lease. None if it has not.
     pub(super) async fn await_apply(&self, url: &Url) -> Option<()> {
-        let body = TimeToLiveRequest { request: Some(pb::LeaseTimeToLiveRequest::default()) }.encode_to_vec();
+        let body = TimeToLiveRequest { request: Some(pb::LeaseTimeToLiveRequest::default()) }
+            .encode_to_vec();
         let request = client::request(Method::POST, "/leases/internal", body);
         let response = self.client.call(url, request, 2 * self.client.timeout).await.ok()?;
         (response.status() == StatusCode::NOT_FOUND).then_some(())
@@ -91,12 +97,19 @@ impl Predecessor for Shared {
     }
 
     fn renew(&self, id: i64) -> Forwarded<'_, i64> {
-        let ttl = |bytes| pb::LeaseKeepAliveResponse::decode(bytes).ok().map(|response| response.ttl);
-        Box::pin(self.ask_about_lease("/leases", pb::LeaseKeepAliveRequest { id }.encode_to_vec(), ttl, 0))
+        let ttl =
+            |bytes| pb::LeaseKeepAliveResponse::decode(bytes).ok().map(|response| response.ttl);
+        Box::pin(self.ask_about_lease(
+            "/leases",
+            pb::LeaseKeepAliveRequest { id }.encode_to_vec(),
+            ttl,
+            0,
+        ))
     }
 
     fn remaining_s(&self, id: i64) -> Forwarded<'_, i64> {
-        let request = TimeToLiveRequest { request: Some(pb::LeaseTimeToLiveRequest { id, keys: false }) };
+        let request =
+            TimeToLiveRequest { request: Some(pb::LeaseTimeToLiveRequest { id, keys: false }) };
         let ttl = |bytes| Some(TimeToLiveResponse::decode(bytes).ok()?.response?.ttl);
         Box::pin(self.ask_about_lease("/leases/internal", request.encode_to_vec(), ttl, -1))
     }
@@ -104,7 +117,10 @@ impl Predecessor for Shared {
     fn issue_token<'a>(&'a self, user: &'a str) -> Forwarded<'a, String> {
         Box::pin(self.with_leader(move |_| async move {
             let prefix = tokens::random_prefix()?;
-            self.events.send(Event::Login { user: user.to_owned(), prefix: prefix.clone() }).await.ok()?;
+            self.events
+                .send(Event::Login { user: user.to_owned(), prefix: prefix.clone() })
+                .await
+                .ok()?;
             timeout(self.client.timeout, self.tokens.made(&prefix)).await.ok()
         }))
     }

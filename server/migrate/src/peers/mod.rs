@@ -132,7 +132,11 @@ pub struct Migration {
 
 impl Migration {
     /// Attaches it to a member that is about to start.
-    pub fn attach(recovered: &mut Recovered<Kv>, options: &Options, settings: Settings) -> Migration {
+    pub fn attach(
+        recovered: &mut Recovered<Kv>,
+        options: &Options,
+        settings: Settings,
+    ) -> Migration {
         let replica = recovered.replica();
         let (identity, is_following) = (*replica.identity(), replica.node().follows_predecessor());
         let (is_inheriting, revision) = (replica.is_inheriting(), replica.store().revision());

@@ -41,7 +41,9 @@ impl SettlementLog {
 fn log_change(settlement: Settlement) {
     match settlement {
         Settlement::Pending => {}
-        Settlement::Settled => tracing::info!("this member's state matches the state chosen by the cluster"),
+        Settlement::Settled => {
+            tracing::info!("this member's state matches the state chosen by the cluster")
+        }
         Settlement::Rejected(Rejection::UnknownEntry(index)) => {
             tracing::warn!(
                 index = index.0,
@@ -71,7 +73,12 @@ fn log_wait(replica: &Replica) {
     match replica.settlement() {
         Settlement::Pending => {
             let describe = |(&id, StateReport { origin, digest }): (&_, &StateReport)| {
-                format!("{}: keys {:016x} from the database of {}", hex(id), digest.data_hash, hex(*origin))
+                format!(
+                    "{}: keys {:016x} from the database of {}",
+                    hex(id),
+                    digest.data_hash,
+                    hex(*origin)
+                )
             };
             let reports: Vec<String> = replica.state_reports().iter().map(describe).collect();
             tracing::warn!(

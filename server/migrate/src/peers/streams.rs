@@ -42,13 +42,16 @@ pub(super) fn frame(message: &raftpb::Message) -> Bytes {
 
 /// Takes the first message from the bytes of a stream; none if it is not complete.
 pub fn next_message(buffer: &mut BytesMut) -> io::Result<Option<raftpb::Message>> {
-    let Some(len) = buffer.first_chunk().map(|len| u64::from_be_bytes(*len)) else { return Ok(None) };
+    let Some(len) = buffer.first_chunk().map(|len| u64::from_be_bytes(*len)) else {
+        return Ok(None);
+    };
     if len > MAX_MESSAGE_BYTES as u64 {
         return Err(io::Error::other(format!("message too large: {len} bytes")));
     }
     let Some(bytes) = buffer.get(8..8 + len as usize) else { return Ok(None) };
     // A copy: its entries stay in memory for a while, and must not keep the buffer there.
-    let message = raftpb::Message::decode(Bytes::copy_from_slice(bytes)).map_err(io::Error::other)?;
+    let message =
+        raftpb::Message::decode(Bytes::copy_from_slice(bytes)).map_err(io::Error::other)?;
     buffer.advance(8 + len as usize);
     Ok(Some(message))
 }
@@ -66,7 +69,9 @@ impl Reader {
 
     /// Adds to the buffer. Returns false at the end.
     pub(super) async fn fill(&mut self) -> io::Result<bool> {
-        let Some(bytes) = timeout(SILENCE_TIMEOUT, self.body.next()).await? else { return Ok(false) };
+        let Some(bytes) = timeout(SILENCE_TIMEOUT, self.body.next()).await? else {
+            return Ok(false);
+        };
         self.buffer.extend_from_slice(&bytes.map_err(io::Error::other)?);
         Ok(true)
     }
@@ -102,8 +107,9 @@ pub(super) fn body(shared: Arc<Shared>, peer: Option<NodeId>) -> Body {
     Body::from_stream(stream::unfold(
         (queue, shared, idle, kept),
         move |(mut queue, shared, idle, kept)| async move {
-            let bytes =
-                timeout(SILENCE_TIMEOUT / 4, queue.recv()).await.unwrap_or_else(|_| Some(idle.clone()))?;
+            let bytes = timeout(SILENCE_TIMEOUT / 4, queue.recv())
+                .await
+                .unwrap_or_else(|_| Some(idle.clone()))?;
             let goes_on = shared.is_following() && shared.started.elapsed() < max_age;
             goes_on.then_some((Ok::<_, Infallible>(bytes), (queue, shared, idle, kept)))
         },
@@ -117,8 +123,12 @@ pub(super) async fn dial(shared: Arc<Shared>, peer: NodeId, urls: Vec<Url>) {
         let presence = match open(&shared, peer, url).await {
             Ok(Some(reader)) => {
                 // Scripts wait for this line of etcd.
-                tracing::info!(peer = hex(peer), "established TCP streaming connection with remote peer");
-                let (error, ()) = tokio::join!(receive(&shared, peer, reader), learn_version(&shared, url));
+                tracing::info!(
+                    peer = hex(peer),
+                    "established TCP streaming connection with remote peer"
+                );
+                let (error, ()) =
+                    tokio::join!(receive(&shared, peer, reader), learn_version(&shared, url));
                 tracing::info!(peer = hex(peer), %error, "lost TCP streaming connection with remote peer");
                 logged.clear();
                 Presence::Down
@@ -143,9 +153,12 @@ pub(super) async fn dial(shared: Arc<Shared>, peer: NodeId, urls: Vec<Url>) {
 /// Requests the stream of a member; none if it is a Tenure member.
 async fn open(shared: &Shared, peer: NodeId, url: &Url) -> io::Result<Option<Reader>> {
     let own = hex(shared.member_id);
-    let mut request = client::request(Method::GET, &format!("/raft/stream/message/{own}"), Body::empty());
+    let mut request =
+        client::request(Method::GET, &format!("/raft/stream/message/{own}"), Body::empty());
     let cluster_id = format!("{:x}", shared.cluster_id);
-    for (name, value) in [(CLUSTER_ID, &cluster_id), ("x-server-from", &own), ("x-raft-to", &hex(peer))] {
+    for (name, value) in
+        [(CLUSTER_ID, &cluster_id), ("x-server-from", &own), ("x-raft-to", &hex(peer))]
+    {
         request.headers_mut().insert(name, value.parse().expect("hexadecimal digits"));
     }
     let response = timeout(2 * shared.client.timeout, shared.client.send(url, request)).await??;

@@ -59,7 +59,8 @@ impl Tokens {
             }
             TokenEvent::Login { user, prefix } => {
                 if tokens.len() >= MAX_TOKENS {
-                    let mut times: Vec<Instant> = tokens.values().map(|token| token.used_at).collect();
+                    let mut times: Vec<Instant> =
+                        tokens.values().map(|token| token.used_at).collect();
                     let median = *times.select_nth_unstable(MAX_TOKENS / 2).1;
                     tokens.retain(|_, token| token.used_at > median);
                 }
@@ -100,7 +101,10 @@ mod tests {
     async fn a_token_expires_on_logout_or_when_idle() {
         let tokens = Tokens::new(Duration::from_secs(10));
         for (index, user) in [(5, "ann"), (6, "bob"), (7, "eve")] {
-            tokens.apply(Index(index), TokenEvent::Login { user: user.into(), prefix: user.to_uppercase() });
+            tokens.apply(
+                Index(index),
+                TokenEvent::Login { user: user.into(), prefix: user.to_uppercase() },
+            );
         }
         assert_eq!(tokens.made("ANN").await, "ANN.4");
         assert_eq!([tokens.user_of("ANN.5"), tokens.user_of("AN.5")], [Some("ann".into()), None]);

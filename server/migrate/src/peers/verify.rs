@@ -105,7 +105,8 @@ impl Verifier {
             let vouched = view.leader_id.filter(|&id| view.origin != Some(id));
             match verdict {
                 Verdict::Matches(revision) => {
-                    (self.trusted_revision, self.matched, self.suspect) = (revision, view.leader_id, None);
+                    (self.trusted_revision, self.matched, self.suspect) =
+                        (revision, view.leader_id, None);
                     *lock(&self.shared.vouched) = vouched;
                     if logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
                         tracing::info!(revision, "HashKV matches that of etcd's leader");
@@ -159,12 +160,14 @@ impl Verifier {
         let others = join_all(view.others.iter().map(|url| self.compare(url, None))).await;
         let ours: Vec<i64> = others
             .iter()
-            .filter_map(|it| if let &Comparison::Equal(revision) = it { Some(revision) } else { None })
+            .filter_map(
+                |it| if let &Comparison::Equal(revision) = it { Some(revision) } else { None },
+            )
             .collect();
         let mut theirs = 0;
         for (other, comparison) in view.others.iter().zip(&others) {
-            let is_leaders =
-                *comparison == Comparison::Different && self.are_equal(url, other).await == Some(true);
+            let is_leaders = *comparison == Comparison::Different
+                && self.are_equal(url, other).await == Some(true);
             theirs += usize::from(is_leaders || *comparison == Comparison::Vouches(leader));
         }
         if ours.len() > theirs {
@@ -177,8 +180,12 @@ impl Verifier {
         if self.suspect != Some(leader) {
             match self.compare(url, Some(self.trusted_revision)).await {
                 Comparison::Equal(_) => return Verdict::Differs,
-                Comparison::Impossible(COMPACTED) if self.matched == Some(leader) => return Verdict::Differs,
-                Comparison::Different | Comparison::Impossible(COMPACTED) => self.suspect = Some(leader),
+                Comparison::Impossible(COMPACTED) if self.matched == Some(leader) => {
+                    return Verdict::Differs;
+                }
+                Comparison::Different | Comparison::Impossible(COMPACTED) => {
+                    self.suspect = Some(leader)
+                }
                 Comparison::Impossible(reason) => return Verdict::Unknown(reason),
                 Comparison::Vouches(_) => return Verdict::Unknown("no etcd member is the leader"),
             }
@@ -191,14 +198,17 @@ impl Verifier {
 
     /// Compares the keys up to an earlier revision, or all of them.
     async fn compare(&self, url: &Url, up_to: Option<i64>) -> Comparison {
-        self.try_compare(url, up_to).await.unwrap_or(Comparison::Impossible("no etcd leader responds"))
+        self.try_compare(url, up_to)
+            .await
+            .unwrap_or(Comparison::Impossible("no etcd leader responds"))
     }
 
     async fn try_compare(&self, url: &Url, up_to: Option<i64>) -> Option<Comparison> {
         // A linearizable read has all that etcd had applied. It takes the longest while the member catches up.
         let read = async || self.service.read().await.ok().map(|point| point.state);
         let state = read().await?;
-        let (revision, compact_revision) = (up_to.unwrap_or(state.revision()), state.compact_revision());
+        let (revision, compact_revision) =
+            (up_to.unwrap_or(state.revision()), state.compact_revision());
         if revision <= compact_revision && up_to.is_some() {
             return Some(Comparison::Impossible(COMPACTED));
         }
@@ -213,7 +223,9 @@ impl Verifier {
                 Response::FutureRevision => (0, -1),
             };
             let later = read().await?;
-            if up_to.is_none() && (latest > later.revision() || compacted > later.compact_revision()) {
+            if up_to.is_none()
+                && (latest > later.revision() || compacted > later.compact_revision())
+            {
                 return Some(Comparison::Different);
             }
             if compacted > compact_revision || asked == 0 && latest > revision {
@@ -226,7 +238,9 @@ impl Verifier {
                 Response::Hash { .. } if asked == 0 && compacted == -1 && latest == revision => {
                     return Some(Comparison::Equal(self.trusted_revision));
                 }
-                Response::Hash { hash, .. } if compacted == compact_revision && latest >= revision => {
+                Response::Hash { hash, .. }
+                    if compacted == compact_revision && latest >= revision =>
+                {
                     let permit = self.service.pool().hash_permit().await.ok()?;
                     let own = self.service.pool().run(move || {
                         let _permit = permit;
@@ -236,7 +250,11 @@ impl Verifier {
                     let (own, took) = own.await.ok()?;
                     *lock(&self.hash_time) = took;
                     let is_equal = own.ok()?.hash == hash;
-                    return Some(if is_equal { Comparison::Equal(revision) } else { Comparison::Different });
+                    return Some(if is_equal {
+                        Comparison::Equal(revision)
+                    } else {
+                        Comparison::Different
+                    });
                 }
                 _ => self.shared.await_apply(url).await?,
             }
@@ -248,7 +266,9 @@ impl Verifier {
     /// Whether two etcd members have the same keys; none if they cannot be compared.
     async fn are_equal(&self, leader: &Url, other: &Url) -> Option<bool> {
         let hash = async |url, revision| match self.ask(url, revision).await? {
-            Response::Hash { hash, revision, compact_revision } => Some((hash, revision, compact_revision)),
+            Response::Hash { hash, revision, compact_revision } => {
+                Some((hash, revision, compact_revision))
+            }
             Response::FutureRevision | Response::Compacted | Response::Tenure(_) => None,
         };
         for _ in 0..MAX_BEHIND {
@@ -266,8 +286,11 @@ impl Verifier {
     }
 
     async fn ask(&self, url: &Url, revision: i64) -> Option<Response> {
-        let request =
-            client::request(Method::GET, "/members/hashkv", json!({"revision": revision}).to_string());
+        let request = client::request(
+            Method::GET,
+            "/members/hashkv",
+            json!({"revision": revision}).to_string(),
+        );
         let response = self.shared.client.call(url, request, HASH_TIMEOUT).await.ok()?;
         if response.status() == StatusCode::BAD_REQUEST {
             let says = |text| str::from_utf8(response.body()).is_ok_and(|body| body.contains(text));
@@ -280,7 +303,8 @@ impl Verifier {
         }
         // Go leaves out zeros.
         let number = |name: &str| body[name].as_i64().unwrap_or(0);
-        let (revision, hash) = (body["header"]["revision"].as_i64()?, u32::try_from(number("hash")).ok()?);
+        let (revision, hash) =
+            (body["header"]["revision"].as_i64()?, u32::try_from(number("hash")).ok()?);
         Some(Response::Hash { hash, revision, compact_revision: number("compact_revision") })
     }
 }

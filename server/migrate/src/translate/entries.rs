@@ -11,7 +11,9 @@ use tenure_raft::{ClusterTime, Configuration, Entry, EntryId, Index, NodeId, Pay
 use tenure_replica::ProposalId;
 use tenure_replica::inherit::{encode_command, encode_unknown};
 use tenure_runtime::Options;
-use tenure_store::{Caller, CallerCommand, ClusterCommand, Command, KeyCommand, LeaseCommand, UserCommand};
+use tenure_store::{
+    Caller, CallerCommand, ClusterCommand, Command, KeyCommand, LeaseCommand, UserCommand,
+};
 
 use super::membership::MemberEvent;
 use super::txn;
@@ -20,7 +22,8 @@ use crate::format::raftpb::{self, CONF_CHANGE_ENTRY, NORMAL_ENTRY};
 use crate::format::request::{Method, Request, V2Request};
 
 /// The id of the requests that etcd's members have taken. Attempts are counted from one, so no member waits for it.
-const OF_ETCD: ProposalId = ProposalId { member: NodeId(std::num::NonZeroU64::MAX), boot: 0, attempt: 0 };
+const OF_ETCD: ProposalId =
+    ProposalId { member: NodeId(std::num::NonZeroU64::MAX), boot: 0, attempt: 0 };
 
 /// The flags that decide what an entry does. In etcd they may differ between members.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -42,8 +45,12 @@ impl Rules {
     pub fn of(options: &Options) -> Rules {
         // One and a half election timeouts, in whole heartbeat intervals, rounded up to seconds.
         let heartbeat_ms = options.heartbeat_interval.as_millis().max(1);
-        let min_ttl_ms = 3 * (options.election_timeout.as_millis() / heartbeat_ms) / 2 * heartbeat_ms;
-        Rules { max_learners: options.max_learners, min_lease_ttl_s: min_ttl_ms.div_ceil(1_000) as i64 }
+        let min_ttl_ms =
+            3 * (options.election_timeout.as_millis() / heartbeat_ms) / 2 * heartbeat_ms;
+        Rules {
+            max_learners: options.max_learners,
+            min_lease_ttl_s: min_ttl_ms.div_ceil(1_000) as i64,
+        }
     }
 }
 
@@ -137,12 +144,16 @@ fn request_meaning(data: &Bytes, rules: Rules) -> Result<Meaning, &'static str> 
     let undecodable = |_| UNKNOWN_REQUEST;
     if Method::decode(data.clone()).map_err(undecodable)?.method.is_some() {
         // It has no effect on the database.
-        return Ok(V2Request::decode(data.clone()).map_or(Meaning::V2Write, |request| v2_meaning(&request)));
+        return Ok(V2Request::decode(data.clone())
+            .map_or(Meaning::V2Write, |request| v2_meaning(&request)));
     }
     let mut request = Request::decode(data.clone()).map_err(undecodable)?;
     if let Some(set) = request.member_attributes_set {
         let attributes = set.attributes.unwrap_or_default();
-        return Ok(of_member(set.member_id, MemberEvent::Publish(attributes.name, attributes.client_urls)));
+        return Ok(of_member(
+            set.member_id,
+            MemberEvent::Publish(attributes.name, attributes.client_urls),
+        ));
     }
     if let Some(login) = request.authenticate {
         // With JWT there is none.
@@ -166,8 +177,10 @@ fn request_meaning(data: &Bytes, rules: Rules) -> Result<Meaning, &'static str> 
 }
 
 fn v2_meaning(V2Request { method, path, value }: &V2Request) -> Meaning {
-    let id =
-        path.strip_prefix("/0/members/").and_then(|rest| rest.strip_suffix("/attributes")).and_then(parse_id);
+    let id = path
+        .strip_prefix("/0/members/")
+        .and_then(|rest| rest.strip_suffix("/attributes"))
+        .and_then(parse_id);
     match (method.as_str(), id) {
         ("PUT", Some(id)) => {
             let info = Member::from_json(&serde_json::from_slice(value).unwrap_or_default()).info;
@@ -183,16 +196,25 @@ fn command(request: Request, rules: Rules) -> Result<Option<Command>, &'static s
     Ok(Some(match request {
         Request { put: Some(put), .. } => Command::put(put.into_store()),
         Request { delete_range: Some(delete), .. } => Command::delete_range(delete.into_store()),
-        Request { txn: Some(txn), .. } => Command::Keys(KeyCommand::Txn(txn::decode(txn).ok_or(DEEP_TXN)?)),
-        Request { compaction: Some(compaction), .. } => Command::Keys(compaction.into_store()),
-        Request { lease_grant: Some(grant), .. } => {
-            Command::Leases(LeaseCommand::Grant { id: grant.id, ttl_s: grant.ttl.max(rules.min_lease_ttl_s) })
+        Request { txn: Some(txn), .. } => {
+            Command::Keys(KeyCommand::Txn(txn::decode(txn).ok_or(DEEP_TXN)?))
         }
-        Request { lease_revoke: Some(revoke), .. } => Command::Leases(LeaseCommand::Revoke { id: revoke.id }),
+        Request { compaction: Some(compaction), .. } => Command::Keys(compaction.into_store()),
+        Request { lease_grant: Some(grant), .. } => Command::Leases(LeaseCommand::Grant {
+            id: grant.id,
+            ttl_s: grant.ttl.max(rules.min_lease_ttl_s),
+        }),
+        Request { lease_revoke: Some(revoke), .. } => {
+            Command::Leases(LeaseCommand::Revoke { id: revoke.id })
+        }
         Request { alarm: Some(request), .. } => {
             match (request.action(), alarm_of(request.member_id, request.alarm)) {
-                (AlarmAction::Activate, Some(alarm)) => Command::Cluster(ClusterCommand::Raise(alarm)),
-                (AlarmAction::Deactivate, Some(alarm)) => Command::Cluster(ClusterCommand::Disarm(alarm)),
+                (AlarmAction::Activate, Some(alarm)) => {
+                    Command::Cluster(ClusterCommand::Raise(alarm))
+                }
+                (AlarmAction::Deactivate, Some(alarm)) => {
+                    Command::Cluster(ClusterCommand::Disarm(alarm))
+                }
                 _ => return Ok(None),
             }
         }
@@ -210,7 +232,9 @@ fn user_command(request: Request) -> Result<Option<UserCommand>, &'static str> {
         // The first leader after the switch draws the secret.
         Request { auth_enable: Some(_), .. } => Some(UserCommand::Enable { secret: Bytes::new() }),
         Request { auth_disable: Some(_), .. } => Some(UserCommand::Disable),
-        Request { user_add: Some(add), .. } if add.options.is_some_and(|options| options.no_password) => {
+        Request { user_add: Some(add), .. }
+            if add.options.is_some_and(|options| options.no_password) =>
+        {
             Some(UserCommand::AddUser { name: add.name, password: None })
         }
         Request { user_add: Some(add), .. } => hash(&add.password, &add.hashed_password)?
@@ -219,7 +243,9 @@ fn user_command(request: Request) -> Result<Option<UserCommand>, &'static str> {
             hash(&change.password, &change.hashed_password)?
                 .map(|password| UserCommand::ChangePassword { name: change.name, password })
         }
-        Request { user_delete: Some(delete), .. } => Some(UserCommand::DeleteUser { name: delete.name }),
+        Request { user_delete: Some(delete), .. } => {
+            Some(UserCommand::DeleteUser { name: delete.name })
+        }
         Request { user_grant_role: Some(grant), .. } => {
             Some(UserCommand::GrantRole { user: grant.user, role: grant.role })
         }
@@ -227,15 +253,19 @@ fn user_command(request: Request) -> Result<Option<UserCommand>, &'static str> {
             Some(UserCommand::RevokeRole { user: revoke.name, role: revoke.role })
         }
         Request { role_add: Some(add), .. } => Some(UserCommand::AddRole { name: add.name }),
-        Request { role_delete: Some(delete), .. } => Some(UserCommand::DeleteRole { name: delete.role }),
-        Request { role_grant_permission: Some(grant), .. } => grant
-            .perm
-            .map(|perm| UserCommand::GrantPermission { role: grant.name, permission: permission_of(perm) }),
-        Request { role_revoke_permission: Some(revoke), .. } => Some(UserCommand::RevokePermission {
-            role: revoke.role,
-            key: revoke.key,
-            range_end: revoke.range_end,
+        Request { role_delete: Some(delete), .. } => {
+            Some(UserCommand::DeleteRole { name: delete.role })
+        }
+        Request { role_grant_permission: Some(grant), .. } => grant.perm.map(|perm| {
+            UserCommand::GrantPermission { role: grant.name, permission: permission_of(perm) }
         }),
+        Request { role_revoke_permission: Some(revoke), .. } => {
+            Some(UserCommand::RevokePermission {
+                role: revoke.role,
+                key: revoke.key,
+                range_end: revoke.range_end,
+            })
+        }
         // What is left has no effect. Leases begin again at the switch, so their checkpoints have none either.
         request if request == Request::default() => return Err(UNKNOWN_REQUEST),
         _ => None,
@@ -271,5 +301,9 @@ pub fn translate(
         }
     };
     // The cluster's clock begins at the switch, and so do all leases.
-    Ok(Entry { id: EntryId::new(Index(entry.index), Term(entry.term)), time: ClusterTime(0), payload })
+    Ok(Entry {
+        id: EntryId::new(Index(entry.index), Term(entry.term)),
+        time: ClusterTime(0),
+        payload,
+    })
 }

@@ -31,7 +31,9 @@ impl MemberEvent {
         let event = match kind {
             change::REMOVE => MemberEvent::Remove,
             change::UPDATE => MemberEvent::Update(Member::from_json(&record()?).info.peer_urls),
-            change::ADD | change::ADD_LEARNER if record()?["isPromote"] == true => MemberEvent::Promote,
+            change::ADD | change::ADD_LEARNER if record()?["isPromote"] == true => {
+                MemberEvent::Promote
+            }
             change::ADD | change::ADD_LEARNER => {
                 // Without the name: etcd's snapshots have it only once it is published.
                 let info = MemberInfo {
@@ -47,14 +49,19 @@ impl MemberEvent {
 
     /// Changes the members as etcd does, if the change is valid.
     pub fn apply(self, members: &mut Members, id: NodeId, max_learners: usize) {
-        let others = || members.by_id.iter().filter(|&(&other, _)| other != id).map(|(_, member)| member);
-        let is_taken =
-            |urls: &[String]| others().flat_map(|other| &other.info.peer_urls).any(|url| urls.contains(url));
-        let (voters, learners) =
-            (others().filter(|it| !it.is_learner).count(), others().filter(|it| it.is_learner).count());
+        let others =
+            || members.by_id.iter().filter(|&(&other, _)| other != id).map(|(_, member)| member);
+        let is_taken = |urls: &[String]| {
+            others().flat_map(|other| &other.info.peer_urls).any(|url| urls.contains(url))
+        };
+        let (voters, learners) = (
+            others().filter(|it| !it.is_learner).count(),
+            others().filter(|it| it.is_learner).count(),
+        );
         match self {
             MemberEvent::Add(new) if is_taken(&new.info.peer_urls) => {}
-            MemberEvent::Add(new) if new.is_learner && (learners >= max_learners || voters == 0) => {}
+            MemberEvent::Add(new)
+                if new.is_learner && (learners >= max_learners || voters == 0) => {}
             MemberEvent::Add(new) => drop(members.by_id.entry(id).or_insert(new)),
             MemberEvent::Remove if voters == 0 => {}
             MemberEvent::Remove => members.removed.extend(members.by_id.remove(&id).map(|_| id)),

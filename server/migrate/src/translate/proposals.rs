@@ -15,12 +15,14 @@ use tenure_raft::NodeId;
 use tenure_replica::{MemberInfo, ProposalId};
 use tenure_store::{
     Alarm, AlarmKind, Caller, CallerCommand, ClusterCommand, Command, Compare, DeleteRangeRequest,
-    KeyCommand, LeaseCommand, Operand, Proof, PutRequest, RangeRequest, Relation, RequestOp, SortOrder,
-    SortTarget, TxnRequest, UserCommand, Users,
+    KeyCommand, LeaseCommand, Operand, Proof, PutRequest, RangeRequest, Relation, RequestOp,
+    SortOrder, SortTarget, TxnRequest, UserCommand, Users,
 };
 
 use super::txn::is_undecidable;
-use crate::format::request::{Attributes, Authenticate, Header, MemberAttributesSet, Proposal, Request};
+use crate::format::request::{
+    Attributes, Authenticate, Header, MemberAttributesSet, Proposal, Request,
+};
 
 /// A header whose id no other member waits for: etcd's ids begin with the low bits of the member's.
 fn header(member: NodeId) -> Header {
@@ -78,13 +80,17 @@ fn authorize_reads(TxnRequest { compare, success, failure }: &mut TxnRequest) {
 pub fn publication(id: NodeId, info: MemberInfo) -> Bytes {
     let attributes = Some(Attributes { name: info.name, client_urls: info.client_urls });
     let member_attributes_set = Some(MemberAttributesSet { member_id: id.as_u64(), attributes });
-    Request { header: Some(header(id)), member_attributes_set, ..Request::default() }.encode_to_vec().into()
+    Request { header: Some(header(id)), member_attributes_set, ..Request::default() }
+        .encode_to_vec()
+        .into()
 }
 
 /// The request that makes a token for a user.
 pub fn login(member: NodeId, name: String, simple_token: String) -> Bytes {
     let authenticate = Some(Authenticate { name, simple_token });
-    Request { header: Some(header(member)), authenticate, ..Request::default() }.encode_to_vec().into()
+    Request { header: Some(header(member)), authenticate, ..Request::default() }
+        .encode_to_vec()
+        .into()
 }
 
 /// A request without an effect.
@@ -98,8 +104,12 @@ fn request(command: Command) -> Option<Request> {
     let mut out = Request::default();
     match command {
         Command::Keys(KeyCommand::Put(request)) => out.put = Some(put(request)),
-        Command::Keys(KeyCommand::DeleteRange(request)) => out.delete_range = Some(delete_range(request)),
-        Command::Keys(KeyCommand::Txn(request)) => out.txn = Some(txn(request)?.encode_to_vec().into()),
+        Command::Keys(KeyCommand::DeleteRange(request)) => {
+            out.delete_range = Some(delete_range(request))
+        }
+        Command::Keys(KeyCommand::Txn(request)) => {
+            out.txn = Some(txn(request)?.encode_to_vec().into())
+        }
         Command::Keys(KeyCommand::Compact { revision, physical }) => {
             out.compaction = Some(pb::CompactionRequest { revision, physical });
         }
@@ -109,8 +119,12 @@ fn request(command: Command) -> Option<Request> {
         Command::Leases(LeaseCommand::Revoke { id }) => {
             out.lease_revoke = Some(pb::LeaseRevokeRequest { id });
         }
-        Command::Cluster(ClusterCommand::Raise(it)) => out.alarm = Some(alarm(AlarmAction::Activate, it)?),
-        Command::Cluster(ClusterCommand::Disarm(it)) => out.alarm = Some(alarm(AlarmAction::Deactivate, it)?),
+        Command::Cluster(ClusterCommand::Raise(it)) => {
+            out.alarm = Some(alarm(AlarmAction::Activate, it)?)
+        }
+        Command::Cluster(ClusterCommand::Disarm(it)) => {
+            out.alarm = Some(alarm(AlarmAction::Deactivate, it)?)
+        }
         Command::Users(command) => return user_request(command),
         Command::Leases(_)
         | Command::Cluster(_)
@@ -130,15 +144,21 @@ fn user_request(command: UserCommand) -> Option<Request> {
         UserCommand::AddUser { name, password } => {
             let options = Some(UserAddOptions { no_password: password.is_none() });
             let hashed_password = STANDARD.encode(password.unwrap_or_default());
-            out.user_add =
-                Some(pb::AuthUserAddRequest { name, password: String::new(), options, hashed_password });
+            out.user_add = Some(pb::AuthUserAddRequest {
+                name,
+                password: String::new(),
+                options,
+                hashed_password,
+            });
         }
         UserCommand::ChangePassword { name, password } => {
             let (password, hashed_password) = (String::new(), STANDARD.encode(password));
             out.user_change_password =
                 Some(pb::AuthUserChangePasswordRequest { name, password, hashed_password });
         }
-        UserCommand::DeleteUser { name } => out.user_delete = Some(pb::AuthUserDeleteRequest { name }),
+        UserCommand::DeleteUser { name } => {
+            out.user_delete = Some(pb::AuthUserDeleteRequest { name })
+        }
         UserCommand::GrantRole { user, role } => {
             out.user_grant_role = Some(pb::AuthUserGrantRoleRequest { user, role });
         }
@@ -146,13 +166,17 @@ fn user_request(command: UserCommand) -> Option<Request> {
             out.user_revoke_role = Some(pb::AuthUserRevokeRoleRequest { name: user, role });
         }
         UserCommand::AddRole { name } => out.role_add = Some(pb::AuthRoleAddRequest { name }),
-        UserCommand::DeleteRole { name } => out.role_delete = Some(pb::AuthRoleDeleteRequest { role: name }),
+        UserCommand::DeleteRole { name } => {
+            out.role_delete = Some(pb::AuthRoleDeleteRequest { role: name })
+        }
         UserCommand::GrantPermission { role, permission } => {
             let perm = Some(permission_message(&permission));
-            out.role_grant_permission = Some(pb::AuthRoleGrantPermissionRequest { name: role, perm });
+            out.role_grant_permission =
+                Some(pb::AuthRoleGrantPermissionRequest { name: role, perm });
         }
         UserCommand::RevokePermission { role, key, range_end } => {
-            out.role_revoke_permission = Some(pb::AuthRoleRevokePermissionRequest { role, key, range_end });
+            out.role_revoke_permission =
+                Some(pb::AuthRoleRevokePermissionRequest { role, key, range_end });
         }
     }
     Some(out)
@@ -173,7 +197,9 @@ fn alarm(action: AlarmAction, alarm: Alarm) -> Option<pb::AlarmRequest> {
     Some(pb::AlarmRequest { action: action.into(), member_id, alarm })
 }
 
-fn put(PutRequest { key, value, lease, prev_kv, ignore_value, ignore_lease }: PutRequest) -> pb::PutRequest {
+fn put(
+    PutRequest { key, value, lease, prev_kv, ignore_value, ignore_lease }: PutRequest,
+) -> pb::PutRequest {
     pb::PutRequest { key, value, lease, prev_kv, ignore_value, ignore_lease }
 }
 
@@ -226,7 +252,9 @@ fn compare(Compare { key, range_end, relation, operand }: Compare) -> Option<pb:
     };
     let (target, union) = match operand {
         Operand::Version(version) => (CompareTarget::Version, TargetUnion::Version(version)),
-        Operand::CreateRevision(revision) => (CompareTarget::Create, TargetUnion::CreateRevision(revision)),
+        Operand::CreateRevision(revision) => {
+            (CompareTarget::Create, TargetUnion::CreateRevision(revision))
+        }
         Operand::ModRevision(revision) => (CompareTarget::Mod, TargetUnion::ModRevision(revision)),
         Operand::Value(value) => (CompareTarget::Value, TargetUnion::Value(value)),
         Operand::Lease(lease) => (CompareTarget::Lease, TargetUnion::Lease(lease)),

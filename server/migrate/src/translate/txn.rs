@@ -4,7 +4,9 @@ use bytes::Bytes;
 use prost::Message;
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_etcd::IntoStore;
-use tenure_store::{CallerCommand, Command, KeyCommand, MAX_TXN_DEPTH, RequestOp, TxnRequest, Users};
+use tenure_store::{
+    CallerCommand, Command, KeyCommand, MAX_TXN_DEPTH, RequestOp, TxnRequest, Users,
+};
 
 /// `TxnRequest`.
 #[derive(Clone, PartialEq, Message)]
@@ -58,7 +60,9 @@ impl Operation {
         match self {
             Operation { range: Some(range), .. } => RequestOp::Range(range.into_store()),
             Operation { put: Some(put), .. } => RequestOp::Put(put.into_store()),
-            Operation { delete_range: Some(delete), .. } => RequestOp::DeleteRange(delete.into_store()),
+            Operation { delete_range: Some(delete), .. } => {
+                RequestOp::DeleteRange(delete.into_store())
+            }
             Operation { .. } => RequestOp::Unset,
         }
     }

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message as _;
 use tenure_migrate::format::raftpb::{
-    CAMPAIGN_TRANSFER, CONF_CHANGE_ENTRY, ConfChange, Entry, Message, Snapshot, SnapshotMetadata, change,
-    kind,
+    CAMPAIGN_TRANSFER, CONF_CHANGE_ENTRY, ConfChange, Entry, Message, Snapshot, SnapshotMetadata,
+    change, kind,
 };
 use tenure_testkit::Random;
 
@@ -91,9 +91,11 @@ impl Etcd {
 
     pub(crate) fn voters(&self) -> BTreeSet<u64> {
         let mut voters = self.founders.clone();
-        for entry in self.log[..self.applied as usize].iter().filter(|entry| entry.kind == CONF_CHANGE_ENTRY)
+        for entry in
+            self.log[..self.applied as usize].iter().filter(|entry| entry.kind == CONF_CHANGE_ENTRY)
         {
-            let ConfChange { kind, node_id, .. } = ConfChange::decode(entry.data.clone()).expect("a change");
+            let ConfChange { kind, node_id, .. } =
+                ConfChange::decode(entry.data.clone()).expect("a change");
             if kind == change::ADD {
                 voters.insert(node_id)
             } else {
@@ -152,7 +154,8 @@ impl Etcd {
         if self.elapsed >= ELECTION_TIMEOUT {
             let heard = std::mem::take(&mut self.heard);
             (self.elapsed, self.transferee) = (0, None);
-            if !self.is_quorum(|id| id == self.id || heard.contains(&id)) || !self.voters().contains(&self.id)
+            if !self.is_quorum(|id| id == self.id || heard.contains(&id))
+                || !self.voters().contains(&self.id)
             {
                 self.follow(self.term, 0);
             }
@@ -162,7 +165,8 @@ impl Etcd {
     pub(crate) fn campaign(&mut self, kind: i32, is_transfer: bool) {
         self.elapsed = 0;
         let unapplied = &self.log[self.applied as usize..self.commit as usize];
-        if !self.voters().contains(&self.id) || unapplied.iter().any(|entry| entry.kind == CONF_CHANGE_ENTRY)
+        if !self.voters().contains(&self.id)
+            || unapplied.iter().any(|entry| entry.kind == CONF_CHANGE_ENTRY)
         {
             return;
         }
@@ -171,7 +175,8 @@ impl Etcd {
             (self.term, self.vote) = (term, self.id);
         }
         (self.role, self.leader) = (Role::Candidate(kind, BTreeSet::new()), 0);
-        let (index, context) = (self.last_index(), if is_transfer { CAMPAIGN_TRANSFER } else { b"" });
+        let (index, context) =
+            (self.last_index(), if is_transfer { CAMPAIGN_TRANSFER } else { b"" });
         let request = Message {
             term,
             index,
@@ -246,13 +251,16 @@ impl Etcd {
     }
 
     fn advance_commit(&mut self) {
-        let has = |id, index| id == self.id || self.matched.get(&id).is_some_and(|&matched| matched >= index);
+        let has = |id, index| {
+            id == self.id || self.matched.get(&id).is_some_and(|&matched| matched >= index)
+        };
         let voters = self.voters();
         let is_committed = |&index: &u64| {
             self.term_at(index) == Some(self.term)
                 && 2 * voters.iter().filter(|&&id| has(id, index)).count() > voters.len()
         };
-        self.commit = (self.commit..=self.last_index()).rev().find(is_committed).unwrap_or(self.commit);
+        self.commit =
+            (self.commit..=self.last_index()).rev().find(is_committed).unwrap_or(self.commit);
     }
 
     pub(crate) fn transfer(&mut self, to: u64) {
@@ -265,8 +273,9 @@ impl Etcd {
     pub(crate) fn step(&mut self, message: Message) {
         let Message { kind, from, term, .. } = message;
         let is_request = matches!(kind, kind::VOTE | kind::PRE_VOTE);
-        let is_leased =
-            self.leader != 0 && self.elapsed < ELECTION_TIMEOUT && message.context != CAMPAIGN_TRANSFER;
+        let is_leased = self.leader != 0
+            && self.elapsed < ELECTION_TIMEOUT
+            && message.context != CAMPAIGN_TRANSFER;
         if term > self.term {
             if is_request && is_leased {
                 return;
@@ -276,8 +285,12 @@ impl Etcd {
             }
         } else if term < self.term {
             match kind {
-                kind::APPEND | kind::HEARTBEAT => self.send(from, kind::APPEND_RESPONSE, Message::default()),
-                kind::PRE_VOTE => self.send(from, kind + 1, Message { reject: true, ..Message::default() }),
+                kind::APPEND | kind::HEARTBEAT => {
+                    self.send(from, kind::APPEND_RESPONSE, Message::default())
+                }
+                kind::PRE_VOTE => {
+                    self.send(from, kind + 1, Message { reject: true, ..Message::default() })
+                }
                 _ => {}
             }
             return;
@@ -285,17 +298,27 @@ impl Etcd {
         match kind {
             kind::VOTE | kind::PRE_VOTE => self.on_vote_request(&message),
             kind::VOTE_RESPONSE if !message.reject => self.count(kind - 1, from),
-            kind::PRE_VOTE_RESPONSE if !message.reject && term == self.term + 1 => self.count(kind - 1, from),
+            kind::PRE_VOTE_RESPONSE if !message.reject && term == self.term + 1 => {
+                self.count(kind - 1, from)
+            }
             kind::APPEND => self.on_append(message),
             kind::HEARTBEAT => {
                 self.follow(term, from);
-                assert!(message.commit <= self.last_index(), "a member has what it has acknowledged");
+                assert!(
+                    message.commit <= self.last_index(),
+                    "a member has what it has acknowledged"
+                );
                 self.commit = self.commit.max(message.commit);
                 self.send(from, kind::HEARTBEAT_RESPONSE, Message::default());
             }
             kind::TIMEOUT_NOW if self.role == Role::Follower => self.campaign(kind::VOTE, true),
-            kind::PROPOSE | kind::TRANSFER_LEADER | kind::READ_INDEX if self.role != Role::Leader => {
-                assert_eq!(self.leader, 0, "etcd must not be made to forward a message that has a term");
+            kind::PROPOSE | kind::TRANSFER_LEADER | kind::READ_INDEX
+                if self.role != Role::Leader =>
+            {
+                assert_eq!(
+                    self.leader, 0,
+                    "etcd must not be made to forward a message that has a term"
+                );
             }
             kind::PROPOSE => drop(self.propose_all(message.entries)),
             kind::TRANSFER_LEADER => self.transfer(from),
@@ -345,7 +368,8 @@ impl Etcd {
     }
 
     fn on_response(&mut self, response: &Message) {
-        let (from, matched) = (response.from, self.matched.get(&response.from).copied().unwrap_or(0));
+        let (from, matched) =
+            (response.from, self.matched.get(&response.from).copied().unwrap_or(0));
         self.heard.insert(from);
         if response.reject {
             self.next.insert(from, response.index.min(response.reject_hint + 1).max(matched + 1));

@@ -103,8 +103,9 @@ fn the_protocols_never_both_commit_and_no_write_is_lost_or_repeated() {
             world.finish();
             has_switched
         });
-        switched +=
-            u64::from(played.unwrap_or_else(|_| panic!("MIGRATION_SEEDS={seed}..{} fails", seed + 1)));
+        switched += u64::from(
+            played.unwrap_or_else(|_| panic!("MIGRATION_SEEDS={seed}..{} fails", seed + 1)),
+        );
     }
     assert!(
         end - first < 20 || switched > (end - first) / 10,
@@ -123,7 +124,9 @@ fn led_by_three() -> World {
 
 fn leads(world: &mut World, number: u64) -> bool {
     world.etcd(number).is_some_and(|etcd| etcd.role == Role::Leader)
-        || world.tenure(number).is_some_and(|tenure| tenure.replica.node().role() == RoleKind::Leader)
+        || world
+            .tenure(number)
+            .is_some_and(|tenure| tenure.replica.node().role() == RoleKind::Leader)
 }
 
 fn write(world: &mut World, number: u64) {
@@ -217,7 +220,11 @@ fn a_pending_change_needs_the_former_voters_too() {
         world.replace(number);
     }
     world.run(1_000);
-    assert!(world.etcd(1).is_some_and(|etcd| etcd.term > leader.term && etcd.commit == etcd.last_index()));
+    assert!(
+        world
+            .etcd(1)
+            .is_some_and(|etcd| etcd.term > leader.term && etcd.commit == etcd.last_index())
+    );
     assert_eq!(world.switched_at, None);
     world.finish();
 }

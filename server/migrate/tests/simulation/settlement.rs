@@ -23,9 +23,17 @@ fn settlement(world: &mut World, number: u64) -> Settlement {
 }
 
 fn has_wrong_value(world: &mut World, number: u64) -> bool {
-    let all = RangeRequest { key: vec![0].into(), range_end: vec![0].into(), ..RangeRequest::default() };
-    let pairs =
-        world.tenure(number).expect("it runs").replica.store().snapshot().range(&all).expect("a range").kvs;
+    let all =
+        RangeRequest { key: vec![0].into(), range_end: vec![0].into(), ..RangeRequest::default() };
+    let pairs = world
+        .tenure(number)
+        .expect("it runs")
+        .replica
+        .store()
+        .snapshot()
+        .range(&all)
+        .expect("a range")
+        .kvs;
     pairs.iter().any(|pair| pair.value.read().expect("it is small") == WRONG)
 }
 
@@ -108,7 +116,9 @@ fn a_state_copied_by_snapshot_is_not_an_independent_witness() {
     assert_eq!(settlement(&mut world, 2), Settlement::Disputed);
     // Later comparisons do not stop it either.
     fill(&mut world, 1_100);
-    assert!(!has_wrong_value(&mut world, 2) && (1..=3).all(|number| is_corrupt(&mut world, number)));
+    assert!(
+        !has_wrong_value(&mut world, 2) && (1..=3).all(|number| is_corrupt(&mut world, number))
+    );
 }
 
 #[test]
@@ -126,7 +136,10 @@ fn a_late_member_is_compared_before_a_snapshot_overwrites_it() {
         world.replace(2);
         world.run(300);
         let expected = if is_wrong { Settlement::Settled } else { Settlement::Disputed };
-        assert_eq!((settlement(&mut world, 2), has_wrong_value(&mut world, 2)), (expected, is_wrong));
+        assert_eq!(
+            (settlement(&mut world, 2), has_wrong_value(&mut world, 2)),
+            (expected, is_wrong)
+        );
         assert_eq!(is_corrupt(&mut world, 3), !is_wrong);
     }
 }
@@ -172,7 +185,9 @@ fn a_leader_that_has_forgotten_the_commit_index_gets_acknowledgements_first() {
     world.acknowledged.insert(key);
     let is_rejected =
         |world: &mut World, number| matches!(settlement(world, number), Settlement::Rejected(_));
-    world.run_until("the entry is committed", |world| is_rejected(world, 1) && is_rejected(world, 2));
+    world.run_until("the entry is committed", |world| {
+        is_rejected(world, 1) && is_rejected(world, 2)
+    });
     world.crash(3);
     world.run(10);
     world.start(3);
@@ -233,7 +248,8 @@ fn followers_get_their_snapshots_whatever_restarts_meanwhile() {
             let last = world.etcd(3).expect("it runs").last_index();
             followers.clone().all(|number| {
                 let replica = &world.tenure(number).expect("it runs").replica;
-                replica.node().log().last_applied().0 == last && replica.settlement() == Settlement::Pending
+                replica.node().log().last_applied().0 == last
+                    && replica.settlement() == Settlement::Pending
             })
         });
         world.run(50);

@@ -14,15 +14,19 @@ use tenure_raft::{Configuration, Entry, HardState, Index, NodeId, Snapshot, Term
 use tenure_replica::identity::InitialState;
 use tenure_replica::inherit::{InheritedLog, InheritedState, write_log, write_state};
 use tenure_replica::{
-    Begun, CheckpointWorker, Job, LogJob, LogWorker, MemberRecord, PeerMessage, Reply, RequestId, Start,
-    Started, State,
+    Begun, CheckpointWorker, Job, LogJob, LogWorker, MemberRecord, PeerMessage, Reply, RequestId,
+    Start, Started, State,
 };
 use tenure_testkit::Random;
 
 use crate::etcd::{Etcd, Oddity};
 
-const LOG_OPTIONS: tenure_wal::Options =
-    tenure_wal::Options { first_segment_bytes: 64 << 10, segment_bytes: 64 << 10, max_spares: 0, salt: 1 };
+const LOG_OPTIONS: tenure_wal::Options = tenure_wal::Options {
+    first_segment_bytes: 64 << 10,
+    segment_bytes: 64 << 10,
+    max_spares: 0,
+    salt: 1,
+};
 
 /// The value that a damaged database has.
 pub(crate) const WRONG: &str = "wrong";
@@ -64,8 +68,10 @@ pub(crate) fn id(number: u64) -> NodeId {
 /// The database of an etcd with the entries up to `applied`, and its whole log.
 fn import(etcd: &Etcd, applied: u64, founders: &Configuration) -> (InheritedState<Kv>, Vec<Entry>) {
     let Oddity { mut has_wrong_value, extra_ttl_s } = etcd.oddity;
-    let own_rules =
-        Rules { min_lease_ttl_s: Rules::default().min_lease_ttl_s + extra_ttl_s, ..Rules::default() };
+    let own_rules = Rules {
+        min_lease_ttl_s: Rules::default().min_lease_ttl_s + extra_ttl_s,
+        ..Rules::default()
+    };
     let (mut configuration, mut entries) = (founders.clone(), Vec::new());
     let (mut state, mut snapshot) = (State::new(Kv::default(), Index(0)), Snapshot::default());
     for entry in &etcd.log {
@@ -84,8 +90,10 @@ fn import(etcd: &Etcd, applied: u64, founders: &Configuration) -> (InheritedStat
                 let put = Some(PutRequest { value: WRONG.into(), ..put });
                 executed.data = Request { put, ..Request::default() }.encode_to_vec().into();
             }
-            executed.data =
-                executed.data.strip_prefix(OPAQUE).map_or(executed.data.clone(), |it| it.to_vec().into());
+            executed.data = executed
+                .data
+                .strip_prefix(OPAQUE)
+                .map_or(executed.data.clone(), |it| it.to_vec().into());
             state.replay(translated(&executed, own_rules), &before).expect("it is applied");
         }
         entries.push(translated(entry, Rules::default()));
@@ -107,14 +115,21 @@ fn import(etcd: &Etcd, applied: u64, founders: &Configuration) -> (InheritedStat
 
 impl Disks {
     /// Takes over the files of an etcd whose database has the entries up to `applied`. The log keeps `kept` of those.
-    pub(crate) fn take_over(etcd: &Etcd, applied: u64, kept: u64, founders: &Configuration) -> Disks {
+    pub(crate) fn take_over(
+        etcd: &Etcd,
+        applied: u64,
+        kept: u64,
+        founders: &Configuration,
+    ) -> Disks {
         let (state, mut entries) = import(etcd, applied, founders);
         let tail = entries.split_off(applied.saturating_sub(kept).max(1) as usize);
-        let hard_state = HardState { current_term: Term(etcd.term), voted_for: NodeId::new(etcd.vote) };
+        let hard_state =
+            HardState { current_term: Term(etcd.term), voted_for: NodeId::new(etcd.vote) };
         let mut record = MemberRecord::new(1, id(etcd.id), etcd.id, Configuration::default());
         record.initial_state = InitialState::Inherited;
         let disks = Disks { record, log: MemoryDisk::new(), checkpoints: MemoryDisk::new() };
-        let (start, log) = (entries[entries.len() - 1].id, InheritedLog { hard_state, entries: tail });
+        let (start, log) =
+            (entries[entries.len() - 1].id, InheritedLog { hard_state, entries: tail });
         write_log(disks.log.clone(), LOG_OPTIONS, start, &log).expect("a log");
         write_state(disks.checkpoints.clone(), state).expect("a checkpoint");
         disks
@@ -122,7 +137,8 @@ impl Disks {
 
     /// Installs the database of an etcd, which has the entries up to `applied`.
     pub(crate) fn install(&self, etcd: &Etcd, applied: u64, founders: &Configuration) {
-        write_state(self.checkpoints.clone(), import(etcd, applied, founders).0).expect("a checkpoint");
+        write_state(self.checkpoints.clone(), import(etcd, applied, founders).0)
+            .expect("a checkpoint");
     }
 
     pub(crate) fn lose_power(&self, seed: u64) {
@@ -132,17 +148,27 @@ impl Disks {
 
     pub(crate) fn start(&mut self, now: Time, seed: u64) -> Tenure {
         self.record.count_start(seed);
-        let mut options =
-            tenure_replica::Options { checkpoint_entries: 50, reserve_bytes: 0, ..Default::default() };
+        let mut options = tenure_replica::Options {
+            checkpoint_entries: 50,
+            reserve_bytes: 0,
+            ..Default::default()
+        };
         let raft = &mut options.raft;
         (raft.election_timeout_us, raft.election_spread_us, raft.heartbeat_interval_us) =
             (300_000, 100_000, 50_000);
         let start = Start { record: self.record.clone(), options, log_options: LOG_OPTIONS, seed };
-        let Started { replica, log, checkpoints, .. } =
-            tenure_replica::start(start, Kv::default(), self.log.clone(), self.checkpoints.clone(), now)
-                .expect("it recovers");
-        let bridge =
-            Bridge::new(bridge::Options { rules: Rules::default(), patience_us: 4_000_000 }, &replica);
+        let Started { replica, log, checkpoints, .. } = tenure_replica::start(
+            start,
+            Kv::default(),
+            self.log.clone(),
+            self.checkpoints.clone(),
+            now,
+        )
+        .expect("it recovers");
+        let bridge = Bridge::new(
+            bridge::Options { rules: Rules::default(), patience_us: 4_000_000 },
+            &replica,
+        );
         let (jobs, puts, acknowledged, outbox) = Default::default();
         Tenure { replica, bridge, log, checkpoints, jobs, begun: None, puts, acknowledged, outbox }
     }
@@ -191,14 +217,18 @@ impl Tenure {
                 }
                 Job::Log(job) => self.jobs.push_back(job),
                 Job::Checkpoint(job) => {
-                    self.replica.on_checkpoint_done(now, self.checkpoints.run(job).expect("a sound disk"));
+                    self.replica
+                        .on_checkpoint_done(now, self.checkpoints.run(job).expect("a sound disk"));
                 }
                 Job::Apply(job) => self.replica.on_apply_done(now, job.run()),
                 Job::Reply { request, reply: Reply::Write(Ok(_)), .. } => {
                     self.acknowledged.extend(self.puts.remove(&request));
                 }
-                Job::Reply { .. } | Job::SaveRecord(_) | Job::Discard(_) | Job::Event(_) | Job::Notice(_) => {
-                }
+                Job::Reply { .. }
+                | Job::SaveRecord(_)
+                | Job::Discard(_)
+                | Job::Event(_)
+                | Job::Notice(_) => {}
             }
         }
         if self.begun.is_none()

@@ -53,8 +53,9 @@ pub(crate) struct World {
 impl World {
     /// The first `voters` of `machines` etcd members are the cluster.
     pub(crate) fn new(seed: u64, voters: u64, machines: u64) -> World {
-        let etcd =
-            |number| (number, Machine::Etcd(Box::new(Etcd::new(number, (1..=voters).collect())), true));
+        let etcd = |number| {
+            (number, Machine::Etcd(Box::new(Etcd::new(number, (1..=voters).collect())), true))
+        };
         let founders = Members {
             by_id: (1..=voters).map(|number| (id(number), Member::default())).collect(),
             removed: Vec::new(),
@@ -83,12 +84,18 @@ impl World {
     }
 
     pub(crate) fn etcd(&mut self, number: u64) -> Option<&mut Etcd> {
-        if let Some(Machine::Etcd(etcd, true)) = self.machines.get_mut(&number) { Some(etcd) } else { None }
+        if let Some(Machine::Etcd(etcd, true)) = self.machines.get_mut(&number) {
+            Some(etcd)
+        } else {
+            None
+        }
     }
 
     /// An etcd that need not run.
     pub(crate) fn etcd_files(&mut self, number: u64) -> &mut Etcd {
-        let Some(Machine::Etcd(etcd, _)) = self.machines.get_mut(&number) else { panic!("it is an etcd") };
+        let Some(Machine::Etcd(etcd, _)) = self.machines.get_mut(&number) else {
+            panic!("it is an etcd")
+        };
         etcd
     }
 
@@ -135,10 +142,15 @@ impl World {
     pub(crate) fn replace(&mut self, number: u64) {
         if let Some(Machine::Etcd(etcd, _)) = self.machines.get(&number) {
             // A take-over refuses a database that lacks an entry which only etcd can execute.
-            let opaque =
-                etcd.log.iter().rfind(|entry| entry.data.starts_with(OPAQUE)).map_or(1, |entry| entry.index);
-            let applied =
-                self.random.between(etcd.applied.saturating_sub(5).max(1), etcd.applied).max(opaque);
+            let opaque = etcd
+                .log
+                .iter()
+                .rfind(|entry| entry.data.starts_with(OPAQUE))
+                .map_or(1, |entry| entry.index);
+            let applied = self
+                .random
+                .between(etcd.applied.saturating_sub(5).max(1), etcd.applied)
+                .max(opaque);
             let disks = Disks::take_over(etcd, applied, self.kept_entries, &self.founders);
             self.machines.insert(number, Machine::Tenure(disks, None));
         }
@@ -159,8 +171,10 @@ impl World {
         let (now, key_number) = (self.now(), self.next_key);
         let key = key_number.to_string().into();
         if let Some(etcd) = self.etcd(number) {
-            let request =
-                Request { put: Some(pb::PutRequest { key, ..Default::default() }), ..Request::default() };
+            let request = Request {
+                put: Some(pb::PutRequest { key, ..Default::default() }),
+                ..Request::default()
+            };
             etcd.propose(Entry { data: request.encode_to_vec().into(), ..Entry::default() });
         } else if let Some(tenure) = self.tenure(number) {
             let request = tenure
@@ -173,8 +187,10 @@ impl World {
 
     /// Has an etcd grant a lease of one second.
     pub(crate) fn grant(&mut self, number: u64, id: i64) {
-        let request =
-            Request { lease_grant: Some(pb::LeaseGrantRequest { id, ttl: 1 }), ..Request::default() };
+        let request = Request {
+            lease_grant: Some(pb::LeaseGrantRequest { id, ttl: 1 }),
+            ..Request::default()
+        };
         if let Some(etcd) = self.etcd(number) {
             etcd.propose(Entry { data: request.encode_to_vec().into(), ..Entry::default() });
         }
@@ -183,7 +199,8 @@ impl World {
     /// Has an etcd put a new key by a request that Tenure cannot decode. Returns the number of the key.
     pub(crate) fn put_opaque(&mut self, number: u64) -> u64 {
         self.next_key += 1;
-        let put = Some(pb::PutRequest { key: self.next_key.to_string().into(), ..Default::default() });
+        let put =
+            Some(pb::PutRequest { key: self.next_key.to_string().into(), ..Default::default() });
         let data = [OPAQUE, &Request { put, ..Request::default() }.encode_to_vec()].concat().into();
         if let Some(etcd) = self.etcd(number) {
             etcd.propose(Entry { data, ..Entry::default() });
@@ -193,10 +210,12 @@ impl World {
 
     /// Returns whether the etcd has appended the change.
     pub(crate) fn change(&mut self, at: u64, kind: i32, node_id: u64) -> bool {
-        let context = json!({"id": node_id, "peerURLs": [format!("http://{node_id}:1")]}).to_string().into();
+        let context =
+            json!({"id": node_id, "peerURLs": [format!("http://{node_id}:1")]}).to_string().into();
         let data = ConfChange { id: 0, kind, node_id, context }.encode_to_vec().into();
-        self.etcd(at)
-            .is_some_and(|etcd| etcd.propose(Entry { kind: CONF_CHANGE_ENTRY, data, ..Entry::default() }))
+        self.etcd(at).is_some_and(|etcd| {
+            etcd.propose(Entry { kind: CONF_CHANGE_ENTRY, data, ..Entry::default() })
+        })
     }
 
     // ---- Time ---------------------------------------------------------------------------------------
@@ -216,13 +235,18 @@ impl World {
 
     pub(crate) fn step(&mut self) {
         self.tick += 1;
-        let (now, tick, numbers) = (self.now(), self.tick, self.machines.keys().copied().collect::<Vec<_>>());
+        let (now, tick, numbers) =
+            (self.now(), self.tick, self.machines.keys().copied().collect::<Vec<_>>());
         let arrived: Vec<_> = self.in_flight.extract_if(.., |(at, ..)| *at <= tick).collect();
         for (_, from, to, packet) in arrived {
             match (self.machines.get_mut(&to), packet) {
-                (_, Packet::Etcd(message)) if message.snapshot.is_some() => self.deliver_snapshot(&message),
+                (_, Packet::Etcd(message)) if message.snapshot.is_some() => {
+                    self.deliver_snapshot(&message)
+                }
                 (Some(Machine::Etcd(etcd, true)), Packet::Etcd(message)) => etcd.step(message),
-                (Some(Machine::Tenure(_, Some(tenure))), packet) => tenure.receive(now, from, packet),
+                (Some(Machine::Tenure(_, Some(tenure))), packet) => {
+                    tenure.receive(now, from, packet)
+                }
                 _ => {}
             }
         }
@@ -233,7 +257,10 @@ impl World {
             let outbox = match self.machines.get_mut(&number).expect("a machine") {
                 Machine::Etcd(etcd, true) => {
                     etcd.tick(&mut self.random);
-                    etcd.outbox.drain(..).map(|message| (message.to, Packet::Etcd(message))).collect()
+                    etcd.outbox
+                        .drain(..)
+                        .map(|message| (message.to, Packet::Etcd(message)))
+                        .collect()
                 }
                 Machine::Tenure(_, Some(tenure)) => {
                     tenure.tick(now, &mut self.random);
@@ -246,7 +273,8 @@ impl World {
                 self.send(number, to, packet);
             }
             self.check(number);
-            if self.tenure(number).is_some_and(|it| it.replica.settlement() == Settlement::Replaced) {
+            if self.tenure(number).is_some_and(|it| it.replica.settlement() == Settlement::Replaced)
+            {
                 self.crash(number);
                 self.start(number);
             }
@@ -262,7 +290,8 @@ impl World {
         if let Some(Machine::Tenure(disks, running)) = self.machines.get_mut(&message.to)
             && running.take_if(|it| it.bridge.on_snapshot(now, &mut it.replica, message)).is_some()
         {
-            let metadata = message.snapshot.as_ref().and_then(|it| it.metadata.as_ref()).expect("a snapshot");
+            let metadata =
+                message.snapshot.as_ref().and_then(|it| it.metadata.as_ref()).expect("a snapshot");
             disks.install(&sender, metadata.index, &self.founders);
             self.start(message.to);
         }
@@ -289,7 +318,10 @@ impl World {
     fn send(&mut self, from: u64, to: u64, packet: Packet) {
         match &packet {
             Packet::Etcd(message) => {
-                assert!(message.term < Term::FENCE.0, "etcd never learns of a term above the fence");
+                assert!(
+                    message.term < Term::FENCE.0,
+                    "etcd never learns of a term above the fence"
+                );
                 assert!(
                     !self.fenced.contains(&from),
                     "a member that has voted above the fence sends nothing to etcd"
@@ -300,14 +332,18 @@ impl World {
                     envelope.message,
                     Message::RequestVote { .. } | Message::RequestVoteReply { granted: true }
                 ) {
-                    assert!(envelope.term > Term::FENCE, "Tenure never campaigns in a term of etcd");
+                    assert!(
+                        envelope.term > Term::FENCE,
+                        "Tenure never campaigns in a term of etcd"
+                    );
                     self.fenced.insert(from);
                 }
             }
             Packet::Tenure(_) => {}
         }
         if !self.cut.contains(&(from, to)) && !self.random.chance(self.loss_ppm) {
-            let delay = if self.random.chance(self.loss_ppm / 4) { self.random.below(200) } else { 1 };
+            let delay =
+                if self.random.chance(self.loss_ppm / 4) { self.random.below(200) } else { 1 };
             self.in_flight.push((self.tick + delay, from, to, packet));
         }
     }
@@ -319,8 +355,9 @@ impl World {
         let (term, leads, commit, term_at): (_, _, _, Box<dyn Fn(u64) -> Option<u64>>) =
             match &self.machines[&number] {
                 Machine::Etcd(etcd, true) => {
-                    let term_at =
-                        |index: u64| Some(etcd.log.get(index as usize - 1).map_or(0, |entry| entry.term));
+                    let term_at = |index: u64| {
+                        Some(etcd.log.get(index as usize - 1).map_or(0, |entry| entry.term))
+                    };
                     (etcd.term, etcd.role == Role::Leader, etcd.commit, Box::new(term_at))
                 }
                 Machine::Tenure(_, Some(tenure)) => {
@@ -349,7 +386,8 @@ impl World {
                 "members agree on entry {index}"
             );
             // A later Tenure leader may have more of etcd's entries than the first, and commit them.
-            let is_late = term < Term::FENCE.0 && self.switched_at.is_some_and(|last| index > last.0);
+            let is_late =
+                term < Term::FENCE.0 && self.switched_at.is_some_and(|last| index > last.0);
             assert!(!is_late, "etcd commits nothing that the first Tenure leader lacked");
         }
         if !leads {
@@ -358,7 +396,9 @@ impl World {
         let before = self.leaders.insert(term, number);
         assert!(before.is_none_or(|leader| leader == number), "term {term} has one leader");
         if before.is_none() {
-            for (&index, &committed) in self.committed.iter().filter(|(_, committed)| **committed < term) {
+            for (&index, &committed) in
+                self.committed.iter().filter(|(_, committed)| **committed < term)
+            {
                 let is_stale = self.leaders.keys().any(|&other| other > term);
                 assert!(
                     is_stale || term_at(index).is_none_or(|found| found == committed),
@@ -367,7 +407,9 @@ impl World {
             }
             if term > Term::FENCE.0 && self.switched_at.is_none() {
                 let last = (1..1 << 20)
-                    .take_while(|&index| term_at(index).is_none_or(|term| (1..Term::FENCE.0).contains(&term)))
+                    .take_while(|&index| {
+                        term_at(index).is_none_or(|term| (1..Term::FENCE.0).contains(&term))
+                    })
                     .last();
                 self.switched_at = last.map(Index);
             }
@@ -382,7 +424,9 @@ impl World {
                 Machine::Etcd(etcd, _) => etcd.term <= leader.term,
                 Machine::Tenure(_, tenure) => {
                     !self.fenced.contains(&number)
-                        && tenure.as_ref().is_some_and(|it| it.replica.node().current_term().0 <= leader.term)
+                        && tenure
+                            .as_ref()
+                            .is_some_and(|it| it.replica.node().current_term().0 <= leader.term)
                 }
             };
             assert!(
@@ -411,7 +455,8 @@ impl World {
         let mut leader = None;
         self.run(200);
         self.run_until("a Tenure leader", |world| {
-            leader = numbers.iter().copied().find(|&number| world.tenure(number).is_some_and(leads));
+            leader =
+                numbers.iter().copied().find(|&number| world.tenure(number).is_some_and(leads));
             leader.is_some()
         });
         let leader = leader.expect("there is one");
@@ -420,7 +465,11 @@ impl World {
         self.run(600);
         let replica = &self.tenure(leader).expect("it runs").replica;
         let (store, members) = (replica.store().clone(), replica.node().configuration().clone());
-        let all = RangeRequest { key: vec![0].into(), range_end: vec![0].into(), ..RangeRequest::default() };
+        let all = RangeRequest {
+            key: vec![0].into(),
+            range_end: vec![0].into(),
+            ..RangeRequest::default()
+        };
         let pairs = store.snapshot().range(&all).expect("a range").kvs;
         assert!(pairs.iter().all(|pair| pair.version == 1), "no write is executed twice");
         assert!(
@@ -429,7 +478,10 @@ impl World {
         );
         assert_eq!(store.alarms().len(), 0, "there is no alarm");
         for key in &self.acknowledged {
-            assert!(pairs.iter().any(|pair| pair.key == key.to_string()), "the write of {key} is not lost");
+            assert!(
+                pairs.iter().any(|pair| pair.key == key.to_string()),
+                "the write of {key} is not lost"
+            );
         }
         for member in members.members() {
             assert_eq!(

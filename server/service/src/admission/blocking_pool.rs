@@ -63,8 +63,11 @@ impl BlockingPool {
 
     /// Starts the threads on a host. A simulated one has two cores.
     pub(crate) fn on(host: &Host) -> io::Result<Arc<BlockingPool>> {
-        let cores =
-            if host.is_simulated() { 2 } else { thread::available_parallelism().map_or(1, NonZero::get) };
+        let cores = if host.is_simulated() {
+            2
+        } else {
+            thread::available_parallelism().map_or(1, NonZero::get)
+        };
         let readers = (cores - 1).max(1);
         Ok(Arc::new(BlockingPool {
             work: start_pool(host, "blocking", readers + 1, NICENESS)?,
@@ -133,7 +136,10 @@ impl BlockingPool {
 
     /// Runs `work` on one of the threads, unless the caller has given up. The permits that `work` owns are held until it
     /// is done: so there is never more work than permits, however many clients give up.
-    pub fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> oneshot::Receiver<T> {
+    pub fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> oneshot::Receiver<T> {
         self.run_in_steps(|_| work())
     }
 
@@ -187,7 +193,9 @@ fn start_pool(host: &Host, name: &str, threads: usize, niceness: i32) -> io::Res
     let queue = Arc::new(Mutex::new(queue));
     for number in 0..threads {
         let queue = queue.clone();
-        thread::Builder::new().name(format!("{name}-{number}")).spawn(move || serve(&queue, niceness))?;
+        thread::Builder::new()
+            .name(format!("{name}-{number}"))
+            .spawn(move || serve(&queue, niceness))?;
     }
     Ok(Box::new(move |job| drop(work.send(job))))
 }
@@ -266,7 +274,8 @@ mod tests {
     #[cfg(target_os = "linux")]
     #[tokio::test]
     async fn passwords_are_checked_with_the_normal_priority() {
-        let (pool, niceness) = (BlockingPool::start().expect("threads"), || rustix::process::nice(0).ok());
+        let (pool, niceness) =
+            (BlockingPool::start().expect("threads"), || rustix::process::nice(0).ok());
         assert_eq!(pool.run_for_password(niceness).await, Ok(niceness()));
     }
 
@@ -286,7 +295,8 @@ mod tests {
         let (read, hash) = (pool.read_permit().await, pool.hash_permit().await);
         assert!(read.is_ok() && hash.is_ok());
         let barrier = Arc::new(Barrier::new(2));
-        let both = [barrier.clone(), barrier].map(|barrier| pool.run(move || barrier.wait().is_leader()));
+        let both =
+            [barrier.clone(), barrier].map(|barrier| pool.run(move || barrier.wait().is_leader()));
         let [read, hash] = both;
         assert!(read.await.expect("done") != hash.await.expect("done"));
     }

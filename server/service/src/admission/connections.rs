@@ -86,7 +86,11 @@ pub struct Accepted {
 }
 
 impl Connections {
-    pub(crate) fn new(limit: usize, memory: Arc<MemoryBudget>, metrics: ConnectionMetrics) -> Connections {
+    pub(crate) fn new(
+        limit: usize,
+        memory: Arc<MemoryBudget>,
+        metrics: ConnectionMetrics,
+    ) -> Connections {
         let (limiter, evictions, failed_handshakes) = Default::default();
         metrics.limit.set(limit as i64);
         let descriptors = Arc::new(Semaphore::new(limit));
@@ -117,7 +121,9 @@ impl Connections {
             return Some(permit);
         }
         while self.limiter.evict_for(remote.host()) {
-            if let Ok(permit) = timeout(EVICTION_RETRY, self.descriptors.clone().acquire_owned()).await {
+            if let Ok(permit) =
+                timeout(EVICTION_RETRY, self.descriptors.clone().acquire_owned()).await
+            {
                 return permit.ok();
             }
         }
@@ -151,8 +157,11 @@ impl Connections {
             tracing::debug!(address = %remote, "a connection ended before its TLS handshake");
             return None;
         }
-        let times =
-            self.failed_handshakes.lock().unwrap_or_else(PoisonError::into_inner).again(error.to_string());
+        let times = self
+            .failed_handshakes
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .again(error.to_string());
         if let Some(times) = times {
             tracing::warn!(address = %remote, %error, times, "rejected connection on client endpoint");
         }
@@ -172,7 +181,8 @@ impl Acceptor {
                     break (socket, remote, permit);
                 }
             };
-            match accepted.and_then(|(socket, remote)| prepare(&socket).map(|()| (socket, remote))) {
+            match accepted.and_then(|(socket, remote)| prepare(&socket).map(|()| (socket, remote)))
+            {
                 Ok((socket, remote)) => {
                     if let Some(permit) = connections.find_permit(remote).await {
                         break (socket, remote, permit);
@@ -198,13 +208,23 @@ impl Acceptor {
             }
         };
         let (tls, accepts_plain_text) = (listener.tls.clone(), listener.accepts_plain_text);
-        Incoming { connections: connections.clone(), socket, remote, permit, tls, accepts_plain_text }
+        Incoming {
+            connections: connections.clone(),
+            socket,
+            remote,
+            permit,
+            tls,
+            accepts_plain_text,
+        }
     }
 }
 
 impl Incoming {
     /// Starts a task that does the TLS handshake and then runs `serve`, until that ends or the connection is evicted.
-    pub fn spawn<F: Future<Output = ()> + Send>(self, serve: impl FnOnce(Accepted) -> F + Send + 'static) {
+    pub fn spawn<F: Future<Output = ()> + Send>(
+        self,
+        serve: impl FnOnce(Accepted) -> F + Send + 'static,
+    ) {
         let Incoming { connections, socket, remote, permit, tls, accepts_plain_text } = self;
         let (slot, evicted) = connections.limiter.join(remote.host());
         let open = Open::count(&connections.metrics.open);
@@ -212,7 +232,9 @@ impl Incoming {
             let run = async {
                 let stream = match tls {
                     None => Stream::Plain(socket),
-                    Some(_) if accepts_plain_text && is_plain_text(&socket).await => Stream::Plain(socket),
+                    Some(_) if accepts_plain_text && is_plain_text(&socket).await => {
+                        Stream::Plain(socket)
+                    }
                     Some(tls) => connections.handshake(&tls, socket, remote).await?,
                 };
                 let serve = |client| serve(Accepted { stream, remote, slot: slot.clone(), client });
@@ -258,7 +280,8 @@ fn prepare(socket: &Socket) -> io::Result<()> {
     let Socket::Left(stream) = socket else { return Ok(()) };
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
-    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL).with_interval(KEEPALIVE_INTERVAL);
+    let keepalive =
+        TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL).with_interval(KEEPALIVE_INTERVAL);
     socket.set_tcp_keepalive(&keepalive.with_retries(KEEPALIVE_PROBES))?;
     // Unacknowledged data is given up after the same time. On other systems the system's own, longer timeout applies.
     #[cfg(target_os = "linux")]
@@ -275,7 +298,8 @@ mod tests {
     #[tokio::test]
     async fn client_sockets_have_tcp_keepalive() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let client = tokio::net::TcpStream::connect(listener.local_addr().expect("an address")).await;
+        let client =
+            tokio::net::TcpStream::connect(listener.local_addr().expect("an address")).await;
         let (stream, _) = listener.accept().await.expect("a connection");
         let stream = Socket::Left(stream);
         prepare(&stream).expect("the system can");

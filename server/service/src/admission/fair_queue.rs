@@ -31,7 +31,14 @@ pub(crate) struct Policy {
 impl Policy {
     /// A number of permits, for which `max_waiting` requests may wait for any time.
     pub(crate) fn permits(limit: Limit, capacity: usize, max_waiting: usize) -> Policy {
-        Policy { limit, capacity, max_waiting, max_wait: Duration::MAX, credit: 0, is_long_lived: false }
+        Policy {
+            limit,
+            capacity,
+            max_waiting,
+            max_wait: Duration::MAX,
+            credit: 0,
+            is_long_lived: false,
+        }
     }
 
     pub(crate) fn long_lived(self) -> Policy {
@@ -69,8 +76,15 @@ pub struct Permit {
 
 impl FairQueue {
     pub(crate) fn new(policy: Policy) -> FairQueue {
-        let state = Mutex::new(State { scheduler: Scheduler::new(policy.credit), holders: Vec::new() });
-        FairQueue(Arc::new(Shared { policy, used: 0.into(), waiting: 0.into(), refusals: 0.into(), state }))
+        let state =
+            Mutex::new(State { scheduler: Scheduler::new(policy.credit), holders: Vec::new() });
+        FairQueue(Arc::new(Shared {
+            policy,
+            used: 0.into(),
+            waiting: 0.into(),
+            refusals: 0.into(),
+            state,
+        }))
     }
 
     pub(crate) fn usage(&self) -> Usage {
@@ -119,7 +133,8 @@ impl FairQueue {
         }
         let ClientId { host, connection } = ClientId::current();
         self.lock().scheduler.backlog(host).is_some_and(|backlog| {
-            (!only_behind_own || backlog.cost_of(connection) > 0) && backlog.refuses(connection, cost)
+            (!only_behind_own || backlog.cost_of(connection) > 0)
+                && backlog.refuses(connection, cost)
         })
     }
 
@@ -128,12 +143,18 @@ impl FairQueue {
     }
 
     fn take(&self, cost: usize) -> Option<Permit> {
-        let more = |used| (used == 0 || used + cost <= self.0.policy.capacity).then_some(used + cost);
+        let more =
+            |used| (used == 0 || used + cost <= self.0.policy.capacity).then_some(used + cost);
         self.0.used.fetch_update(SeqCst, SeqCst, more).ok()?;
         Some(Permit { queue: self.clone(), cost, holder: None })
     }
 
-    fn take_for(&self, holders: &mut Vec<ClientId>, client: ClientId, cost: usize) -> Option<Permit> {
+    fn take_for(
+        &self,
+        holders: &mut Vec<ClientId>,
+        client: ClientId,
+        cost: usize,
+    ) -> Option<Permit> {
         let mut permit = self.take(cost)?;
         permit.holder = self.0.policy.is_long_lived.then_some(client);
         holders.extend(permit.holder);
@@ -147,8 +168,11 @@ impl FairQueue {
     }
 
     async fn wait(&self, cost: usize, max_waiting: usize) -> Result<Permit, Error> {
-        let mut waiter = self.enqueue(ClientId::current(), cost, max_waiting).ok_or_else(|| self.refuse())?;
-        Ok(timeout(self.0.policy.max_wait, &mut waiter.permit).await.map_err(|_| self.refuse())??)
+        let mut waiter =
+            self.enqueue(ClientId::current(), cost, max_waiting).ok_or_else(|| self.refuse())?;
+        Ok(timeout(self.0.policy.max_wait, &mut waiter.permit)
+            .await
+            .map_err(|_| self.refuse())??)
     }
 
     fn enqueue(&self, client: ClientId, cost: usize, max_waiting: usize) -> Option<Waiter> {

@@ -32,7 +32,10 @@ pub struct TooFewDescriptors {
 
 /// How many descriptors this process has open, and may have. None on a system without `/dev/fd`.
 pub fn descriptors() -> Option<(usize, u64)> {
-    Some((std::fs::read_dir("/dev/fd").ok()?.count(), getrlimit(Resource::Nofile).current.unwrap_or(ENOUGH)))
+    Some((
+        std::fs::read_dir("/dev/fd").ok()?.count(),
+        getrlimit(Resource::Nofile).current.unwrap_or(ENOUGH),
+    ))
 }
 
 /// The shares of the limit.
@@ -90,7 +93,8 @@ mod tests {
     #[test]
     fn fd_limit_covers_all_uses_or_is_rejected() {
         for limit in LEAST..5000 {
-            let FdBudget { clients, peers, unknown_peers, .. } = FdBudget::share(limit).expect("enough");
+            let FdBudget { clients, peers, unknown_peers, .. } =
+                FdBudget::share(limit).expect("enough");
             assert!(
                 clients >= 48 && peers >= 24 && unknown_peers >= 12,
                 "{limit}: {clients} {peers} {unknown_peers}"
@@ -98,7 +102,10 @@ mod tests {
             assert!((clients + peers + unknown_peers) as u64 + OWN + limit / 8 < limit);
         }
         let few = FdBudget::share(LEAST - 1).expect_err("too few");
-        assert!(few.to_string().starts_with("this process may open 191 files and sockets"), "{few}");
+        assert!(
+            few.to_string().starts_with("this process may open 191 files and sockets"),
+            "{few}"
+        );
         let many = FdBudget::share(u64::MAX).expect("enough");
         assert_eq!((many.clients, many.peers, many.unknown_peers), (1 << 20, 256, 128));
     }

@@ -92,7 +92,8 @@ mod tests {
     #[test]
     fn queueing_delay_under_overload_is_one_period_at_any_throughput() {
         for (per_s, connections) in [(10, 1), (10, u64::MAX), (500, 7), (500, u64::MAX)] {
-            let (start, mut backlog, mut queue) = (Instant::now(), Backlog::default(), VecDeque::new());
+            let (start, mut backlog, mut queue) =
+                (Instant::now(), Backlog::default(), VecDeque::new());
             // Five are offered for each that begins.
             for number in 0..5 * per_s * 30 {
                 let now = start + Duration::from_micros(number * 200_000 / per_s);

@@ -58,7 +58,9 @@ pub struct ClientId {
 impl ClientId {
     /// The current client, or the member itself if there is none.
     pub fn current() -> ClientId {
-        CURRENT_CLIENT.try_with(|client| client.origin).unwrap_or(ClientId { host: None, connection: 0 })
+        CURRENT_CLIENT
+            .try_with(|client| client.origin)
+            .unwrap_or(ClientId { host: None, connection: 0 })
     }
 }
 
@@ -206,12 +208,14 @@ impl MemoryBudget {
         connected.last_told = Some(now);
         let mut hosts = BTreeMap::<_, usize>::new();
         for client in connected.clients.values() {
-            *hosts.entry(client.origin.host).or_default() += client.beyond_free(0, client.reserved());
+            *hosts.entry(client.origin.host).or_default() +=
+                client.beyond_free(0, client.reserved());
         }
         let Some((largest, _)) = hosts.into_iter().max_by_key(|&(_, bytes)| bytes) else { return };
         let of_largest = connected.clients.values().filter(|client| client.origin.host == largest);
-        let mut clients: Vec<_> =
-            of_largest.map(|client| (client.beyond_free(0, client.reserved()), client.clone())).collect();
+        let mut clients: Vec<_> = of_largest
+            .map(|client| (client.beyond_free(0, client.reserved()), client.clone()))
+            .collect();
         // Of those that take the same, the newest go: who was there before is not to blame.
         clients.sort_unstable_by_key(|(bytes, client)| Reverse((*bytes, client.origin.connection)));
         let mut bytes = 0;
@@ -281,7 +285,9 @@ impl Client {
 
     fn release(&self, bytes: usize) {
         let before = self.reserved_bytes.fetch_sub(bytes, Ordering::Relaxed);
-        self.all.reserved_bytes.fetch_sub(self.beyond_free(before - bytes, before), Ordering::Relaxed);
+        self.all
+            .reserved_bytes
+            .fetch_sub(self.beyond_free(before - bytes, before), Ordering::Relaxed);
     }
 
     /// How many of the bytes between these two counts are beyond the free ones.
@@ -313,8 +319,9 @@ impl Reservation {
         headers: impl IntoIterator<Item = usize>,
     ) -> Result<Arc<Reservation>, Error> {
         let reserved = Reservation::new(client.clone());
-        reserved
-            .take(REQUEST_BYTES + headers.into_iter().map(|bytes| HEADER_BYTES + bytes).sum::<usize>())?;
+        reserved.take(
+            REQUEST_BYTES + headers.into_iter().map(|bytes| HEADER_BYTES + bytes).sum::<usize>(),
+        )?;
         Ok(Arc::new(reserved))
     }
 
@@ -457,7 +464,8 @@ pub(crate) mod tests {
         let all = Arc::new(MemoryBudget::default());
         let honest: Vec<_> = (0..10_000).map(|_| all.connect(Some([10, 0, 0, 1].into()))).collect();
         let requests = honest.iter().map(|client| Reservation::begin(&client.0, []));
-        let _requests: Vec<_> = requests.map(|request| request.expect("within the limit")).collect();
+        let _requests: Vec<_> =
+            requests.map(|request| request.expect("within the limit")).collect();
         let greedy: Vec<_> = (0..9).map(|_| all.connect(Some([10, 0, 0, 2].into()))).collect();
         let _held: Vec<_> = greedy.iter().map(|greedy| hold(&greedy.0, 60)).collect();
         assert!(greedy.iter().any(|greedy| evicted(&greedy.0)));

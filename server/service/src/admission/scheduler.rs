@@ -74,7 +74,13 @@ impl Shares {
 
 impl<T> Scheduler<T> {
     pub(super) fn new(credit: u64) -> Scheduler<T> {
-        Scheduler { credit, last_number: 0, len: 0, clock: VirtualClock::new(), hosts: BTreeMap::new() }
+        Scheduler {
+            credit,
+            last_number: 0,
+            len: 0,
+            clock: VirtualClock::new(),
+            hosts: BTreeMap::new(),
+        }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -93,10 +99,20 @@ impl<T> Scheduler<T> {
     }
 
     /// Queues a request, unless it is shed.
-    pub(super) fn push(&mut self, now: Instant, client: ClientId, cost: usize, item: T) -> Option<Ticket> {
-        let new =
-            || Host { clock: VirtualClock::new(), waiting: BTreeMap::new(), backlog: Backlog::default() };
-        let (host, connection) = (self.hosts.entry(client.host).or_insert_with(new), client.connection);
+    pub(super) fn push(
+        &mut self,
+        now: Instant,
+        client: ClientId,
+        cost: usize,
+        item: T,
+    ) -> Option<Ticket> {
+        let new = || Host {
+            clock: VirtualClock::new(),
+            waiting: BTreeMap::new(),
+            backlog: Backlog::default(),
+        };
+        let (host, connection) =
+            (self.hosts.entry(client.host).or_insert_with(new), client.connection);
         if !host.backlog.admit(now, connection, cost) {
             return None;
         }
@@ -111,9 +127,14 @@ impl<T> Scheduler<T> {
     /// The next request of an eligible client.
     pub(super) fn peek(&self, is_eligible: impl Fn(ClientId) -> bool) -> Option<Ticket> {
         let firsts = self.hosts.iter().filter_map(|(&host, it)| {
-            it.waiting.keys().map(|&position| Ticket { host, position }).find(|it| is_eligible(it.client()))
+            it.waiting
+                .keys()
+                .map(|&position| Ticket { host, position })
+                .find(|it| is_eligible(it.client()))
         });
-        firsts.min_by_key(|it| (self.clock.start_of(&it.host, self.credit), it.cost(), it.position.number))
+        firsts.min_by_key(|it| {
+            (self.clock.start_of(&it.host, self.credit), it.cost(), it.position.number)
+        })
     }
 
     /// Admits the request that [`Scheduler::peek`] has returned.
@@ -125,7 +146,9 @@ impl<T> Scheduler<T> {
         let start = self.clock.start_of(&address, self.credit);
         self.clock.charge(address, position.cost);
         if self.clock.advance(start) {
-            self.hosts.retain(|host, it| !it.waiting.is_empty() || self.clock.finishes.contains_key(host));
+            self.hosts.retain(|host, it| {
+                !it.waiting.is_empty() || self.clock.finishes.contains_key(host)
+            });
         }
         self.on_left();
         item
@@ -165,7 +188,9 @@ impl<K: Ord> VirtualClock<K> {
 
     /// The start time of the flow's next request.
     fn start_of(&self, flow: &K, credit: u64) -> u64 {
-        self.finishes.get(flow).map_or(self.now, |finish| finish.saturating_sub(credit).max(self.now))
+        self.finishes
+            .get(flow)
+            .map_or(self.now, |finish| finish.saturating_sub(credit).max(self.now))
     }
 
     fn charge(&mut self, flow: K, cost: usize) {

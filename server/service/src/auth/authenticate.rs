@@ -44,7 +44,9 @@ pub(crate) fn authenticate(
             Presented::Own { text, .. } => {
                 Token::parse(text).is_some_and(|token| token.changes > users.changes())
             }
-            Presented::Jwt(claims) => claims.is_some_and(|claims| claims.revision >= users.revision()),
+            Presented::Jwt(claims) => {
+                claims.is_some_and(|claims| claims.revision >= users.revision())
+            }
             Presented::Predecessors(_) => true,
         };
         return if may_be_newer && read_at.is_none() {
@@ -62,7 +64,8 @@ pub(crate) fn authenticate(
         (_, None) => return Identified::NeedsFreshState,
         (Presented::Own { text, .. }, Some(now)) => Token::parse(text)
             .filter(|token| {
-                is_signed(text, &secret_of(users, &token.name)) && token.issued.age(now) <= idle_time
+                is_signed(text, &secret_of(users, &token.name))
+                    && token.issued.age(now) <= idle_time
             })
             .map(Token::caller)
             .filter(|caller| users.permit(Some(caller), false).is_ok()),

@@ -37,7 +37,11 @@ impl Passwords {
     }
 
     /// Whether this is the password with that hash. Without a hash it is not, after the same time.
-    pub(crate) async fn matches(&self, password: String, hash: Option<Bytes>) -> Result<bool, Error> {
+    pub(crate) async fn matches(
+        &self,
+        password: String,
+        hash: Option<Bytes>,
+    ) -> Result<bool, Error> {
         let hash = hash.filter(|hash| !hash.is_empty());
         let is_somebody = hash.is_some();
         let hash = hash.unwrap_or_else(|| self.dummy_hash.clone());
@@ -47,7 +51,10 @@ impl Passwords {
         Ok(is_equal.await? && is_somebody)
     }
 
-    async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
+    async fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Error> {
         let permit = self.pool.password_permit().await?;
         let result = self.pool.run_for_password(move || {
             let _permit = permit;
@@ -64,9 +71,12 @@ fn canonical(hash: &[u8]) -> Option<String> {
     /// Positions in `cost$salt` and the digest.
     const LAST_OF_SALT: usize = 24;
     const END: usize = 56;
-    let ([b'$', b'2', b'$', rest @ ..] | [b'$', b'2', _, b'$', rest @ ..]) = hash else { return None };
+    let ([b'$', b'2', b'$', rest @ ..] | [b'$', b'2', _, b'$', rest @ ..]) = hash else {
+        return None;
+    };
     let mut rest = rest.get(..END)?.to_vec();
-    rest[LAST_OF_SALT] = DIGITS[DIGITS.iter().position(|&digit| digit == rest[LAST_OF_SALT])? & 0x30];
+    rest[LAST_OF_SALT] =
+        DIGITS[DIGITS.iter().position(|&digit| digit == rest[LAST_OF_SALT])? & 0x30];
     Some(format!("$2b${}", str::from_utf8(&rest).ok()?))
 }
 
@@ -81,7 +91,8 @@ mod tests {
         let with_salt_bits = format!("{}A{}", &hash[..28], &hash[29..]);
         for hash in [format!("{hash}\n"), hash.replacen("2y", "2", 1), with_salt_bits] {
             for (password, is_right) in [("secret", true), ("other", false)] {
-                let matches = passwords.matches(password.to_owned(), Some(hash.clone().into())).await;
+                let matches =
+                    passwords.matches(password.to_owned(), Some(hash.clone().into())).await;
                 assert_eq!(matches, Ok(is_right), "{hash}");
             }
         }

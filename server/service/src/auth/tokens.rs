@@ -49,7 +49,11 @@ pub(crate) struct Issued {
 impl Issued {
     /// The time of a read that has just returned.
     pub(crate) fn at(read: &ReadPoint, unix_time: Duration) -> Issued {
-        Issued { term: read.raft_term, cluster_us: read.time.0, unix_us: unix_time.as_micros() as u64 }
+        Issued {
+            term: read.raft_term,
+            cluster_us: read.time.0,
+            unix_us: unix_time.as_micros() as u64,
+        }
     }
 
     /// The time from then until `now`. The cluster's clock needs no synchronization between machines, but it stops
@@ -64,7 +68,8 @@ impl Issued {
 
 impl Token {
     fn contents(&self) -> String {
-        let Token { changes, credential, issued: Issued { term, cluster_us, unix_us }, name } = self;
+        let Token { changes, credential, issued: Issued { term, cluster_us, unix_us }, name } =
+            self;
         format!("{changes:x}.{credential:x}.{term:x}.{cluster_us:x}.{unix_us:x}.{name}")
     }
 
@@ -103,11 +108,13 @@ pub(crate) fn secret_of(users: &Users, name: &str) -> Vec<u8> {
 /// Whether a token was signed with this secret.
 pub(crate) fn is_signed(text: &str, secret: &[u8]) -> bool {
     let decode = |part: &str| URL_SAFE_NO_PAD.decode(part).ok();
-    let parts =
-        text.split_once('.').and_then(|(contents, signature)| Some((decode(contents)?, decode(signature)?)));
+    let parts = text
+        .split_once('.')
+        .and_then(|(contents, signature)| Some((decode(contents)?, decode(signature)?)));
     !secret.is_empty()
-        && parts
-            .is_some_and(|(contents, signature)| hmac::verify(&key(secret), &contents, &signature).is_ok())
+        && parts.is_some_and(|(contents, signature)| {
+            hmac::verify(&key(secret), &contents, &signature).is_ok()
+        })
 }
 
 fn key(secret: &[u8]) -> hmac::Key {
@@ -149,7 +156,8 @@ impl AcceptedTokens {
     }
 
     pub(crate) fn accept(&self, text: &str, secret: &Bytes, caller: &Caller) {
-        let accepted = Accepted { caller: caller.clone(), secret: secret.clone(), used_at: Instant::now() };
+        let accepted =
+            Accepted { caller: caller.clone(), secret: secret.clone(), used_at: Instant::now() };
         self.by_text.lock().unwrap_or_else(PoisonError::into_inner).insert(text, accepted);
     }
 }
@@ -162,7 +170,12 @@ mod tests {
     use super::*;
 
     fn token() -> Token {
-        Token { changes: 7, credential: 5, issued: issued(2, 100, 5_000), name: "ann.of.green".into() }
+        Token {
+            changes: 7,
+            credential: 5,
+            issued: issued(2, 100, 5_000),
+            name: "ann.of.green".into(),
+        }
     }
 
     fn issued(term: u64, cluster_s: u64, unix_s: u64) -> Issued {
@@ -203,7 +216,8 @@ mod tests {
             let imported = Imported { users, is_auth_enabled: true, ..Imported::default() };
             let mut store = import(1, -1, [], imported).expect("a store");
             assert!(secret_of(store.users(), "ann").is_empty());
-            let command = Box::new(Command::Users(UserCommand::SetSecret { secret: vec![7; 32].into() }));
+            let command =
+                Box::new(Command::Users(UserCommand::SetSecret { secret: vec![7; 32].into() }));
             store
                 .apply(2, &Command::AsUser(CallerCommand { caller: Caller::Member, command }))
                 .result

@@ -59,7 +59,8 @@ impl CompactionHashes {
 
     /// The hash computed by the compaction at `revision`, if it was one of the last.
     pub(crate) async fn at(&self, revision: i64) -> Option<HashKv> {
-        let mut receiver = self.known.lock().expect("nobody panics with the lock").get(&revision)?.clone();
+        let mut receiver =
+            self.known.lock().expect("nobody panics with the lock").get(&revision)?.clone();
         receiver.wait_for(Option::is_some).await.ok().and_then(|hash| *hash)
     }
 }
@@ -87,7 +88,11 @@ mod tests {
         assert_eq!((hash.compact_revision, hash.hash_revision), (3, 4));
         let hash = hashes.at(13).await.expect("remembered");
         assert_eq!((hash.compact_revision, hash.hash_revision), (12, 13));
-        assert_ne!(hash, store.snapshot().hash_kv(13).expect("the latest"), "it is of what was there before");
+        assert_ne!(
+            hash,
+            store.snapshot().hash_kv(13).expect("the latest"),
+            "it is of what was there before"
+        );
         assert_eq!(hashes.at(0).await, None);
     }
 }

@@ -45,7 +45,9 @@ impl NoSpaceAlarm {
     pub fn members(&self, status: &tenure_kv::Status) -> Vec<NodeId> {
         match *self.lock() {
             Latch::Disarmed(puts) if puts == status.operations.puts => Vec::new(),
-            Latch::Raised(puts) if puts == status.operations.puts && status.replica.short.is_empty() => {
+            Latch::Raised(puts)
+                if puts == status.operations.puts && status.replica.short.is_empty() =>
+            {
                 vec![status.replica.raft.id]
             }
             _ => status.replica.short.clone(),

@@ -151,8 +151,8 @@ impl Publisher {
         }
         let limit_bytes = store.index_limit_bytes().unwrap_or(u64::MAX);
         // Not again for each little change around the limit.
-        let is_over =
-            store.index_bytes() > limit_bytes - if self.is_over_budget { limit_bytes / 16 } else { 0 };
+        let is_over = store.index_bytes()
+            > limit_bytes - if self.is_over_budget { limit_bytes / 16 } else { 0 };
         if !std::mem::replace(&mut self.is_over_budget, is_over) && is_over {
             tracing::warn!(
                 limit_bytes,
@@ -180,7 +180,10 @@ impl Publisher {
                 "quota nearly exceeded; compact, delete keys, or raise --quota-backend-bytes"
             ),
             QuotaUse::Exceeded => {
-                tracing::warn!(percent, "quota exceeded; raised the NOSPACE alarm and refusing puts");
+                tracing::warn!(
+                    percent,
+                    "quota exceeded; raised the NOSPACE alarm and refusing puts"
+                );
             }
         }
     }

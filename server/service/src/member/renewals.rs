@@ -66,7 +66,9 @@ async fn run(
         {
             push(&mut renewals, renewal);
         }
-        let Some(batch) = renewals.begin(Time(started.elapsed().as_micros() as u64)) else { continue };
+        let Some(batch) = renewals.begin(Time(started.elapsed().as_micros() as u64)) else {
+            continue;
+        };
         let forwarded = match predecessor.as_deref().filter(|it| it.is_followed()) {
             Some(predecessor) => forward(&member, predecessor, &batch).await.transpose(),
             None => None,
@@ -89,10 +91,14 @@ async fn forward(
     predecessor: &dyn Predecessor,
     Proposal(batch): &Proposal,
 ) -> Result<Option<Written>, Failure> {
-    let Command::Leases(LeaseCommand::Renew { ids }) = batch else { unreachable!("a batch renews leases") };
-    let renewals = stream::iter(ids.clone()).map(|id| predecessor.renew(id)).buffered(MAX_FORWARDED);
+    let Command::Leases(LeaseCommand::Renew { ids }) = batch else {
+        unreachable!("a batch renews leases")
+    };
+    let renewals =
+        stream::iter(ids.clone()).map(|id| predecessor.renew(id)).buffered(MAX_FORWARDED);
     let ttls: Vec<Option<i64>> = renewals.try_collect().await?;
     let Some(ttls) = ttls.into_iter().collect() else { return Ok(None) };
-    let revision = member.inspect(|replica| replica.machine().map_or(0, |kv| kv.store().revision())).await?;
+    let revision =
+        member.inspect(|replica| replica.machine().map_or(0, |kv| kv.store().revision())).await?;
     Ok(Some(Written { result: Ok(Response::Leases(LeaseResponse::Renewed(ttls))), revision }))
 }

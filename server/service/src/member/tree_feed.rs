@@ -29,9 +29,14 @@ pub(crate) struct TreeFeed {
 }
 
 impl TreeFeed {
-    pub(crate) fn new(metrics: ZooKeeperMetrics) -> (TreeFeed, mpsc::UnboundedReceiver<TreeUpdate>) {
+    pub(crate) fn new(
+        metrics: ZooKeeperMetrics,
+    ) -> (TreeFeed, mpsc::UnboundedReceiver<TreeUpdate>) {
         let (updates, receiver) = mpsc::unbounded_channel();
-        (TreeFeed { updates, notices: Vec::new(), last_zxid: Tree::default().zxid(), metrics }, receiver)
+        (
+            TreeFeed { updates, notices: Vec::new(), last_zxid: Tree::default().zxid(), metrics },
+            receiver,
+        )
     }
 
     /// Takes the notice of an outcome.
@@ -41,12 +46,15 @@ impl TreeFeed {
 
     /// Ends a batch. A snapshot changes the tree without an outcome.
     pub(crate) fn publish(&mut self, tree: &Tree) {
-        if std::mem::replace(&mut self.last_zxid, tree.zxid()) != tree.zxid() || !self.notices.is_empty() {
+        if std::mem::replace(&mut self.last_zxid, tree.zxid()) != tree.zxid()
+            || !self.notices.is_empty()
+        {
             self.metrics.set(tree);
             // There may be no front end.
-            let _ = self
-                .updates
-                .send(TreeUpdate { notices: std::mem::take(&mut self.notices), tree: tree.clone() });
+            let _ = self.updates.send(TreeUpdate {
+                notices: std::mem::take(&mut self.notices),
+                tree: tree.clone(),
+            });
         }
     }
 }

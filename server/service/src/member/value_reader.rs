@@ -76,7 +76,10 @@ impl ValueReader {
         response.load_with(read).is_ok()
     }
 
-    async fn load_from_disk<T: HasValues + Send + 'static>(self, mut response: T) -> Result<T, Error> {
+    async fn load_from_disk<T: HasValues + Send + 'static>(
+        self,
+        mut response: T,
+    ) -> Result<T, Error> {
         let load = move |values: &ValueReader| {
             response
                 .load_with(|stored| values.read(stored).map(|value| values.remember(stored, value)))
@@ -113,7 +116,11 @@ impl ValueReader {
         stored.read().or_else(|first| {
             if self.0.member.host().is_simulated() {
                 // The only thread must not block.
-                return Err(if first.kind == RELEASED { Error::Stalled } else { self.on_unreadable(first) });
+                return Err(if first.kind == RELEASED {
+                    Error::Stalled
+                } else {
+                    self.on_unreadable(first)
+                });
             }
             // The response may be older than the repair.
             let result = self.locate(stored)?.read();
@@ -133,7 +140,8 @@ impl ValueReader {
 
     /// Has the member repair a value that could not be read. Returns the error for the client.
     pub fn on_unreadable(&self, error: ValueError) -> Error {
-        if let Some(times) = self.0.failures.lock().unwrap_or_else(PoisonError::into_inner).again() {
+        if let Some(times) = self.0.failures.lock().unwrap_or_else(PoisonError::into_inner).again()
+        {
             tracing::warn!(error = %UnreadableValue(error), times, "found a damaged value; repairing it from the other members");
         }
         // Without a file, the member knows already.

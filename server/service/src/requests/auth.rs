@@ -44,7 +44,11 @@ impl Service {
     }
 
     /// Checks a password, and returns a token.
-    pub async fn authenticate(&self, name: String, password: String) -> Result<Executed<String>, Error> {
+    pub async fn authenticate(
+        &self,
+        name: String,
+        password: String,
+    ) -> Result<Executed<String>, Error> {
         let state = self.read().await?.state;
         if !state.users().is_enabled() {
             return Err(AuthError::NotEnabled.into());
@@ -57,7 +61,9 @@ impl Service {
             return Err(AuthError::NoPassword.into());
         }
         let (hash, credential) = user.unwrap_or_default();
-        if !self.shared.uses_tokens || !self.shared.passwords.matches(password, hash.clone()).await? {
+        if !self.shared.uses_tokens
+            || !self.shared.passwords.matches(password, hash.clone()).await?
+        {
             return Err(AuthError::WrongPassword.into());
         }
         let forwarded = match self.predecessor().filter(|_| self.shared.jwt.is_none()) {
@@ -71,7 +77,10 @@ impl Service {
         let now = self.read().await?;
         let users = now.state.users();
         // The password may have been changed during the check.
-        if users.user(&name).is_none_or(|user| user.credential != credential || user.password != hash) {
+        if users
+            .user(&name)
+            .is_none_or(|user| user.credential != credential || user.password != hash)
+        {
             return Err(AuthError::WrongPassword.into());
         }
         let token = if let Some(jwt) = &self.shared.jwt {
@@ -100,7 +109,11 @@ impl Service {
         if identified == Identified::NeedsFreshState {
             identified = self.identify(token, Some(&self.read().await?));
         }
-        if let Identified::Caller(caller) = identified { Ok(caller) } else { Err(Error::INVALID_TOKEN) }
+        if let Identified::Caller(caller) = identified {
+            Ok(caller)
+        } else {
+            Err(Error::INVALID_TOKEN)
+        }
     }
 
     /// Decides it by the users of a linearizable read, or else by this member's.
@@ -116,12 +129,15 @@ impl Service {
         };
         let is_own = foreign.is_none();
         let decide = |users: &Users, read_at| {
-            let token = foreign
-                .unwrap_or_else(|| Presented::Own { text, recalled: tokens.recall(text, users.secret()) });
+            let token = foreign.unwrap_or_else(|| Presented::Own {
+                text,
+                recalled: tokens.recall(text, users.secret()),
+            });
             authenticate(token, users, read_at, tokens.idle_time())
         };
         let Some(read) = read else { return decide(&users.borrow(), None) };
-        let identified = decide(read.state.users(), Some(Issued::at(read, self.host().unix_time())));
+        let identified =
+            decide(read.state.users(), Some(Issued::at(read, self.host().unix_time())));
         if is_own && let Identified::Caller(Some(caller)) = &identified {
             tokens.accept(text, read.state.users().secret(), caller);
         }

@@ -46,7 +46,10 @@ pub struct Held {
 
 impl Service {
     /// Executes a transaction of [`tenure_kv::lock`], unless it is larger than a request may be.
-    pub async fn execute_for_lock(&self, request: TxnRequest) -> Result<Executed<TxnResponse>, Error> {
+    pub async fn execute_for_lock(
+        &self,
+        request: TxnRequest,
+    ) -> Result<Executed<TxnResponse>, Error> {
         let size_bytes = size_bytes(&request);
         self.execute(request, size_bytes).await
     }
@@ -75,7 +78,10 @@ impl Service {
 }
 
 impl LockWaiter {
-    async fn hold(&mut self, response: &mut oneshot::Sender<Result<Held, Error>>) -> Result<Held, Error> {
+    async fn hold(
+        &mut self,
+        response: &mut oneshot::Sender<Result<Held, Error>>,
+    ) -> Result<Held, Error> {
         if self.has_own_lease {
             (self.lease, _) = self.service.grant(0, OWN_LEASE_TTL_S, None).await?.response;
         }
@@ -116,8 +122,10 @@ impl LockWaiter {
 
     /// Writes the claim. If it exists, it keeps its place.
     async fn claim(&self) -> Result<Held, Error> {
-        let written =
-            self.service.execute_for_lock(lock::enqueue(&self.name, self.lease, self.value.clone())).await?;
+        let written = self
+            .service
+            .execute_for_lock(lock::enqueue(&self.name, self.lease, self.value.clone()))
+            .await?;
         let revision = written.revision;
         Ok(Held { claim: Claim::of(written.response, revision), revision })
     }
@@ -138,8 +146,9 @@ impl LockWaiter {
                 Step::Enqueue => return Ok(false),
                 Step::Grant => return Ok(true),
                 Step::Rewrite(request) => {
-                    let written =
-                        self.with_retries(|| self.service.execute_for_lock(request.clone())).await?;
+                    let written = self
+                        .with_retries(|| self.service.execute_for_lock(request.clone()))
+                        .await?;
                     claim.on_rewritten(written.revision);
                     return Ok(written.response.succeeded);
                 }
@@ -152,7 +161,11 @@ impl LockWaiter {
         }
     }
 
-    async fn predecessor(&self, claim: &Claim, state: &Snapshot) -> Result<Option<KeyValue>, Error> {
+    async fn predecessor(
+        &self,
+        claim: &Claim,
+        state: &Snapshot,
+    ) -> Result<Option<KeyValue>, Error> {
         self.service.first(state, lock::predecessor(&self.name, claim.fencing_token)).await
     }
 
@@ -194,7 +207,8 @@ impl LockWaiter {
         loop {
             match request().await {
                 Err(error) if is_unknown(&error) || is_undone(&error) => {
-                    let led = leadership.wait_for(|leadership| leadership.leader_id.is_some()).await;
+                    let led =
+                        leadership.wait_for(|leadership| leadership.leader_id.is_some()).await;
                     led.map_err(|_| Error::STOPPED)?;
                 }
                 outcome => return outcome,

@@ -11,7 +11,11 @@ pub const AT_ONCE: Budget = Budget { keys: 1024, bytes: 256 << 10 };
 
 impl Service {
     /// The first key-value of a range, if the caller may read it.
-    pub async fn first(&self, state: &Snapshot, request: RangeRequest) -> Result<Option<KeyValue>, Error> {
+    pub async fn first(
+        &self,
+        state: &Snapshot,
+        request: RangeRequest,
+    ) -> Result<Option<KeyValue>, Error> {
         self.permit(state, Access::Range { key: &request.key, range_end: &request.range_end })?;
         if let Some(mut selection) = state.select_within(&request, AT_ONCE)? {
             return Ok(selection.pairs.next());

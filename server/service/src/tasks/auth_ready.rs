@@ -39,7 +39,8 @@ pub(crate) async fn run(
                 lost_count.changed().await?;
                 continue;
             }
-            let has_leader = timeout(alone_after, leadership.wait_for(|now| now.leader_id.is_some())).await;
+            let has_leader =
+                timeout(alone_after, leadership.wait_for(|now| now.leader_id.is_some())).await;
             if let Ok(seen) = has_leader.map(|seen| seen.map(drop)) {
                 seen?;
                 known.send_replace(AuthReadiness::NotYet);

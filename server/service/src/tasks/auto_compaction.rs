@@ -98,8 +98,12 @@ mod tests {
     #[test]
     fn periodic_compaction_keeps_the_retention_plus_at_most_one_interval() {
         let minutes = |minutes| Duration::from_mins(minutes);
-        let mut periods =
-            Periods { retention: minutes(120), interval: minutes(60), samples: VecDeque::new(), next: None };
+        let mut periods = Periods {
+            retention: minutes(120),
+            interval: minutes(60),
+            samples: VecDeque::new(),
+            next: None,
+        };
         let start = Instant::now();
         let compactions: Vec<_> = (0..=60)
             .filter_map(|sample: u64| {

@@ -62,7 +62,9 @@ pub(crate) async fn announce(service: Service, clients: String, on_phase: OnPhas
 }
 
 /// Resolves when the member has a leader and no vote.
-async fn joins(leadership: &mut watch::Receiver<Leadership>) -> Result<(), watch::error::RecvError> {
+async fn joins(
+    leadership: &mut watch::Receiver<Leadership>,
+) -> Result<(), watch::error::RecvError> {
     leadership.wait_for(|now| now.is_learner && now.leader_id.is_some()).await.map(drop)
 }
 
@@ -70,10 +72,13 @@ async fn joins(leadership: &mut watch::Receiver<Leadership>) -> Result<(), watch
 async fn catch_up(service: &Service) -> bool {
     let mut leadership = service.shared.leadership.clone();
     loop {
-        let Ok(now) = leadership.wait_for(|now| now.leader_id.is_some()).await.map(|now| *now) else {
+        let Ok(now) = leadership.wait_for(|now| now.leader_id.is_some()).await.map(|now| *now)
+        else {
             return false;
         };
-        if (!now.is_learner || awaits_manual_promotion(service).await) && service.read().await.is_ok() {
+        if (!now.is_learner || awaits_manual_promotion(service).await)
+            && service.read().await.is_ok()
+        {
             return true;
         }
         if let Ok(Err(_)) = tokio::time::timeout(RETRY, leadership.changed()).await {
@@ -93,7 +98,8 @@ async fn awaits_manual_promotion(service: &Service) -> bool {
 async fn tell_progress(service: &Service, on_phase: &OnPhase) {
     let now = *service.shared.leadership.borrow();
     let Ok(status) = service.status().await else { return };
-    let (applied, committed) = (status.replica.raft.last_applied.0, status.replica.raft.commit_index.0);
+    let (applied, committed) =
+        (status.replica.raft.last_applied.0, status.replica.raft.commit_index.0);
     let what = match (now.leader_id, now.is_learner) {
         (None, _) => "waiting for a leader",
         (Some(_), true) => "joining as a learner, which has no vote yet",

@@ -12,12 +12,19 @@ use tokio::time::sleep;
 use crate::service::Service;
 
 /// Checks all records every `interval` as long as the member runs; never if it is zero. If one is damaged, the member stops.
-pub(crate) async fn run(service: Service, faults: mpsc::UnboundedSender<String>, interval: Duration) {
+pub(crate) async fn run(
+    service: Service,
+    faults: mpsc::UnboundedSender<String>,
+    interval: Duration,
+) {
     while !interval.is_zero() {
         sleep(interval).await;
         if service.host().is_simulated() {
             // An error means that the member has stopped.
-            let _ = service.member().inspect(|replica| replica.machine().map(Kv::check_invariants)).await;
+            let _ = service
+                .member()
+                .inspect(|replica| replica.machine().map(Kv::check_invariants))
+                .await;
         }
         let Ok(permit) = service.shared.pool.hash_permit().await else { continue };
         let Ok((state, _)) = service.state().await else { continue };

@@ -14,7 +14,9 @@ const RETRY: Duration = Duration::from_millis(100);
 /// Proposes a secret whenever there is none and this member leads.
 pub(crate) async fn run(service: Service) {
     let (mut users, mut leadership) = (service.users().clone(), service.leadership().clone());
-    while users.wait_for(needs_secret).await.is_ok() && leadership.wait_for(|it| it.is_leader).await.is_ok() {
+    while users.wait_for(needs_secret).await.is_ok()
+        && leadership.wait_for(|it| it.is_leader).await.is_ok()
+    {
         // Another member may have set one, long before this one came to lead.
         let is_needed = needs_secret(&users.borrow());
         if is_needed && service.as_member().set_secret().await.is_err() {

@@ -89,7 +89,11 @@ impl Dispatcher {
     }
 
     /// Runs it on a thread of its own. A panic is reported to `faults`.
-    pub(crate) fn spawn(self, host: &Host, faults: mpsc::UnboundedSender<String>) -> io::Result<()> {
+    pub(crate) fn spawn(
+        self,
+        host: &Host,
+        faults: mpsc::UnboundedSender<String>,
+    ) -> io::Result<()> {
         let work = async {
             self.run().await;
             Ok(())
@@ -134,8 +138,11 @@ impl Dispatcher {
 
     /// Waits; false when all senders are gone.
     async fn await_input(&mut self, commands: &mut Vec<WatchCommand>) -> bool {
-        let alarm =
-            self.count_at.into_iter().chain(self.pins.next_check()).fold(self.notify_at, Instant::min);
+        let alarm = self
+            .count_at
+            .into_iter()
+            .chain(self.pins.next_check())
+            .fold(self.notify_at, Instant::min);
         tokio::select! {
             reserved = self.commands.recv_many(commands, MAX_COMMANDS) => reserved > 0,
             is_open = self.changes.wait() => is_open,
@@ -168,7 +175,8 @@ impl Dispatcher {
                     self.match_changes();
                 }
                 self.watches.open(stream);
-                self.streams.insert(stream, Subscriber { outbox, status, reserved, held: Vec::new() });
+                self.streams
+                    .insert(stream, Subscriber { outbox, status, reserved, held: Vec::new() });
             }
             WatchCommand::Create { stream, request, permit } => {
                 self.watches.create(stream, &request);
@@ -212,7 +220,8 @@ impl Dispatcher {
     /// Counts the watches of a stream as memory of its client. If there is none left for them, the stream ends.
     fn count(&mut self, stream: StreamId) {
         let bytes = self.watches.watch_bytes(stream);
-        let reserved = self.streams.get_mut(&stream).and_then(|subscriber| subscriber.reserved.as_mut());
+        let reserved =
+            self.streams.get_mut(&stream).and_then(|subscriber| subscriber.reserved.as_mut());
         if let Some(Err(error)) = reserved.map(|reserved| reserved.set(bytes)) {
             self.end(stream, error);
         }
@@ -288,9 +297,14 @@ impl Dispatcher {
 
 /// Counts a response of a large revision as memory of its client: while the client does not read it, no compaction frees
 /// that revision.
-fn charge(response: &WatchResponse, stream: Option<&Reservation>) -> Result<Option<Reservation>, Error> {
+fn charge(
+    response: &WatchResponse,
+    stream: Option<&Reservation>,
+) -> Result<Option<Reservation>, Error> {
     let WatchBody::Events { events, .. } = &response.body else { return Ok(None) };
-    let (Some(bytes), Some(stream)) = (events.share_of_large_revision(), stream) else { return Ok(None) };
+    let (Some(bytes), Some(stream)) = (events.share_of_large_revision(), stream) else {
+        return Ok(None);
+    };
     let reserved = Reservation::new(stream.client().clone());
     reserved.take(bytes.min(MAX_CHARGE_BYTES))?;
     Ok(Some(reserved))
@@ -323,7 +337,10 @@ mod tests {
             let put = PutRequest { key: "k".into(), ..PutRequest::default() };
             store.apply(store.applied_index() + 1, &Command::put(put)).result.expect("a put");
             slot.keep(store.snapshot().history());
-            store.apply(store.applied_index() + 1, &Command::compact(revision)).result.expect("compacted");
+            store
+                .apply(store.applied_index() + 1, &Command::compact(revision))
+                .result
+                .expect("compacted");
             if revision % 2 == 0 {
                 continue;
             }
@@ -331,7 +348,9 @@ mod tests {
             slot.publish(store.changes());
             while told.iter().any(|&last| last < revision) {
                 let response = responses.next().await.expect("a response");
-                let WatchBody::Events { events, .. } = response.body else { panic!("{response:?}") };
+                let WatchBody::Events { events, .. } = response.body else {
+                    panic!("{response:?}")
+                };
                 for event in events.iter() {
                     let last = &mut told[response.watch_id as usize];
                     assert_eq!(event.kv.mod_revision, *last + 1);

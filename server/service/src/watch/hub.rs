@@ -127,8 +127,10 @@ impl Requests {
     /// Waits until the stream may have another request. Not reading from the client meanwhile gives it backpressure.
     pub async fn ready(&mut self) -> Result<(), Error> {
         if self.permit.is_none() {
-            let _unread = if self.window.available_permits() > 0 { None } else { memory_budget::unread()? };
-            self.permit = Some(self.window.clone().acquire_owned().await.map_err(|_| Error::STOPPED)?);
+            let _unread =
+                if self.window.available_permits() > 0 { None } else { memory_budget::unread()? };
+            self.permit =
+                Some(self.window.clone().acquire_owned().await.map_err(|_| Error::STOPPED)?);
         }
         Ok(())
     }

@@ -43,7 +43,11 @@ impl ValueFile for Pin {
     }
 
     fn read(&self, value: ValueRef) -> io::Result<Bytes> {
-        self.files().ok_or(RELEASED)?.locate(value.revision).ok_or(io::ErrorKind::NotFound)?.read(value)
+        self.files()
+            .ok_or(RELEASED)?
+            .locate(value.revision)
+            .ok_or(io::ErrorKind::NotFound)?
+            .read(value)
     }
 
     fn try_read(&self, value: ValueRef) -> Option<Bytes> {
@@ -78,7 +82,8 @@ impl Pins {
     /// The same changes, whose events will reach their values through a pin.
     pub(super) fn pin(&mut self, mut changes: Changes, now: Instant) -> Changes {
         let Some(files) = changes.values_mut().files() else { return changes };
-        let is_old = |pinned: &mut Arc<Pinned>| !pinned.0.files().is_some_and(|it| Arc::ptr_eq(&it, &files));
+        let is_old =
+            |pinned: &mut Arc<Pinned>| !pinned.0.files().is_some_and(|it| Arc::ptr_eq(&it, &files));
         if let Some(old) = self.current.take_if(is_old) {
             self.old.push((Arc::downgrade(&old.0), None));
             self.check_at = Some(now);

@@ -41,7 +41,8 @@ impl ChangesSlot {
     pub(crate) fn keep(&self, before: Changes) -> Option<Changes> {
         let mut surplus = None;
         self.published.send_if_modified(|published| {
-            let compacted = &mut published.get_mut().expect("nobody panics with the lock").compacted;
+            let compacted =
+                &mut published.get_mut().expect("nobody panics with the lock").compacted;
             compacted.push_back(before);
             surplus = if compacted.len() > MAX_COMPACTIONS { compacted.pop_front() } else { None };
             false
@@ -117,7 +118,11 @@ mod tests {
     }
 
     fn revisions(changes: &mut PublishedChanges) -> Vec<(i64, i64)> {
-        changes.take().iter().map(|changes| (changes.compact_revision(), changes.revision())).collect()
+        changes
+            .take()
+            .iter()
+            .map(|changes| (changes.compact_revision(), changes.revision()))
+            .collect()
     }
 
     #[test]

@@ -47,8 +47,8 @@ impl Head {
     /// Parses the header of block number `number`.
     pub(super) fn parse(bytes: [u8; HEAD_BYTES], number: u64) -> Result<Self, CheckpointError> {
         let [kind, l0, l1, l2, l3, c0, c1, c2, c3] = bytes;
-        let kind =
-            Kind::from_byte(kind).ok_or(CheckpointError::Damaged { block: number, why: "unknown kind" })?;
+        let kind = Kind::from_byte(kind)
+            .ok_or(CheckpointError::Damaged { block: number, why: "unknown kind" })?;
         let length = u32::from_le_bytes([l0, l1, l2, l3]) as usize;
         if length > MAX_PAYLOAD_BYTES {
             return Err(CheckpointError::Damaged { block: number, why: "too long" });

@@ -81,10 +81,12 @@ mod tests {
     fn imported_keys_keep_their_history() {
         let put = |main: i64, version: i64| {
             let (key, value) = ("k".into(), version.to_string().into());
-            let kv = KeyValue { key, value, create_revision: 2, mod_revision: main, version, lease: 0 };
+            let kv =
+                KeyValue { key, value, create_revision: 2, mod_revision: main, version, lease: 0 };
             (Revision { main, sub: 0 }, Event { kind: EventKind::Put, kv })
         };
-        let store = import(9, 5, [put(4, 3), put(7, 4)], Imported::default()).expect("possible changes");
+        let store =
+            import(9, 5, [put(4, 3), put(7, 4)], Imported::default()).expect("possible changes");
         store.check_invariants();
         for (revision, version) in [(6, 3), (0, 4)] {
             let get = RangeRequest { key: "k".into(), revision, ..RangeRequest::default() };

@@ -41,7 +41,8 @@ impl Header {
         let (since, applied_index) = (reader.signed()?, reader.varint()?);
         let (revision, compact_revision) = (reader.signed()?, reader.signed()?);
         reader.finish()?;
-        let is_possible = (1..=MAX_COUNT).contains(&revision) && (-1..=revision).contains(&compact_revision);
+        let is_possible =
+            (1..=MAX_COUNT).contains(&revision) && (-1..=revision).contains(&compact_revision);
         require(is_possible, "invalid revisions in the header")?;
         require(applied_index <= MAX_COUNT as u64, "invalid applied index in the header")?;
         Ok(Self { since, revision, compact_revision, applied_index })

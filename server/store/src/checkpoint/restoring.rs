@@ -34,7 +34,8 @@ impl Restoring {
         let Header { since, revision, compact_revision, applied_index } = header;
         let (state, keys) = (&self.state, self.state.keys());
         // A first part does not contain earlier deletes, so a state can only begin with it.
-        let is_next = since <= keys.revision() && (since > 0 || applied_index <= state.applied_index());
+        let is_next =
+            since <= keys.revision() && (since > 0 || applied_index <= state.applied_index());
         require(is_next, "a part does not start where the previous one ends")?;
         // Records up to the state's revision are known, wherever the part begins.
         self.progress = Progress::new(since, keys.revision());
@@ -56,7 +57,8 @@ impl Restoring {
     /// Restores the next item, if it is complete.
     pub(super) fn take_item(&mut self, reader: &mut Reader<'_>) -> Result<(), CheckpointError> {
         let number = reader.byte("table")?;
-        let table = self.state.tables.table_mut(number).ok_or(DecodeError::UnknownTag("table", number))?;
+        let table =
+            self.state.tables.table_mut(number).ok_or(DecodeError::UnknownTag("table", number))?;
         self.progress.enter(number)?;
         table.restore(reader, &mut self.progress)?;
         self.progress.counts.add(number);

@@ -108,13 +108,9 @@ impl Verifier {
     fn on_footer(&mut self, payload: &[u8]) -> Result<(), CheckpointError> {
         require(self.rest.is_empty(), "an item is truncated")?;
         let Footer { counts, state_hash, part_crc } = Footer::parse(payload)?;
-        let is_complete = self
-            .snapshot
-            .state()
-            .tables
-            .all()
-            .into_iter()
-            .all(|(number, table)| table.item_count().is_none_or(|count| count == counts.of(number)));
+        let is_complete = self.snapshot.state().tables.all().into_iter().all(|(number, table)| {
+            table.item_count().is_none_or(|count| count == counts.of(number))
+        });
         require(counts == self.progress.counts && is_complete, "items are missing")?;
         require(part_crc == self.part_crc, "part checksum mismatch")?;
         require(state_hash == self.snapshot.state_hash(), "state hash does not match the footer")?;

@@ -46,7 +46,10 @@ impl Writer {
     /// end there, with an earlier applied index.
     pub fn part(snapshot: Snapshot, since: impl Into<Cursor>) -> Self {
         let since = since.into();
-        assert!(snapshot.can_build_on(since), "a part is written where nothing below it is missing");
+        assert!(
+            snapshot.can_build_on(since),
+            "a part is written where nothing below it is missing"
+        );
         Self::of(snapshot, since)
     }
 

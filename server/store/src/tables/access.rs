@@ -10,8 +10,8 @@ use super::users::caller::Caller;
 use super::users::permissions::{Permissions, Spans};
 use super::users::rejection::UserRejection;
 use crate::{
-    ClusterCommand, Command, DeleteRangeRequest, KeyCommand, KeyResponse, KeyValue, LeaseCommand, PutRequest,
-    Rejection, RequestOp, ResponseOp, SessionCommand, TxnRequest, TxnResponse,
+    ClusterCommand, Command, DeleteRangeRequest, KeyCommand, KeyResponse, KeyValue, LeaseCommand,
+    PutRequest, Rejection, RequestOp, ResponseOp, SessionCommand, TxnRequest, TxnResponse,
 };
 
 /// What a request does, besides executing a command.
@@ -42,10 +42,16 @@ type Verdict = Result<(), UserRejection>;
 
 impl Tables {
     /// Whether a caller may do something; without a caller the request has named no user.
-    pub(crate) fn permit(&self, caller: Option<&Caller>, access: Access<'_>) -> Result<(), Rejection> {
+    pub(crate) fn permit(
+        &self,
+        caller: Option<&Caller>,
+        access: Access<'_>,
+    ) -> Result<(), Rejection> {
         let is_on_keys = match access {
             Access::Range { .. } | Access::Txn(_) => true,
-            Access::KeysOfLease(lease) | Access::Renewal(lease) => self.is_on_leased_keys(caller, lease),
+            Access::KeysOfLease(lease) | Access::Renewal(lease) => {
+                self.is_on_leased_keys(caller, lease)
+            }
             Access::KeysOfAllLeases => self.keys.has_leased_keys() && !self.is_root(caller),
             Access::AnyUser | Access::Root => false,
         };
@@ -54,18 +60,25 @@ impl Tables {
             Access::Root => Err(UserRejection::PermissionDenied),
             Access::Range { key, range_end } => authorizer.reads(key, range_end),
             Access::Txn(request) => authorizer.txn(request),
-            Access::KeysOfLease(lease) => authorizer.covers_lease(&authorizer.permissions.reads, lease),
-            Access::KeysOfAllLeases => self
-                .leases
-                .by_end()
-                .try_for_each(|lease| authorizer.covers_lease(&authorizer.permissions.reads, lease.id)),
-            Access::Renewal(lease) => authorizer.covers_lease(&authorizer.permissions.writes, lease),
+            Access::KeysOfLease(lease) => {
+                authorizer.covers_lease(&authorizer.permissions.reads, lease)
+            }
+            Access::KeysOfAllLeases => self.leases.by_end().try_for_each(|lease| {
+                authorizer.covers_lease(&authorizer.permissions.reads, lease.id)
+            }),
+            Access::Renewal(lease) => {
+                authorizer.covers_lease(&authorizer.permissions.writes, lease)
+            }
         };
         self.authorize(caller, is_on_keys, authorizer)
     }
 
     /// Whether a caller may have a command executed.
-    pub(crate) fn permit_command(&self, caller: Option<&Caller>, command: &Command) -> Result<(), Rejection> {
+    pub(crate) fn permit_command(
+        &self,
+        caller: Option<&Caller>,
+        command: &Command,
+    ) -> Result<(), Rejection> {
         let is_of_members = matches!(
             command,
             Command::Cluster(ClusterCommand::SetQuota(_) | ClusterCommand::SetMemoryBudget { .. })
@@ -171,7 +184,9 @@ impl Authorizer<'_> {
             Command::Keys(KeyCommand::Put(request)) => self.put(request),
             Command::Keys(KeyCommand::DeleteRange(request)) => self.delete_range(request),
             Command::Keys(KeyCommand::Txn(request)) => self.txn(request),
-            Command::Leases(LeaseCommand::Revoke { id }) => self.covers_lease(&self.permissions.writes, *id),
+            Command::Leases(LeaseCommand::Revoke { id }) => {
+                self.covers_lease(&self.permissions.writes, *id)
+            }
             // A write renews its session. One that was begun while users were disabled is left to `root`.
             Command::Sessions(SessionCommand { session, command, .. }) => {
                 allow(self.tables.leases.get(*session).is_none_or(|lease| lease.owner != 0))?;
@@ -202,7 +217,11 @@ impl Authorizer<'_> {
         if request.prev_kv {
             self.reads(&request.key, &[])?;
         }
-        if request.lease == 0 { Ok(()) } else { self.covers_lease(&self.permissions.writes, request.lease) }
+        if request.lease == 0 {
+            Ok(())
+        } else {
+            self.covers_lease(&self.permissions.writes, request.lease)
+        }
     }
 
     fn delete_range(&self, request: &DeleteRangeRequest) -> Verdict {

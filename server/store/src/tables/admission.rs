@@ -2,8 +2,8 @@
 
 use super::alarms::Alarms;
 use crate::{
-    AlarmKind, CallerCommand, ClusterCommand, Command, KeyCommand, LeaseCommand, Rejection, RequestOp,
-    SessionCommand, TxnRequest,
+    AlarmKind, CallerCommand, ClusterCommand, Command, KeyCommand, LeaseCommand, Rejection,
+    RequestOp, SessionCommand, TxnRequest,
 };
 
 impl Alarms {
@@ -32,7 +32,11 @@ impl Command {
         match self {
             Command::Sessions(SessionCommand { session, serial, .. }) => {
                 let command = Box::new(Command::Cluster(ClusterCommand::NoSpace));
-                Some(Command::Sessions(SessionCommand { session: *session, serial: *serial, command }))
+                Some(Command::Sessions(SessionCommand {
+                    session: *session,
+                    serial: *serial,
+                    command,
+                }))
             }
             Command::AsUser(CallerCommand { caller, command }) => {
                 let command = Box::new(command.without_space()?);
@@ -50,7 +54,9 @@ impl Command {
             Command::Keys(KeyCommand::Txn(txn)) => has_puts(txn),
             Command::Keys(KeyCommand::DeleteRange(_) | KeyCommand::Compact { .. })
             | Command::Leases(
-                LeaseCommand::Revoke { .. } | LeaseCommand::Renew { .. } | LeaseCommand::Expire { .. },
+                LeaseCommand::Revoke { .. }
+                | LeaseCommand::Renew { .. }
+                | LeaseCommand::Expire { .. },
             )
             | Command::Cluster(_)
             | Command::Users(_) => false,
@@ -63,9 +69,8 @@ impl Command {
     /// Whether a client changes keys or leases with it.
     fn is_write(&self) -> bool {
         match self {
-            Command::Keys(_) | Command::Leases(LeaseCommand::Grant { .. } | LeaseCommand::Revoke { .. }) => {
-                true
-            }
+            Command::Keys(_)
+            | Command::Leases(LeaseCommand::Grant { .. } | LeaseCommand::Revoke { .. }) => true,
             Command::Leases(LeaseCommand::Renew { .. } | LeaseCommand::Expire { .. })
             | Command::Cluster(_)
             | Command::Users(_)
@@ -108,7 +113,10 @@ mod tests {
     }
 
     /// Applies commands in turn, and returns the refusals.
-    fn refusals<const N: usize>(store: &mut Store, commands: [Command; N]) -> [Option<Rejection>; N] {
+    fn refusals<const N: usize>(
+        store: &mut Store,
+        commands: [Command; N],
+    ) -> [Option<Rejection>; N] {
         commands.map(|command| {
             let mut bytes = Vec::new();
             command.encode(&mut bytes);
@@ -133,10 +141,11 @@ mod tests {
         assert_eq!(refused, [None, None, None, no_space, None, no_space]);
         // A write that was executed before the alarm keeps its response; a refused one can be repeated later.
         assert_eq!(refusals(&mut store, [once(1, put()), once(2, put())]), [None, no_space]);
-        let replaced =
-            [once(1, put()), once(2, put())].map(|write| write.without_space().expect("a session's"));
+        let replaced = [once(1, put()), once(2, put())]
+            .map(|write| write.without_space().expect("a session's"));
         assert_eq!(refusals(&mut store, replaced), [None, no_space]);
-        let disarm = Command::Cluster(ClusterCommand::Disarm(Alarm { kind: AlarmKind::NoSpace, member: 3 }));
+        let disarm =
+            Command::Cluster(ClusterCommand::Disarm(Alarm { kind: AlarmKind::NoSpace, member: 3 }));
         assert_eq!(refusals(&mut store, [disarm, once(2, put())]), [None, None]);
         assert_eq!(store.revision(), 4, "each put was executed once");
     }
@@ -154,7 +163,10 @@ mod tests {
     fn removing_a_member_clears_its_alarms() {
         let mut store = Store::new();
         assert_eq!(refusals(&mut store, [raise(AlarmKind::Diverged), put()]), [None, None]);
-        assert_eq!(store.alarms().collect::<Vec<_>>(), [Alarm { kind: AlarmKind::Diverged, member: 3 }]);
+        assert_eq!(
+            store.alarms().collect::<Vec<_>>(),
+            [Alarm { kind: AlarmKind::Diverged, member: 3 }]
+        );
         store.apply_removal(3, &[3]);
         assert_eq!(store.alarms().len(), 0);
     }

@@ -131,7 +131,9 @@ const SET_BUDGET: u8 = 8;
 impl ClusterCommand {
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         match self {
-            Self::Downgrade(Some(ApiVersion { major, minor })) => out.extend([DOWNGRADE, *major, *minor]),
+            Self::Downgrade(Some(ApiVersion { major, minor })) => {
+                out.extend([DOWNGRADE, *major, *minor])
+            }
             Self::Downgrade(None) => out.push(END_DOWNGRADE),
             Self::Raise(alarm) => {
                 out.push(RAISE_ALARM);
@@ -162,7 +164,9 @@ impl ClusterCommand {
             DISARM_ALARM => Alarm::decode(reader).map(Self::Disarm),
             NO_SPACE => Ok(Self::NoSpace),
             SET_QUOTA => Ok(Self::SetQuota(Some(reader.varint()?).filter(|&bytes| bytes > 0))),
-            SET_BUDGET => Ok(Self::SetMemoryBudget { member: reader.varint()?, bytes: reader.varint()? }),
+            SET_BUDGET => {
+                Ok(Self::SetMemoryBudget { member: reader.varint()?, bytes: reader.varint()? })
+            }
             other => Err(DecodeError::UnknownTag("cluster command", other)),
         }
     }
@@ -206,7 +210,9 @@ impl Cluster {
     /// How many there are.
     fn len(&self) -> u64 {
         let optional = u64::from(self.downgrade.is_some()) + u64::from(self.quota_bytes.is_some());
-        (self.alarms.iter().len() + self.budgets.len()) as u64 + optional + u64::from(self.awaits_timeline)
+        (self.alarms.iter().len() + self.budgets.len()) as u64
+            + optional
+            + u64::from(self.awaits_timeline)
     }
 }
 
@@ -230,7 +236,9 @@ struct ClusterItems {
 impl Items for ClusterItems {
     fn put_next(&mut self, out: &mut Vec<u8>) -> bool {
         match self.cluster.item(self.next) {
-            Some(Item::Downgrade(ApiVersion { major, minor })) => out.extend([DOWNGRADE_ITEM, major, minor]),
+            Some(Item::Downgrade(ApiVersion { major, minor })) => {
+                out.extend([DOWNGRADE_ITEM, major, minor])
+            }
             Some(Item::Alarm(alarm)) => {
                 out.push(ALARM_ITEM);
                 alarm.encode(out);
@@ -257,13 +265,18 @@ const DOMAIN: u64 = 5;
 impl Table for Cluster {
     fn hash(&self) -> u64 {
         let hasher = Hasher::new(DOMAIN);
-        let downgrade = self.downgrade.map(|version| [0, version.major.into(), version.minor.into()]);
+        let downgrade =
+            self.downgrade.map(|version| [0, version.major.into(), version.minor.into()]);
         let hasher = downgrade.into_iter().flatten().fold(hasher, Hasher::word);
-        let alarms =
-            self.alarms.iter().flat_map(|alarm| [0, ALARM_ITEM.into(), alarm.kind as u64, alarm.member]);
+        let alarms = self
+            .alarms
+            .iter()
+            .flat_map(|alarm| [0, ALARM_ITEM.into(), alarm.kind as u64, alarm.member]);
         let quota = self.quota_bytes.into_iter().flat_map(|bytes| [0, QUOTA_ITEM.into(), bytes]);
-        let budgets =
-            self.budgets.iter().flat_map(|(&member, &bytes)| [0, BUDGET_ITEM.into(), member, bytes]);
+        let budgets = self
+            .budgets
+            .iter()
+            .flat_map(|(&member, &bytes)| [0, BUDGET_ITEM.into(), member, bytes]);
         let timeline = self.awaits_timeline.then_some(TIMELINE_ITEM.into());
         alarms.chain(quota).chain(budgets).chain(timeline).fold(hasher, Hasher::word).finish()
     }
@@ -295,7 +308,11 @@ impl Table for Cluster {
         *self = Self::default();
     }
 
-    fn restore(&mut self, item: &mut Reader<'_>, progress: &mut Progress) -> Result<(), CheckpointError> {
+    fn restore(
+        &mut self,
+        item: &mut Reader<'_>,
+        progress: &mut Progress,
+    ) -> Result<(), CheckpointError> {
         let item = take_item(item)?;
         if progress.is_known {
             return Ok(());
@@ -313,7 +330,11 @@ impl Table for Cluster {
         Ok(())
     }
 
-    fn verify(&self, item: &mut Reader<'_>, progress: &mut Progress) -> Result<(), CheckpointError> {
+    fn verify(
+        &self,
+        item: &mut Reader<'_>,
+        progress: &mut Progress,
+    ) -> Result<(), CheckpointError> {
         let expected = self.item(progress.position());
         require(Some(take_item(item)?) == expected, "a cluster item does not match the state")
     }

@@ -76,7 +76,9 @@ impl Lease {
 /// What a lease keeps of its owner's name.
 pub(crate) fn owner_of(caller: Option<&Caller>) -> u64 {
     match caller {
-        Some(Caller::User { name, .. }) => Hasher::new(OWNER_DOMAIN).bytes(name.as_bytes()).finish(),
+        Some(Caller::User { name, .. }) => {
+            Hasher::new(OWNER_DOMAIN).bytes(name.as_bytes()).finish()
+        }
         Some(Caller::Etcd { .. }) => RESTORED,
         Some(Caller::Member) | None => 0,
     }
@@ -156,7 +158,13 @@ impl Leases {
 
 /// Changing.
 impl Leases {
-    pub(crate) fn grant(&mut self, id: i64, ttl_s: i64, now_us: u64, owner: u64) -> Result<(), Rejection> {
+    pub(crate) fn grant(
+        &mut self,
+        id: i64,
+        ttl_s: i64,
+        now_us: u64,
+        owner: u64,
+    ) -> Result<(), Rejection> {
         if self.contains(id) {
             return Err(Rejection::LeaseExists);
         }
@@ -166,7 +174,9 @@ impl Leases {
 
     pub(crate) fn renew(&mut self, ids: &[i64], now_us: u64) -> Vec<i64> {
         let renew = |&id: &i64| {
-            let Some(&lease) = self.by_id.get(&id).filter(|lease| !lease.is_fenced()) else { return 0 };
+            let Some(&lease) = self.by_id.get(&id).filter(|lease| !lease.is_fenced()) else {
+                return 0;
+            };
             // Another entry with the same time has renewed it already.
             let end_us = end_of(lease.ttl_s, now_us);
             if end_us != lease.end_us {
@@ -240,7 +250,9 @@ impl LeaseCommand {
             Self::Renew { ids } | Self::Expire { ids } if ids.len() > MAX_LEASES_IN_ENTRY => {
                 Err(Rejection::TooManyOps)
             }
-            Self::Grant { .. } | Self::Revoke { .. } | Self::Renew { .. } | Self::Expire { .. } => Ok(()),
+            Self::Grant { .. } | Self::Revoke { .. } | Self::Renew { .. } | Self::Expire { .. } => {
+                Ok(())
+            }
         }
     }
 
@@ -305,9 +317,10 @@ impl Items for LeaseItems {
     fn put_next(&mut self, out: &mut Vec<u8>) -> bool {
         let next = match self.last {
             None => self.leases.values().next(),
-            Some(last) => {
-                last.checked_add(1).and_then(|from| self.leases.range(from..).next()).map(|(_, lease)| lease)
-            }
+            Some(last) => last
+                .checked_add(1)
+                .and_then(|from| self.leases.range(from..).next())
+                .map(|(_, lease)| lease),
         };
         let Some(lease) = next else { return false };
         put_lease(lease, out);
@@ -351,7 +364,11 @@ impl Table for Leases {
         *self = Self::default();
     }
 
-    fn restore(&mut self, item: &mut Reader<'_>, progress: &mut Progress) -> Result<(), CheckpointError> {
+    fn restore(
+        &mut self,
+        item: &mut Reader<'_>,
+        progress: &mut Progress,
+    ) -> Result<(), CheckpointError> {
         let lease = take_lease(item)?;
         if progress.is_known {
             return Ok(());
@@ -363,17 +380,25 @@ impl Table for Leases {
         Ok(())
     }
 
-    fn verify(&self, item: &mut Reader<'_>, _progress: &mut Progress) -> Result<(), CheckpointError> {
+    fn verify(
+        &self,
+        item: &mut Reader<'_>,
+        _progress: &mut Progress,
+    ) -> Result<(), CheckpointError> {
         let lease = take_lease(item)?;
         require(self.get(lease.id) == Some(&lease), "a lease does not match the state")
     }
 
     fn check_invariants(&self) {
-        let by_end: OrdSet<(u64, i64)> = self.by_id.values().map(|lease| (lease.end_us, lease.id)).collect();
+        let by_end: OrdSet<(u64, i64)> =
+            self.by_id.values().map(|lease| (lease.end_us, lease.id)).collect();
         assert!(by_end == self.by_end, "every lease stands once in the order of the ends");
         let sum = self.by_id.values().map(hash).fold(0, u64::wrapping_add);
         assert!(sum == self.hash, "the hash of the leases is the sum of theirs");
-        assert!(self.by_id.iter().all(|(&id, lease)| id == lease.id && id != 0), "a lease has its id");
+        assert!(
+            self.by_id.iter().all(|(&id, lease)| id == lease.id && id != 0),
+            "a lease has its id"
+        );
     }
 }
 

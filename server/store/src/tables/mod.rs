@@ -119,11 +119,11 @@ impl Tables {
     /// While a table of a later version is empty, it does not count: members of both versions have the same state then, and
     /// can compare it.
     pub(crate) fn hash_into(&self, hasher: Hasher) -> Hasher {
-        let counts = |(number, table): &(u8, &dyn Table)| *number <= LEASES || table.item_count() != Some(0);
-        self.all()
-            .into_iter()
-            .filter(counts)
-            .fold(hasher, |hasher, (number, table)| hasher.word(u64::from(number)).word(table.hash()))
+        let counts =
+            |(number, table): &(u8, &dyn Table)| *number <= LEASES || table.item_count() != Some(0);
+        self.all().into_iter().filter(counts).fold(hasher, |hasher, (number, table)| {
+            hasher.word(u64::from(number)).word(table.hash())
+        })
     }
 
     /// Applies a command that has passed [`check`], if its caller may have it executed. A rejected command changes nothing
@@ -164,8 +164,12 @@ impl Tables {
                 self.cluster.apply(command);
                 Ok(Response::Cluster)
             }
-            Command::Keys(command) => self.keys.apply(command, &self.leases, applying).map(Response::Keys),
-            Command::Leases(command) => self.apply_to_leases(caller, command, applying).map(Response::Leases),
+            Command::Keys(command) => {
+                self.keys.apply(command, &self.leases, applying).map(Response::Keys)
+            }
+            Command::Leases(command) => {
+                self.apply_to_leases(caller, command, applying).map(Response::Leases)
+            }
             Command::Sessions(command) => self.apply_once(caller, command, applying),
             Command::Users(command) => {
                 self.users.apply(command).map_err(Rejection::User)?;
@@ -177,7 +181,8 @@ impl Tables {
             Command::Znodes(command) => {
                 let has = |kind| self.cluster.alarms().iter().any(|alarm| alarm.kind == kind);
                 applying.space_bytes.take_if(|_| has(AlarmKind::NoSpace));
-                applying.outcome = Some(self.tree.apply(command, applying, has(AlarmKind::Corrupt)));
+                applying.outcome =
+                    Some(self.tree.apply(command, applying, has(AlarmKind::Corrupt)));
                 Ok(Response::Znodes)
             }
             Command::AsUser(_) => unreachable!("a command has one caller, who was checked"),
@@ -196,7 +201,9 @@ impl Tables {
             return Err(Rejection::SerialTooOld);
         }
         let is_over_quota = applying.space_bytes.is_none();
-        if let Some((revision, response)) = self.sessions.response_to(*session, *serial, is_over_quota)? {
+        if let Some((revision, response)) =
+            self.sessions.response_to(*session, *serial, is_over_quota)?
+        {
             if let Ok(Response::Keys(response)) = &response {
                 self.permit_kept_response(caller, response)?;
             }
@@ -284,14 +291,18 @@ impl Tables {
     pub(crate) fn is_heavy(&self, command: &Command, keys: usize, keeps_response: bool) -> bool {
         match command {
             Command::Keys(command) => command.is_heavy(&self.keys, keys, keeps_response),
-            Command::Leases(LeaseCommand::Revoke { id }) => self.hangs_more(std::slice::from_ref(id), keys),
+            Command::Leases(LeaseCommand::Revoke { id }) => {
+                self.hangs_more(std::slice::from_ref(id), keys)
+            }
             Command::Leases(LeaseCommand::Expire { ids }) => self.hangs_more(ids, keys),
             Command::Leases(LeaseCommand::Grant { .. } | LeaseCommand::Renew { .. })
             | Command::Cluster(_)
             | Command::Users(_) => false,
             Command::Znodes(command) => self.tree.is_heavy(command, keys),
             Command::Sessions(SessionCommand { command, .. }) => self.is_heavy(command, keys, true),
-            Command::AsUser(CallerCommand { command, .. }) => self.is_heavy(command, keys, keeps_response),
+            Command::AsUser(CallerCommand { command, .. }) => {
+                self.is_heavy(command, keys, keeps_response)
+            }
         }
     }
 }
@@ -334,7 +345,9 @@ impl Response {
     /// The response with all deferred reads done.
     pub fn settled(self) -> Result<Response, ValueError> {
         match self {
-            Response::Cluster | Response::Leases(_) | Response::Users | Response::Znodes => Ok(self),
+            Response::Cluster | Response::Leases(_) | Response::Users | Response::Znodes => {
+                Ok(self)
+            }
             Response::Keys(response) => response.settled().map(Response::Keys),
         }
     }
@@ -359,7 +372,9 @@ pub fn check(command: &Command, limits: &Limits) -> Result<(), Rejection> {
             check(&command.command, limits)
         }
         Command::Users(command) => command.check().map_err(Rejection::User),
-        Command::AsUser(CallerCommand { command, .. }) if matches!(**command, Command::AsUser(_)) => {
+        Command::AsUser(CallerCommand { command, .. })
+            if matches!(**command, Command::AsUser(_)) =>
+        {
             Err(Rejection::User(UserRejection::PermissionDenied))
         }
         Command::AsUser(command) => {

@@ -46,7 +46,11 @@ pub struct EventRef<'a> {
 
 impl<'a> EventRef<'a> {
     pub(super) fn new(record: &'a Record, previous: Option<&'a Record>) -> Self {
-        EventRef { kv: record.into(), is_delete: record.is_tombstone(), prev_kv: previous.map(Into::into) }
+        EventRef {
+            kv: record.into(),
+            is_delete: record.is_tombstone(),
+            prev_kv: previous.map(Into::into),
+        }
     }
 
     pub(super) fn is_loaded(&self) -> bool {

@@ -21,7 +21,8 @@ impl Events {
     pub fn iter(&self) -> impl Iterator<Item = WatchEvent> + Send {
         let (list, view) = self.parts();
         let of_view = view.into_iter().flat_map(|view| {
-            view.iter().map(|(_, record, previous)| WatchEvent::new(record, previous, view.values()))
+            view.iter()
+                .map(|(_, record, previous)| WatchEvent::new(record, previous, view.values()))
         });
         list.iter().map(|event| WatchEvent::clone(event)).chain(of_view)
     }
@@ -55,7 +56,9 @@ impl Events {
         };
         let count = self.iter_borrowed().take_while(fits).count().max(1);
         Some(Events(match &mut self.0 {
-            Source::List(list) => Source::List(Some(list.split_off(count)).filter(|rest| !rest.is_empty())?),
+            Source::List(list) => {
+                Source::List(Some(list.split_off(count)).filter(|rest| !rest.is_empty())?)
+            }
             Source::Large(view) => {
                 let (position, ..) = view.iter().nth(count)?;
                 Source::Large(Box::new(view.split_off(position)))

@@ -282,7 +282,8 @@ mod tests {
 
     fn range() -> impl Strategy<Value = KeyRange> {
         let key = || proptest::collection::vec(0..4_u8, 0..4);
-        (key(), key()).prop_filter_map("empty", |(key, end)| KeyRange::parse(key.into(), end.into()))
+        (key(), key())
+            .prop_filter_map("empty", |(key, end)| KeyRange::parse(key.into(), end.into()))
     }
 
     /// Checks the balance and each largest end, and returns the height.
@@ -332,7 +333,8 @@ mod tests {
     #[test]
     fn interval_tree_depth_is_logarithmic() {
         let range = |number: u32| {
-            let [key, end] = ["/", "0"].map(|last| Bytes::from(format!("/registry/{number:08}{last}")));
+            let [key, end] =
+                ["/", "0"].map(|last| Bytes::from(format!("/registry/{number:08}{last}")));
             KeyRange::parse(key, end).expect("not empty")
         };
         let mut intervals = Intervals::new();

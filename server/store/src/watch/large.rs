@@ -29,10 +29,14 @@ pub(super) struct LargeRevision {
 
 impl LargeRevision {
     pub(super) fn new(changes: &Changes, revision: i64, with_previous: bool) -> LargeRevision {
-        let records = changes.from(revision).take_while(|record| record.revision().main == revision);
+        let records =
+            changes.from(revision).take_while(|record| record.revision().main == revision);
         let records: Vec<Record> = records.cloned().collect();
-        let previous: Vec<_> =
-            records.iter().filter(|_| with_previous).map(|record| changes.previous(record)).collect();
+        let previous: Vec<_> = records
+            .iter()
+            .filter(|_| with_previous)
+            .map(|record| changes.previous(record))
+            .collect();
         let is_sorted = records.is_sorted_by_key(Record::key);
         let by_key = [false, true].map(|is_delete| {
             let of_kind = |&position: &u32| records[position as usize].is_tombstone() == is_delete;
@@ -45,7 +49,8 @@ impl LargeRevision {
         let all = || records.iter().chain(previous.iter().flatten());
         let needs_values = all().any(|record| record.reference().is_some());
         let values = if needs_values { changes.values.clone() } else { Values::default() };
-        let bytes = (all().map(Record::resident_bytes).sum::<u64>() + values.unsaved_bytes()) as usize;
+        let bytes =
+            (all().map(Record::resident_bytes).sum::<u64>() + values.unsaved_bytes()) as usize;
         LargeRevision { records, previous, by_key, is_sorted, values, bytes }
     }
 
@@ -61,13 +66,21 @@ impl LargeRevision {
         prev_kv: bool,
     ) -> Option<View> {
         let key = |&position: &u32| self.records[position as usize].key();
-        let wanted =
-            self.by_key.iter().zip([!filter.no_put, !filter.no_delete]).filter(|(_, is_wanted)| *is_wanted);
+        let wanted = self
+            .by_key
+            .iter()
+            .zip([!filter.no_put, !filter.no_delete])
+            .filter(|(_, is_wanted)| *is_wanted);
         let spans = wanted.filter_map(|(positions, _)| {
-            let from = &positions[positions.partition_point(|position| key(position) < range.start())..];
+            let from =
+                &positions[positions.partition_point(|position| key(position) < range.start())..];
             let found = &from[..from.partition_point(|position| range.contains(key(position)))];
             let (first, last) = (*found.first()? as usize, *found.last()? as usize);
-            Some(if self.is_sorted || first == last { first..last + 1 } else { 0..self.records.len() })
+            Some(if self.is_sorted || first == last {
+                first..last + 1
+            } else {
+                0..self.records.len()
+            })
         });
         let span = spans.reduce(|one, other| one.start.min(other.start)..one.end.max(other.end))?;
         Some(View { revision: self.clone(), span, range: range.clone(), filter, prev_kv })
@@ -90,11 +103,14 @@ impl View {
     pub(super) fn iter(&self) -> impl Iterator<Item = (usize, &Record, Option<&Record>)> {
         let LargeRevision { records, previous, .. } = &*self.revision;
         let all = self.span.clone().zip(&records[self.span.clone()]);
-        all.filter(|(_, record)| self.filter.wants(record) && self.range.contains(record.key())).map(
-            |(position, record)| {
-                (position, record, previous.get(position).filter(|_| self.prev_kv).and_then(Option::as_ref))
-            },
-        )
+        all.filter(|(_, record)| self.filter.wants(record) && self.range.contains(record.key()))
+            .map(|(position, record)| {
+                (
+                    position,
+                    record,
+                    previous.get(position).filter(|_| self.prev_kv).and_then(Option::as_ref),
+                )
+            })
     }
 
     pub(super) fn values(&self) -> &Values {

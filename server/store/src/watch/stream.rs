@@ -8,7 +8,9 @@ use super::events::{Events, Source};
 use super::intervals::{Intervals, KeyRange};
 use super::large::LargeRevision;
 use super::matching::{LargeRevisions, Matches};
-use super::{ALL_WATCHES, Changes, WatchBody, WatchBounds, WatchFilter, WatchRequest, WatchResponse};
+use super::{
+    ALL_WATCHES, Changes, WatchBody, WatchBounds, WatchFilter, WatchRequest, WatchResponse,
+};
 
 /// The state of a watch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -169,7 +171,12 @@ impl Stream {
     }
 
     /// The last response of a watch, if changes up to the revision `until` can be added to it. A revision is never split.
-    fn extendable(&mut self, watch_id: i64, until: i64, bounds: &WatchBounds) -> Option<&mut Pending> {
+    fn extendable(
+        &mut self,
+        watch_id: i64,
+        until: i64,
+        bounds: &WatchBounds,
+    ) -> Option<&mut Pending> {
         let Some(Queued::Changes(batch)) = self.queue.back_mut() else { return None };
         let is_open = self.is_open;
         let fits = |last: &Pending| {
@@ -181,13 +188,20 @@ impl Stream {
 
     /// Queues a change for a live watch. Without space, here or in general, the watch becomes a cursor; but a revision is
     /// never reported partially.
-    pub(super) fn push_live(&mut self, watch_id: i64, found: &Found, has_space: bool, bounds: &WatchBounds) {
+    pub(super) fn push_live(
+        &mut self,
+        watch_id: i64,
+        found: &Found,
+        has_space: bool,
+        bounds: &WatchBounds,
+    ) {
         let revision = found.record.revision().main;
         let last = self.extendable(watch_id, revision, bounds).map(|last| last.revision);
         let goes_on = last == Some(revision);
         let has_space = has_space
             && self.queued_bytes < bounds.queue_bytes
-            && (last.is_some() || self.queued_responses < bounds.queue_responses.max(self.watches.len()));
+            && (last.is_some()
+                || self.queued_responses < bounds.queue_responses.max(self.watches.len()));
         let Some(watch) = self.watches.get_mut(&watch_id) else { return };
         match watch.position {
             Position::Live { from } if from <= revision && watch.filter.wants(&found.record) => {}
@@ -238,7 +252,13 @@ impl Stream {
     }
 
     /// Adds changes to the last response of the watch, if it has space, or creates another.
-    fn add(&mut self, (watch_id, form): (i64, Form), until: i64, mut more: Events, bounds: &WatchBounds) {
+    fn add(
+        &mut self,
+        (watch_id, form): (i64, Form),
+        until: i64,
+        mut more: Events,
+        bounds: &WatchBounds,
+    ) {
         let more_bytes = more.bytes();
         self.queued_bytes += more_bytes;
         if let Source::List(more) = &mut more.0
@@ -251,7 +271,8 @@ impl Stream {
             return;
         }
         self.queued_responses += 1;
-        let pending = Pending { revision: until, events: more, bytes: more_bytes, fragment: form.fragment };
+        let pending =
+            Pending { revision: until, events: more, bytes: more_bytes, fragment: form.fragment };
         match self.queue.back_mut() {
             Some(Queued::Changes(batch)) if self.is_open && !batch.contains_key(&watch_id) => {
                 batch.insert(watch_id, pending);
@@ -315,8 +336,7 @@ impl Stream {
 
     /// Whether every watch has received all changes up to `revision`, and there is at least one.
     pub(super) fn is_caught_up(&self, revision: i64) -> bool {
-        let is_there =
-            |watch: &Watch| matches!(watch.position, Position::Live { from } if from <= revision + 1);
+        let is_there = |watch: &Watch| matches!(watch.position, Position::Live { from } if from <= revision + 1);
         self.cursors == 0 && !self.watches.is_empty() && self.watches.values().all(is_there)
     }
 
@@ -407,13 +427,17 @@ impl Stream {
         let (mut history, mut matches) = (changes.from(from).peekable(), Matches::new());
         while let Some(revision) = history.peek().map(|record| record.revision().main) {
             let is_enough = bytes >= bounds.response_bytes || seen >= bounds.pass_records;
-            let count =
-                if is_enough { None } else { matches.find(revision, &mut history, &interested, bounds) };
+            let count = if is_enough {
+                None
+            } else {
+                matches.find(revision, &mut history, &interested, bounds)
+            };
             let Some(count) = count else {
                 if seen == 0 {
                     let large = large.get(changes, revision, self.wants_previous());
                     let due = self.cursors().filter(|&(_, next)| next <= revision);
-                    let views = due.filter_map(|(id, _)| Some((id, self.watches[&id].view(&large)?)));
+                    let views =
+                        due.filter_map(|(id, _)| Some((id, self.watches[&id].view(&large)?)));
                     return (views.collect(), revision);
                 }
                 until = revision - 1;
@@ -421,7 +445,9 @@ impl Stream {
             };
             seen += count;
             let Matches { records, pairs } = &mut matches;
-            pairs.retain(|&((id, next), at)| next <= revision && self.watches[&id].filter.wants(records[at]));
+            pairs.retain(|&((id, next), at)| {
+                next <= revision && self.watches[&id].filter.wants(records[at])
+            });
             for pairs in pairs.chunk_by(|one, next| one.1 == next.1) {
                 let record = records[pairs[0].1];
                 let is_wanted = pairs.iter().any(|((id, _), _)| self.watches[id].wants_previous());

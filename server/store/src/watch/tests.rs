@@ -55,7 +55,12 @@ fn request() -> impl Strategy<Value = WatchRequest> {
     let flags = proptest::array::uniform5(any::<bool>());
     let start = prop_oneof![2 => Just(0), 4 => 1..40_i64, 1 => Just(-1)];
     (range, start, flags, prop_oneof![4 => Just(0), 1 => 0..4_i64]).prop_map(
-        |((key, range_end), start_revision, [progress_notify, one, two, prev_kv, fragment], watch_id)| {
+        |(
+            (key, range_end),
+            start_revision,
+            [progress_notify, one, two, prev_kv, fragment],
+            watch_id,
+        )| {
             let (no_put, no_delete) = (one && two, one && !two);
             WatchRequest {
                 key,
@@ -150,7 +155,10 @@ impl Run {
         let mut ops = Vec::new();
         for &(number, deletes) in writes.iter().filter(|(number, _)| written.insert(*number)) {
             ops.push(if deletes {
-                RequestOp::DeleteRange(DeleteRangeRequest { key: key(number), ..Default::default() })
+                RequestOp::DeleteRange(DeleteRangeRequest {
+                    key: key(number),
+                    ..Default::default()
+                })
             } else {
                 let value = Bytes::from(format!("value {}", self.index));
                 RequestOp::Put(PutRequest { key: key(number), value, ..PutRequest::default() })
@@ -210,7 +218,8 @@ impl Run {
             WatchBody::Created => {
                 let request = self.created[stream].remove(0);
                 let revision = revision.expect("a response has a revision");
-                let told = if request.start_revision == 0 { revision } else { request.start_revision - 1 };
+                let told =
+                    if request.start_revision == 0 { revision } else { request.start_revision - 1 };
                 let client = Client { request, told, in_fragment: false };
                 assert!(self.clients[stream].insert(watch_id, client).is_none(), "an id is free");
             }
@@ -254,9 +263,13 @@ impl Run {
             WatchBody::Progress => {
                 let until = revision.expect("progress has a revision");
                 let all = &mut self.clients[stream];
-                let told = all.iter_mut().filter(|(id, _)| watch_id == ALL_WATCHES || **id == watch_id);
+                let told =
+                    all.iter_mut().filter(|(id, _)| watch_id == ALL_WATCHES || **id == watch_id);
                 for (_, client) in told {
-                    assert!(client.request.start_revision <= until + 1, "not before its start: {client:?}");
+                    assert!(
+                        client.request.start_revision <= until + 1,
+                        "not before its start: {client:?}"
+                    );
                     check_events(client, &[], until, false, &self.changes, self.compacted);
                 }
             }
@@ -278,9 +291,10 @@ impl Run {
 }
 
 fn concerns(request: &WatchRequest, event: &WatchEvent) -> bool {
-    let range =
-        intervals::KeyRange::parse(request.key.clone(), request.range_end.clone()).expect("it was taken");
-    let is_wanted = if event.is_delete { !request.filter.no_delete } else { !request.filter.no_put };
+    let range = intervals::KeyRange::parse(request.key.clone(), request.range_end.clone())
+        .expect("it was taken");
+    let is_wanted =
+        if event.is_delete { !request.filter.no_delete } else { !request.filter.no_put };
     is_wanted && range.contains(&event.kv.key)
 }
 
@@ -301,7 +315,11 @@ fn check_events(
         })
         .collect();
     if !is_fragment && !client.in_fragment {
-        assert_eq!(events.len(), expected.len(), "up to {until}: {client:?}, {events:?}, {expected:?}");
+        assert_eq!(
+            events.len(),
+            expected.len(),
+            "up to {until}: {client:?}, {events:?}, {expected:?}"
+        );
     }
     // Fragments are checked one by one: events missing in one fragment are in the next.
     let came = events.iter().map(|event| event.kv.mod_revision);
@@ -345,7 +363,11 @@ proptest! {
 fn store_of(puts: u64) -> Store {
     let mut store = Store::new();
     for index in 1..=puts {
-        let put = PutRequest { key: key(0), value: Bytes::from(index.to_string()), ..PutRequest::default() };
+        let put = PutRequest {
+            key: key(0),
+            value: Bytes::from(index.to_string()),
+            ..PutRequest::default()
+        };
         let _ = store.apply(index, &Command::Keys(KeyCommand::Put(put)));
     }
     store
@@ -362,7 +384,11 @@ fn slow_watcher_keeps_a_cursor_instead_of_queued_events() {
     watches.open(STREAMS[0]);
     watches.create(STREAMS[0], &watch(0));
     for index in 1..=1_000_u64 {
-        let put = PutRequest { key: key(0), value: Bytes::from(vec![0; 100_000]), ..PutRequest::default() };
+        let put = PutRequest {
+            key: key(0),
+            value: Bytes::from(vec![0; 100_000]),
+            ..PutRequest::default()
+        };
         let _ = store.apply(index, &Command::Keys(KeyCommand::Put(put)));
         watches.on_applied(store.changes());
     }
@@ -389,7 +415,11 @@ fn slow_readers_share_a_queue_limit_and_miss_no_events() {
         watches.create(stream, &watch(0));
     }
     for index in 1..=20_u64 {
-        let put = PutRequest { key: key(0), value: Bytes::from(vec![0; 100_000]), ..PutRequest::default() };
+        let put = PutRequest {
+            key: key(0),
+            value: Bytes::from(vec![0; 100_000]),
+            ..PutRequest::default()
+        };
         let _ = store.apply(index, &Command::Keys(KeyCommand::Put(put)));
         watches.on_applied(store.changes());
         // Each stream has space for one event in any case. Those of one revision share their memory.
@@ -494,13 +524,18 @@ fn a_watch_from_the_compacted_revision_sees_its_delete() {
     watches.open(STREAMS[0]);
     watches.create(STREAMS[0], &watch(3));
     assert_eq!(watches.next_response(STREAMS[0]).unwrap().body, WatchBody::Created);
-    let WatchBody::Events { events, .. } = watches.next_response(STREAMS[0]).unwrap().body else { panic!() };
+    let WatchBody::Events { events, .. } = watches.next_response(STREAMS[0]).unwrap().body else {
+        panic!()
+    };
     let events: Vec<WatchEvent> = events.iter().collect();
     assert!(events[0].is_delete && events[0].kv.mod_revision == 3, "{events:?}");
     watches.create(STREAMS[0], &watch(2));
     assert_eq!(watches.next_response(STREAMS[0]).unwrap().body, WatchBody::Created);
-    let gone =
-        WatchResponse { revision: None, watch_id: 1, body: WatchBody::Compacted { compact_revision: 3 } };
+    let gone = WatchResponse {
+        revision: None,
+        watch_id: 1,
+        body: WatchBody::Compacted { compact_revision: 3 },
+    };
     assert_eq!(watches.next_response(STREAMS[0]), Some(gone));
     assert_eq!(watches.len(), 1);
 }
@@ -513,12 +548,15 @@ fn snapshot_install_keeps_watch_order() {
     watches.next_response(STREAMS[0]).unwrap();
     // The history in between is available: no event is missing.
     watches.on_applied(store_of(9).changes());
-    let WatchBody::Events { events, .. } = watches.next_response(STREAMS[0]).unwrap().body else { panic!() };
+    let WatchBody::Events { events, .. } = watches.next_response(STREAMS[0]).unwrap().body else {
+        panic!()
+    };
     let revisions: Vec<i64> = events.iter().map(|event| event.kv.mod_revision).collect();
     assert_eq!(revisions, [7, 8, 9, 10]);
     // Here it is not available: the watch ends with a response that says so.
     let mut compacted = store_of(20);
-    let _ = compacted.apply(21, &Command::Keys(KeyCommand::Compact { revision: 15, physical: false }));
+    let _ =
+        compacted.apply(21, &Command::Keys(KeyCommand::Compact { revision: 15, physical: false }));
     watches.on_applied(compacted.changes());
     let gone = WatchBody::Compacted { compact_revision: 15 };
     assert_eq!(watches.next_response(STREAMS[0]).unwrap().body, gone);
@@ -537,9 +575,12 @@ fn progress_waits_for_all_watches_and_for_a_future_start() {
     assert_eq!(watches.next_response(STREAMS[0]).unwrap().body, WatchBody::Created);
     assert_eq!(watches.next_response(STREAMS[0]), None, "it has not begun");
     watches.on_applied(store_of(5).changes());
-    let WatchBody::Events { events, .. } = watches.next_response(STREAMS[0]).unwrap().body else { panic!() };
+    let WatchBody::Events { events, .. } = watches.next_response(STREAMS[0]).unwrap().body else {
+        panic!()
+    };
     assert_eq!(events.iter().map(|event| event.kv.mod_revision).collect::<Vec<_>>(), [6]);
-    let progress = WatchResponse { revision: Some(6), watch_id: ALL_WATCHES, body: WatchBody::Progress };
+    let progress =
+        WatchResponse { revision: Some(6), watch_id: ALL_WATCHES, body: WatchBody::Progress };
     assert_eq!(watches.next_response(STREAMS[0]), Some(progress));
     watches.close(STREAMS[0]);
     assert_eq!((watches.len(), watches.streams(), watches.next_ready()), (0, 0, Some(STREAMS[0])));

@@ -7,7 +7,8 @@ use super::intervals::{Intervals, KeyRange};
 use super::matching::{LargeRevisions, Matches};
 use super::stream::{Position, Stream, Turn, Watch};
 use super::{
-    ALL_WATCHES, Changes, StreamId, WatchBody, WatchBounds, WatchRefusal, WatchRequest, WatchResponse,
+    ALL_WATCHES, Changes, StreamId, WatchBody, WatchBounds, WatchRefusal, WatchRequest,
+    WatchResponse,
 };
 use crate::UserRejection;
 
@@ -136,8 +137,13 @@ impl Watches {
         if request.start_revision < 0 {
             return Err(WatchRefusal::NegativeStart);
         }
-        let key = if request.key.is_empty() { bytes::Bytes::from_static(&[0]) } else { request.key.clone() };
-        let range = KeyRange::parse(key, request.range_end.clone()).ok_or(WatchRefusal::EmptyRange)?;
+        let key = if request.key.is_empty() {
+            bytes::Bytes::from_static(&[0])
+        } else {
+            request.key.clone()
+        };
+        let range =
+            KeyRange::parse(key, request.range_end.clone()).ok_or(WatchRefusal::EmptyRange)?;
         let id = stream.name(request.watch_id).ok_or(WatchRefusal::DuplicateId)?;
         Ok((id, range))
     }
@@ -170,8 +176,11 @@ impl Watches {
         // A client that has responses to read is not quiet. Nor may they pile up for one that reads nothing.
         for (&id, stream) in self.streams.iter_mut().filter(|(_, stream)| stream.queue_is_empty()) {
             let mut quiet = Vec::new();
-            for (&watch_id, watch) in stream.watches.iter_mut().filter(|(_, watch)| watch.progress_notify) {
-                let is_told = matches!(watch.position, Position::Live { from } if from <= revision + 1);
+            for (&watch_id, watch) in
+                stream.watches.iter_mut().filter(|(_, watch)| watch.progress_notify)
+            {
+                let is_told =
+                    matches!(watch.position, Position::Live { from } if from <= revision + 1);
                 if is_told && !watch.has_spoken {
                     quiet.push(watch_id);
                 }
@@ -249,8 +258,8 @@ impl Watches {
         for ((stream, watch_id), position) in matched.drain(..) {
             if let Some(it) = self.streams.get_mut(&stream) {
                 let before = it.queued_bytes();
-                let has_space =
-                    self.queued_bytes < self.bounds.all_queues_bytes || before < self.bounds.own_queue_bytes;
+                let has_space = self.queued_bytes < self.bounds.all_queues_bytes
+                    || before < self.bounds.own_queue_bytes;
                 it.push_live(watch_id, &of_revision[position], has_space, &self.bounds);
                 self.queued_bytes += it.queued_bytes() - before;
             }

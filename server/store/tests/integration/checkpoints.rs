@@ -17,11 +17,19 @@ fn put(key: &str, value: Vec<u8>) -> Command {
 
 /// A little of everything: removed members, history, records left by a compaction, a tombstone at its revision.
 fn small_store() -> Store {
-    let commands =
-        ["put k=a v=1", "put k=b v=1", "put k=c v=1", "put k=a v=2", "del k=c", "put k=a v=3", "del k=b"];
+    let commands = [
+        "put k=a v=1",
+        "put k=b v=1",
+        "put k=c v=1",
+        "put k=a v=2",
+        "del k=c",
+        "put k=a v=3",
+        "del k=b",
+    ];
     let mut store = Store::new();
     for line in commands.iter().chain(&["compact rev=6", "quota gib=2", "put k=d v=long-value"]) {
-        let crate::common::Operation::Command(command) = crate::common::parse::operation(line) else {
+        let crate::common::Operation::Command(command) = crate::common::parse::operation(line)
+        else {
             panic!("{line}")
         };
         assert!(store.apply(store.applied_index() + 1, &command).result.is_ok());
@@ -51,7 +59,11 @@ fn every_flipped_bit_is_noticed() {
 fn every_truncation_is_detected() {
     let bytes = checkpoint(&small_store());
     for length in 0..bytes.len() {
-        assert_eq!(restore(&bytes[..length]).err(), Some(CheckpointError::Truncated), "{length} bytes");
+        assert_eq!(
+            restore(&bytes[..length]).err(),
+            Some(CheckpointError::Truncated),
+            "{length} bytes"
+        );
     }
 }
 
@@ -70,7 +82,9 @@ fn a_large_store_is_restored_from_blocks_of_bounded_size() {
     let store = large_store();
     let blocks: Vec<Bytes> = Writer::new(store.snapshot()).collect();
     assert!(blocks.len() > 8, "large values are cut into blocks");
-    assert!(blocks.iter().all(|block| block.len() <= 64 * 1024 && block.len() <= MAX_PAYLOAD_BYTES + 9));
+    assert!(
+        blocks.iter().all(|block| block.len() <= 64 * 1024 && block.len() <= MAX_PAYLOAD_BYTES + 9)
+    );
     let mut reader = Reader::new();
     for block in &blocks {
         reader.push(block).expect("a block as it was written");
@@ -232,7 +246,10 @@ fn items_of_tables_out_of_order_or_unknown_are_refused() {
     assert_eq!(outcome(&[quota, put]), Ok(()));
     let why = "tables are out of order";
     assert_eq!(outcome(&[put, quota]), Err(CheckpointError::Invalid { why }));
-    assert_eq!(outcome(&[put, unknown]), Err(CheckpointError::Item(DecodeError::UnknownTag("table", 9))));
+    assert_eq!(
+        outcome(&[put, unknown]),
+        Err(CheckpointError::Item(DecodeError::UnknownTag("table", 9)))
+    );
     // The footer: two tables with one item each, and hashes that are checked only after the counts.
     let end = |counts: &[u8]| {
         let footer = block(3, 2, &[counts, &[0; 12]].concat());

@@ -27,7 +27,8 @@ fn apply(store: &mut Store, command: &Command) -> Result<Response, Rejection> {
 
 fn filled() -> Store {
     let mut store = Store::new();
-    apply(&mut store, &Command::Leases(LeaseCommand::Grant { id: LEASE, ttl_s: 60 })).expect("a lease");
+    apply(&mut store, &Command::Leases(LeaseCommand::Grant { id: LEASE, ttl_s: 60 }))
+        .expect("a lease");
     for number in 0..KEYS {
         let value = vec![7; if number < LARGE_KEYS { LARGE_BYTES } else { 8 }].into();
         let put = PutRequest { key: key(number), value, ..PutRequest::default() };
@@ -125,8 +126,12 @@ fn copies_are_refused_at_the_quota_and_a_session_can_repeat_them_later() {
     assert_eq!(apply(&mut store, &txn(vec![touch(100)])), Err(Rejection::NoSpace));
     let delete = DeleteRangeRequest { key: key(0), ..DeleteRangeRequest::default() };
     apply(&mut store, &txn(vec![RequestOp::DeleteRange(delete)])).expect("deletes are the way out");
-    let restored = crate::common::restore(&crate::common::checkpoint(&store)).expect("a checkpoint");
-    assert_eq!((restored.quota_bytes(), restored.state_hash()), (store.quota_bytes(), store.state_hash()));
+    let restored =
+        crate::common::restore(&crate::common::checkpoint(&store)).expect("a checkpoint");
+    assert_eq!(
+        (restored.quota_bytes(), restored.state_hash()),
+        (store.quota_bytes(), store.state_hash())
+    );
 }
 
 #[test]
@@ -134,7 +139,8 @@ fn a_deferred_read_sees_the_writes_before_it_and_none_after() {
     let delete = DeleteRangeRequest { key: key(30), range_end: key(2_000), prev_kv: false };
     let create = RequestOp::Put(PutRequest { key: "00020+".into(), ..PutRequest::default() });
     let all = || read(LARGE_KEYS, KEYS);
-    let command = txn(vec![all(), touch(20), all(), create, all(), RequestOp::DeleteRange(delete), all()]);
+    let command =
+        txn(vec![all(), touch(20), all(), create, all(), RequestOp::DeleteRange(delete), all()]);
     let (mut lazy, mut eager) = (filled(), filled());
     let expected = eager.apply(eager.applied_index() + 1, &command).result;
     assert!(apply(&mut lazy, &command).map(Response::settled) == expected.map(Ok));
@@ -158,8 +164,10 @@ fn a_large_revision_costs_its_watches_plus_its_changes_and_not_their_product() {
         }
         for (number, &stream) in streams.iter().cycle().take(WATCHES).enumerate() {
             let (key, range_end, start_revision) = (key(number), key(KEYS), store.revision());
-            watches
-                .create(stream, &WatchRequest { key, range_end, start_revision, ..WatchRequest::default() });
+            watches.create(
+                stream,
+                &WatchRequest { key, range_end, start_revision, ..WatchRequest::default() },
+            );
         }
         let mut responses = Vec::new();
         let memory = allocation_counter::measure(|| {

@@ -42,7 +42,8 @@ impl Machine {
     }
 
     fn run(&mut self, line: &str) {
-        let crate::common::Operation::Command(command) = crate::common::parse::operation(line) else {
+        let crate::common::Operation::Command(command) = crate::common::parse::operation(line)
+        else {
             panic!("{line}")
         };
         let applied = self.store.apply(self.store.applied_index() + 1, &command);
@@ -93,8 +94,10 @@ impl Machine {
             return;
         }
         let own = self.parts.last();
-        let sent =
-            other.parts.iter().filter(|part| own.is_none_or(|own| part.applied_index > own.applied_index));
+        let sent = other
+            .parts
+            .iter()
+            .filter(|part| own.is_none_or(|own| part.applied_index > own.applied_index));
         let bytes: Vec<u8> = sent.flat_map(|part| part.bytes.clone()).collect();
         let mut reader = Reader::onto(self.store.fork());
         reader.push(&bytes).expect("it goes on from what this member has");
@@ -303,7 +306,12 @@ fn p3_a_part_holds_what_is_new_and_no_more() {
     machine.write_part(1).unwrap();
     machine.compare();
     let [whole, part] = &machine.parts[..] else { panic!("two parts") };
-    assert!(part.bytes.len() * 50 < whole.bytes.len(), "{} of {}", part.bytes.len(), whole.bytes.len());
+    assert!(
+        part.bytes.len() * 50 < whole.bytes.len(),
+        "{} of {}",
+        part.bytes.len(),
+        whole.bytes.len()
+    );
     let about = machine.store.snapshot().checkpoint_bytes() as usize;
     let exact = checkpoint(&machine.store).len();
     assert!((exact..2 * exact).contains(&about), "{about} is about {exact}");
@@ -317,7 +325,10 @@ fn p3_discarded_tombstones_prevent_an_incremental_part() {
     machine.run("del k=key-00 e=key-50");
     machine.run("put k=other v=1");
     machine.run("compact rev=103");
-    assert!(!machine.store.snapshot().can_build_on(101), "50 deletes are more than half of 51 keys");
+    assert!(
+        !machine.store.snapshot().can_build_on(101),
+        "50 deletes are more than half of 51 keys"
+    );
     assert!(machine.store.snapshot().can_build_on(102), "above the deletes nothing is missing");
     assert!(machine.write_part(1).is_none());
     machine.write_part(0).unwrap();
@@ -332,7 +343,14 @@ fn three_parts() -> [Vec<u8>; 3] {
     let mut machine = Machine::new();
     machine.run_all(&["put k=a v=1", "put k=b v=1", "quota gib=1"]);
     machine.write_part(0).unwrap();
-    machine.run_all(&["del k=a", "put k=b v=2", "put k=c v=1", "compact rev=6", "put k=b v=3", "del k=c"]);
+    machine.run_all(&[
+        "del k=a",
+        "put k=b v=2",
+        "put k=c v=1",
+        "compact rev=6",
+        "put k=b v=3",
+        "del k=c",
+    ]);
     machine.write_part(1).unwrap();
     machine.run_all(&[
         "put k=c v=2",

@@ -5,8 +5,8 @@ use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use tenure_store::{
-    AppliedSummary, Command, Event, EventKind, KeyCommand, Limits, RangeRequest, Rejection, Response, Store,
-    check,
+    AppliedSummary, Command, Event, EventKind, KeyCommand, Limits, RangeRequest, Rejection,
+    Response, Store, check,
 };
 
 use crate::common::arbitrary::{command, range, usual_command};
@@ -43,7 +43,8 @@ fn compare_all(store: &Store, model: &Model) {
     let snapshot = store.snapshot();
     for revision in -1..=model.revision + 1 {
         let all = Bytes::from_static(b"\0");
-        let request = RangeRequest { key: all.clone(), range_end: all, revision, ..RangeRequest::default() };
+        let request =
+            RangeRequest { key: all.clone(), range_end: all, revision, ..RangeRequest::default() };
         assert_eq!(snapshot.range(&request), model.range(&request), "at revision {revision}");
     }
     let from = model.compact_revision.max(0);

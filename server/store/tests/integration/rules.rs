@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use tenure_store::{
-    Command, Compare, DecodeError, DeleteRangeRequest, KeyCommand, KeyResponse, LeaseCommand, Limits,
-    MAX_COMPARED_KEYS, MAX_TXN_DEPTH, Operand, PutRequest, RangeRequest, Rejection, Relation, RequestOp,
-    Response, ResponseOp, Snapshot, Store, TxnRequest, UserCommand, check,
+    Command, Compare, DecodeError, DeleteRangeRequest, KeyCommand, KeyResponse, LeaseCommand,
+    Limits, MAX_COMPARED_KEYS, MAX_TXN_DEPTH, Operand, PutRequest, RangeRequest, Rejection,
+    Relation, RequestOp, Response, ResponseOp, Snapshot, Store, TxnRequest, UserCommand, check,
 };
 
 fn put(key: &'static str, value: Bytes) -> Command {
@@ -13,8 +13,10 @@ fn put(key: &'static str, value: Bytes) -> Command {
 
 fn nested(depth: usize) -> Command {
     let innermost = TxnRequest::default();
-    let txn = (1..depth)
-        .fold(innermost, |txn, _| TxnRequest { success: vec![RequestOp::Txn(txn)], ..TxnRequest::default() });
+    let txn = (1..depth).fold(innermost, |txn, _| TxnRequest {
+        success: vec![RequestOp::Txn(txn)],
+        ..TxnRequest::default()
+    });
     Command::txn(txn)
 }
 
@@ -47,7 +49,8 @@ fn an_entry_without_a_command_moves_only_the_index() {
 fn keys_and_values_are_copied_out_of_the_entry() {
     let entry = Bytes::from(vec![7_u8; 1000]);
     let mut store = Store::new();
-    let request = PutRequest { key: entry.slice(..10), value: entry.slice(10..), ..PutRequest::default() };
+    let request =
+        PutRequest { key: entry.slice(..10), value: entry.slice(10..), ..PutRequest::default() };
     let _ = store.apply(1, &Command::put(request));
     assert!(entry.is_unique(), "the store holds no part of the entry");
 }
@@ -97,7 +100,8 @@ fn a_command_of_a_later_format_reports_an_unknown_version() {
 fn a_comparison_only_transaction_is_not_a_serializable_read() {
     assert!(TxnRequest::default().is_read_only());
     assert!(!TxnRequest::default().is_serializable());
-    let read = |serializable| RequestOp::Range(RangeRequest { serializable, ..RangeRequest::default() });
+    let read =
+        |serializable| RequestOp::Range(RangeRequest { serializable, ..RangeRequest::default() });
     let txn = |success| TxnRequest { success, ..TxnRequest::default() };
     assert!(txn(vec![read(true), read(true)]).is_serializable());
     assert!(!txn(vec![read(true), read(false)]).is_serializable());
@@ -154,7 +158,10 @@ fn every_value_of_a_key_that_changed_a_thousand_times_is_found() {
     let mut expected = vec![None; 2];
     for n in 0..1000_u64 {
         let command = if n % 10 == 9 {
-            Command::delete_range(DeleteRangeRequest { key: "k".into(), ..DeleteRangeRequest::default() })
+            Command::delete_range(DeleteRangeRequest {
+                key: "k".into(),
+                ..DeleteRangeRequest::default()
+            })
         } else {
             put("k", Bytes::from(n.to_string()))
         };
@@ -176,7 +183,8 @@ fn every_value_of_a_key_that_changed_a_thousand_times_is_found() {
     assert!(store.apply(1001, &Command::compact(457)).result.is_ok());
     check_from(&store, 457);
     check_from(
-        &crate::common::restore(&crate::common::checkpoint(&store)).expect("a checkpoint can be read"),
+        &crate::common::restore(&crate::common::checkpoint(&store))
+            .expect("a checkpoint can be read"),
         457,
     );
 }
@@ -185,8 +193,11 @@ fn every_value_of_a_key_that_changed_a_thousand_times_is_found() {
 fn with_keys(keys: u64) -> Store {
     let mut store = Store::new();
     for index in 1..=keys {
-        let put =
-            PutRequest { key: format!("{index:06}").into(), value: "v".into(), ..PutRequest::default() };
+        let put = PutRequest {
+            key: format!("{index:06}").into(),
+            value: "v".into(),
+            ..PutRequest::default()
+        };
         assert!(store.apply(index, &Command::put(put)).result.is_ok());
     }
     store
@@ -202,15 +213,24 @@ fn all() -> RangeRequest {
 fn a_deferred_read_sees_the_state_at_its_position_in_the_transaction() {
     let [mut at_once, mut lazy] = [with_keys(3_000), with_keys(3_000)];
     let one = |value: &'static str| {
-        RequestOp::Put(PutRequest { key: "000001".into(), value: value.into(), ..PutRequest::default() })
+        RequestOp::Put(PutRequest {
+            key: "000001".into(),
+            value: value.into(),
+            ..PutRequest::default()
+        })
     };
     let delete = RequestOp::DeleteRange(DeleteRangeRequest {
         key: "000002".into(),
         range_end: "000100".into(),
         prev_kv: false,
     });
-    let success =
-        vec![RequestOp::Range(all()), one("first"), RequestOp::Range(all()), delete, RequestOp::Range(all())];
+    let success = vec![
+        RequestOp::Range(all()),
+        one("first"),
+        RequestOp::Range(all()),
+        delete,
+        RequestOp::Range(all()),
+    ];
     let command = Command::txn(TxnRequest { success, ..TxnRequest::default() });
     let (whole, later) = (at_once.apply(3_001, &command), lazy.apply_lazily(3_001, &command));
     let second = Command::txn(TxnRequest { success: vec![one("second")], ..TxnRequest::default() });
@@ -241,7 +261,9 @@ fn a_transaction_with_many_large_ranges_does_not_materialize_them() {
     let success = vec![RequestOp::Range(all()); 100_000];
     let command = Command::txn(TxnRequest { success, ..TxnRequest::default() });
     assert!(store.apply_without_response(10_001, &command).result.is_ok());
-    let Ok(Response::Keys(KeyResponse::Txn(response))) = store.apply_lazily(10_002, &command).result else {
+    let Ok(Response::Keys(KeyResponse::Txn(response))) =
+        store.apply_lazily(10_002, &command).result
+    else {
         panic!("a response")
     };
     assert!(response.responses.iter().all(|op| matches!(op, ResponseOp::Deferred(_))));
@@ -289,7 +311,8 @@ fn a_delete_of_many_keys_does_what_deletes_of_each_do() {
     for (first, end) in [("000500", "002900"), ("0", "1"), ("001000", "001500"), ("002000", "\0")] {
         let mut store = with_keys(KEYS);
         // Some of the keys are from before a compaction, and some have been deleted already.
-        let earlier = DeleteRangeRequest { key: "001200".into(), range_end: "001210".into(), prev_kv: false };
+        let earlier =
+            DeleteRangeRequest { key: "001200".into(), range_end: "001210".into(), prev_kv: false };
         assert!(store.apply(KEYS + 1, &Command::compact(2_500)).result.is_ok());
         assert!(store.apply(KEYS + 2, &Command::delete_range(earlier)).result.is_ok());
         let span = DeleteRangeRequest { key: first.into(), range_end: end.into(), prev_kv: false };
@@ -298,9 +321,13 @@ fn a_delete_of_many_keys_does_what_deletes_of_each_do() {
         assert!(store.apply(KEYS + 3, &Command::delete_range(span)).result.is_ok());
         store.check_invariants();
         let left = store.snapshot().range(&all()).expect("the latest revision").kvs;
-        assert_eq!(left, present.iter().filter(|pair| !goes(&pair.key)).cloned().collect::<Vec<_>>());
+        assert_eq!(
+            left,
+            present.iter().filter(|pair| !goes(&pair.key)).cloned().collect::<Vec<_>>()
+        );
         let revision = store.revision() - 1;
-        let before = store.snapshot().range(&RangeRequest { revision, ..all() }).expect("not compacted").kvs;
+        let before =
+            store.snapshot().range(&RangeRequest { revision, ..all() }).expect("not compacted").kvs;
         assert_eq!(before, present);
         drop(store.take_garbage());
         store.check_invariants();
@@ -311,7 +338,10 @@ fn a_delete_of_many_keys_does_what_deletes_of_each_do() {
 #[test]
 fn compaction_hash_matches_etcd() {
     let delete = |key: &'static str| {
-        Command::delete_range(DeleteRangeRequest { key: key.into(), ..DeleteRangeRequest::default() })
+        Command::delete_range(DeleteRangeRequest {
+            key: key.into(),
+            ..DeleteRangeRequest::default()
+        })
     };
     let mut store = Store::new();
     let mut index = 0;
@@ -351,7 +381,8 @@ fn compaction_hash_matches_etcd() {
 fn members_do_not_compare_a_tombstone_at_the_compact_revision() {
     let hashes = ["a", "b"].map(|key| {
         let mut store = Store::new();
-        let delete = KeyCommand::DeleteRange(DeleteRangeRequest { key: key.into(), ..Default::default() });
+        let delete =
+            KeyCommand::DeleteRange(DeleteRangeRequest { key: key.into(), ..Default::default() });
         let compact = KeyCommand::Compact { revision: 3, physical: false };
         for (index, command) in
             (1..).zip([put(key, Bytes::new()), Command::Keys(delete), Command::Keys(compact)])

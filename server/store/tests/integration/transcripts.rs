@@ -27,7 +27,11 @@ struct Script {
 
 impl Script {
     fn new() -> Self {
-        Self { machine: Machine::new(Limits::default()), commands: Vec::new(), snapshots: BTreeMap::new() }
+        Self {
+            machine: Machine::new(Limits::default()),
+            commands: Vec::new(),
+            snapshots: BTreeMap::new(),
+        }
     }
 
     fn operate(&mut self, line: &Line) -> String {
@@ -48,9 +52,11 @@ impl Script {
             Operation::Range(request) => Ok(snapshot
                 .range(&request)
                 .map_or_else(render::rejection, |response| render::range(&response))),
-            Operation::HashKv { revision } => Ok(snapshot
-                .hash_kv(revision)
-                .map_or_else(render::rejection, |hash| render::hash_kv(snapshot.revision(), &hash))),
+            Operation::HashKv { revision } => {
+                Ok(snapshot.hash_kv(revision).map_or_else(render::rejection, |hash| {
+                    render::hash_kv(snapshot.revision(), &hash)
+                }))
+            }
             Operation::Command(_) | Operation::Restart => Err("a snapshot can only be read".into()),
         }
     }
@@ -64,10 +70,12 @@ impl Script {
 
     fn state(&self) -> String {
         let store = &self.machine.store;
-        let mut text = format!("revision={} compact_revision={}", store.revision(), store.compact_revision());
+        let mut text =
+            format!("revision={} compact_revision={}", store.revision(), store.compact_revision());
         write!(text, " applied_index={} keys={}", store.applied_index(), store.key_count())
             .expect("a string takes all");
-        write!(text, " size={} live={}", store.size_bytes(), store.live_bytes()).expect("a string takes all");
+        write!(text, " size={} live={}", store.size_bytes(), store.live_bytes())
+            .expect("a string takes all");
         text
     }
 
@@ -81,7 +89,11 @@ impl Script {
             }
             let _ = replica.apply(replica.applied_index() + 1, command);
         }
-        assert_eq!(replica.state_hash(), self.machine.store.state_hash(), "equal entries make equal states");
+        assert_eq!(
+            replica.state_hash(),
+            self.machine.store.state_hash(),
+            "equal entries make equal states"
+        );
         assert_eq!(
             self.state(),
             Self { machine: Machine { store: replica, ..self.machine }, ..Self::new() }.state()

@@ -9,10 +9,10 @@ use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use tenure_store::{
-    ClusterCommand, Command, Compare, DeleteRangeRequest, HasValues, LARGE_VALUE_BYTES, LeaseCommand,
-    MOVABLE_VALUE_BYTES, Operand, PutRequest, RangeRequest, Rejection, Relation, RequestOp, Response,
-    Revision, SessionCommand, Snapshot, SortOrder, SortTarget, Store, StoredValue, TxnRequest, ValueFile,
-    ValueFiles, ValueRef,
+    ClusterCommand, Command, Compare, DeleteRangeRequest, HasValues, LARGE_VALUE_BYTES,
+    LeaseCommand, MOVABLE_VALUE_BYTES, Operand, PutRequest, RangeRequest, Rejection, Relation,
+    RequestOp, Response, Revision, SessionCommand, Snapshot, SortOrder, SortTarget, Store,
+    StoredValue, TxnRequest, ValueFile, ValueFiles, ValueRef,
 };
 
 use crate::common::arbitrary::{range, usual_command};
@@ -52,8 +52,9 @@ impl ValueFile for File {
 
 impl File {
     fn save(&mut self, store: &mut Store) {
-        self.values
-            .extend(store.values().unsaved().map(|(reference, value)| (reference.revision, value.clone())));
+        self.values.extend(
+            store.values().unsaved().map(|(reference, value)| (reference.revision, value.clone())),
+        );
         store.values_mut().retain_unsaved(|_| false);
         store.values_mut().set_files(Arc::new(self.clone()));
     }
@@ -69,7 +70,10 @@ fn settled(response: Response) -> Response {
 }
 
 fn put(store: &mut Store, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Option<Rejection> {
-    apply(store, &Command::put(PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() }))
+    apply(
+        store,
+        &Command::put(PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() }),
+    )
 }
 
 fn apply(store: &mut Store, command: &Command) -> Option<Rejection> {
@@ -161,16 +165,23 @@ fn a_session_needs_the_values_of_the_response_that_it_keeps() {
     let (key, range_end) = (Bytes::from("a"), Bytes::from("z"));
     let read = RequestOp::Range(RangeRequest { key: "c".into(), ..RangeRequest::default() });
     for (command, revisions) in [
-        (Command::put(PutRequest { key: key.clone(), prev_kv: true, ..PutRequest::default() }), &[2][..]),
+        (
+            Command::put(PutRequest { key: key.clone(), prev_kv: true, ..PutRequest::default() }),
+            &[2][..],
+        ),
         // A longer response is not kept.
         (Command::delete_range(DeleteRangeRequest { key, range_end, prev_kv: true }), &[2, 3]),
         (Command::txn(TxnRequest { failure: vec![read], ..TxnRequest::default() }), &[4]),
     ] {
         assert!(!command.may_read_files() && store.snapshot().needed_values(&command).is_empty());
-        let once = Command::Sessions(SessionCommand { session: 1, serial: 1, command: Box::new(command) });
+        let once =
+            Command::Sessions(SessionCommand { session: 1, serial: 1, command: Box::new(command) });
         let needed = store.snapshot().needed_values(&once);
         assert!(once.may_read_files());
-        assert_eq!(needed.iter().map(|it| it.reference.revision.main).collect::<Vec<_>>(), revisions);
+        assert_eq!(
+            needed.iter().map(|it| it.reference.revision.main).collect::<Vec<_>>(),
+            revisions
+        );
     }
 }
 
@@ -179,18 +190,29 @@ fn a_dry_run_finds_a_value_that_a_transaction_reads_after_its_own_delete() {
     let (mut store, mut file) = (Store::new(), File::default());
     store.values_mut().set_threshold(LARGE_VALUE_BYTES);
     assert_eq!((put(&mut store, "a", vec![7]), put(&mut store, "b", vec![7; 2_000])), (None, None));
-    assert!(store.apply(3, &Command::Leases(LeaseCommand::Grant { id: 1, ttl_s: 60 })).result.is_ok());
+    assert!(
+        store.apply(3, &Command::Leases(LeaseCommand::Grant { id: 1, ttl_s: 60 })).result.is_ok()
+    );
     file.save(&mut store);
     let delete = DeleteRangeRequest { key: "a".into(), ..DeleteRangeRequest::default() };
-    let first = RangeRequest { key: "a".into(), range_end: "z".into(), limit: 1, ..RangeRequest::default() };
+    let first = RangeRequest {
+        key: "a".into(),
+        range_end: "z".into(),
+        limit: 1,
+        ..RangeRequest::default()
+    };
     let success = vec![RequestOp::DeleteRange(delete), RequestOp::Range(first)];
     let command = Box::new(Command::txn(TxnRequest { success, ..TxnRequest::default() }));
     let pop = Command::Sessions(SessionCommand { session: 1, serial: 1, command });
     assert!(
-        store.snapshot().needed_values(&pop).is_empty() && store.snapshot().unreadable_value(&pop).is_none()
+        store.snapshot().needed_values(&pop).is_empty()
+            && store.snapshot().unreadable_value(&pop).is_none()
     );
     file.is_damaged.store(true, Ordering::Relaxed);
-    assert_eq!(store.snapshot().unreadable_value(&pop).map(|it| it.reference.revision.main), Some(3));
+    assert_eq!(
+        store.snapshot().unreadable_value(&pop).map(|it| it.reference.revision.main),
+        Some(3)
+    );
 }
 
 #[test]
@@ -210,8 +232,14 @@ fn more_values_are_sorted_than_are_loaded_at_once() {
         sort_order,
         ..RangeRequest::default()
     };
-    let keys: Vec<u8> =
-        store.snapshot().range(&request).expect("it is read").kvs.iter().map(|kv| kv.key[0]).collect();
+    let keys: Vec<u8> = store
+        .snapshot()
+        .range(&request)
+        .expect("it is read")
+        .kvs
+        .iter()
+        .map(|kv| kv.key[0])
+        .collect();
     assert_eq!(keys, b"7418529630");
 }
 
@@ -225,9 +253,13 @@ fn a_transaction_compares_a_limited_number_of_bytes() {
         relation: Relation::Greater,
         operand: Operand::Value("".into()),
     };
-    let txn =
-        |count| Command::txn(TxnRequest { compare: vec![compare.clone(); count], ..TxnRequest::default() });
-    assert_eq!([63, 64].map(|count| apply(&mut store, &txn(count))), [None, Some(Rejection::TooManyOps)]);
+    let txn = |count| {
+        Command::txn(TxnRequest { compare: vec![compare.clone(); count], ..TxnRequest::default() })
+    };
+    assert_eq!(
+        [63, 64].map(|count| apply(&mut store, &txn(count))),
+        [None, Some(Rejection::TooManyOps)]
+    );
 }
 
 #[test]
@@ -236,13 +268,17 @@ fn the_smallest_memory_budget_limits_the_index_and_not_the_large_values() {
     for (member, bytes) in [(1, 1 << 30), (2, 20_000)] {
         apply(&mut store, &Command::Cluster(ClusterCommand::SetMemoryBudget { member, bytes }));
     }
-    let accepted =
-        (0..1_000).take_while(|number| put(&mut store, format!("{number:040}"), vec![7; 10_000]).is_none());
+    let accepted = (0..1_000)
+        .take_while(|number| put(&mut store, format!("{number:040}"), vec![7; 10_000]).is_none());
     assert_eq!(accepted.count(), 42, "320 bytes each, and the last one crosses the limit");
     let mut store = restore(&checkpoint(&store)).expect("a checkpoint can be read");
     let grant = Command::Leases(LeaseCommand::Grant { id: 1, ttl_s: 9 });
-    assert_eq!([put(&mut store, "k", ""), apply(&mut store, &grant)], [Some(Rejection::NoSpace); 2]);
-    let delete = DeleteRangeRequest { key: format!("{:040}", 0).into(), ..DeleteRangeRequest::default() };
+    assert_eq!(
+        [put(&mut store, "k", ""), apply(&mut store, &grant)],
+        [Some(Rejection::NoSpace); 2]
+    );
+    let delete =
+        DeleteRangeRequest { key: format!("{:040}", 0).into(), ..DeleteRangeRequest::default() };
     assert_eq!(apply(&mut store, &Command::delete_range(delete)), None);
     store.apply_removal(store.applied_index() + 1, &[2]);
     assert_eq!(put(&mut store, "k", ""), None);
@@ -252,12 +288,18 @@ fn the_smallest_memory_budget_limits_the_index_and_not_the_large_values() {
 fn deleting_and_compacting_frees_the_memory_budget() {
     for key_bytes in [4, 1_000] {
         let mut store = Store::new();
-        apply(&mut store, &Command::Cluster(ClusterCommand::SetMemoryBudget { member: 1, bytes: 300_000 }));
-        assert!((0..1_000).any(|number| put(&mut store, format!("{number:0key_bytes$}"), "").is_some()));
+        apply(
+            &mut store,
+            &Command::Cluster(ClusterCommand::SetMemoryBudget { member: 1, bytes: 300_000 }),
+        );
+        assert!(
+            (0..1_000).any(|number| put(&mut store, format!("{number:0key_bytes$}"), "").is_some())
+        );
         let all = DeleteRangeRequest { key: "0".into(), range_end: "a".into(), prev_kv: false };
         assert_eq!(apply(&mut store, &Command::delete_range(all)), None);
         assert!(store.index_bytes() < 300_000, "{}", store.index_bytes());
-        let compact = tenure_store::KeyCommand::Compact { revision: store.revision(), physical: false };
+        let compact =
+            tenure_store::KeyCommand::Compact { revision: store.revision(), physical: false };
         assert_eq!(apply(&mut store, &Command::Keys(compact)), None);
         assert_eq!(put(&mut store, "k", ""), None);
     }
@@ -272,7 +314,10 @@ fn short_values_leave_memory_once_the_state_is_large_unless_they_have_a_lease() 
         let before = store.values().unsaved_bytes();
         assert_eq!((apply(&mut store, command), apply(&mut plain, command)), (None, None));
         store.check_invariants();
-        assert_eq!((store.state_hash(), store.index_bytes()), (plain.state_hash(), plain.index_bytes()));
+        assert_eq!(
+            (store.state_hash(), store.index_bytes()),
+            (plain.state_hash(), plain.index_bytes())
+        );
         (store.values().unsaved_bytes() > before, store.index_bytes(), store.revision())
     };
     let put = |bytes: usize, lease| {
@@ -289,7 +334,10 @@ fn short_values_leave_memory_once_the_state_is_large_unless_they_have_a_lease() 
     let (is_moved, before_bytes, _) = run(&put(MOVABLE_VALUE_BYTES - 1, 0));
     assert!(!is_moved);
     let (is_moved, index_bytes, _) = run(&put(300, 1));
-    assert!(!is_moved && index_bytes > before_bytes + 300, "a value with a lease stays, and is charged");
+    assert!(
+        !is_moved && index_bytes > before_bytes + 300,
+        "a value with a lease stays, and is charged"
+    );
     assert!(run(&put(LARGE_VALUE_BYTES, 1)).0);
     let (_, _, revision) = run(&put(0, 0));
     run(&Command::compact(revision));

@@ -17,7 +17,8 @@ fn replay(path: &Path) -> usize {
     let mut compared = 0;
     for (number, line) in text.lines().enumerate() {
         if let Some(expected) = line.strip_prefix("> ") {
-            let response: String = response.take().expect("an operation stands before its response");
+            let response: String =
+                response.take().expect("an operation stands before its response");
             assert_eq!(response, expected, "{}:{}", path.display(), number + 1);
             compared += 1;
         } else if !line.is_empty() && !line.starts_with('#') {

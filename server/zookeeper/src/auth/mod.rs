@@ -34,11 +34,22 @@ pub(crate) struct Auth {
 
 impl Auth {
     /// For a client at this address, with a verified certificate of this subject.
-    pub(crate) fn new(options: Arc<Options>, address: Option<IpAddr>, subject: Option<String>) -> Auth {
-        let address = address
-            .map(|address| Identity { scheme: Scheme::Ip, id: address.to_canonical().to_string().into() });
+    pub(crate) fn new(
+        options: Arc<Options>,
+        address: Option<IpAddr>,
+        subject: Option<String>,
+    ) -> Auth {
+        let address = address.map(|address| Identity {
+            scheme: Scheme::Ip,
+            id: address.to_canonical().to_string().into(),
+        });
         let subject = subject.map(|subject| Identity { scheme: Scheme::X509, id: subject.into() });
-        Auth { options, identities: address.into_iter().chain(subject).collect(), nonce: None, implied: None }
+        Auth {
+            options,
+            identities: address.into_iter().chain(subject).collect(),
+            nonce: None,
+            implied: None,
+        }
     }
 
     /// The client's identities. The allocation stays the same until one is added.
@@ -63,7 +74,8 @@ impl Auth {
     /// Whether the client may send anything but its credentials.
     pub(crate) fn is_admitted(&self) -> bool {
         let required = &self.options.required_schemes;
-        required.is_empty() || self.identities.iter().any(|identity| required.contains(&identity.scheme))
+        required.is_empty()
+            || self.identities.iter().any(|identity| required.contains(&identity.scheme))
     }
 
     /// Each identity's scheme and user name.
@@ -79,7 +91,8 @@ impl Auth {
             Some(Scheme::Digest) => {
                 let hash = self.options.digest_algorithm.hash(credentials);
                 let id = [user_of(credentials), b":", hash.as_bytes()].concat();
-                if self.options.super_digest.as_ref().is_some_and(|digest| digest.as_bytes() == id) {
+                if self.options.super_digest.as_ref().is_some_and(|digest| digest.as_bytes() == id)
+                {
                     self.insert(Scheme::Super, Vec::new())?;
                 }
                 self.insert(Scheme::Digest, id)
@@ -117,7 +130,8 @@ impl Auth {
             self.insert(Scheme::Super, Vec::new()).ok()?;
         }
         if let Some(any) = self.options.any_sasl_user.clone() {
-            self.implied = (any != user).then(|| Identity { scheme: Scheme::Sasl, id: any.clone().into() });
+            self.implied =
+                (any != user).then(|| Identity { scheme: Scheme::Sasl, id: any.clone().into() });
             self.insert(Scheme::Sasl, any.into_bytes()).ok()?;
         }
         self.insert(Scheme::Sasl, user.into_bytes()).ok().map(|()| proof)
@@ -129,7 +143,8 @@ impl Auth {
         if self.size_bytes() + identity.id.len() > MAX_IDENTITIES_BYTES {
             return Err(Code::AuthFailed);
         }
-        self.identities = [&self.identities[..at], &[identity], &self.identities[at..]].concat().into();
+        self.identities =
+            [&self.identities[..at], &[identity], &self.identities[at..]].concat().into();
         Ok(())
     }
 
@@ -137,7 +152,9 @@ impl Auth {
     /// `auth` is replaced by one for each identity that the client has authenticated. That uses up `room_bytes`.
     pub(crate) fn resolve(&self, entries: &[RawAclEntry], room_bytes: &mut usize) -> Option<Acl> {
         let (mut resolved, mut seen) = (Vec::new(), BTreeSet::new());
-        for (perms, scheme, id) in entries.iter().filter(|entry| entries.len() == 1 || seen.insert(*entry)) {
+        for (perms, scheme, id) in
+            entries.iter().filter(|entry| entries.len() == 1 || seen.insert(*entry))
+        {
             if scheme != "auth" {
                 let scheme = Scheme::named(scheme).filter(|&scheme| self.is_valid(scheme, id))?;
                 resolved.push(AclEntry { perms: *perms, scheme, id });
@@ -147,7 +164,11 @@ impl Auth {
             own.clone().next()?;
             for identity in own {
                 *room_bytes = room_bytes.checked_sub(ENTRY_BYTES + identity.id.len())?;
-                resolved.push(AclEntry { perms: *perms, scheme: identity.scheme, id: &identity.id });
+                resolved.push(AclEntry {
+                    perms: *perms,
+                    scheme: identity.scheme,
+                    id: &identity.id,
+                });
             }
         }
         (!entries.is_empty()).then(|| Acl::new(resolved))

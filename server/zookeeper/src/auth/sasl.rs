@@ -9,7 +9,8 @@ const MAX_TOKEN_BYTES: usize = 4096;
 
 /// The first token. The realm is the one that ZooKeeper's clients expect.
 pub(super) fn challenge(nonce: &str) -> Vec<u8> {
-    format!(r#"realm="zk-sasl-md5",nonce="{nonce}",qop="auth",charset=utf-8,algorithm=md5-sess"#).into_bytes()
+    format!(r#"realm="zk-sasl-md5",nonce="{nonce}",qop="auth",charset=utf-8,algorithm=md5-sess"#)
+        .into_bytes()
 }
 
 /// Checks the client's response. Returns the user, and the token that proves that the server knows the password too.
@@ -18,7 +19,8 @@ pub(super) fn verify(
     nonce: &str,
     users: &BTreeMap<String, String>,
 ) -> Option<(String, Vec<u8>)> {
-    let directives = directives(std::str::from_utf8(token).ok().filter(|it| it.len() < MAX_TOKEN_BYTES)?)?;
+    let directives =
+        directives(std::str::from_utf8(token).ok().filter(|it| it.len() < MAX_TOKEN_BYTES)?)?;
     let get = |name: &str| directives.get(name).map(String::as_str);
     let (user, cnonce, uri) = (get("username")?, get("cnonce")?, get("digest-uri")?);
     let is_ours = get("nonce")? == nonce
@@ -79,7 +81,10 @@ mod tests {
             cnonce="OA6MHXh6VqTrRk",digest-uri="imap/elwood.innosoft.com",response=d388dad90d4bbd760a152321f2143af7,qop=auth"#;
         let users = |password: &str| BTreeMap::from([("chris".to_owned(), password.to_owned())]);
         let proof = b"rspauth=ea40f60335c427b5527b84dbabcdfffd".to_vec();
-        assert_eq!(verify(token, "OA6MG9tEQGm2hh", &users("secret")), Some(("chris".to_owned(), proof)));
+        assert_eq!(
+            verify(token, "OA6MG9tEQGm2hh", &users("secret")),
+            Some(("chris".to_owned(), proof))
+        );
         assert_eq!(verify(token, "OA6MG9tEQGm2hh", &users("other")), None);
         assert_eq!(verify(token, "another", &users("secret")), None);
     }

@@ -16,7 +16,8 @@ pub(super) fn known_id(scheme: &[u8], id: &Bytes) -> (Scheme, Bytes) {
     if let Some(scheme) = Scheme::named(scheme) {
         return (scheme, id.clone());
     }
-    let user = [scheme, b"/", id].concat().into_iter().map(|byte| if byte == b':' { b'_' } else { byte });
+    let user =
+        [scheme, b"/", id].concat().into_iter().map(|byte| if byte == b':' { b'_' } else { byte });
     (Scheme::Digest, user.chain(UNSUPPORTED.iter().copied()).collect())
 }
 
@@ -53,8 +54,10 @@ fn obstacle(entry: &AclEntry<'_>) -> Option<String> {
 pub(super) fn warnings<'a>(records: impl Iterator<Item = &'a Record>) -> Vec<String> {
     let mut found = BTreeMap::<String, (usize, &Bytes)>::new();
     for Record { path, acl, .. } in records {
-        let usable =
-            acl.entries().filter(|entry| obstacle(entry).is_none()).fold(0, |all, entry| all | entry.perms);
+        let usable = acl
+            .entries()
+            .filter(|entry| obstacle(entry).is_none())
+            .fold(0, |all, entry| all | entry.perms);
         let blocked = acl.entries().filter(|entry| entry.perms & perms::ALL & !usable != 0);
         let mut obstacles: Vec<_> = blocked.filter_map(|entry| obstacle(&entry)).collect();
         if obstacles.is_empty() && usable & perms::ALL == 0 {
@@ -95,7 +98,8 @@ mod tests {
                 (perms, scheme.into(), id.to_owned().into())
             };
             let acl = crate::import::database::acl_of(&entries.iter().map(raw).collect::<Vec<_>>());
-            let warnings = warnings([&Record { path: "/a".into(), acl, ..Record::default() }].into_iter());
+            let warnings =
+                warnings([&Record { path: "/a".into(), acl, ..Record::default() }].into_iter());
             assert_eq!(warnings.len(), expected.iter().len(), "{entries:?}: {warnings:?}");
             assert!(
                 warnings.iter().zip(expected).all(|(warning, part)| warning.contains(part)),

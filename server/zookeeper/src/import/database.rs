@@ -61,7 +61,11 @@ fn owner_of(kind: Kind) -> i64 {
 pub(super) fn acl_of(entries: &[RawAclEntry]) -> Acl {
     let known: Vec<_> =
         entries.iter().map(|(perms, scheme, id)| (*perms, acls::known_id(scheme, id))).collect();
-    Acl::new(known.iter().map(|(perms, (scheme, id))| AclEntry { perms: *perms, scheme: *scheme, id }))
+    Acl::new(known.iter().map(|(perms, (scheme, id))| AclEntry {
+        perms: *perms,
+        scheme: *scheme,
+        id,
+    }))
 }
 
 impl Database {
@@ -85,8 +89,9 @@ impl Database {
 
     /// The sessions that own znodes, with their timeouts.
     pub(super) fn owners(&self) -> Vec<(i64, u32)> {
-        let owner =
-            |record: &Record| if let Kind::Ephemeral(id) = record.meta.kind { Some(id) } else { None };
+        let owner = |record: &Record| {
+            if let Kind::Ephemeral(id) = record.meta.kind { Some(id) } else { None }
+        };
         let owners: BTreeSet<_> = self.nodes.values().filter_map(owner).collect();
         owners
             .into_iter()
@@ -109,9 +114,13 @@ impl Database {
             ));
         }
         for path in self.nodes.keys() {
-            if !is_valid_path(path) || parent_path(path).is_none_or(|parent| !self.nodes.contains_key(parent))
+            if !is_valid_path(path)
+                || parent_path(path).is_none_or(|parent| !self.nodes.contains_key(parent))
             {
-                return Err(format!("the znode {} has an invalid path, or no parent", path.escape_ascii()));
+                return Err(format!(
+                    "the znode {} has an invalid path, or no parent",
+                    path.escape_ascii()
+                ));
             }
         }
         self.verify_digest()?;
@@ -125,15 +134,20 @@ impl Database {
     /// ZooKeeper's digest covers the paths in the default charset of its JVM, which the files do not name.
     fn verify_digest(&mut self) -> Result<(), String> {
         let Some(expected) = self.digest else { return Ok(()) };
-        let counted = || self.nodes.values().filter(|record| !record.path.starts_with(b"/zookeeper/"));
-        let digest = |charset| counted().map(|record| checksum(record, charset)).fold(0, i64::wrapping_add);
-        self.is_verified =
-            [Charset::Utf8, Charset::Ascii, Charset::Latin1].into_iter().any(|it| digest(it) == expected);
+        let counted =
+            || self.nodes.values().filter(|record| !record.path.starts_with(b"/zookeeper/"));
+        let digest =
+            |charset| counted().map(|record| checksum(record, charset)).fold(0, i64::wrapping_add);
+        self.is_verified = [Charset::Utf8, Charset::Ascii, Charset::Latin1]
+            .into_iter()
+            .any(|it| digest(it) == expected);
         if self.is_verified {
             return Ok(());
         }
-        let mismatch =
-            format!("the tree has the digest {}, but ZooKeeper recorded {expected}", digest(Charset::Utf8));
+        let mismatch = format!(
+            "the tree has the digest {}, but ZooKeeper recorded {expected}",
+            digest(Charset::Utf8)
+        );
         if counted().all(|record| record.path.is_ascii()) {
             return Err(format!("{mismatch}: try another server's files"));
         }
@@ -161,15 +175,17 @@ impl Charset {
             Charset::Ascii => 0x7f,
             Charset::Latin1 => 0xff,
         };
-        let byte =
-            |character: char| u8::try_from(character).ok().filter(|&byte| byte <= last).unwrap_or(b'?');
+        let byte = |character: char| {
+            u8::try_from(character).ok().filter(|&byte| byte <= last).unwrap_or(b'?')
+        };
         String::from_utf8_lossy(path).chars().map(byte).collect()
     }
 }
 
 /// What a znode adds to ZooKeeper's digest.
 fn checksum(Record { path, data, meta, .. }: &Record, charset: Charset) -> i64 {
-    let &Meta { kind, czxid, mzxid, pzxid, ctime, mtime, version, aversion, created_children } = meta;
+    let &Meta { kind, czxid, mzxid, pzxid, ctime, mtime, version, aversion, created_children } =
+        meta;
     let mut crc = Crc::new();
     crc.update(&charset.encode(if path == "/" { b"" } else { path }));
     crc.update(data.as_deref().unwrap_or_default());

@@ -37,10 +37,13 @@ impl Database {
         let mut reader = Reader(bytes.split_off(HEADER_BYTES));
         loop {
             let rest = reader.0.clone();
-            let (checksum, record) = (reader.long(), reader.bytes().filter(|record| !record.is_empty()));
+            let (checksum, record) =
+                (reader.long(), reader.bytes().filter(|record| !record.is_empty()));
             let is_end = |rest: &[u8]| rest.iter().all(|&byte| byte == 0);
             match (record, reader.boolean()) {
-                (Some(record), Some(true)) if checksum == Some(adler2::adler32_slice(&record).into()) => {
+                (Some(record), Some(true))
+                    if checksum == Some(adler2::adler32_slice(&record).into()) =>
+                {
                     // A copy, so that a znode does not keep the whole file in memory.
                     self.apply_record(Reader(Bytes::copy_from_slice(&record)))?;
                 }
@@ -66,11 +69,15 @@ impl Database {
         }
         // Each epoch counts from 1.
         if zxid != last && zxid - 1 != last && zxid as u32 > 1 {
-            return Err(format!("the transactions between zxid {last:#x} and {zxid:#x} are missing"));
+            return Err(format!(
+                "the transactions between zxid {last:#x} and {zxid:#x} are missing"
+            ));
         }
         // The snapshot has its own last transaction already, but may lack the digest that follows the body.
         let target = if zxid == last { &mut Database::default() } else { &mut *self };
-        target.apply(Header { session, zxid, time_ms }, kind, &mut reader).ok_or_else(malformed)??;
+        target
+            .apply(Header { session, zxid, time_ms }, kind, &mut reader)
+            .ok_or_else(malformed)??;
         self.last_zxid = zxid;
         match (reader.int(), reader.long()) {
             (Some(DIGEST_VERSION), Some(digest)) => self.digest = Some(digest),
@@ -81,7 +88,12 @@ impl Database {
     }
 
     /// None if the body is malformed.
-    fn apply(&mut self, header: Header, kind: i32, reader: &mut Reader) -> Option<Result<(), String>> {
+    fn apply(
+        &mut self,
+        header: Header,
+        kind: i32,
+        reader: &mut Reader,
+    ) -> Option<Result<(), String>> {
         match kind {
             opcode::CREATE | opcode::CREATE2 | opcode::CREATE_CONTAINER | opcode::CREATE_TTL => {
                 self.create(header, kind, reader)?;
@@ -90,12 +102,14 @@ impl Database {
             opcode::SET_DATA | opcode::RECONFIG => {
                 let (path, data, version) = (reader.bytes()?, reader.nullable()?, reader.int()?);
                 if let Some(record) = self.nodes.get_mut(&path) {
-                    record.meta = Meta { mzxid: header.zxid, mtime: header.time_ms, version, ..record.meta };
+                    record.meta =
+                        Meta { mzxid: header.zxid, mtime: header.time_ms, version, ..record.meta };
                     record.data = data;
                 }
             }
             opcode::SET_ACL => {
-                let (path, acl, aversion) = (reader.bytes()?, acl_of(&reader.acl()?), reader.int()?);
+                let (path, acl, aversion) =
+                    (reader.bytes()?, acl_of(&reader.acl()?), reader.int()?);
                 if let Some(record) = self.nodes.get_mut(&path) {
                     (record.acl, record.meta.aversion) = (acl, aversion);
                 }
@@ -105,8 +119,8 @@ impl Database {
                 // A failed multi is logged with the operations before the failure.
                 if ops.iter().all(|(kind, _)| *kind != opcode::ERROR) {
                     for (kind, body) in ops {
-                        if let Err(why) =
-                            (kind != opcode::MULTI).then(|| self.apply(header, kind, &mut Reader(body)))??
+                        if let Err(why) = (kind != opcode::MULTI)
+                            .then(|| self.apply(header, kind, &mut Reader(body)))??
                         {
                             return Some(Err(why));
                         }
@@ -117,7 +131,12 @@ impl Database {
             opcode::CLOSE_SESSION => self.close_session(header, reader)?,
             opcode::CHECK => drop((reader.bytes()?, reader.int()?)),
             opcode::ERROR => drop(reader.int()?),
-            _ => return Some(Err(format!("the transaction {:#x} has the unknown type {kind}", header.zxid))),
+            _ => {
+                return Some(Err(format!(
+                    "the transaction {:#x} has the unknown type {kind}",
+                    header.zxid
+                )));
+            }
         }
         Some(Ok(()))
     }
@@ -125,7 +144,8 @@ impl Database {
     /// If the snapshot has the znode already, all its later changes are in the log too.
     fn create(&mut self, header: Header, opcode: i32, reader: &mut Reader) -> Option<()> {
         let (path, data, acl) = (reader.bytes()?, reader.nullable()?, acl_of(&reader.acl()?));
-        let is_ephemeral = [opcode::CREATE, opcode::CREATE2].contains(&opcode) && reader.boolean()?;
+        let is_ephemeral =
+            [opcode::CREATE, opcode::CREATE2].contains(&opcode) && reader.boolean()?;
         let created_children = reader.int()?;
         let Header { session, zxid, time_ms } = header;
         let kind = match opcode {
@@ -134,10 +154,13 @@ impl Database {
             _ if is_ephemeral => Kind::Ephemeral(session),
             _ => Kind::Persistent,
         };
-        if let Some(parent) =
-            self.nodes.get_mut(parent_path(&path)?).filter(|it| created_children > it.meta.created_children)
+        if let Some(parent) = self
+            .nodes
+            .get_mut(parent_path(&path)?)
+            .filter(|it| created_children > it.meta.created_children)
         {
-            parent.meta = Meta { created_children, pzxid: zxid.max(parent.meta.pzxid), ..parent.meta };
+            parent.meta =
+                Meta { created_children, pzxid: zxid.max(parent.meta.pzxid), ..parent.meta };
         }
         let meta = Meta {
             kind,
@@ -153,7 +176,9 @@ impl Database {
     }
 
     fn delete(&mut self, header: Header, path: &Bytes) {
-        if let Some(Kind::Ephemeral(session)) = self.nodes.remove(path).map(|record| record.meta.kind) {
+        if let Some(Kind::Ephemeral(session)) =
+            self.nodes.remove(path).map(|record| record.meta.kind)
+        {
             self.ephemerals.remove(&(session, path.clone()));
         }
         if let Some(parent) = parent_path(path).and_then(|parent| self.nodes.get_mut(parent)) {

@@ -45,17 +45,23 @@ fn error_at(path: &Path, why: &dyn ToString) -> ImportError {
 
 /// The files `PREFIX.ZXID` in a directory or in its `version-2`, ascending.
 fn list(directory: &Path, prefix: &str) -> Result<Vec<(i64, PathBuf)>, ImportError> {
-    let directory =
-        Some(directory.join("version-2")).filter(|it| it.is_dir()).unwrap_or_else(|| directory.to_owned());
+    let directory = Some(directory.join("version-2"))
+        .filter(|it| it.is_dir())
+        .unwrap_or_else(|| directory.to_owned());
     let entries = fs::read_dir(&directory).and_then(Iterator::collect::<io::Result<Vec<_>>>);
     let named = |entry: fs::DirEntry| {
-        let zxid =
-            i64::from_str_radix(entry.file_name().to_str()?.strip_prefix(prefix)?.split('.').next()?, 16)
-                .ok()?;
+        let zxid = i64::from_str_radix(
+            entry.file_name().to_str()?.strip_prefix(prefix)?.split('.').next()?,
+            16,
+        )
+        .ok()?;
         Some((zxid, entry.path()))
     };
-    let mut files: Vec<_> =
-        entries.map_err(|error| error_at(&directory, &error))?.into_iter().filter_map(named).collect();
+    let mut files: Vec<_> = entries
+        .map_err(|error| error_at(&directory, &error))?
+        .into_iter()
+        .filter_map(named)
+        .collect();
     files.sort_unstable();
     Ok(files)
 }
@@ -101,7 +107,8 @@ pub fn read(data_dir: &Path, log_dir: &Path) -> Result<Database, ImportError> {
     }
     let logs = list(log_dir, "log.")?;
     // ZooKeeper 3.4 takes no snapshot at its first start. The log of an ensemble begins in the epoch of its first write.
-    if let Some(&(first, _)) = logs.first().filter(|(zxid, _)| found.is_none() && *zxid as u32 == 1) {
+    if let Some(&(first, _)) = logs.first().filter(|(zxid, _)| found.is_none() && *zxid as u32 == 1)
+    {
         let database = found.insert(Database::default());
         if first >> 32 > 1 {
             database.warnings.push(format!(
@@ -110,11 +117,16 @@ pub fn read(data_dir: &Path, log_dir: &Path) -> Result<Database, ImportError> {
             ));
         }
         for path in ["/", "/zookeeper", "/zookeeper/quota"] {
-            database.insert(Record { path: path.into(), data: Some("".into()), ..Record::default() });
+            database.insert(Record {
+                path: path.into(),
+                data: Some("".into()),
+                ..Record::default()
+            });
         }
     }
     let Some(mut database) = found else {
-        let none = || error_at(data_dir, &"there is no snapshot.ZXID: is this ZooKeeper's dataDir?");
+        let none =
+            || error_at(data_dir, &"there is no snapshot.ZXID: is this ZooKeeper's dataDir?");
         return Err(skipped.into_iter().next().map_or_else(none, |(_, error)| error));
     };
     if logs.is_empty() {
@@ -123,7 +135,9 @@ pub fn read(data_dir: &Path, log_dir: &Path) -> Result<Database, ImportError> {
         database.end_with_snapshot();
     }
     // The last file that begins before the snapshot may go on after it.
-    for (_, path) in &logs[logs.iter().rposition(|(zxid, _)| *zxid <= database.last_zxid).unwrap_or(0)..] {
+    for (_, path) in
+        &logs[logs.iter().rposition(|(zxid, _)| *zxid <= database.last_zxid).unwrap_or(0)..]
+    {
         let bytes = fs::read(path).map_err(|error| error_at(path, &error))?;
         let is_complete = database.replay(bytes.into()).map_err(|why| error_at(path, &why))?;
         // What an earlier file lacks shows as a gap, or in the digest.
@@ -141,9 +155,12 @@ pub fn read(data_dir: &Path, log_dir: &Path) -> Result<Database, ImportError> {
         database.warnings.push(format!("{error}; used an older snapshot and the log"));
     }
     // After an election clients see the zxid of the new epoch, also if it has no transaction.
-    for name in ["currentEpoch", "acceptedEpoch", "version-2/currentEpoch", "version-2/acceptedEpoch"] {
-        let epoch =
-            fs::read_to_string(data_dir.join(name)).ok().and_then(|text| text.trim().parse::<i32>().ok());
+    for name in
+        ["currentEpoch", "acceptedEpoch", "version-2/currentEpoch", "version-2/acceptedEpoch"]
+    {
+        let epoch = fs::read_to_string(data_dir.join(name))
+            .ok()
+            .and_then(|text| text.trim().parse::<i32>().ok());
         database.seen_zxid = database.seen_zxid.max(i64::from(epoch.unwrap_or(0)) << 32);
     }
     database.verify().map_err(|why| error_at(data_dir, &why))?;
@@ -153,7 +170,8 @@ pub fn read(data_dir: &Path, log_dir: &Path) -> Result<Database, ImportError> {
 /// Loads the tree into a cluster whose own is empty and has no other sessions. If it fails, ending the client's session undoes it.
 pub async fn load(database: &Database, client: &mut Client) -> Result<(), ImportError> {
     let explain = |error: ClientError| {
-        let code = if let ClientError::Refused(number) = error { Code::from_number(number) } else { None };
+        let code =
+            if let ClientError::Refused(number) = error { Code::from_number(number) } else { None };
         ImportError::Cluster(match code {
             Some(Code::NotEmpty) => {
                 "the cluster has znodes already; an import needs an empty tree".to_owned()
@@ -185,14 +203,16 @@ pub async fn load(database: &Database, client: &mut Client) -> Result<(), Import
     for chunk in owners.chunks(CHUNK_SESSIONS) {
         client.import(&ImportStep::Sessions(chunk.to_vec())).await.map_err(explain)?;
     }
-    let is_quota =
-        |record: &&Record| record.path.strip_prefix(QUOTA_PATH).is_some_and(|rest| rest.starts_with(b"/"));
+    let is_quota = |record: &&Record| {
+        record.path.strip_prefix(QUOTA_PATH).is_some_and(|rest| rest.starts_with(b"/"))
+    };
     let (mut chunk, mut bytes) = (Vec::new(), 0);
     // A path sorts before all that begin with it, so parents come first. The root comes last: undoing an import does not undo its ACL.
     let (root, others) = (database.nodes.values().take(1), database.nodes.values().skip(1));
     for record in others.filter(|record| !is_quota(record)).chain(root) {
         let acl_bytes: usize = record.acl.entries().map(|entry| 16 + entry.id.len()).sum();
-        let size = 96 + record.path.len() + record.data.as_ref().map_or(0, bytes::Bytes::len) + acl_bytes;
+        let size =
+            96 + record.path.len() + record.data.as_ref().map_or(0, bytes::Bytes::len) + acl_bytes;
         if bytes + size > CHUNK_BYTES {
             client.import(&ImportStep::Nodes(std::mem::take(&mut chunk))).await.map_err(explain)?;
             bytes = 0;

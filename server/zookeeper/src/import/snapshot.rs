@@ -30,14 +30,19 @@ impl Database {
         let reader = &mut Reader(bytes.slice(8..));
         let mut database = Database { last_zxid: zxid, ..Database::default() };
         reader.long().ok_or(DAMAGED)?;
-        for (id, timeout_ms) in reader.list(|reader| Some((reader.long()?, reader.int()?))).ok_or(DAMAGED)? {
+        for (id, timeout_ms) in
+            reader.list(|reader| Some((reader.long()?, reader.int()?))).ok_or(DAMAGED)?
+        {
             database.open_session(id, timeout_ms);
         }
-        let acls = reader.list(|reader| Some((reader.long()?, acl_of(&reader.acl()?)))).ok_or(DAMAGED)?;
+        let acls =
+            reader.list(|reader| Some((reader.long()?, acl_of(&reader.acl()?)))).ok_or(DAMAGED)?;
         let acls: BTreeMap<_, _> = acls.into_iter().chain([(OPEN_ACL, Acl::default())]).collect();
         let mut records = Vec::new();
         while let Some(path) = Some(reader.bytes().ok_or(DAMAGED)?).filter(|path| path != "/") {
-            records.push(node(if path.is_empty() { "/".into() } else { path }, reader).ok_or(DAMAGED)?);
+            records.push(
+                node(if path.is_empty() { "/".into() } else { path }, reader).ok_or(DAMAGED)?,
+            );
         }
         check_seal(bytes, reader)?;
         for (key, mut record) in records {
@@ -47,13 +52,16 @@ impl Database {
             database.insert(record);
         }
         if !reader.0.is_empty() {
-            let (Some(at), Some(version), Some(digest)) = (reader.long(), reader.int(), reader.long()) else {
+            let (Some(at), Some(version), Some(digest)) =
+                (reader.long(), reader.int(), reader.long())
+            else {
                 return Err(DAMAGED.to_owned());
             };
             check_seal(bytes, reader)?;
             database.snapshot_end = at;
             // With zxid 0 there is none. At a later one, the log has a later one too.
-            database.digest = (at != 0 && at == zxid && version == DIGEST_VERSION).then_some(digest);
+            database.digest =
+                (at != 0 && at == zxid && version == DIGEST_VERSION).then_some(digest);
         }
         Ok(database)
     }
@@ -78,5 +86,9 @@ fn node(path: Bytes, reader: &mut Reader) -> Option<(i64, Record)> {
 
 fn check_seal(file: &[u8], reader: &mut Reader) -> Result<(), &'static str> {
     let checksum = adler2::adler32_slice(&file[..file.len() - reader.0.len()]);
-    if reader.long() == Some(checksum.into()) && reader.bytes().is_some() { Ok(()) } else { Err(DAMAGED) }
+    if reader.long() == Some(checksum.into()) && reader.bytes().is_some() {
+        Ok(())
+    } else {
+        Err(DAMAGED)
+    }
 }

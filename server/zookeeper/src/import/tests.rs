@@ -10,7 +10,9 @@ fn buffer(bytes: &[u8]) -> Vec<u8> {
 }
 
 fn seal(file: &mut Vec<u8>) {
-    file.extend([&u64::from(adler2::adler32_slice(file)).to_be_bytes()[..], &buffer(b"/")].concat());
+    file.extend(
+        [&u64::from(adler2::adler32_slice(file)).to_be_bytes()[..], &buffer(b"/")].concat(),
+    );
 }
 
 /// A snapshot without sessions, whose znodes have no data and a Stat of zeros; with a digest, and the zxid that it belongs to.
@@ -22,7 +24,9 @@ fn snapshot(paths: &[&str], digest: Option<(i64, i64)>) -> Vec<u8> {
     file.extend(buffer(b"/"));
     seal(&mut file);
     if let Some((zxid, digest)) = digest {
-        file.extend([&zxid.to_be_bytes()[..], &2_i32.to_be_bytes(), &digest.to_be_bytes()].concat());
+        file.extend(
+            [&zxid.to_be_bytes()[..], &2_i32.to_be_bytes(), &digest.to_be_bytes()].concat(),
+        );
         seal(&mut file);
     }
     file
@@ -32,9 +36,15 @@ fn snapshot(paths: &[&str], digest: Option<(i64, i64)>) -> Vec<u8> {
 fn log(first_zxid: i64, transactions: &[(i64, i32, Vec<u8>)]) -> Vec<u8> {
     let mut file = [&b"ZKLG\0\0\0\x02"[..], &[0; 8]].concat();
     for (zxid, (session, kind, body)) in (first_zxid..).zip(transactions) {
-        let record =
-            [&session.to_be_bytes()[..], &[0; 4], &zxid.to_be_bytes(), &[0; 8], &kind.to_be_bytes(), body]
-                .concat();
+        let record = [
+            &session.to_be_bytes()[..],
+            &[0; 4],
+            &zxid.to_be_bytes(),
+            &[0; 8],
+            &kind.to_be_bytes(),
+            body,
+        ]
+        .concat();
         let checksum = u64::from(adler2::adler32_slice(&record));
         file.extend([&checksum.to_be_bytes()[..], &buffer(&record), b"B"].concat());
     }
@@ -43,7 +53,11 @@ fn log(first_zxid: i64, transactions: &[(i64, i32, Vec<u8>)]) -> Vec<u8> {
 }
 
 fn create_ephemeral(session: i64, path: &str) -> (i64, i32, Vec<u8>) {
-    (session, opcode::CREATE, [&buffer(path.as_bytes())[..], &buffer(b""), &[0; 4], &[1], &[0; 4]].concat())
+    (
+        session,
+        opcode::CREATE,
+        [&buffer(path.as_bytes())[..], &buffer(b""), &[0; 4], &[1], &[0; 4]].concat(),
+    )
 }
 
 fn read_files(files: &[(&str, Vec<u8>)]) -> Result<Database, String> {
@@ -60,7 +74,8 @@ fn a_snappy_snapshot_is_read_unless_it_is_cut_short() {
     for block in snapshot(&["/a", "/b"], None).chunks(100) {
         file.extend(buffer(&snap::raw::Encoder::new().compress_vec(block).expect("it is short")));
     }
-    let count = |len| read_files(&[("snapshot.5.snappy", file[..len].to_vec())]).map(|it| it.node_count());
+    let count =
+        |len| read_files(&[("snapshot.5.snappy", file[..len].to_vec())]).map(|it| it.node_count());
     assert_eq!(count(file.len()), Ok(3));
     assert!((0..file.len()).all(|len| count(len).is_err()));
 }
@@ -79,15 +94,17 @@ fn a_log_without_a_snapshot_must_begin_with_an_epoch() {
     for (zxid, warnings) in
         [(1, Some(0)), (0x1_0000_0001, Some(0)), (0x3_0000_0001, Some(1)), (0x1_0000_0002, None)]
     {
-        let read = read_files(&[(&format!("log.{zxid:x}"), log(zxid, &[create_ephemeral(1, "/a")]))]);
+        let read =
+            read_files(&[(&format!("log.{zxid:x}"), log(zxid, &[create_ephemeral(1, "/a")]))]);
         assert_eq!(read.ok().map(|database| database.warnings.len()), warnings, "{zxid:#x}");
     }
 }
 
 #[test]
 fn each_owner_has_the_timeout_of_its_session() {
-    let open =
-        |session, timeout_ms: i32| (session, opcode::CREATE_SESSION, timeout_ms.to_be_bytes().to_vec());
+    let open = |session, timeout_ms: i32| {
+        (session, opcode::CREATE_SESSION, timeout_ms.to_be_bytes().to_vec())
+    };
     let transactions = [
         open(1, 4_000),
         open(2, 40_000),

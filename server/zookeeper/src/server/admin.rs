@@ -11,7 +11,8 @@ use super::shared::{LastResponse, Latency, Peer, Server};
 use crate::wire::opcode;
 
 /// Clients choose features by the number. go-zookeeper parses the date only in this form.
-const VERSION: &str = concat!("3.10.0-tenure-", env!("CARGO_PKG_VERSION"), ", built on 01/01/1970 00:00 UTC");
+const VERSION: &str =
+    concat!("3.10.0-tenure-", env!("CARGO_PKG_VERSION"), ", built on 01/01/1970 00:00 UTC");
 
 /// A connected follower that lacks fewer entries counts as synced.
 const MAX_SYNCED_LAG: u64 = 1_000;
@@ -20,15 +21,16 @@ const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requ
 
 /// All of ZooKeeper's.
 const WORDS: [&str; 18] = [
-    "conf", "cons", "crst", "dirs", "dump", "envi", "gtmk", "hash", "isro", "mntr", "ruok", "srst", "srvr",
-    "stat", "stmk", "wchc", "wchp", "wchs",
+    "conf", "cons", "crst", "dirs", "dump", "envi", "gtmk", "hash", "isro", "mntr", "ruok", "srst",
+    "srvr", "stat", "stmk", "wchc", "wchp", "wchs",
 ];
 
 /// The response to a word; none if it is no word of ZooKeeper's.
 pub(super) async fn respond(server: &Server, word: [u8; 4]) -> Option<String> {
     let word = WORDS.into_iter().find(|known| known.as_bytes() == word)?;
     // ZooKeeper's own scripts need `srvr`.
-    if word != "srvr" && !server.options.allowed_words.iter().any(|allowed| allowed == word || allowed == "*")
+    if word != "srvr"
+        && !server.options.allowed_words.iter().any(|allowed| allowed == word || allowed == "*")
     {
         return Some(format!("{word} is not executed because it is not in the whitelist.\n"));
     }
@@ -36,7 +38,9 @@ pub(super) async fn respond(server: &Server, word: [u8; 4]) -> Option<String> {
     Some(match word {
         "ruok" => "imok".to_owned(),
         "isro" => if is_serving { "rw" } else { "null" }.to_owned(),
-        "envi" => format!("Environment:\nzookeeper.version={VERSION}\nos.name={}\n", std::env::consts::OS),
+        "envi" => {
+            format!("Environment:\nzookeeper.version={VERSION}\nos.name={}\n", std::env::consts::OS)
+        }
         _ if !is_serving => NOT_SERVING.to_owned(),
         "srvr" => summary(server, ""),
         "stat" => summary(server, &format!("Clients:\n{}", connections(server, false))),
@@ -44,7 +48,9 @@ pub(super) async fn respond(server: &Server, word: [u8; 4]) -> Option<String> {
         "conf" => configuration(server),
         "cons" => connections(server, true),
         "wchs" => watches(server),
-        "dump" => dump(server).await.unwrap_or_else(|error| format!("dump is not executed: {error}\n")),
+        "dump" => {
+            dump(server).await.unwrap_or_else(|error| format!("dump is not executed: {error}\n"))
+        }
         _ => format!("{word} is not executed because Tenure does not support it.\n"),
     })
 }
@@ -68,7 +74,8 @@ fn load(server: &Server) -> (u64, f64, u64, usize) {
 }
 
 fn summary(server: &Server, clients: &str) -> String {
-    let (metrics, (min, average, max, outstanding)) = (&server.service.metrics().zookeeper, load(server));
+    let (metrics, (min, average, max, outstanding)) =
+        (&server.service.metrics().zookeeper, load(server));
     format!(
         "Zookeeper version: {VERSION}\n{clients}Latency min/avg/max: {min}/{average:.3}/{max}\nReceived: {}\nSent: {}\nConnections: {}\n\
          Outstanding: {outstanding}\nZxid: {:#x}\nMode: {}\nNode count: {}\n",
@@ -84,10 +91,12 @@ fn summary(server: &Server, clients: &str) -> String {
 fn connections(server: &Server, has_details: bool) -> String {
     let (state, mut text) = (server.lock(), String::new());
     for (&id, peer) in &state.peers {
-        let (queued, Peer { remote, received, sent, .. }) = (state.processor.usage(id).requests, peer);
+        let (queued, Peer { remote, received, sent, .. }) =
+            (state.processor.usage(id).requests, peer);
         let session = state.processor.session(id).filter(|_| has_details);
         let details = session.map(|session| details(peer, session)).unwrap_or_default();
-        let _ = writeln!(text, " /{remote}[1](queued={queued},recved={received},sent={sent}{details})");
+        let _ =
+            writeln!(text, " /{remote}[1](queued={queued},recved={received},sent={sent}{details})");
     }
     text + "\n"
 }
@@ -96,7 +105,8 @@ fn connections(server: &Server, has_details: bool) -> String {
 fn details(peer: &Peer, session: Session) -> String {
     let LastResponse { opcode, xid, zxid, time_ms, latency_us } = peer.last;
     let Latency { count, sum_us, min_us, max_us } = peer.latency;
-    let [last, min, average, max] = [latency_us, min_us, sum_us / count.max(1), max_us].map(|us| us / 1000);
+    let [last, min, average, max] =
+        [latency_us, min_us, sum_us / count.max(1), max_us].map(|us| us / 1000);
     format!(
         ",sid={:#x},lop={},est={},to={},lcxid={xid:#x},lzxid={zxid:#x},lresp={time_ms},llat={last},minlat={min},avglat={average},\
          maxlat={max}",
@@ -121,13 +131,21 @@ async fn dump(server: &Server) -> Result<String, Error> {
     let permit = server.service.pool().read_permit().await?;
     let tree = server.lock().processor.tree().clone();
     let text = server.service.pool().run(move || {
-        let mut text = format!("SessionTracker dump:\nGlobal Sessions({}):\n", tree.session_count());
+        let mut text =
+            format!("SessionTracker dump:\nGlobal Sessions({}):\n", tree.session_count());
         for session in tree.sessions() {
             let _ = writeln!(text, "{:#x}\t{}ms", session.id, session.timeout_ms);
         }
-        let owners =
-            || tree.sessions().map(|session| session.id).filter(|&id| tree.ephemerals(id).next().is_some());
-        let _ = writeln!(text, "ephemeral nodes dump:\nSessions with Ephemerals ({}):", owners().count());
+        let owners = || {
+            tree.sessions()
+                .map(|session| session.id)
+                .filter(|&id| tree.ephemerals(id).next().is_some())
+        };
+        let _ = writeln!(
+            text,
+            "ephemeral nodes dump:\nSessions with Ephemerals ({}):",
+            owners().count()
+        );
         for id in owners() {
             let _ = writeln!(text, "{id:#x}:");
             for path in tree.ephemerals(id) {
@@ -141,9 +159,12 @@ async fn dump(server: &Server) -> Result<String, Error> {
 }
 
 fn monitoring(server: &Server) -> String {
-    let (metrics, (min, average, max, outstanding)) = (&server.service.metrics().zookeeper, load(server));
-    let mut text =
-        format!("zk_version\t{VERSION}\nzk_server_state\t{}\nzk_avg_latency\t{average:.3}\n", mode(server));
+    let (metrics, (min, average, max, outstanding)) =
+        (&server.service.metrics().zookeeper, load(server));
+    let mut text = format!(
+        "zk_version\t{VERSION}\nzk_server_state\t{}\nzk_avg_latency\t{average:.3}\n",
+        mode(server)
+    );
     for (key, value) in [
         ("min_latency", min),
         ("max_latency", max),
@@ -161,7 +182,10 @@ fn monitoring(server: &Server) -> String {
         let _ = writeln!(text, "zk_{key}\t{value}");
     }
     if let Some((open, max)) = fd_budget::descriptors() {
-        let _ = writeln!(text, "zk_open_file_descriptor_count\t{open}\nzk_max_file_descriptor_count\t{max}");
+        let _ = writeln!(
+            text,
+            "zk_open_file_descriptor_count\t{open}\nzk_max_file_descriptor_count\t{max}"
+        );
     }
     text
 }
@@ -172,11 +196,15 @@ async fn followers(server: &Server) -> String {
     if mode(server) != "leader" {
         return String::new();
     }
-    let (members, peers) = (server.service.member().members(), &server.service.member().metrics().peers);
-    let connected = || members.iter().filter(|it| it.id != status.raft.id && peers.has_connection(it.id));
-    let is_synced = |id| status.lags.iter().any(|lag| lag.follower == id && lag.entries < MAX_SYNCED_LAG);
-    let synced =
-        |is_learner| connected().filter(|it| it.is_learner == is_learner && is_synced(it.id)).count();
+    let (members, peers) =
+        (server.service.member().members(), &server.service.member().metrics().peers);
+    let connected =
+        || members.iter().filter(|it| it.id != status.raft.id && peers.has_connection(it.id));
+    let is_synced =
+        |id| status.lags.iter().any(|lag| lag.follower == id && lag.entries < MAX_SYNCED_LAG);
+    let synced = |is_learner| {
+        connected().filter(|it| it.is_learner == is_learner && is_synced(it.id)).count()
+    };
     let values = [
         // Its name before ZooKeeper 3.6, which many dashboards still use.
         ("followers", connected().count()),

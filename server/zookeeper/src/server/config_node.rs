@@ -45,7 +45,8 @@ pub fn advertise(
         let line = address.map(|address| {
             let address = address.url().address();
             let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-            let for_clients = if lists_client_address { format!(";{address}") } else { String::new() };
+            let for_clients =
+                if lists_client_address { format!(";{address}") } else { String::new() };
             format!("{host}:0:1:participant{for_clients}")
         });
         loop {
@@ -85,7 +86,8 @@ fn correction(replica: &Replica, own: Option<&str>, time_ms: i64) -> Option<Tree
         let id = server_id(member);
         Some((id, if member == replica.node().id() { own? } else { listed.get(&id)? }))
     };
-    let servers: BTreeMap<u64, &str> = replica.applied_configuration().members().filter_map(line).collect();
+    let servers: BTreeMap<u64, &str> =
+        replica.applied_configuration().members().filter_map(line).collect();
     if servers == listed {
         return None;
     }
@@ -94,5 +96,9 @@ fn correction(replica: &Replica, own: Option<&str>, time_ms: i64) -> Option<Tree
         writeln!(data, "server.{id}={line}").ok()?;
     }
     write!(data, "version={:x}", tree.zxid()).ok()?;
-    Some(TreeCommand::Configure { mzxid: tree.get(CONFIG_PATH)?.stat().mzxid, data: data.into(), time_ms })
+    Some(TreeCommand::Configure {
+        mzxid: tree.get(CONFIG_PATH)?.stat().mzxid,
+        data: data.into(),
+        time_ms,
+    })
 }

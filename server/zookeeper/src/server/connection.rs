@@ -57,10 +57,16 @@ type Proposal = Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>;
 pub(super) async fn serve(server: Arc<Server>, accepted: Accepted) {
     let Accepted { mut stream, remote, slot, client } = accepted;
     let mut input = BytesMut::new();
-    let result = match timeout(FIRST_BYTES_TIMEOUT, greet(&server, &client, &mut stream, &mut input)).await {
+    let result = match timeout(
+        FIRST_BYTES_TIMEOUT,
+        greet(&server, &client, &mut stream, &mut input),
+    )
+    .await
+    {
         Ok(Ok(Some(handshake))) => {
             slot.on_request();
-            let address = if let RemoteAddr::Address(address) = remote { Some(address.ip()) } else { None };
+            let address =
+                if let RemoteAddr::Address(address) = remote { Some(address.ip()) } else { None };
             let subject = stream.certificate().map(|certificate| certificate.distinguished_name());
             let auth = Auth::new(server.options.clone(), address, subject);
             let mut connection =
@@ -102,7 +108,9 @@ async fn greet(
             return stream.write_all(text.as_bytes()).await.map(|()| None);
         }
         if let Some(frame) = next_frame(input, MAX_HANDSHAKE_BYTES)? {
-            return Handshake::decode(frame).map(Some).ok_or_else(|| io::Error::other("malformed handshake"));
+            return Handshake::decode(frame)
+                .map(Some)
+                .ok_or_else(|| io::Error::other("malformed handshake"));
         }
         if stream.read_buf(input).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
@@ -112,11 +120,14 @@ async fn greet(
 
 /// Takes a complete frame from the input, if there is one.
 fn next_frame(input: &mut BytesMut, max_bytes: usize) -> io::Result<Option<Bytes>> {
-    let Some(length) = input.first_chunk().map(|length| u32::from_be_bytes(*length) as usize) else {
+    let Some(length) = input.first_chunk().map(|length| u32::from_be_bytes(*length) as usize)
+    else {
         return Ok(None);
     };
     if length > max_bytes {
-        return Err(io::Error::other(format!("a frame of {length} bytes exceeds the limit of {max_bytes}")));
+        return Err(io::Error::other(format!(
+            "a frame of {length} bytes exceeds the limit of {max_bytes}"
+        )));
     }
     Ok((input.len() >= 4 + length).then(|| {
         input.advance(4);
@@ -208,7 +219,8 @@ impl Connection {
     async fn run(&mut self, handshake: &Handshake, stream: &mut Stream) -> io::Result<()> {
         // Without a leader the client tries the next server. A proposal would wait, and might later take the session back from there.
         let mut leadership = self.server.service.leadership().clone();
-        if timeout(ELECTION_WAIT, leadership.wait_for(|now| now.leader_id.is_some())).await.is_err() {
+        if timeout(ELECTION_WAIT, leadership.wait_for(|now| now.leader_id.is_some())).await.is_err()
+        {
             return Err(io::Error::other("there is no leader"));
         }
         self.connect(handshake);
@@ -221,8 +233,11 @@ impl Connection {
                 tokio::task::yield_now().await;
             }
             let is_stalled = started > self.taken_at + STALL;
-            let pinned_bytes =
-                if is_stalled { self.server.lock().processor.pinned_bytes(self.id) as usize } else { 0 };
+            let pinned_bytes = if is_stalled {
+                self.server.lock().processor.pinned_bytes(self.id) as usize
+            } else {
+                0
+            };
             let is_idle = self.out.is_empty();
             if is_idle
                 && self.stage != Stage::Open
@@ -245,7 +260,8 @@ impl Connection {
             self.memory
                 .set(buffers_bytes + usage.request_bytes + usage.watch_bytes + pinned_bytes)
                 .map_err(io::Error::other)?;
-            let deadline = if let Stage::Closed(deadline) = self.stage { Some(deadline) } else { None };
+            let deadline =
+                if let Stage::Closed(deadline) = self.stage { Some(deadline) } else { None };
             let Connection { proposal, out, sent_bytes, input, ready, .. } = self;
             tokio::select! {
                 biased;
@@ -282,16 +298,19 @@ impl Connection {
     fn connect(&mut self, handshake: &Handshake) {
         let &Handshake { last_zxid, timeout_ms, session, .. } = handshake;
         let options = &self.server.options;
-        let timeout_ms =
-            (timeout_ms.max(0) as u32).clamp(options.min_session_timeout_ms, options.max_session_timeout_ms);
+        let timeout_ms = (timeout_ms.max(0) as u32)
+            .clamp(options.min_session_timeout_ms, options.max_session_timeout_ms);
         // A random one is also certainly wrong.
         let password = match Password::try_from(&handshake.password[..]) {
             Ok(given) if session != 0 => given,
             _ => self.server.service.host().random_bytes(),
         };
         let connect = Connect { connection: self.id, last_zxid, timeout_ms, session, password };
-        let command =
-            self.server.lock().processor.connect(self.server.now(), connect, self.auth.identities().clone());
+        let command = self.server.lock().processor.connect(
+            self.server.now(),
+            connect,
+            self.auth.identities().clone(),
+        );
         let limit = Duration::from_millis((timeout_ms / 3).into()).max(MIN_HANDSHAKE_TIMEOUT);
         let proposal = timeout(limit, propose(self.server.service.clone(), command, 0));
         self.proposal = Some(Box::pin(async { proposal.await.unwrap_or(Err(Error::Canceled)) }));
@@ -306,8 +325,11 @@ impl Connection {
     /// Decodes the complete frames of the input.
     fn decode(&mut self) -> Vec<(request::Decoded, Option<Arc<[Identity]>>)> {
         let mut requests = Vec::new();
-        let mut queued_bytes =
-            if self.input.is_empty() { 0 } else { self.server.lock().processor.usage(self.id).request_bytes };
+        let mut queued_bytes = if self.input.is_empty() {
+            0
+        } else {
+            self.server.lock().processor.usage(self.id).request_bytes
+        };
         while self.stage == Stage::Open {
             self.is_paused = queued_bytes >= MAX_QUEUED_BYTES;
             if self.is_paused {
@@ -327,7 +349,8 @@ impl Connection {
             };
             let identities = self.auth.identities().len();
             let reserve = |bytes| self.memory.take(bytes).is_ok();
-            let Some(decoded) = frame.and_then(|frame| request::decode(&frame, &mut self.auth, &reserve))
+            let Some(decoded) =
+                frame.and_then(|frame| request::decode(&frame, &mut self.auth, &reserve))
             else {
                 self.stage = Stage::Draining;
                 break;
@@ -339,8 +362,10 @@ impl Connection {
                 _ if decoded.tag.is_last => self.stage = Stage::Draining,
                 _ => {}
             }
-            requests
-                .push((decoded, Some(self.auth.identities()).filter(|now| now.len() != identities).cloned()));
+            requests.push((
+                decoded,
+                Some(self.auth.identities()).filter(|now| now.len() != identities).cloned(),
+            ));
         }
         requests
     }
@@ -348,7 +373,8 @@ impl Connection {
     /// Passes new requests to the processor, and takes its output and its next proposal.
     fn exchange(&mut self) -> Usage {
         let requests = self.decode();
-        let (id, now, metrics) = (self.id, self.server.now(), &self.server.service.metrics().zookeeper);
+        let (id, now, metrics) =
+            (self.id, self.server.now(), &self.server.service.metrics().zookeeper);
         let (received, time_ms) = (requests.len(), time_ms(&self.server.service));
         metrics.requests.inc_by(requests.len() as u64);
         let mut state = self.server.lock();
@@ -392,8 +418,12 @@ impl Connection {
         {
             let is_large = output.cost_bytes() > MAX_INLINE_BYTES;
             match output {
-                Output::Connected(Ok(session)) => put_handshake(Some(session), has_flag, &mut self.out),
-                Output::Connected(Err(Refusal::Expired)) => put_handshake(None, has_flag, &mut self.out),
+                Output::Connected(Ok(session)) => {
+                    put_handshake(Some(session), has_flag, &mut self.out)
+                }
+                Output::Connected(Err(Refusal::Expired)) => {
+                    put_handshake(None, has_flag, &mut self.out)
+                }
                 // A response would tell the client that its session has expired.
                 Output::Connected(Err(refusal)) => {
                     if let Some(times) = self.server.lock().refusals.again() {

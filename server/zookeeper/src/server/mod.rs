@@ -28,8 +28,11 @@ pub fn serve(
     tasks: &mut JoinSet<()>,
 ) {
     let Some(first) = listeners.first() else { return };
-    let server =
-        Arc::new(Server::new(service.clone(), options, first.socket.address().map_or(0, |it| it.port())));
+    let server = Arc::new(Server::new(
+        service.clone(),
+        options,
+        first.socket.address().map_or(0, |it| it.port()),
+    ));
     let mut spawn = |task: Pin<Box<dyn Future<Output = ()> + Send>>| {
         let mut stopping = service.stopping().clone();
         tasks.spawn(async move {
@@ -57,7 +60,8 @@ async fn accept(server: Arc<Server>, mut acceptor: Acceptor) {
 }
 
 async fn warn_of_auth(service: Service) {
-    let knows_users = service.auth_readiness().clone().wait_for(|it| *it == AuthReadiness::Yes).await.is_ok();
+    let knows_users =
+        service.auth_readiness().clone().wait_for(|it| *it == AuthReadiness::Yes).await.is_ok();
     if knows_users && !service.is_auth_enabled() {
         tracing::warn!(
             "etcd authentication is disabled: any client of the etcd port can save a snapshot, which has all znodes \

@@ -107,7 +107,8 @@ impl State {
                     (if tag.xid < 0 { peer.last.xid } else { tag.xid }, now.since_us(*arrived));
                 self.latency.record(latency_us);
                 peer.latency.record(latency_us);
-                peer.last = LastResponse { opcode: tag.opcode, xid, zxid: *zxid, time_ms, latency_us };
+                peer.last =
+                    LastResponse { opcode: tag.opcode, xid, zxid: *zxid, time_ms, latency_us };
             }
         }
     }
@@ -142,7 +143,12 @@ impl Server {
             tokio::time::sleep(STALL_CHECK_INTERVAL).await;
             let overdue = self.lock().processor.overdue_renewal(self.now());
             if let Some((renewal, command)) = overdue
-                && self.service.member().extend_timers(Proposal(Command::Znodes(command))).await.is_ok()
+                && self
+                    .service
+                    .member()
+                    .extend_timers(Proposal(Command::Znodes(command)))
+                    .await
+                    .is_ok()
             {
                 let mut state = self.lock();
                 state.processor.on_renewed(self.now(), renewal);
@@ -173,7 +179,11 @@ impl Server {
                     before
                 };
                 // Freed without the lock; and on another thread if that would hold up the responses.
-                if batch.iter().flat_map(TreeUpdate::outcomes).any(|it| it.effects.len() > MANY_EFFECTS) {
+                if batch
+                    .iter()
+                    .flat_map(TreeUpdate::outcomes)
+                    .any(|it| it.effects.len() > MANY_EFFECTS)
+                {
                     self.service.pool().discard((before, std::mem::take(&mut batch)));
                 } else {
                     drop(before);

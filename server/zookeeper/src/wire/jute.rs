@@ -35,7 +35,10 @@ impl Reader {
     }
 
     /// A list; null is empty. Nothing is allocated for the count, which may be wrong.
-    pub(crate) fn list<T>(&mut self, mut element: impl FnMut(&mut Reader) -> Option<T>) -> Option<Vec<T>> {
+    pub(crate) fn list<T>(
+        &mut self,
+        mut element: impl FnMut(&mut Reader) -> Option<T>,
+    ) -> Option<Vec<T>> {
         (0..self.length()?.unwrap_or(0)).map(|_| element(self)).collect()
     }
 
@@ -43,7 +46,9 @@ impl Reader {
     fn length(&mut self) -> Option<Option<usize>> {
         match self.int()? {
             -1 => Some(None),
-            length => usize::try_from(length).ok().filter(|&length| length <= self.0.len()).map(Some),
+            length => {
+                usize::try_from(length).ok().filter(|&length| length <= self.0.len()).map(Some)
+            }
         }
     }
 
@@ -96,7 +101,11 @@ pub(crate) fn put_frame(out: &mut Vec<u8>, put: impl FnOnce(&mut Vec<u8>)) {
     });
 }
 
-pub(crate) fn put_list<T>(list: impl Iterator<Item = T>, out: &mut Vec<u8>, put: impl Fn(T, &mut Vec<u8>)) {
+pub(crate) fn put_list<T>(
+    list: impl Iterator<Item = T>,
+    out: &mut Vec<u8>,
+    put: impl Fn(T, &mut Vec<u8>),
+) {
     put_before(out, |out| list.map(|element| put(element, out)).count());
 }
 

@@ -2,7 +2,9 @@
 
 use bytes::{BufMut, Bytes};
 use tenure_kv::zookeeper::{Read, Request, SetWatches, WatchKinds};
-use tenure_store::znodes::{Acl, Code, ImportStep, Kind, MAX_TTL_MS, Op, Write, is_valid_path, parent_path};
+use tenure_store::znodes::{
+    Acl, Code, ImportStep, Kind, MAX_TTL_MS, Op, Write, is_valid_path, parent_path,
+};
 
 use super::jute::{Reader, put_bytes, put_list, put_nullable};
 use super::opcode;
@@ -28,7 +30,13 @@ impl Handshake {
         let mut reader = Reader(frame);
         let (_protocol, last_zxid, timeout_ms) = (reader.int()?, reader.long()?, reader.int()?);
         let (session, password) = (reader.long()?, reader.bytes()?);
-        Some(Handshake { last_zxid, timeout_ms, session, password, has_flag: reader.boolean().is_some() })
+        Some(Handshake {
+            last_zxid,
+            timeout_ms,
+            session,
+            password,
+            has_flag: reader.boolean().is_some(),
+        })
     }
 }
 
@@ -58,7 +66,11 @@ pub(crate) struct Decoded {
 /// Decodes a frame; none if it lacks even a header. Authentication takes effect at once.
 ///
 /// A long list takes many times the memory of its frame, so `reserve` is asked for bytes as it grows. If it refuses, the result is none.
-pub(crate) fn decode(frame: &Bytes, auth: &mut Auth, reserve: &dyn Fn(usize) -> bool) -> Option<Decoded> {
+pub(crate) fn decode(
+    frame: &Bytes,
+    auth: &mut Auth,
+    reserve: &dyn Fn(usize) -> bool,
+) -> Option<Decoded> {
     let mut reader = Reader(frame.clone());
     let tag = Tag { xid: reader.int()?, opcode: reader.int()?, ..Tag::default() };
     let (max_expansion_bytes, identities) = (auth.max_expansion_bytes(), auth.identities().len());
@@ -71,7 +83,8 @@ pub(crate) fn decode(frame: &Bytes, auth: &mut Auth, reserve: &dyn Fn(usize) -> 
         elements: 0,
         room_bytes: max_expansion_bytes,
     };
-    let request = decoder.request().unwrap_or(Request::Read(Read::Reply(Err(Code::MarshallingError))));
+    let request =
+        decoder.request().unwrap_or(Request::Read(Read::Reply(Err(Code::MarshallingError))));
     let expansion_bytes = max_expansion_bytes - decoder.room_bytes;
     // Each queued request keeps the identities that there were when it arrived.
     let identities_bytes =
@@ -105,12 +118,17 @@ impl Decoder<'_> {
             opcode::CREATE | opcode::CREATE2 | opcode::CREATE_CONTAINER | opcode::CREATE_TTL => {
                 Write::One(self.create(self.tag.opcode, false)?.1)
             }
-            opcode::DELETE | opcode::SET_DATA | opcode::SET_ACL => Write::One(self.op(self.tag.opcode)?),
+            opcode::DELETE | opcode::SET_DATA | opcode::SET_ACL => {
+                Write::One(self.op(self.tag.opcode)?)
+            }
             opcode::MULTI => Write::Multi(self.multi(|this, opcode| match opcode {
-                opcode::CREATE | opcode::CREATE2 | opcode::CREATE_CONTAINER | opcode::CREATE_TTL => {
-                    this.create(opcode, true)
+                opcode::CREATE
+                | opcode::CREATE2
+                | opcode::CREATE_CONTAINER
+                | opcode::CREATE_TTL => this.create(opcode, true),
+                opcode::DELETE | opcode::SET_DATA | opcode::CHECK => {
+                    Some((opcode, this.op(opcode)?))
                 }
-                opcode::DELETE | opcode::SET_DATA | opcode::CHECK => Some((opcode, this.op(opcode)?)),
                 _ => None,
             })?),
             opcode::CLOSE_SESSION => Write::Close,
@@ -130,7 +148,9 @@ impl Decoder<'_> {
     /// The operations of a multi, each behind a header: its opcode, whether the list has ended, and an unused error.
     fn multi<T>(&mut self, one: impl Fn(&mut Self, i32) -> Option<(i32, T)>) -> Option<Vec<T>> {
         let mut ops = Vec::new();
-        while let (opcode, false, _) = (self.reader.int()?, self.reader.boolean()?, self.reader.int()?) {
+        while let (opcode, false, _) =
+            (self.reader.int()?, self.reader.boolean()?, self.reader.int()?)
+        {
             let (result_opcode, op) = one(self, opcode)?;
             self.tag.opcodes.push(result_opcode);
             self.elements += 1;
@@ -162,7 +182,8 @@ impl Decoder<'_> {
             (self.reader.bytes()?, self.reader.nullable()?, self.acl()?, self.reader.int()?);
         let ttl_ms = if opcode == opcode::CREATE_TTL { self.reader.long()? } else { -1 };
         // Outside a multi only the opcode makes a container, and within one only the flags do.
-        let is_container = if is_in_multi { flags == CONTAINER } else { opcode == opcode::CREATE_CONTAINER };
+        let is_container =
+            if is_in_multi { flags == CONTAINER } else { opcode == opcode::CREATE_CONTAINER };
         let kind = match flags {
             5 | 6 => Some(Kind::Ttl(ttl_ms)).filter(|_| (1..=MAX_TTL_MS).contains(&ttl_ms)),
             0..=CONTAINER if opcode == opcode::CREATE_TTL => None,
@@ -179,7 +200,14 @@ impl Decoder<'_> {
                 Op::Create { path, data, acl, kind, is_sequential: [2, 3, 6].contains(&flags) }
             }
         };
-        Some((if opcode == opcode::CREATE && !is_container { opcode::CREATE } else { opcode::CREATE2 }, op))
+        Some((
+            if opcode == opcode::CREATE && !is_container {
+                opcode::CREATE
+            } else {
+                opcode::CREATE2
+            },
+            op,
+        ))
     }
 
     fn op(&mut self, opcode: i32) -> Option<Op> {
@@ -215,12 +243,16 @@ impl Decoder<'_> {
             opcode::GET_ACL => Read::GetAcl { path: reader.bytes()? },
             opcode::GET_ALL_CHILDREN_NUMBER => Read::GetAllChildrenNumber { path: reader.bytes()? },
             opcode::GET_EPHEMERALS => Read::GetEphemerals {
-                prefix: Some(reader.bytes()?).filter(|it| !it.trim_ascii().is_empty()).unwrap_or_default(),
+                prefix: Some(reader.bytes()?)
+                    .filter(|it| !it.trim_ascii().is_empty())
+                    .unwrap_or_default(),
             },
             // As in ZooKeeper, these set no watches.
             opcode::MULTI_READ => Read::Multi(self.multi(|this, opcode| {
                 match (opcode, this.reader.bytes()?, this.reader.boolean()?) {
-                    (opcode::GET_DATA, path, _) => Some((opcode, Read::GetData { path, watch: false })),
+                    (opcode::GET_DATA, path, _) => {
+                        Some((opcode, Read::GetData { path, watch: false }))
+                    }
                     (opcode::GET_CHILDREN, path, _) => {
                         Some((opcode, Read::GetChildren { path, watch: false }))
                     }
@@ -245,14 +277,22 @@ impl Decoder<'_> {
                     WatchKinds::PERSISTENT,
                     WatchKinds::RECURSIVE,
                 ];
-                let (path, kinds) = (reader.bytes()?, *kinds.get((reader.int()? as usize).checked_sub(1)?)?);
+                let (path, kinds) =
+                    (reader.bytes()?, *kinds.get((reader.int()? as usize).checked_sub(1)?)?);
                 Read::CheckWatches { path, kinds, removes: tag.opcode == opcode::REMOVE_WATCHES }
             }
             opcode::SET_WATCHES | opcode::SET_WATCHES2 => {
                 let mut it = SetWatches { zxid: reader.long()?, ..SetWatches::default() };
-                let lists =
-                    [&mut it.data, &mut it.exist, &mut it.child, &mut it.persistent, &mut it.recursive];
-                for list in lists.into_iter().take(if tag.opcode == opcode::SET_WATCHES { 3 } else { 5 }) {
+                let lists = [
+                    &mut it.data,
+                    &mut it.exist,
+                    &mut it.child,
+                    &mut it.persistent,
+                    &mut it.recursive,
+                ];
+                for list in
+                    lists.into_iter().take(if tag.opcode == opcode::SET_WATCHES { 3 } else { 5 })
+                {
                     self.reserve_list()?;
                     *list = self.reader.list(Reader::bytes)?;
                     self.elements += list.len();
@@ -271,7 +311,8 @@ impl Decoder<'_> {
                 Ok(())
             }
             opcode::AUTH => {
-                let (_type, scheme, credentials) = (reader.int()?, reader.bytes()?, reader.bytes()?);
+                let (_type, scheme, credentials) =
+                    (reader.int()?, reader.bytes()?, reader.bytes()?);
                 tag.zxid = Some(0);
                 auth.add(&scheme, &credentials)
             }

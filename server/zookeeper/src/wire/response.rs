@@ -100,8 +100,10 @@ impl Encoder {
             Ok(Response::Results(results)) => put_results(opcodes, results, position, end, out),
             Ok(Response::Aborted(failed, code)) => {
                 let later = std::iter::repeat(Code::RuntimeInconsistency as i32);
-                for error in
-                    std::iter::repeat_n(0, *failed).chain([*code as i32]).chain(later).take(opcodes.len())
+                for error in std::iter::repeat_n(0, *failed)
+                    .chain([*code as i32])
+                    .chain(later)
+                    .take(opcodes.len())
                 {
                     put_error(error, out);
                 }
@@ -178,7 +180,11 @@ fn put_body(
                 let user = entry.id.split(|&byte| byte == b':').next().unwrap_or_default();
                 let masked = [user, b":x"].concat();
                 put_acl_entry(
-                    if entry.scheme == Scheme::Digest { AclEntry { id: &masked, ..entry } } else { entry },
+                    if entry.scheme == Scheme::Digest {
+                        AclEntry { id: &masked, ..entry }
+                    } else {
+                        entry
+                    },
                     out,
                 );
             });
@@ -188,7 +194,12 @@ fn put_body(
             if next.is_none() {
                 out.put_i32(node.stat().num_children);
             }
-            if !put_names(tree.children_from(node, &next.take().unwrap_or_default()), next, end, out) {
+            if !put_names(
+                tree.children_from(node, &next.take().unwrap_or_default()),
+                next,
+                end,
+                out,
+            ) {
                 return false;
             }
             if opcode == opcode::GET_CHILDREN2 {
@@ -197,8 +208,9 @@ fn put_body(
         }
         Response::Descendants(tree, node) => out.put_i32(tree.descendant_count(node) as i32),
         Response::Ephemerals(tree, session, prefix) => {
-            let paths =
-                |first| tree.ephemerals_from(*session, first).take_while(|path| path.starts_with(prefix));
+            let paths = |first| {
+                tree.ephemerals_from(*session, first).take_while(|path| path.starts_with(prefix))
+            };
             if next.is_none() {
                 out.put_i32(paths(prefix.clone()).count() as i32);
             }
@@ -229,7 +241,9 @@ fn put_names<'a>(
 fn put_node(opcode: i32, node: &Node, out: &mut Vec<u8>) {
     match opcode {
         opcode::CREATE => return put_bytes(node.path(), out),
-        opcode::CREATE2 | opcode::CREATE_CONTAINER | opcode::CREATE_TTL => put_bytes(node.path(), out),
+        opcode::CREATE2 | opcode::CREATE_CONTAINER | opcode::CREATE_TTL => {
+            put_bytes(node.path(), out)
+        }
         opcode::GET_DATA => put_nullable(node.data(), out),
         opcode::GET_ACL => put_list(node.acl(), out, put_acl_entry),
         _ => {}

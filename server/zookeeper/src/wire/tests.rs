@@ -27,8 +27,10 @@ fn writes_are_decoded_with_all_their_fields() {
         write(CREATE),
         Some(Write::One(Op::Create { path, data: None, acl, kind, is_sequential: true }))
     );
-    let ops =
-        vec![Op::Check { path: "/a".into(), version: 2 }, Op::Delete { path: "/a".into(), version: -1 }];
+    let ops = vec![
+        Op::Check { path: "/a".into(), version: 2 },
+        Op::Delete { path: "/a".into(), version: -1 },
+    ];
     assert_eq!(write(MULTI), Some(Write::Multi(ops)));
 }
 
@@ -47,8 +49,15 @@ fn a_request_that_is_cut_short_gets_an_error_if_it_has_a_header() {
 
 #[test]
 fn the_read_only_flag_of_a_handshake_is_optional() {
-    let old = [&[0; 11][..], &[9], &6_000_i32.to_be_bytes(), &5_i64.to_be_bytes(), &[0, 0, 0, 16], &[7; 16]]
-        .concat();
+    let old = [
+        &[0; 11][..],
+        &[9],
+        &6_000_i32.to_be_bytes(),
+        &5_i64.to_be_bytes(),
+        &[0, 0, 0, 16],
+        &[7; 16],
+    ]
+    .concat();
     for flag in [&[][..], &[0]] {
         let handshake = Handshake::decode([&old, flag].concat().into()).expect("it is complete");
         assert_eq!((handshake.last_zxid, handshake.timeout_ms, handshake.session), (9, 6_000, 5));

@@ -43,7 +43,16 @@ async fn every_workload_runs_against_a_member() {
             "--pids",
             &pid,
         ]);
-        command.args(["--clients", "8", "--connections", "2", "--seconds", "1", "--warm-up-seconds", "0"]);
+        command.args([
+            "--clients",
+            "8",
+            "--connections",
+            "2",
+            "--seconds",
+            "1",
+            "--warm-up-seconds",
+            "0",
+        ]);
         if !load.starts_with("lease") && !load.starts_with("lock") {
             command.args(["--key-space", "500"]);
         }
@@ -51,8 +60,10 @@ async fn every_workload_runs_against_a_member() {
         // One slow sync can take the whole second that is measured.
         let output = eventually(load, async || {
             let output = command.output().expect("it starts");
-            let said = String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned();
-            (!said.contains("no request was answered") && !said.contains("\"done\":0")).then_some(output)
+            let said = String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat())
+                .into_owned();
+            (!said.contains("no request was answered") && !said.contains("\"done\":0"))
+                .then_some(output)
         });
         let results = results(output.await);
         assert_eq!(
@@ -63,7 +74,10 @@ async fn every_workload_runs_against_a_member() {
         for result in results {
             assert!(result["done"].as_u64() > Some(0), "{load}: {result}");
             assert_eq!(result["errors"], serde_json::json!({}), "{load}: {result}");
-            assert!(result["servers_peak_memory_bytes"].as_u64() > Some(1 << 20), "{load}: {result}");
+            assert!(
+                result["servers_peak_memory_bytes"].as_u64() > Some(1 << 20),
+                "{load}: {result}"
+            );
         }
     }
     let picture = std::fs::read_to_string(picture).expect("it was written");
@@ -76,7 +90,16 @@ async fn every_workload_runs_against_a_member() {
 async fn an_open_loop_counts_every_request_scheduled_during_a_stall() {
     let mut cluster = Cluster::with_flags(1, &[]).await;
     let mut command = tenure();
-    command.args(["bench", "put", "--endpoints", &cluster.endpoints(), "--clients", "4", "--rate", "500"]);
+    command.args([
+        "bench",
+        "put",
+        "--endpoints",
+        &cluster.endpoints(),
+        "--clients",
+        "4",
+        "--rate",
+        "500",
+    ]);
     command.args(["--seconds", "3", "--warm-up-seconds", "0", "-w", "json"]);
     let bench = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
     let client = cluster.members[0].client();
@@ -88,7 +111,9 @@ async fn an_open_loop_counts_every_request_scheduled_during_a_stall() {
     tokio::time::sleep(Duration::from_secs(1)).await;
     cluster.members[0].process().signal(Signal::CONT);
     let output = tokio::task::spawn_blocking(|| bench.wait_with_output()).await;
-    let [result] = &results(output.expect("no panic").expect("it ends"))[..] else { panic!("one load") };
+    let [result] = &results(output.expect("no panic").expect("it ends"))[..] else {
+        panic!("one load")
+    };
     // A third of the 1,500 requests fell due in that second; a closed loop would know of four.
     let latency_us = |name: &str| result["latency_us"][name].as_u64().expect("a number");
     assert!(latency_us("p90") >= 500_000, "{result}");

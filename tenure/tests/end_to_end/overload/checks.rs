@@ -20,9 +20,11 @@ async fn check_commands_print_a_verdict_and_leave_no_keys() {
     };
     let mut scale = start("scale", "datascale");
     assert!(scale.ended().await.success(), "{}", scale.log());
-    for said in
-        ["[10000 key-value pairs, 1024 bytes", "Compacted with", "PASS: Approximate system memory used : "]
-    {
+    for said in [
+        "[10000 key-value pairs, 1024 bytes",
+        "Compacted with",
+        "PASS: Approximate system memory used : ",
+    ] {
         assert!(scale.log().contains(said), "{said}: {}", scale.log());
     }
     // A signal ends it before its minute.
@@ -34,6 +36,10 @@ async fn check_commands_print_a_verdict_and_leave_no_keys() {
     perf.signal(Signal::INT);
     let code = perf.ended().await.code();
     let last = if code == Some(0) { "\nPASS\n" } else { "\nFAIL\n" };
-    assert!(perf.log().contains(" writes/s\n") && perf.log().ends_with(last), "{code:?} {}", perf.log());
+    assert!(
+        perf.log().contains(" writes/s\n") && perf.log().ends_with(last),
+        "{code:?} {}",
+        perf.log()
+    );
     assert_eq!(keys().await, Some(vec![]));
 }

@@ -102,7 +102,10 @@ async fn one_host_cannot_monopolize_connections() {
         let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
         socket.bind(([127, 0, 0, 2], 0).into()).expect("all of this network is this machine");
         let mut other = socket.connect(([127, 0, 0, 1], port).into()).await.expect("it listens");
-        other.write_all(b"GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n").await.expect("it is served");
+        other
+            .write_all(b"GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n")
+            .await
+            .expect("it is served");
         let mut response = [0; 12];
         let answered = timeout(Duration::from_secs(10), other.read_exact(&mut response)).await;
         answered.expect("soon").expect("a response");
@@ -116,7 +119,8 @@ async fn one_host_cannot_monopolize_connections() {
 #[ignore = "overload"]
 async fn silent_connections_make_space_for_clients_and_probes() {
     let probes = free_ports(1);
-    let mut cluster = Cluster::of(1, &["--listen-metrics-urls", &format!("http://127.0.0.1:{probes}")]);
+    let mut cluster =
+        Cluster::of(1, &["--listen-metrics-urls", &format!("http://127.0.0.1:{probes}")]);
     let command = with_limit(256, &cluster.command(0));
     cluster.members[0].launch(command);
     cluster.healthy().await;
@@ -152,21 +156,25 @@ async fn an_unread_log_delays_neither_requests_nor_the_exit() {
     eventually("it serves", async || client.get("k").await.ok()).await;
     // Each causes a line, all together more than fits into a pipe.
     for _ in 0..1500 {
-        let mut noise =
-            TcpStream::connect(("127.0.0.1", cluster.members[0].peer_port)).await.expect("it listens");
+        let mut noise = TcpStream::connect(("127.0.0.1", cluster.members[0].peer_port))
+            .await
+            .expect("it listens");
         let _ = noise.write_all(b"neither a peer nor HTTP\r\n\r\n").await;
         let _ = noise.read_to_end(&mut Vec::new()).await;
     }
     client.put("k", "v").await.expect("a put");
     kill_process(Pid::from_child(&child), Signal::TERM).expect("the process is there");
-    let status = eventually("it ends", async || child.try_wait().expect("a child can be waited for")).await;
+    let status =
+        eventually("it ends", async || child.try_wait().expect("a child can be waited for")).await;
     assert!(status.success());
 }
 
 /// Reconnects as soon as it is disconnected.
 async fn besiege(port: u16, header: ResponseHeader, number: u64) {
     loop {
-        if let Ok(mut stream) = introduce(port, &header, node(1_000_000 + number), Lane::Urgent).await {
+        if let Ok(mut stream) =
+            introduce(port, &header, node(1_000_000 + number), Lane::Urgent).await
+        {
             let _ = stream.read(&mut [0]).await;
         }
         tokio::time::sleep(Duration::from_millis(5)).await;

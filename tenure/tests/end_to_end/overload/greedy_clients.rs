@@ -9,8 +9,8 @@ use h2::client::{ResponseFuture, SendRequest};
 use tenure_api::pb::etcdserverpb::request_op::Request;
 use tenure_api::pb::etcdserverpb::watch_request::RequestUnion;
 use tenure_api::pb::etcdserverpb::{
-    AuthenticateRequest, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseTimeToLiveRequest, PutRequest,
-    RangeRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchRequest,
+    AuthenticateRequest, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseTimeToLiveRequest,
+    PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchRequest,
 };
 use tokio::net::TcpStream;
 use tokio::task::{JoinHandle, JoinSet};
@@ -71,7 +71,8 @@ impl Greed {
 
     /// Takes what one connection gets, and reads no response, until the connection is closed.
     async fn connect(&self, port: u16) -> Result<(), h2::Error> {
-        let stream = TcpStream::connect(("127.0.0.1", port)).await.map_err(|_| h2::Reason::CANCEL)?;
+        let stream =
+            TcpStream::connect(("127.0.0.1", port)).await.map_err(|_| h2::Reason::CANCEL)?;
         let (sender, connection) = h2::client::handshake(stream).await?;
         let connection: JoinHandle<Result<(), h2::Error>> = tokio::spawn(connection);
         let mut held = Vec::new();
@@ -89,7 +90,8 @@ impl Greed {
         let request = http::Request::post(format!("http://localhost{}", self.path));
         let request = request.header("content-type", "application/grpc").header("te", "trailers");
         let mut sender = sender.clone().ready().await?;
-        let (response, mut body) = sender.send_request(request.body(()).expect("a request"), false)?;
+        let (response, mut body) =
+            sender.send_request(request.body(()).expect("a request"), false)?;
         body.send_data(self.data.clone(), self.is_whole)?;
         Ok((response, body))
     }
@@ -129,7 +131,8 @@ async fn assert_unimpressed(cluster: &mut Cluster, greed: Greed, connections: us
 #[ignore = "overload"]
 async fn requests_that_are_never_complete_do_not_starve_other_clients() {
     let mut cluster = Cluster::with_flags(1, &[]).await;
-    let mut data = framed(&PutRequest { value: vec![7; 1_500_000].into(), ..PutRequest::default() });
+    let mut data =
+        framed(&PutRequest { value: vec![7; 1_500_000].into(), ..PutRequest::default() });
     data.truncate(data.len() - 1);
     let greed = Greed { path: "/etcdserverpb.KV/Put", data, is_whole: false, requests: 50 };
     assert_unimpressed(&mut cluster, greed, 12).await;
@@ -165,9 +168,17 @@ async fn large_reads_of_one_client_do_not_starve_other_large_reads() {
     for number in 0..KEYS {
         client.put(&format!("large/{number:04}"), &"v".repeat(1000)).await.expect("a put");
     }
-    let range = RangeRequest { key: "large/".into(), range_end: "large0".into(), ..RangeRequest::default() };
-    let greed =
-        Greed { path: "/etcdserverpb.KV/Range", data: framed(&range), is_whole: true, requests: 1000 };
+    let range = RangeRequest {
+        key: "large/".into(),
+        range_end: "large0".into(),
+        ..RangeRequest::default()
+    };
+    let greed = Greed {
+        path: "/etcdserverpb.KV/Range",
+        data: framed(&range),
+        is_whole: true,
+        requests: 1000,
+    };
     let _held = greed.ask(member.client_port).await;
     for _ in 0..10 {
         let all = timeout(SOON, member.client().range("large/", "large0")).await.expect("soon");
@@ -192,7 +203,8 @@ async fn long_lists_of_one_client_do_not_starve_other_clients() {
             let put = PutRequest { key, lease: 7, ..PutRequest::default() };
             RequestOp { request: Some(Request::RequestPut(put)) }
         };
-        let txn = TxnRequest { success: (0..KEYS_OF_TXN).map(put).collect(), ..TxnRequest::default() };
+        let txn =
+            TxnRequest { success: (0..KEYS_OF_TXN).map(put).collect(), ..TxnRequest::default() };
         client.kv.txn(txn).await.expect("a transaction");
     }
     let data = framed(&LeaseTimeToLiveRequest { id: 7, keys: true });
@@ -210,7 +222,8 @@ async fn long_lists_of_one_client_do_not_starve_other_clients() {
 async fn requests_behind_unread_responses_do_not_starve_other_clients() {
     let mut cluster = Cluster::with_flags(1, &[]).await;
     let data = framed(&LeaseKeepAliveRequest { id: 1 }).repeat(150_000).into();
-    let greed = Greed { path: "/etcdserverpb.Lease/LeaseKeepAlive", data, is_whole: false, requests: 4 };
+    let greed =
+        Greed { path: "/etcdserverpb.Lease/LeaseKeepAlive", data, is_whole: false, requests: 4 };
     assert_unimpressed(&mut cluster, greed, 160).await;
 }
 
@@ -222,14 +235,17 @@ async fn lease_renewals_of_one_client_do_not_starve_other_renewals() {
     cluster.members[1..].iter_mut().for_each(Member::kill);
     let member = &cluster.members[0];
     let data = framed(&LeaseKeepAliveRequest { id: 1 }).repeat(4000).into();
-    let greed = Greed { path: "/etcdserverpb.Lease/LeaseKeepAlive", data, is_whole: false, requests: 40 };
+    let greed =
+        Greed { path: "/etcdserverpb.Lease/LeaseKeepAlive", data, is_whole: false, requests: 40 };
     let _held = greed.ask(member.client_port).await;
     // Somebody else tries again and again, until the first of the tries ends.
     let mut tries = JoinSet::new();
     let end = eventually("a renewal ends", async || {
         let mut lease = member.client().lease;
         let renewal = tonic::codegen::tokio_stream::once(LeaseKeepAliveRequest { id: 2 });
-        tries.spawn(async move { lease.lease_keep_alive(renewal).await?.into_inner().message().await });
+        tries.spawn(
+            async move { lease.lease_keep_alive(renewal).await?.into_inner().message().await },
+        );
         timeout(SOON / 50, tries.join_next()).await.ok().flatten()
     });
     let status = end.await.expect("it ran").expect_err("there is no quorum");
@@ -241,7 +257,11 @@ async fn lease_renewals_of_one_client_do_not_starve_other_renewals() {
 async fn large_writes_of_one_client_do_not_starve_other_writes() {
     // Without compaction, a fast disk would let the history reach the quota.
     let cluster = Cluster::with_flags(3, &["--auto-compaction-retention=1s"]).await;
-    let put = PutRequest { key: "greedy".into(), value: vec![7; 1_400_000].into(), ..PutRequest::default() };
+    let put = PutRequest {
+        key: "greedy".into(),
+        value: vec![7; 1_400_000].into(),
+        ..PutRequest::default()
+    };
     let mut greedy = JoinSet::new();
     for _ in 0..4 {
         let client = cluster.members[0].client();
@@ -257,7 +277,10 @@ async fn large_writes_of_one_client_do_not_starve_other_writes() {
             });
         }
     }
-    eventually("they write", async || cluster.members[0].client().get("greedy").await.ok().flatten()).await;
+    eventually("they write", async || {
+        cluster.members[0].client().get("greedy").await.ok().flatten()
+    })
+    .await;
     for _ in 0..5 {
         for member in &cluster.members {
             assert_served(member).await;
@@ -272,8 +295,13 @@ async fn a_large_write_that_cannot_be_queued_is_refused_before_its_body_arrives(
     // Nothing gets done without a quorum.
     cluster.members[1..].iter_mut().for_each(Member::kill);
     let port = cluster.members[0].client_port;
-    let put = PutRequest { key: "greedy".into(), value: vec![7; 1_400_000].into(), ..PutRequest::default() };
-    let whole = Greed { path: "/etcdserverpb.KV/Put", data: framed(&put), is_whole: true, requests: 1 };
+    let put = PutRequest {
+        key: "greedy".into(),
+        value: vec![7; 1_400_000].into(),
+        ..PutRequest::default()
+    };
+    let whole =
+        Greed { path: "/etcdserverpb.KV/Put", data: framed(&put), is_whole: true, requests: 1 };
     let begun = Greed { data: whole.data.slice(..100), is_whole: false, ..whole.clone() };
     let stream = TcpStream::connect(("127.0.0.1", port)).await.expect("it listens");
     let (sender, connection) = h2::client::handshake(stream).await.expect("it speaks HTTP/2");
@@ -285,7 +313,8 @@ async fn a_large_write_that_cannot_be_queued_is_refused_before_its_body_arrives(
         timeout(Duration::from_millis(250), response).await.ok()
     })
     .await;
-    let status = tonic::Status::from_header_map(response.expect("a response").headers()).expect("a status");
+    let status =
+        tonic::Status::from_header_map(response.expect("a response").headers()).expect("a status");
     assert_eq!(status.message(), "etcdserver: too many requests");
 }
 

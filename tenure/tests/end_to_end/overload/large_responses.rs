@@ -7,7 +7,9 @@ use h2::RecvStream;
 use http::Request;
 use prost::Message;
 use tenure_api::pb::etcdserverpb::request_op::Request as Operation;
-use tenure_api::pb::etcdserverpb::{PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest};
+use tenure_api::pb::etcdserverpb::{
+    PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest,
+};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
@@ -27,7 +29,8 @@ async fn fill(member: &Member) {
     for start in (0..KEYS).step_by(128) {
         let put = |number| {
             let key = format!("{number:06}").into();
-            let put = PutRequest { key, value: vec![7; VALUE_BYTES].into(), ..PutRequest::default() };
+            let put =
+                PutRequest { key, value: vec![7; VALUE_BYTES].into(), ..PutRequest::default() };
             RequestOp { request: Some(Operation::RequestPut(put)) }
         };
         let success = (start..start + 128).map(put).collect();
@@ -40,7 +43,8 @@ async fn ask(port: u16) -> RecvStream {
     let stream = TcpStream::connect(("127.0.0.1", port)).await.expect("it listens");
     let mut client = h2::client::Builder::new();
     client.initial_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES);
-    let (sender, connection) = client.handshake::<_, Bytes>(stream).await.expect("it speaks HTTP/2");
+    let (sender, connection) =
+        client.handshake::<_, Bytes>(stream).await.expect("it speaks HTTP/2");
     tokio::spawn(connection);
     let request = Request::post("http://localhost/etcdserverpb.KV/Range");
     let request = request.header("content-type", "application/grpc").header("te", "trailers");

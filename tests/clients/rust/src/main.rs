@@ -9,8 +9,9 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use etcd_client::{
-    Certificate, Client, Compare, CompareOp, ConnectOptions, DeleteOptions, Error, EventType, GetOptions,
-    LockOptions, ProclaimOptions, PutOptions, TlsOptions, Txn, TxnOp, TxnOpResponse, WatchOptions,
+    Certificate, Client, Compare, CompareOp, ConnectOptions, DeleteOptions, Error, EventType,
+    GetOptions, LockOptions, ProclaimOptions, PutOptions, TlsOptions, Txn, TxnOp, TxnOpResponse,
+    WatchOptions,
 };
 use tokio::io::{AsyncBufReadExt, BufReader, Lines, Stdin, stdin};
 use tokio::sync::{Mutex, mpsc};
@@ -80,7 +81,9 @@ async fn connect(endpoints: &[String]) -> Client {
 }
 
 fn is_about_token(message: &str) -> bool {
-    ["invalid auth token", "revision of auth store is old"].iter().any(|text| message.contains(text))
+    ["invalid auth token", "revision of auth store is old"]
+        .iter()
+        .any(|text| message.contains(text))
 }
 
 /// Fails unless a killed leader explains the error.
@@ -93,7 +96,9 @@ async fn pause_after(error: Error) {
         {
             true
         }
-        Error::GRpcStatus(status) => status.code() == Code::Unavailable || status.source().is_some(),
+        Error::GRpcStatus(status) => {
+            status.code() == Code::Unavailable || status.source().is_some()
+        }
         _ => false,
     };
     assert!(explained, "an error that a killed leader does not explain: {error:?}");
@@ -150,7 +155,11 @@ async fn write_once(client: &mut Client, key: String) {
 type Change = (EventType, String, i64);
 
 /// The changes of a prefix after a revision. After an error the watch continues where it was.
-fn watch(mut client: Client, prefix: &'static str, mut revision: i64) -> mpsc::UnboundedReceiver<Change> {
+fn watch(
+    mut client: Client,
+    prefix: &'static str,
+    mut revision: i64,
+) -> mpsc::UnboundedReceiver<Change> {
     let (sender, receiver) = mpsc::unbounded_channel();
     spawn_local(async move {
         loop {
@@ -174,7 +183,8 @@ fn watch(mut client: Client, prefix: &'static str, mut revision: i64) -> mpsc::U
                         for event in response.events() {
                             let pair = event.kv().expect("an event has a key");
                             revision = pair.mod_revision();
-                            let change = (event.event_type(), pair.key_str().unwrap().to_owned(), revision);
+                            let change =
+                                (event.event_type(), pair.key_str().unwrap().to_owned(), revision);
                             if sender.send(change).is_err() {
                                 return;
                             }
@@ -257,7 +267,11 @@ async fn grant(client: &mut Client) -> i64 {
 
 async fn put_with_lease(client: &mut Client, key: &str, lease: i64) -> i64 {
     let options = PutOptions::new().with_lease(lease);
-    retry(async || client.put(key, "", Some(options.clone())).await).await.header().unwrap().revision()
+    retry(async || client.put(key, "", Some(options.clone())).await)
+        .await
+        .header()
+        .unwrap()
+        .revision()
 }
 
 /// Renews a lease until the task is aborted.
@@ -269,8 +283,10 @@ fn keep_alive(mut client: Client, lease: i64) -> JoinHandle<()> {
                 loop {
                     // If the stream is broken, the next line tells why.
                     let _ = keeper.keep_alive().await;
-                    let response =
-                        answers.message().await?.expect("a stream of renewals does not end without an error");
+                    let response = answers
+                        .message()
+                        .await?
+                        .expect("a stream of renewals does not end without an error");
                     assert!(response.ttl() > 0, "a lease that was kept alive has ended");
                     tokio::time::sleep(Duration::from_secs(1)).await;
                 }
@@ -294,7 +310,11 @@ async fn check_leases(mut client: Client, killer: &Killer) {
     killer.kill_leader().await;
     let (kind, key, _) = changes.recv().await.unwrap();
     assert_eq!((kind, key.as_str()), (EventType::Delete, "lease/left"));
-    assert!(began.elapsed() >= Duration::from_secs(TTL as u64), "a lease ended after {:?}", began.elapsed());
+    assert!(
+        began.elapsed() >= Duration::from_secs(TTL as u64),
+        "a lease ended after {:?}",
+        began.elapsed()
+    );
     assert!(retry(async || client.lease_time_to_live(kept, None).await).await.ttl() > 0);
     renewals.abort();
     retry(async || client.lease_revoke(kept).await).await;

@@ -5,14 +5,23 @@ use std::collections::BTreeSet;
 use tenure_lab_models::{Act, Health, Id, Mistake, Part, Plan, Trace};
 
 /// A run of so many milliseconds, with what is done at which millisecond.
-pub(crate) fn plan(servers: usize, length_ms: u64, mistakes: &[Mistake], steps: Vec<(u64, Act)>) -> Plan {
+pub(crate) fn plan(
+    servers: usize,
+    length_ms: u64,
+    mistakes: &[Mistake],
+    steps: Vec<(u64, Act)>,
+) -> Plan {
     let acts = steps.into_iter().map(|(at_ms, act)| (at_ms * 1_000, act)).collect();
     Plan { mistakes: mistakes.to_vec(), acts, ..Plan::usual(servers, length_ms) }
 }
 
 /// Cuts all links between these servers and the others.
 pub(crate) fn cut_between(servers: usize, side: &[usize]) -> Act {
-    Act::Cut(links(servers).filter(|(from, to)| side.contains(&from.0) != side.contains(&to.0)).collect())
+    Act::Cut(
+        links(servers)
+            .filter(|(from, to)| side.contains(&from.0) != side.contains(&to.0))
+            .collect(),
+    )
 }
 
 /// Heals all links.

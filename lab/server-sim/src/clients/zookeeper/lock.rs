@@ -54,7 +54,8 @@ impl Session for ZooKeeperSession {
     const PROTOCOL: &str = "ZooKeeper";
 
     async fn open(cluster: &Cluster) -> Option<Self> {
-        let mut session = ZooKeeperSession { id: 0, password: vec![0; 16].into(), connection: None };
+        let mut session =
+            ZooKeeperSession { id: 0, password: vec![0; 16].into(), connection: None };
         session.connect(cluster).await?.then_some(session)
     }
 

@@ -21,7 +21,9 @@ impl Checker for AddressesUnique {
     #[inline]
     fn observe(&mut self, _: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
         match observation {
-            Observation::Committed { content: Content::Configuration(members), .. } => check_unique(members),
+            Observation::Committed { content: Content::Configuration(members), .. } => {
+                check_unique(members)
+            }
             _ => Ok(()),
         }
     }
@@ -30,13 +32,18 @@ impl Checker for AddressesUnique {
 /// Checks the new members: no two may share an address.
 fn check_unique(configuration: &Configuration) -> Verdict {
     let mut seen = BTreeSet::new();
-    let mut urls = configuration.members().flat_map(|id| MemberInfo::of(configuration, id).peer_urls);
+    let mut urls =
+        configuration.members().flat_map(|id| MemberInfo::of(configuration, id).peer_urls);
     let twice = urls.find(|url| !seen.insert(url.clone()));
     require(UNIQUE, twice.is_none(), || format!("two of {configuration} are reached at {twice:?}"))
 }
 
 /// Whether another member has ever had one of these addresses, in the configurations `past`.
-pub(crate) fn were_taken(past: &[(Index, Configuration)], urls: &[String], by_others_than: NodeId) -> bool {
+pub(crate) fn were_taken(
+    past: &[(Index, Configuration)],
+    urls: &[String],
+    by_others_than: NodeId,
+) -> bool {
     past.iter().any(|(_, then)| {
         let mut others = then.members().filter(|&id| id != by_others_than);
         others.any(|id| MemberInfo::of(then, id).peer_urls.iter().any(|url| urls.contains(url)))

@@ -62,8 +62,12 @@ impl Checker for Calm {
                     self.on_send(envelope);
                 }
             }
-            Observation::Raft { event: Event::BecameLeader { term, .. }, .. } => self.on_leader(*term),
-            Observation::Raft { event: Event::SnapshotInstalled { .. }, .. } => self.has_snapshot = true,
+            Observation::Raft { event: Event::BecameLeader { term, .. }, .. } => {
+                self.on_leader(*term)
+            }
+            Observation::Raft { event: Event::SnapshotInstalled { .. }, .. } => {
+                self.has_snapshot = true
+            }
             Observation::Raft { event: Event::TransferStarted { .. }, .. } => self.transfers += 1,
             Observation::Answered { response: Response::Read { .. }, action, .. }
                 if action.is_linearizable() =>
@@ -83,8 +87,12 @@ impl Checker for Calm {
 impl Calm {
     fn on_send(&mut self, envelope: &Envelope) {
         match &envelope.message {
-            Message::AppendEntries { slice, .. } => self.said.entries += slice.entries().len() as u64,
-            Message::RequestVote { .. } if self.first_leader.is_none_or(|first| envelope.term <= first) => {
+            Message::AppendEntries { slice, .. } => {
+                self.said.entries += slice.entries().len() as u64
+            }
+            Message::RequestVote { .. }
+                if self.first_leader.is_none_or(|first| envelope.term <= first) =>
+            {
                 self.first_candidates.entry(envelope.term).or_default().insert(envelope.from);
             }
             _ => {}
@@ -111,7 +119,9 @@ impl Calm {
         let is_deposed = self.is_first_contested() && elections == 2 + transfers;
         let is_in_time = elections == 1 + transfers || (hands_over && elections == transfers);
         require(CALM, is_in_time || is_deposed, || {
-            format!("nothing went wrong, and there were {elections} elections and {transfers} transfers")
+            format!(
+                "nothing went wrong, and there were {elections} elections and {transfers} transfers"
+            )
         })?;
         require(CALM, unknown == 0 || is_deposed || self.has_snapshot, || {
             format!("nothing went wrong, and {unknown} operations were not answered")
@@ -131,7 +141,8 @@ impl Calm {
 /// Whether the highest term that any member is in has a leader.
 fn has_leader(members: &[MemberView<'_>]) -> bool {
     let latest = members.iter().map(|member| member.node().current_term()).max();
-    let leads = |node: &Node| node.role() == RoleKind::Leader && Some(node.current_term()) == latest;
+    let leads =
+        |node: &Node| node.role() == RoleKind::Leader && Some(node.current_term()) == latest;
     members.iter().any(|member| leads(member.node()))
 }
 
@@ -170,8 +181,12 @@ mod tests {
     fn traffic_over_the_message_budget_is_detected() {
         let to_say = ToSay { members: 3, heartbeats: 10, entries: 5, reads: 2, elections: 1 };
         check_budget(Said { messages: 100, entries: 10 }, to_say).unwrap();
-        assert_eq!(check_budget(Said { messages: 100, entries: 11 }, to_say).unwrap_err().checker, CALM);
-        check_budget(Said { messages: 100, entries: 11 }, ToSay { elections: 2, ..to_say }).unwrap();
+        assert_eq!(
+            check_budget(Said { messages: 100, entries: 11 }, to_say).unwrap_err().checker,
+            CALM
+        );
+        check_budget(Said { messages: 100, entries: 11 }, ToSay { elections: 2, ..to_say })
+            .unwrap();
         assert!(check_budget(Said { messages: 200, entries: 10 }, to_say).is_err());
     }
 

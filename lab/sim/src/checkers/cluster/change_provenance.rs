@@ -172,17 +172,23 @@ impl ChangeProvenance {
         let by_itself = promotes(before, next) || self.publishes(before, next);
         let asked = self.asked_in(term).iter();
         let is_full = waiting(before) >= max_learners;
-        let fits = |wanted: &Wanted| wanted.makes(before, next) && !(is_full && wanted.adds_one_that_waits());
+        let fits = |wanted: &Wanted| {
+            wanted.makes(before, next) && !(is_full && wanted.adds_one_that_waits())
+        };
         let mut fitting = asked.filter(|(wanted, _)| fits(wanted)).peekable();
         require(CHECKER, by_itself || fitting.peek().is_some(), || {
-            format!("{leader} makes {next} of {before}, which nobody has asked it for in term {term}")
+            format!(
+                "{leader} makes {next} of {before}, which nobody has asked it for in term {term}"
+            )
         })?;
         // Information about a member does not affect the quorums.
         let is_forced = fitting.any(|(_, force)| *force) || before.has_same_members(next);
         let target = Configuration { old_voters: None, ..next.clone() };
         let is_reachable = can_decide(&target, |id| id == leader || responds(id));
         require(REACHABLE, is_forced || is_reachable, || {
-            format!("{leader} goes from {before} to {next} unforced, and no quorum of that has answered it")
+            format!(
+                "{leader} goes from {before} to {next} unforced, and no quorum of that has answered it"
+            )
         })
     }
 
@@ -198,8 +204,9 @@ impl ChangeProvenance {
         has: impl Fn(NodeId, Index) -> bool,
     ) -> Verdict {
         let &Begun { leader, term, before, next } = begun;
-        let is_chosen =
-            |(wanted, _): &(Wanted, bool)| matches!(wanted, Wanted::Exactly(_)) && wanted.makes(before, next);
+        let is_chosen = |(wanted, _): &(Wanted, bool)| {
+            matches!(wanted, Wanted::Exactly(_)) && wanted.makes(before, next)
+        };
         let then = self.committed_at(now_us.saturating_sub(lag_us));
         if self.asked_in(term).iter().any(is_chosen) || !has(leader, then) {
             return Ok(());
@@ -207,7 +214,9 @@ impl ChangeProvenance {
         let mut promoted = next.voters.iter().map(|(id, _)| id).filter(|&id| !before.is_voter(id));
         let behind = promoted.find(|&id| !has(id, then));
         require(CAUGHT_UP, behind.is_none(), || {
-            format!("{leader} makes {behind:?} a voter by {next}, which lacks {then}, long committed")
+            format!(
+                "{leader} makes {behind:?} a voter by {next}, which lacks {then}, long committed"
+            )
         })
     }
 
@@ -252,7 +261,10 @@ impl Wanted {
             }
             Wanted::Change(MemberChange::Add { id, learner, peer_urls }) => {
                 learners.insert(*id, *learner);
-                known.insert(*id, MemberInfo { peer_urls: peer_urls.clone(), ..MemberInfo::default() });
+                known.insert(
+                    *id,
+                    MemberInfo { peer_urls: peer_urls.clone(), ..MemberInfo::default() },
+                );
             }
             Wanted::Change(MemberChange::Remove { id }) => {
                 votes.remove(id);
@@ -349,7 +361,11 @@ mod tests {
             Err(CHECKER),
             "asked for in another term"
         );
-        assert_eq!(checker(&of(&[(1, 1), (2, 1), (4, 1)], &[]), 3), Err(CHECKER), "one vote too few");
+        assert_eq!(
+            checker(&of(&[(1, 1), (2, 1), (4, 1)], &[]), 3),
+            Err(CHECKER),
+            "one vote too few"
+        );
         assert_eq!(
             checker(&of(&[(1, 1), (2, 1), (3, 2), (4, 2)], &[]), 3),
             Err(CHECKER),
@@ -364,7 +380,10 @@ mod tests {
             ChangeProvenance::default().check_begun(1, &begun(&before, &next), |_| true)
         };
         checker(of(&[(1, 1), (2, 2)], &[(3, Learner::Waits)])).unwrap();
-        assert_eq!(checker(of(&[(1, 1), (2, 1)], &[(3, Learner::Waits)])).unwrap_err().checker, CHECKER);
+        assert_eq!(
+            checker(of(&[(1, 1), (2, 1)], &[(3, Learner::Waits)])).unwrap_err().checker,
+            CHECKER
+        );
         assert_eq!(checker(of(&[(1, 1), (3, 1)], &[(2, JOINS)])).unwrap_err().checker, CHECKER);
     }
 
@@ -373,9 +392,11 @@ mod tests {
         let one = of(&[(1, 1)], &[(2, Learner::Waits)]);
         let two = of(&[(1, 1)], &[(2, Learner::Waits), (3, Learner::Waits)]);
         let none = of(&[(1, 1)], &[]);
-        let add = |id| MemberChange::Add { id: node(id), peer_urls: Vec::new(), learner: Learner::Waits };
+        let add =
+            |id| MemberChange::Add { id: node(id), peer_urls: Vec::new(), learner: Learner::Waits };
         provenance(add(2), false).check_begun(1, &begun(&none, &one), |_| true).unwrap();
-        let seen = provenance(add(3), false).check_begun(1, &begun(&one, &two), |_| true).unwrap_err();
+        let seen =
+            provenance(add(3), false).check_begun(1, &begun(&one, &two), |_| true).unwrap_err();
         assert_eq!(seen.checker, CHECKER);
     }
 
@@ -384,7 +405,8 @@ mod tests {
         let (before, next) = (of(&[(1, 1), (2, 1), (3, 1)], &[]), of(&[(1, 1), (2, 1)], &[]));
         let removal = || MemberChange::Remove { id: node(3) };
         let checker = |force, there: u64| {
-            provenance(removal(), force).check_begun(1, &begun(&before, &next), |id| id == node(there))
+            provenance(removal(), force)
+                .check_begun(1, &begun(&before, &next), |id| id == node(there))
         };
         checker(false, 2).unwrap();
         checker(true, 3).unwrap();
@@ -437,7 +459,9 @@ mod tests {
         provenance.said.insert(node(2), said.clone());
         let checker = |info: MemberInfo| {
             let next = with_info(&before, 2, &info);
-            provenance.check_begun(1, &begun(&before, &next), |_| true).map_err(|broken| broken.checker)
+            provenance
+                .check_begun(1, &begun(&before, &next), |_| true)
+                .map_err(|broken| broken.checker)
         };
         let told = MemberInfo { peer_urls: known.peer_urls.clone(), ..said.clone() };
         checker(told.clone()).unwrap();

@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use tenure_kv::KvReplica;
 use tenure_raft::{Configuration, Event, Index, Learner, NodeId, RoleKind};
 use tenure_replica::{
-    ChangeFailure, ChangeMembers, ChangeRefusal, Changed, MemberChange, MemberInfo, PeerMessage, RequestId,
+    ChangeFailure, ChangeMembers, ChangeRefusal, Changed, MemberChange, MemberInfo, PeerMessage,
+    RequestId,
 };
 
 use super::addresses::were_taken;
@@ -71,7 +72,9 @@ impl Checker for ChangeResponses {
                 ..
             } => {
                 let asked = self.asked.get_mut(&(member.id(), changed.number));
-                if let Some(asked) = asked.filter(|_| changed.boot == member.replica.identity().boot) {
+                if let Some(asked) =
+                    asked.filter(|_| changed.boot == member.replica.identity().boot)
+                {
                     asked.is_answered = true;
                 }
             }
@@ -79,7 +82,9 @@ impl Checker for ChangeResponses {
                 let its = self.asked.iter_mut().filter(|((id, _), _)| *id == member.id());
                 its.for_each(|(_, asked)| asked.is_answered = true);
             }
-            Observation::Started { member, .. } => self.asked.retain(|(id, _), _| *id != member.id()),
+            Observation::Started { member, .. } => {
+                self.asked.retain(|(id, _), _| *id != member.id())
+            }
             Observation::ChangeCompleted { member, request, outcome, .. } => {
                 if let Some(asked) = self.asked.remove(&(member.id(), *request)) {
                     asked.check_outcome(member.id(), outcome)?;
@@ -93,7 +98,12 @@ impl Checker for ChangeResponses {
 }
 
 impl Asked {
-    fn new(history: &History, member: &MemberView<'_>, change: &MemberChange, force: bool) -> Asked {
+    fn new(
+        history: &History,
+        member: &MemberView<'_>,
+        change: &MemberChange,
+        force: bool,
+    ) -> Asked {
         let is_stale_noop = is_noop(change, history.configuration(), |id| history.was_member(id));
         Asked {
             change: change.clone(),
@@ -122,31 +132,46 @@ impl Asked {
             Err(ChangeFailure::Failed(_)) => true,
         };
         require(ANSWERED, is_explained, || {
-            format!("{id} says what became of {:?}, and no leader has told it: {outcome:?}", self.change)
+            format!(
+                "{id} says what became of {:?}, and no leader has told it: {outcome:?}",
+                self.change
+            )
         })?;
         require(IN_VAIN, !(outcome.is_ok() && self.is_stale_noop), || {
             format!("{id} says that it has done what was done long ago")
         })?;
-        let is_certain =
-            matches!(outcome, Err(ChangeFailure::Failed(failure)) if failure.is_certainly_not_done());
+        let is_certain = matches!(outcome, Err(ChangeFailure::Failed(failure)) if failure.is_certainly_not_done());
         require(NOT_DONE, !(is_certain && self.is_sent), || {
             let change = &self.change;
-            format!("{id} has asked for {change:?} and says that it is certainly not made: {outcome:?}")
+            format!(
+                "{id} has asked for {change:?} and says that it is certainly not made: {outcome:?}"
+            )
         })
     }
 }
 
 /// Whether nothing is left to do for a change. A member that is about to lose its vote can be promoted again.
-fn is_noop(change: &MemberChange, current: &Configuration, was_member: impl Fn(NodeId) -> bool) -> bool {
+fn is_noop(
+    change: &MemberChange,
+    current: &Configuration,
+    was_member: impl Fn(NodeId) -> bool,
+) -> bool {
     match change {
         MemberChange::Remove { id } => was_member(*id) && !current.is_member(*id),
         MemberChange::Promote { id, .. } => current.voters.contains(*id),
-        MemberChange::Add { .. } | MemberChange::Update { .. } | MemberChange::Publish { .. } => false,
+        MemberChange::Add { .. } | MemberChange::Update { .. } | MemberChange::Publish { .. } => {
+            false
+        }
     }
 }
 
 /// Checks that the reported state of the members was true at some time since the request.
-fn check_true(moment: &Moment<'_>, member: &MemberView<'_>, asked: &Asked, outcome: &Outcome) -> Verdict {
+fn check_true(
+    moment: &Moment<'_>,
+    member: &MemberView<'_>,
+    asked: &Asked,
+    outcome: &Outcome,
+) -> Verdict {
     let Asked { change, force, committed, .. } = asked;
     let past = &moment.history.configurations;
     match outcome {
@@ -154,7 +179,9 @@ fn check_true(moment: &Moment<'_>, member: &MemberView<'_>, asked: &Asked, outco
             let applied = Index(member.replica.store().applied_index());
             check_done(past, member.id(), *committed, applied, &holds(change))
         }
-        Err(ChangeFailure::Refused(ChangeRefusal::PeerUrlExists)) if is_taken(past, change) => Ok(()),
+        Err(ChangeFailure::Refused(ChangeRefusal::PeerUrlExists)) if is_taken(past, change) => {
+            Ok(())
+        }
         Err(ChangeFailure::Refused(why)) => {
             check_refusal(past, *committed, moment.plan.replica.max_learners, change, *force, why)
         }
@@ -168,7 +195,9 @@ fn is_taken(past: &[(Index, Configuration)], change: &MemberChange) -> bool {
         MemberChange::Add { id, peer_urls, .. } | MemberChange::Update { id, peer_urls } => {
             were_taken(past, peer_urls, *id)
         }
-        MemberChange::Remove { .. } | MemberChange::Promote { .. } | MemberChange::Publish { .. } => false,
+        MemberChange::Remove { .. }
+        | MemberChange::Promote { .. }
+        | MemberChange::Publish { .. } => false,
     }
 }
 
@@ -180,7 +209,9 @@ fn holds(change: &MemberChange) -> impl Fn(&Configuration) -> bool + '_ {
         MemberChange::Promote { id, replaces, .. } => {
             configuration.is_voter(*id) && replaces.is_none_or(|old| !configuration.is_member(old))
         }
-        MemberChange::Update { id, peer_urls } => MemberInfo::of(configuration, *id).peer_urls == *peer_urls,
+        MemberChange::Update { id, peer_urls } => {
+            MemberInfo::of(configuration, *id).peer_urls == *peer_urls
+        }
         // No operator asks for it.
         MemberChange::Publish { .. } => false,
     }
@@ -200,8 +231,11 @@ fn check_done(
     let mut since = past[in_force_then..].iter().take_while(|(index, _)| *index <= applied);
     let was_so = since.any(|(_, configuration)| holds(configuration));
     require(DONE, was_so, || {
-        let newest = past.last().map(|(_, configuration)| configuration.to_string()).unwrap_or_default();
-        format!("{member} says that a change is done, and since it was asked for it was not: {newest}")
+        let newest =
+            past.last().map(|(_, configuration)| configuration.to_string()).unwrap_or_default();
+        format!(
+            "{member} says that a change is done, and since it was asked for it was not: {newest}"
+        )
     })
 }
 
@@ -216,8 +250,9 @@ fn check_refusal(
     refusal: &ChangeRefusal,
 ) -> Verdict {
     let in_force_then = past.iter().rposition(|(index, _)| *index <= asked).unwrap_or(0);
-    let was =
-        |holds: &dyn Fn(&Configuration) -> bool| past[in_force_then..].iter().any(|(_, then)| holds(then));
+    let was = |holds: &dyn Fn(&Configuration) -> bool| {
+        past[in_force_then..].iter().any(|(_, then)| holds(then))
+    };
     let is_true = match (refusal, change) {
         (ChangeRefusal::MemberNotFound, MemberChange::Add { id, .. }) => {
             past.iter().any(|(_, then)| then.is_member(*id)) && was(&|then| !then.is_member(*id))
@@ -227,9 +262,13 @@ fn check_refusal(
         }
         (
             ChangeRefusal::MemberNotFound,
-            MemberChange::Remove { id } | MemberChange::Update { id, .. } | MemberChange::Publish { id, .. },
+            MemberChange::Remove { id }
+            | MemberChange::Update { id, .. }
+            | MemberChange::Publish { id, .. },
         ) => was(&|then| !then.is_member(*id)),
-        (ChangeRefusal::NotALearner, MemberChange::Promote { id, .. }) => was(&|then| then.is_voter(*id)),
+        (ChangeRefusal::NotALearner, MemberChange::Promote { id, .. }) => {
+            was(&|then| then.is_voter(*id))
+        }
         (ChangeRefusal::NotCaughtUp, MemberChange::Promote { id, .. }) => {
             was(&|then| then.learners.contains_key(id))
         }
@@ -255,7 +294,9 @@ fn check_refusal(
             _,
         ) => false,
     };
-    require(REFUSAL, is_true, || format!("{change:?} is refused: {refusal}, which was not so since"))
+    require(REFUSAL, is_true, || {
+        format!("{change:?} is refused: {refusal}, which was not so since")
+    })
 }
 
 #[cfg(test)]
@@ -269,7 +310,10 @@ mod tests {
     }
 
     fn of(ids: &[u64]) -> Configuration {
-        Configuration { voters: Voters::of(ids.iter().map(|&id| node(id))), ..Configuration::default() }
+        Configuration {
+            voters: Voters::of(ids.iter().map(|&id| node(id))),
+            ..Configuration::default()
+        }
     }
 
     #[test]

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 
 use tenure_raft::{
-    Configuration, Entry, EntryId, Envelope, Event, Index, Message, Node, NodeId, Payload, RoleKind,
-    Snapshot, Voters,
+    Configuration, Entry, EntryId, Envelope, Event, Index, Message, Node, NodeId, Payload,
+    RoleKind, Snapshot, Voters,
 };
 use tenure_replica::{CheckpointJob, PeerMessage};
 
@@ -45,7 +45,12 @@ impl Checker for Membership {
             ),
             Observation::Committed { entry, content: Content::Configuration(next), .. } => {
                 // Through the service, a removed member never comes back under its id.
-                check_committed(&history.configurations, *entry, next, moment.plan.faults.asks_any_member)
+                check_committed(
+                    &history.configurations,
+                    *entry,
+                    next,
+                    moment.plan.faults.asks_any_member,
+                )
             }
             Observation::Started { member, .. } => {
                 self.in_force.remove(&member.id());
@@ -54,9 +59,11 @@ impl Checker for Membership {
             Observation::Raft { member, event: Event::SnapshotInstalled { .. } } => {
                 check_snapshot(history, member.id(), member.node().log().snapshot())
             }
-            Observation::CheckpointJobBegun { member, job: CheckpointJob::Take { snapshot, .. }, .. } => {
-                check_snapshot(history, member.id(), snapshot)
-            }
+            Observation::CheckpointJobBegun {
+                member,
+                job: CheckpointJob::Take { snapshot, .. },
+                ..
+            } => check_snapshot(history, member.id(), snapshot),
             Observation::Settled { member, .. } => self.on_settled(history, member),
             Observation::AtRest { members } => check_leader(history, members),
             _ => Ok(()),
@@ -80,8 +87,7 @@ impl Membership {
 fn check_in_time(envelope: &Envelope, first_of_term: Option<Index>, committed: Index) -> Verdict {
     let Message::AppendEntries { slice, .. } = &envelope.message else { return Ok(()) };
     let begins = |entry: &&Entry| {
-        let is_joint =
-            matches!(&entry.payload, Payload::Configuration(configuration) if configuration.is_joint());
+        let is_joint = matches!(&entry.payload, Payload::Configuration(configuration) if configuration.is_joint());
         is_joint && entry.id.term == envelope.term
     };
     let is_in_time = first_of_term.is_some_and(|first| first <= committed);
@@ -110,10 +116,13 @@ fn check_committed(
     require(CHECKER, follows, || format!("{newest} is followed by {next} at {id}"))?;
     let meets = next.halves().all(quorums_meet);
     require(QUORUMS, meets, || format!("two quorums of {next} at {id} can decide apart"))?;
-    let was_member = |id: NodeId| history.iter().any(|(_, configuration)| configuration.is_member(id));
+    let was_member =
+        |id: NodeId| history.iter().any(|(_, configuration)| configuration.is_member(id));
     let is_back = |id: NodeId| !newest.is_member(id) && was_member(id);
     let back = next.members().find(|&id| are_ids_used_once && is_back(id));
-    require(ONCE, back.is_none(), || format!("{back:?} has been a member before, and is one again at {id}"))
+    require(ONCE, back.is_none(), || {
+        format!("{back:?} has been a member before, and is one again at {id}")
+    })
 }
 
 /// Any two election quorums have a voter in common, and so has each of them with any commit quorum (behaviour Q5).
@@ -175,7 +184,8 @@ fn check_stepped_down(node: &Node) -> Verdict {
 
 /// A leader that is no longer a voter steps down when its change is done (paper §6, behaviour C4).
 fn check_leader(history: &History, members: &[MemberView<'_>]) -> Verdict {
-    let leaders = members.iter().map(MemberView::node).filter(|node| node.role() == RoleKind::Leader);
+    let leaders =
+        members.iter().map(MemberView::node).filter(|node| node.role() == RoleKind::Leader);
     let Some(leader) = leaders.max_by_key(|node| node.current_term()) else { return Ok(()) };
     let configuration = history.configuration();
     require(VOTER, configuration.is_voter(leader.id()), || {
@@ -212,7 +222,8 @@ mod tests {
 
     #[test]
     fn a_change_without_its_joint_configuration_is_detected() {
-        committed(&[joint(&[1, 4], &[1, 2, 3]), plain(&[1, 4]), joint(&[4], &[1, 4]), plain(&[4])]).unwrap();
+        committed(&[joint(&[1, 4], &[1, 2, 3]), plain(&[1, 4]), joint(&[4], &[1, 4]), plain(&[4])])
+            .unwrap();
         for wrong in [
             vec![plain(&[1, 4])],
             vec![joint(&[1, 4], &[1, 2])],
@@ -230,8 +241,11 @@ mod tests {
         let [leader, follower] = [1, 2].map(|id| NodeId::new(id).unwrap());
         let sent = |configuration: Configuration, committed: u64| {
             let id = EntryId::new(Index(7), Term(3));
-            let entry =
-                Entry { id, time: ClusterTime(0), payload: Payload::Configuration(Box::new(configuration)) };
+            let entry = Entry {
+                id,
+                time: ClusterTime(0),
+                payload: Payload::Configuration(Box::new(configuration)),
+            };
             let slice = LogSlice::parse(EntryId::new(Index(6), Term(3)), vec![entry]).unwrap();
             let message = Message::AppendEntries { slice, leader_commit: Index(committed) };
             let envelope = Envelope { from: leader, to: follower, term: Term(3), message };

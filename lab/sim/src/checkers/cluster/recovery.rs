@@ -26,7 +26,9 @@ impl Checker for Recovery {
     fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
         match observation {
             Observation::Stopped { member, error, has_reserve, .. } => {
-                require(CHECKER, is_planned(error), || format!("{member} stops without cause: {error}"))?;
+                require(CHECKER, is_planned(error), || {
+                    format!("{member} stops without cause: {error}")
+                })?;
                 // A write into allocated space may fail for lack of space: then the disk has failed.
                 let may_be_a_fault = moment.plan.faults.disk_error_us.is_some();
                 require(FULL, may_be_a_fault || is_for_a_segment(error) || !has_reserve, || {
@@ -67,7 +69,8 @@ mod tests {
         let error = |code| MemberError::Directory(io::Error::from_raw_os_error(code));
         assert!(is_planned(&error(EIO)) && is_planned(&error(ENOSPC)));
         assert!(
-            !is_planned(&error(13)) && !is_planned(&MemberError::Directory(io::Error::other("os error 5")))
+            !is_planned(&error(13))
+                && !is_planned(&MemberError::Directory(io::Error::other("os error 5")))
         );
         assert!(!is_planned(&MemberError::Data(RecoveryError::Mismatch("os error 5".to_owned()))));
     }

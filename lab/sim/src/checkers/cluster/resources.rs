@@ -62,7 +62,10 @@ impl Queued {
         for job in log_jobs {
             match job {
                 LogJob::Compact { .. } => queued.compactions += 1,
-                LogJob::Write { .. } | LogJob::Read { .. } | LogJob::Reset { .. } | LogJob::GiveUpSpares => {
+                LogJob::Write { .. }
+                | LogJob::Read { .. }
+                | LogJob::Reset { .. }
+                | LogJob::GiveUpSpares => {
                     queued.log_jobs += 1;
                 }
             }
@@ -91,7 +94,9 @@ fn check(replica: &Replica, queued: Queued, options: &Options, machines: usize) 
     let within = pending_writes <= options.max_requests && pending_reads <= options.max_requests;
     require(CHECKER, within, || {
         let bound = options.max_requests;
-        format!("at {id} wait {pending_writes} writes and {pending_reads} reads, of {bound} that may")
+        format!(
+            "at {id} wait {pending_writes} writes and {pending_reads} reads, of {bound} that may"
+        )
     })?;
     // A read and a repair for each other member, and one of each kind of job that exists only once.
     let (log_jobs, checkpoint_jobs) = (machines + 4, 2 * machines + 4);

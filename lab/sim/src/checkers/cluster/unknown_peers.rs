@@ -47,7 +47,11 @@ fn check_heard(member: &MemberView<'_>, message: &PeerMessage) -> Verdict {
         return require(CHECKER, false, || format!("{} listens to {message:?}", member.id()));
     };
     let node = member.node();
-    check_believed(node.current_term(), envelope.term, node.believed_term(envelope.from, envelope.term))
+    check_believed(
+        node.current_term(),
+        envelope.term,
+        node.believed_term(envelope.from, envelope.term),
+    )
 }
 
 /// An unknown peer's message raises a member's term by a bounded step, and not at all beyond a term that no real cluster
@@ -71,7 +75,10 @@ mod tests {
     fn excessive_term_jump_is_detected() {
         check_believed(Term(5), Term(9), Some(Term(9))).unwrap();
         check_believed(Term(5), Term(1 << 62), None).unwrap();
-        assert_eq!(check_believed(Term(5), Term(1 << 30), Some(Term(1 << 30))).unwrap_err().checker, CHECKER);
+        assert_eq!(
+            check_believed(Term(5), Term(1 << 30), Some(Term(1 << 30))).unwrap_err().checker,
+            CHECKER
+        );
         assert!(check_believed(Term(5), Term(1 << 62), Some(Term(6))).is_err());
     }
 }

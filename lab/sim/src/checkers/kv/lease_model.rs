@@ -67,19 +67,30 @@ impl LeaseModel {
                 }
                 true
             }
-            LockStep::Release { token } if claim == Some(token) => self.claims.remove(&lease).is_some(),
+            LockStep::Release { token } if claim == Some(token) => {
+                self.claims.remove(&lease).is_some()
+            }
             LockStep::Look | LockStep::Write { .. } | LockStep::Release { .. } => false,
         };
         Ok(revision + i64::from(is_done))
     }
 
     /// Returns how many revisions it adds.
-    fn execute_lease(&mut self, command: &LeaseCommand, caller: Option<&Caller>, time_us: u64) -> i64 {
+    fn execute_lease(
+        &mut self,
+        command: &LeaseCommand,
+        caller: Option<&Caller>,
+        time_us: u64,
+    ) -> i64 {
         match command {
             LeaseCommand::Grant { id, ttl_s } => {
                 let lasts_us = *ttl_s as u64 * SECOND_US;
                 let owner = caller.and_then(name_of).map(str::to_owned);
-                self.leases.entry(*id).or_insert(Lease { lasts_us, end_us: time_us + lasts_us, owner });
+                self.leases.entry(*id).or_insert(Lease {
+                    lasts_us,
+                    end_us: time_us + lasts_us,
+                    owner,
+                });
                 0
             }
             LeaseCommand::Renew { ids } => {
@@ -92,7 +103,8 @@ impl LeaseModel {
             }
             LeaseCommand::Revoke { id } => self.end(*id),
             LeaseCommand::Expire { ids } => {
-                let is_over = |id: &&i64| self.leases.get(id).is_some_and(|lease| lease.end_us <= time_us);
+                let is_over =
+                    |id: &&i64| self.leases.get(id).is_some_and(|lease| lease.end_us <= time_us);
                 let over: Vec<i64> = ids.iter().filter(is_over).copied().collect();
                 over.into_iter().map(|id| self.end(id)).sum()
             }
@@ -101,7 +113,9 @@ impl LeaseModel {
 
     /// Whether a lease is another user's.
     pub(crate) fn is_foreign(&self, lease: i64, caller: Option<&Caller>) -> bool {
-        self.leases.get(&lease).is_some_and(|lease| lease.owner.as_deref() != caller.and_then(name_of))
+        self.leases
+            .get(&lease)
+            .is_some_and(|lease| lease.owner.as_deref() != caller.and_then(name_of))
     }
 
     /// A claim ends with its lease.

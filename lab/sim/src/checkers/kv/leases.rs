@@ -59,7 +59,9 @@ impl Checker for Leases {
             Observation::Fault { fault: Fault::ClockChanged { jump_us, .. }, .. } => {
                 self.jumped_us += jump_us;
             }
-            Observation::Started { member, .. } => self.asked.retain(|(id, _), _| *id != member.id()),
+            Observation::Started { member, .. } => {
+                self.asked.retain(|(id, _), _| *id != member.id())
+            }
             &Observation::LeaseAsked { member, request, action } => {
                 self.on_asked((member, request), action, moment.at_us);
             }
@@ -67,7 +69,9 @@ impl Checker for Leases {
                 let Some(asked) = self.asked.remove(&(*member, *request)) else { return Ok(()) };
                 let drift_ppm = moment.plan.max_clock_drift_ppm;
                 match reply {
-                    Reply::Write(Ok(written)) if written.result.is_ok() && asked.action.is_grant() => {
+                    Reply::Write(Ok(written))
+                        if written.result.is_ok() && asked.action.is_grant() =>
+                    {
                         self.was_there(asked, moment.at_us, drift_ppm);
                     }
                     Reply::KeepAlive(Ok(renewed)) if renewed.ttl_s > 0 => {
@@ -119,14 +123,16 @@ impl Leases {
     fn on_locked(&mut self, asked: Asked, now_us: u64) -> Verdict {
         let (id, jumped_us) = (asked.action.id(), self.jumped_us);
         let exists = |held: &Held| held.sure_until_us.saturating_sub(jumped_us) > now_us;
-        let Some(own) = self.held.get_mut(&id).filter(|own| own.released_at_us < asked.at_us) else {
+        let Some(own) = self.held.get_mut(&id).filter(|own| own.released_at_us < asked.at_us)
+        else {
             return Ok(());
         };
         own.has_lock = true;
         if !exists(own) {
             return Ok(());
         }
-        let other = self.held.iter().find(|(other, held)| **other != id && held.has_lock && exists(held));
+        let other =
+            self.held.iter().find(|(other, held)| **other != id && held.has_lock && exists(held));
         require(EXCLUSIVE, other.is_none(), || {
             format!("the clients of leases {id} and {other:?} have the lock")
         })
@@ -137,7 +143,8 @@ impl Leases {
         let id = asked.action.id();
         let Some(held) = self.held.remove(&id) else { return Ok(()) };
         // The renewal may have been sent before the grant.
-        let was_there = held.granted_at_us.is_some_and(|granted_at_us| granted_at_us <= asked.at_us);
+        let was_there =
+            held.granted_at_us.is_some_and(|granted_at_us| granted_at_us <= asked.at_us);
         let sure_until_us = held.sure_until_us.saturating_sub(self.jumped_us);
         require(EARLY, !was_there || sure_until_us <= now_us, || {
             format!("lease {id} of {} s is gone, {} us early", held.ttl_s, sure_until_us - now_us)
@@ -174,7 +181,10 @@ mod tests {
             leases.was_there(asked(id, id as u64 * 1_000_000), 2_000_000, 0);
         }
         leases.on_locked(asked(1, 2_000_000), 2_000_000).unwrap();
-        assert_eq!(leases.clone().on_locked(asked(2, 2_000_000), 2_999_999).unwrap_err().checker, EXCLUSIVE);
+        assert_eq!(
+            leases.clone().on_locked(asked(2, 2_000_000), 2_999_999).unwrap_err().checker,
+            EXCLUSIVE
+        );
         leases.clone().on_locked(asked(2, 2_000_000), 3_000_000).unwrap();
         let release = LeaseAction::Lock { id: 1, step: LockStep::Release { token: 5 } };
         leases.on_asked((NodeId::new(1).unwrap(), RequestId(1)), release, 2_000_001);

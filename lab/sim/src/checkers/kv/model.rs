@@ -11,7 +11,9 @@ use tenure_store::{Caller, ClusterCommand, Command, KeyCommand, Rejection, SESSI
 
 use super::lease_model::{LeaseModel, Misplaced};
 use super::user_model::UserModel;
-use crate::workload::{self, Action, Content, KeyState, MAX_KEYS, OperationId, Outcome, Seen, View};
+use crate::workload::{
+    self, Action, Content, KeyState, MAX_KEYS, OperationId, Outcome, Seen, View,
+};
 
 /// A key's state from a revision on: a key-value, or deleted.
 #[derive(Clone, Copy, Debug)]
@@ -73,7 +75,8 @@ impl Model {
         let is_foreign = match content {
             Content::Operation(_, _, Some((session, _))) if self.users.is_enabled() => {
                 // A session without an owner is left to root.
-                let is_roots = self.users.is_unlimited(caller) && !self.leases.is_foreign(*session, None);
+                let is_roots =
+                    self.users.is_unlimited(caller) && !self.leases.is_foreign(*session, None);
                 self.leases.is_foreign(*session, caller) && !is_roots
             }
             _ => false,
@@ -116,7 +119,9 @@ impl Model {
             Command::Keys(KeyCommand::Compact { revision, .. }) => self.compact(*revision),
             Command::Cluster(_) | Command::Znodes(_) => self.skip(),
             // A session's write that found no space.
-            Command::Sessions(once) if *once.command == Command::Cluster(ClusterCommand::NoSpace) => {
+            Command::Sessions(once)
+                if *once.command == Command::Cluster(ClusterCommand::NoSpace) =>
+            {
                 self.skip();
             }
             Command::Users(command) => {
@@ -178,7 +183,8 @@ impl Model {
                 Outcome::SwappedTwo { revision, succeeded, current: [current, None] }
             }
             Action::CompareSome { first, last, expected } => {
-                let there: Vec<KeyState> = (first..=last).filter_map(|key| self.latest(key)).collect();
+                let there: Vec<KeyState> =
+                    (first..=last).filter_map(|key| self.latest(key)).collect();
                 let succeeded = match there[..] {
                     [] => expected.fits(None),
                     _ => there.iter().all(|&pair| expected.fits(Some(pair))),
@@ -197,7 +203,13 @@ impl Model {
                     let mod_revisions = there.iter().map(|pair| pair.mod_revision).sum();
                     let count = there.len() as i64;
                     let first = self.latest(first);
-                    Outcome::SwappedSome { revision: before, succeeded, first, count, mod_revisions }
+                    Outcome::SwappedSome {
+                        revision: before,
+                        succeeded,
+                        first,
+                        count,
+                        mod_revisions,
+                    }
                 }
             }
             Action::Touch { key, other } => {
@@ -215,7 +227,8 @@ impl Model {
                 Outcome::Deleted { revision: before + i64::from(previous.is_some()), previous }
             }
             Action::DeleteSome { first, last } => {
-                let deleted: Vec<KeyState> = (first..=last).filter_map(|key| self.delete(key)).collect();
+                let deleted: Vec<KeyState> =
+                    (first..=last).filter_map(|key| self.delete(key)).collect();
                 Outcome::DeletedSome {
                     revision: before + i64::from(!deleted.is_empty()),
                     count: deleted.len() as i64,
@@ -238,7 +251,9 @@ impl Model {
         let revision = self.revision() + 1;
         let old = self.latest(key);
         let pair = KeyState {
-            writer: writer.or(old.map(|old| old.writer)).expect("a value is given, or there is one"),
+            writer: writer
+                .or(old.map(|old| old.writer))
+                .expect("a value is given, or there is one"),
             create_revision: old.map_or(revision, |old| old.create_revision),
             mod_revision: revision,
             version: old.map_or(1, |old| old.version + 1),
@@ -278,7 +293,8 @@ impl Model {
         let (_, compact_revision) = self.compactions[later - 1];
         match action {
             Action::Get { key } | Action::GetStale { key } => {
-                let pairs: Vec<_> = self.at(key, revision).map(|pair| (key, pair)).into_iter().collect();
+                let pairs: Vec<_> =
+                    self.at(key, revision).map(|pair| (key, pair)).into_iter().collect();
                 Ok(Seen { revision, count: pairs.len() as i64, pairs, more: false })
             }
             Action::GetAll => Ok(self.all_at(revision, revision)),
@@ -324,7 +340,8 @@ impl Model {
         let of_key = |key: u8| {
             let changes = &self.keys[usize::from(key)];
             let first = changes.partition_point(|change| change.revision < *revisions.start());
-            let within = changes[first..].iter().take_while(|change| change.revision <= *revisions.end());
+            let within =
+                changes[first..].iter().take_while(|change| change.revision <= *revisions.end());
             within.map(move |change| (change.revision, key, change.pair))
         };
         let mut all: Vec<_> = keys.flat_map(of_key).collect();
@@ -354,7 +371,8 @@ mod tests {
         model.execute(Action::Delete { key: 1 }, OperationId(2));
         model.execute(Action::Delete { key: 1 }, OperationId(3));
         model.compact(3);
-        let found = |action, index| model.view(action, index).map(|seen| (seen.revision, seen.pairs.len()));
+        let found =
+            |action, index| model.view(action, index).map(|seen| (seen.revision, seen.pairs.len()));
         assert_eq!(found(Action::Get { key: 1 }, 1), Ok((2, 1)));
         assert_eq!(found(Action::Get { key: 1 }, 2), Ok((3, 0)));
         assert_eq!(found(Action::GetOld { revision: 2 }, 3), Ok((3, 1)));

@@ -13,8 +13,8 @@ use tenure_kv::KvReplica;
 use tenure_raft::NodeId;
 use tenure_replica::Failure;
 use tenure_store::{
-    Caller, Event, HasValues, KeyResponse, RangeResponse, Rejection, Response as StoreResponse, Snapshot,
-    StoredValue,
+    Caller, Event, HasValues, KeyResponse, RangeResponse, Rejection, Response as StoreResponse,
+    Snapshot, StoredValue,
 };
 
 use super::lease_model::Misplaced;
@@ -87,7 +87,9 @@ impl Checker for Operations {
                 self.at(*operation).refuse();
                 Ok(())
             }
-            Observation::Committed { caller, content, .. } if !self.model.allows(*caller, content) => {
+            Observation::Committed { caller, content, .. }
+                if !self.model.allows(*caller, content) =>
+            {
                 self.model.skip();
                 Ok(())
             }
@@ -101,7 +103,9 @@ impl Checker for Operations {
                 Response::Written { result: Err(Rejection::NoSpace), .. } => {
                     self.on_not_done(*operation, &"a lack of space")
                 }
-                Response::Written { result, revision } => self.on_written(*operation, result, revision),
+                Response::Written { result, revision } => {
+                    self.on_written(*operation, result, revision)
+                }
                 Response::Read { state, result } => self.on_read(*operation, state, result),
                 Response::Failed(failure) => self.on_failed(*operation, failure),
             },
@@ -109,9 +113,9 @@ impl Checker for Operations {
                 self.on_completed(*operation);
                 Ok(())
             }
-            Observation::AtRest { members } => members
-                .iter()
-                .try_for_each(|member| self.check_state(member.id(), &member.replica.store().snapshot())),
+            Observation::AtRest { members } => members.iter().try_for_each(|member| {
+                self.check_state(member.id(), &member.replica.store().snapshot())
+            }),
             _ => Ok(()),
         }
     }
@@ -131,7 +135,14 @@ impl Operations {
             return;
         }
         let (floor, stage) = (self.shown, Stage::Open);
-        self.each.push(Operation { action, is_repeatable, floor, stage, executed: None, responded_at: None });
+        self.each.push(Operation {
+            action,
+            is_repeatable,
+            floor,
+            stage,
+            executed: None,
+            responded_at: None,
+        });
     }
 
     /// A client has received a response: every operation that begins from now on comes after it.
@@ -158,15 +169,19 @@ impl Operations {
             Err(Violation { checker: ACKNOWLEDGED, cause })
         };
         match content {
-            Content::Operation(_, _, Some(serial)) if !self.model.is_due(*serial) => self.model.skip(),
+            Content::Operation(_, _, Some(serial)) if !self.model.is_due(*serial) => {
+                self.model.skip()
+            }
             Content::Operation(id, ..) => return self.execute(index, *id),
             Content::Nothing | Content::Configuration(_) => self.model.skip(),
-            Content::Command(command) => match self.model.execute_command(command, caller, time_us) {
+            Content::Command(command) => match self.model.execute_command(command, caller, time_us)
+            {
                 Ok(()) => {}
                 Err(Misplaced::NobodySent) => return nobody_sent(format!("{command:?}")),
                 Err(Misplaced::NotHolder { token, holder }) => {
-                    let cause =
-                        format!("at {index} a client writes with token {token}, and {holder} has the lock");
+                    let cause = format!(
+                        "at {index} a client writes with token {token}, and {holder} has the lock"
+                    );
                     return Err(Violation { checker: FENCED, cause });
                 }
             },
@@ -217,10 +232,14 @@ impl Operations {
             Err(Rejection::ResponseNotKept { revision }) if operation.is_repeatable => {
                 (*revision == expected.revision()).then_some(expected)
             }
-            _ => outcome_of(operation.action, result, revision).filter(|_| revision == expected.revision()),
+            _ => outcome_of(operation.action, result, revision)
+                .filter(|_| revision == expected.revision()),
         };
         require(LINEARIZABLE, told == Some(expected), || {
-            format!("{id} ({:?}) at {index} is answered {result:?}, not {expected:?}", operation.action)
+            format!(
+                "{id} ({:?}) at {index} is answered {result:?}, not {expected:?}",
+                operation.action
+            )
         })?;
         operation.responded_at = Some(index);
         check_real_time(id, operation, index)
@@ -234,13 +253,16 @@ impl Operations {
         result: &Result<StoreResponse, Rejection>,
         revision: i64,
     ) -> Verdict {
-        let fits =
-            matches!(result, Ok(StoreResponse::Keys(KeyResponse::Compact)) | Err(Rejection::Compacted));
+        let fits = matches!(
+            result,
+            Ok(StoreResponse::Keys(KeyResponse::Compact)) | Err(Rejection::Compacted)
+        );
         // Both responses mean that older history is removed, by this compaction or by an earlier one.
         let compacted = self.model.compact_revision();
         // Only one compaction may be acknowledged as the one that did it.
         let is_first = result.is_err()
-            || (self.model.was_compacted_at(wanted) && *self.compacted.entry(wanted).or_insert(id) == id);
+            || (self.model.was_compacted_at(wanted)
+                && *self.compacted.entry(wanted).or_insert(id) == id);
         require(ACKNOWLEDGED, fits && compacted >= wanted && is_first && revision >= wanted, || {
             format!(
                 "{id}, a compaction up to {wanted}, is answered {result:?} at revision {revision}; compacted is \
@@ -301,7 +323,10 @@ impl Operations {
         let mut changes: Option<Vec<_>> = state.changes(since + 1).ok().map(Iterator::collect);
         // Which members may have damaged values is up to the checker `values`.
         let is_loaded = all.iter_mut().all(|all| all.load_with(StoredValue::read).is_ok())
-            && changes.iter_mut().flatten().all(|change| change.kv.load_with(StoredValue::read).is_ok());
+            && changes
+                .iter_mut()
+                .flatten()
+                .all(|change| change.kv.load_with(StoredValue::read).is_ok());
         if !is_loaded {
             return Ok(());
         }
@@ -311,14 +336,18 @@ impl Operations {
             format!("{member} holds {told:?} at {}, not {expected:?}", state.applied_index())
         })?;
         let told = changes.and_then(|changes| changes_of(changes.into_iter()));
-        let foreign = || format!("the history of {member} since {since} has a change that no client made");
+        let foreign =
+            || format!("the history of {member} since {since} has a change that no client made");
         require(ACKNOWLEDGED, told.is_some(), foreign)?;
         let told = told.unwrap_or_default();
         let expected = self.model.changes_behind(since, state.applied_index());
         require(ACKNOWLEDGED, told == expected, || {
-            let same = told.iter().zip(&expected).take_while(|(told, expected)| told == expected).count();
+            let same =
+                told.iter().zip(&expected).take_while(|(told, expected)| told == expected).count();
             let (told, expected) = (told.get(same), expected.get(same));
-            format!("in the history of {member} since {since}, change {same} is {told:?}, not {expected:?}")
+            format!(
+                "in the history of {member} since {since}, change {same} is {told:?}, not {expected:?}"
+            )
         })
     }
 }

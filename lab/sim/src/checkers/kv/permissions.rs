@@ -45,7 +45,13 @@ impl Checker for Permissions {
                 }
                 Response::Read { state, result } => {
                     let is_refused = matches!(result, Err(Rejection::User(_)));
-                    return self.on_read(*operation, *action, *caller, state.applied_index(), is_refused);
+                    return self.on_read(
+                        *operation,
+                        *action,
+                        *caller,
+                        state.applied_index(),
+                        is_refused,
+                    );
                 }
                 Response::Written { .. } | Response::Failed(_) => {}
             },
@@ -116,7 +122,9 @@ impl Permissions {
         let is_allowed = self.at(index).allows_action(caller, action, id);
         require(CHECKER, is_refused != is_allowed, || {
             let told = if is_refused { "refused" } else { "answered" };
-            format!("{id} ({action:?}) of {caller:?} is {told} at {index}; it is allowed: {is_allowed}")
+            format!(
+                "{id} ({action:?}) of {caller:?} is {told} at {index}; it is allowed: {is_allowed}"
+            )
         })
     }
 }
@@ -130,7 +138,8 @@ mod tests {
     /// `root`, and `ann`, who may read and write a key.
     fn users(checker: &mut Permissions) {
         let [root, ann, some] = [ROOT, "ann", "some"].map(str::to_owned);
-        let permission = Permission { reads: true, writes: true, key: "key-01".into(), range_end: "".into() };
+        let permission =
+            Permission { reads: true, writes: true, key: "key-01".into(), range_end: "".into() };
         let changes = [
             UserCommand::AddUser { name: root.clone(), password: None },
             UserCommand::GrantRole { user: root.clone(), role: root },
@@ -159,10 +168,16 @@ mod tests {
         };
         let (ann, root) = (caller("ann"), caller(ROOT));
         assert!(read(2, None, 6, false), "users are not enabled yet");
-        for (key, caller, may_read) in
-            [(1, Some(&ann), true), (2, Some(&ann), false), (2, Some(&root), true), (1, None, false)]
-        {
-            assert!(read(key, caller, 7, !may_read) && !read(key, caller, 7, may_read), "{key} {caller:?}");
+        for (key, caller, may_read) in [
+            (1, Some(&ann), true),
+            (2, Some(&ann), false),
+            (2, Some(&root), true),
+            (1, None, false),
+        ] {
+            assert!(
+                read(key, caller, 7, !may_read) && !read(key, caller, 7, may_read),
+                "{key} {caller:?}"
+            );
         }
         assert!(!checker.at(7).allows_action(Some(&ann), Action::GetAll, id));
         assert!(
@@ -176,9 +191,10 @@ mod tests {
         let mut checker = Permissions::default();
         users(&mut checker);
         let refused = Err(Rejection::User(tenure_store::UserRejection::PermissionDenied));
-        for (key, result, other) in
-            [(1, Ok(StoreResponse::Users), &refused), (2, refused.clone(), &Ok(StoreResponse::Users))]
-        {
+        for (key, result, other) in [
+            (1, Ok(StoreResponse::Users), &refused),
+            (2, refused.clone(), &Ok(StoreResponse::Users)),
+        ] {
             let (id, action) = (OperationId(u32::from(key)), Action::Put { key });
             checker.on_committed(
                 7 + u64::from(key),

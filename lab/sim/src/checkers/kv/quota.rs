@@ -56,9 +56,12 @@ impl Checker for Quota {
             }
             Observation::Committed { entry, content, .. } => match content {
                 Content::Command(command) => {
-                    self.is_set |= matches!(**command, Command::Cluster(ClusterCommand::SetQuota(_)));
+                    self.is_set |=
+                        matches!(**command, Command::Cluster(ClusterCommand::SetQuota(_)));
                 }
-                Content::Operation(_, Action::Put { .. } | Action::PutTwo { .. }, _) if self.is_set => {
+                Content::Operation(_, Action::Put { .. } | Action::PutTwo { .. }, _)
+                    if self.is_set =>
+                {
                     self.puts.insert(entry.index.0);
                 }
                 _ => {}
@@ -82,7 +85,9 @@ impl Checker for Quota {
             }
             // What it knew may be outdated by now, or gone.
             Observation::Started { member, .. } => drop(self.members.remove(&member.id())),
-            Observation::Fault { member, fault: Fault::Resumed } => drop(self.members.remove(member)),
+            Observation::Fault { member, fault: Fault::Resumed } => {
+                drop(self.members.remove(member))
+            }
             _ => {}
         }
         Ok(())
@@ -90,13 +95,23 @@ impl Checker for Quota {
 }
 
 impl Quota {
-    fn check_size(&mut self, member: &MemberView<'_>, status: &ReplicaStatus, quota_bytes: u64) -> Verdict {
-        let (id, bytes, index) = (member.id(), status.state_bytes, member.replica.store().applied_index());
+    fn check_size(
+        &mut self,
+        member: &MemberView<'_>,
+        status: &ReplicaStatus,
+        quota_bytes: u64,
+    ) -> Verdict {
+        let (id, bytes, index) =
+            (member.id(), status.state_bytes, member.replica.store().applied_index());
         let known = *self.sizes.entry(index).or_insert(bytes);
         require(ALIKE, known == bytes, || {
-            format!("at {index} the state of {id} has {bytes} bytes, and that of another member {known}")
+            format!(
+                "at {index} the state of {id} has {bytes} bytes, and that of another member {known}"
+            )
         })?;
-        if let Some(&before) = self.sizes.get(&index.wrapping_sub(1)).filter(|_| self.puts.contains(&index)) {
+        if let Some(&before) =
+            self.sizes.get(&index.wrapping_sub(1)).filter(|_| self.puts.contains(&index))
+        {
             require(BOUNDED, before <= quota_bytes || bytes == before, || {
                 format!(
                     "at {index} a put takes the state of {id} from {before} to {bytes} bytes of {quota_bytes}"
@@ -105,14 +120,18 @@ impl Quota {
         }
         let lacks_space = bytes > quota_bytes || member.replica.is_low_on_space();
         require(ALIKE, status.short.contains(&id) == lacks_space, || {
-            format!("{id} has {bytes} bytes of {quota_bytes}, and knows of no space at {:?}", status.short)
+            format!(
+                "{id} has {bytes} bytes of {quota_bytes}, and knows of no space at {:?}",
+                status.short
+            )
         })
     }
 
     fn on_settled(&mut self, member: &MemberView<'_>, status: &ReplicaStatus) -> Verdict {
         let has_space = |id| !status.short.contains(&id);
         let configuration = member.node().configuration();
-        let is_full = !status.short.is_empty() && !is_quorum(configuration, Quorum::Commit, has_space);
+        let is_full =
+            !status.short.is_empty() && !is_quorum(configuration, Quorum::Commit, has_space);
         let known = self.members.entry(member.id()).or_default();
         let taken = std::mem::take(&mut known.taken);
         // In one turn a snapshot may bring other voters, and a state that is found too large only at the end of that turn.
@@ -121,14 +140,20 @@ impl Quota {
         known.is_full = is_full;
         known.short.clone_from(&status.short);
         require(REFUSED, !stayed_full || taken.is_empty(), || {
-            format!("{} takes {taken:?}, and knows that {:?} have no space", member.id(), status.short)
+            format!(
+                "{} takes {taken:?}, and knows that {:?} have no space",
+                member.id(),
+                status.short
+            )
         })
     }
 }
 
 /// Whether a request may make the state larger.
 fn may_put(action: Action) -> bool {
-    let makes_space =
-        matches!(action, Action::Delete { .. } | Action::DeleteSome { .. } | Action::Compact { .. });
+    let makes_space = matches!(
+        action,
+        Action::Delete { .. } | Action::DeleteSome { .. } | Action::Compact { .. }
+    );
     action.is_write() && !makes_space
 }

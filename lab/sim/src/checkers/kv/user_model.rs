@@ -57,10 +57,16 @@ impl UserModel {
     }
 
     /// Whether a caller may do an operation.
-    pub(crate) fn allows_action(&self, caller: Option<&Caller>, action: Action, id: OperationId) -> bool {
+    pub(crate) fn allows_action(
+        &self,
+        caller: Option<&Caller>,
+        action: Action,
+        id: OperationId,
+    ) -> bool {
         !self.is_enabled
             || self.user(caller, true).is_some_and(|user| {
-                user.roles.contains(ROOT) || action.needs(id).iter().all(|need| self.covers(user, need))
+                user.roles.contains(ROOT)
+                    || action.needs(id).iter().all(|need| self.covers(user, need))
             })
     }
 
@@ -69,17 +75,22 @@ impl UserModel {
         let is_for_all = matches!(command, Command::Leases(LeaseCommand::Grant { .. }));
         let is_on_keys = matches!(command, Command::Keys(_));
         !self.is_enabled
-            || self.user(caller, is_on_keys).is_some_and(|user| is_for_all || user.roles.contains(ROOT))
+            || self
+                .user(caller, is_on_keys)
+                .is_some_and(|user| is_for_all || user.roles.contains(ROOT))
     }
 
     /// The user of a request, if its proof is valid.
     fn user(&self, caller: Option<&Caller>, is_on_keys: bool) -> Option<&User> {
         static WITHOUT_ROLES: User = User { credential: 0, roles: BTreeSet::new() };
         let Some(Caller::User { name, proof }) = caller else { return None };
-        let user = self.users.get(name).or((*proof == Proof::Certificate).then_some(&WITHOUT_ROLES))?;
+        let user =
+            self.users.get(name).or((*proof == Proof::Certificate).then_some(&WITHOUT_ROLES))?;
         let is_valid = match *proof {
             Proof::Credential(credential) => credential == user.credential,
-            Proof::AuthRevision(revision) => !is_on_keys || revision == 1 + self.changes - self.enabled,
+            Proof::AuthRevision(revision) => {
+                !is_on_keys || revision == 1 + self.changes - self.enabled
+            }
             Proof::Certificate => true,
         };
         is_valid.then_some(user)
@@ -89,14 +100,16 @@ impl UserModel {
     /// change where a permission ends.
     fn covers(&self, user: &User, need: &Need) -> bool {
         let all = user.roles.iter().filter_map(|role| self.roles.get(role)).flatten();
-        let fitting: Vec<&Permission> =
-            all.filter(|permission| if need.writes { permission.writes } else { permission.reads }).collect();
+        let fitting: Vec<&Permission> = all
+            .filter(|permission| if need.writes { permission.writes } else { permission.reads })
+            .collect();
         let ends = fitting.iter().map(|permission| match &permission.range_end[..] {
             [] => [&permission.key[..], &[0]].concat(),
             end => end.to_vec(),
         });
         let ends = ends.filter(|end| need.key[..] <= end[..] && end[..] < need.end[..]);
-        ends.chain([need.key.to_vec()]).all(|key| fitting.iter().any(|permission| has(permission, &key)))
+        ends.chain([need.key.to_vec()])
+            .all(|key| fitting.iter().any(|permission| has(permission, &key)))
     }
 
     // ---- Changes ------------------------------------------------------------------------------------
@@ -137,7 +150,9 @@ impl UserModel {
                 let exists = role == ROOT || self.roles.contains_key(role);
                 exists && self.users.get_mut(user).ok_or(Impossible)?.roles.insert(role.clone())
             }
-            UserCommand::RevokeRole { user, role } if [user, role] != [ROOT; 2] || !self.is_enabled => {
+            UserCommand::RevokeRole { user, role }
+                if [user, role] != [ROOT; 2] || !self.is_enabled =>
+            {
                 self.users.get_mut(user).ok_or(Impossible)?.roles.remove(role)
             }
             UserCommand::AddRole { name } => {

@@ -28,18 +28,23 @@ impl Checker for Values {
         let plan = moment.plan;
         match observation {
             _ if !plan.has_value_files => Ok(()),
-            Observation::Started { member, .. } => check_kept(plan, member.id(), member.replica.store()),
+            Observation::Started { member, .. } => {
+                check_kept(plan, member.id(), member.replica.store())
+            }
             Observation::CheckpointJobDone {
                 member,
                 done:
-                    CheckpointDone::Installed { .. } | CheckpointDone::Taken { holds_obsolete_files: true, .. },
+                    CheckpointDone::Installed { .. }
+                    | CheckpointDone::Taken { holds_obsolete_files: true, .. },
                 installed,
                 ..
             } => installed.map(Kv::store).map_or(Ok(()), |store| check_kept(plan, *member, store)),
-            Observation::AtRest { members } => {
-                members.iter().try_for_each(|member| check_kept(plan, member.id(), member.replica.store()))
+            Observation::AtRest { members } => members
+                .iter()
+                .try_for_each(|member| check_kept(plan, member.id(), member.replica.store())),
+            Observation::Settled { member, .. } => {
+                check_bounded(plan, member.id(), member.replica.store())
             }
-            Observation::Settled { member, .. } => check_bounded(plan, member.id(), member.replica.store()),
             _ => Ok(()),
         }
     }
@@ -51,10 +56,11 @@ fn is_damaged(plan: &Plan, member: NodeId) -> bool {
 
 fn check_kept(plan: &Plan, member: NodeId, store: &Store) -> Verdict {
     let stored = store.puts().filter(|(_, value)| value.bytes().is_none());
-    let mut errors =
-        stored.filter_map(|(revision, value)| store.values().get(value.reference(revision)).read().err());
+    let mut errors = stored
+        .filter_map(|(revision, value)| store.values().get(value.reference(revision)).read().err());
     // A planned fault of the disk may have hit when the file was opened.
-    let is_planned = |error: &ValueError| error.errno.is_some() || error.kind == std::io::ErrorKind::Other;
+    let is_planned =
+        |error: &ValueError| error.errno.is_some() || error.kind == std::io::ErrorKind::Other;
     let error = errors.find(|error| !is_planned(error)).filter(|_| !is_damaged(plan, member));
     require(KEPT, error.is_none(), || format!("{member} cannot read a value: {error:?}"))
 }

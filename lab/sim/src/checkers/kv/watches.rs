@@ -45,7 +45,8 @@ pub(crate) struct Watches {
 }
 
 impl Checker for Watches {
-    const RULES: &'static [&'static str] = &[ORDERED, UNIQUE, RELIABLE, ATOMIC, BOOKMARKABLE, CREATED];
+    const RULES: &'static [&'static str] =
+        &[ORDERED, UNIQUE, RELIABLE, ATOMIC, BOOKMARKABLE, CREATED];
 
     #[inline]
     fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
@@ -60,7 +61,8 @@ impl Checker for Watches {
             }
             // The member does not know what happened between its state and the one that it has received.
             Observation::Raft { member, event: Event::SnapshotInstalled { .. } } => {
-                let there = self.watchers.values_mut().filter(|watcher| watcher.member == member.id());
+                let there =
+                    self.watchers.values_mut().filter(|watcher| watcher.member == member.id());
                 there.for_each(|watcher| watcher.must_last = false);
             }
             Observation::WatchTold { watcher, response } => {
@@ -111,23 +113,29 @@ fn check_told(who: &str, told: &[Change], next: i64, until: i64, happened: &[Cha
     require(ORDERED, told.is_sorted_by_key(|&(revision, ..)| revision), || {
         format!("{who} is told of {told:?}, out of order")
     })?;
-    require(UNIQUE, told.iter().all(|&(revision, ..)| revision >= next) && !has_twins(told), || {
-        format!("{who} has been told of all before {next}, and is told of {told:?}")
-    })?;
+    require(
+        UNIQUE,
+        told.iter().all(|&(revision, ..)| revision >= next) && !has_twins(told),
+        || format!("{who} has been told of all before {next}, and is told of {told:?}"),
+    )?;
     let missing: Vec<&Change> = happened.iter().filter(|change| !told.contains(change)).collect();
     let is_torn = |missing: &&Change| told.iter().any(|other| other.0 == missing.0);
     require(ATOMIC, !missing.iter().any(is_torn), || {
         format!("{who} is told of a part of a revision, without {missing:?}")
     })?;
     require(RELIABLE, missing.is_empty() && told.len() == happened.len(), || {
-        format!("{who} is told up to {until} of {told:?}, and {happened:?} has happened since {next}")
+        format!(
+            "{who} is told up to {until} of {told:?}, and {happened:?} has happened since {next}"
+        )
     })
 }
 
 /// A watch is notified that there were no events up to a revision.
 fn check_nothing(who: &str, until: i64, happened: &[Change]) -> Verdict {
     require(BOOKMARKABLE, happened.is_empty(), || {
-        format!("{who} is told that there is nothing else up to {until}, and has not heard of {happened:?}")
+        format!(
+            "{who} is told that there is nothing else up to {until}, and has not heard of {happened:?}"
+        )
     })
 }
 
@@ -165,6 +173,8 @@ mod tests {
         assert_eq!(verdict_of(&[five], &[]), Some(RELIABLE));
         assert!(check_nothing("one", 9, &[five]).is_err());
         assert!(check_forgotten("one", 5, 6, 6).is_ok());
-        assert!(check_forgotten("one", 5, 5, 6).is_err() && check_forgotten("one", 5, 7, 6).is_err());
+        assert!(
+            check_forgotten("one", 5, 5, 6).is_err() && check_forgotten("one", 5, 7, 6).is_err()
+        );
     }
 }

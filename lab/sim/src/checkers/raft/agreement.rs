@@ -14,7 +14,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tenure_raft::{AppendReply, EntryId, Envelope, HardState, Index, Message, Node, NodeId, RoleKind, Term};
+use tenure_raft::{
+    AppendReply, EntryId, Envelope, HardState, Index, Message, Node, NodeId, RoleKind, Term,
+};
 use tenure_replica::PeerMessage;
 
 use crate::checkers::checker::{Checker, Moment, Verdict, require};
@@ -68,9 +70,13 @@ impl Arriving {
     fn new(node: &Node, from: NodeId, envelope: &Envelope) -> Arriving {
         let is_known = node.knows(from);
         let may_be_unheard = match envelope.message {
-            Message::PreVote { .. } | Message::RequestVote { leadership_transfer: false, .. } => true,
+            Message::PreVote { .. } | Message::RequestVote { leadership_transfer: false, .. } => {
+                true
+            }
             // They bypass the rule that protects a live leader, so they count only from members.
-            Message::RequestVote { leadership_transfer: true, .. } | Message::TimeoutNow => !is_known,
+            Message::RequestVote { leadership_transfer: true, .. } | Message::TimeoutNow => {
+                !is_known
+            }
             _ => false,
         };
         Arriving { term: envelope.term, is_known, may_be_unheard }
@@ -83,7 +89,12 @@ impl Checker for Agreement {
     #[inline]
     fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
         match observation {
-            Observation::Arrived { member, from, message: PeerMessage::Raft(envelope), is_heard: true } => {
+            Observation::Arrived {
+                member,
+                from,
+                message: PeerMessage::Raft(envelope),
+                is_heard: true,
+            } => {
                 let node = member.node();
                 self.on_arrival(node, envelope);
                 self.arriving = Some((Before::of(node), Arriving::new(node, *from, envelope)));
@@ -93,8 +104,12 @@ impl Checker for Agreement {
                 Some((before, arriving)) => self.on_handled(&before, member.node(), arriving),
                 None => Ok(()),
             },
-            Observation::Sent { message: PeerMessage::Raft(envelope), .. } => self.on_send(envelope),
-            Observation::Settled { member, .. } => check_known(member.node(), &moment.history.disks),
+            Observation::Sent { message: PeerMessage::Raft(envelope), .. } => {
+                self.on_send(envelope)
+            }
+            Observation::Settled { member, .. } => {
+                check_known(member.node(), &moment.history.disks)
+            }
             Observation::Started { member, .. } => {
                 self.on_started(member.id());
                 Ok(())
@@ -117,7 +132,8 @@ impl Before {
 
     /// Whether the node is unchanged. It may have stepped down, because time has passed.
     fn is_as_before(&self, node: &Node) -> bool {
-        let same_role = node.role() == self.role && node.match_indexes().eq(self.matches.iter().copied());
+        let same_role =
+            node.role() == self.role && node.match_indexes().eq(self.matches.iter().copied());
         let stepped_down = self.role == RoleKind::Leader && node.role() == RoleKind::Follower;
         (same_role || stepped_down)
             && node.status().hard_state == self.hard_state
@@ -182,18 +198,28 @@ impl Agreement {
     /// The message has been handled.
     fn on_handled(&self, before: &Before, node: &Node, arriving: Arriving) -> Verdict {
         let Arriving { term, is_known, may_be_unheard } = arriving;
-        let most = if is_known { term } else { Term(before.hard_state.current_term.0 + UNKNOWN_PEERS_STEP) };
+        let most = if is_known {
+            term
+        } else {
+            Term(before.hard_state.current_term.0 + UNKNOWN_PEERS_STEP)
+        };
         require(LATER, may_be_unheard || node.current_term() >= term.min(most), || {
             format!("{} hears of term {term}, and stays in {}", node.id(), node.current_term())
         })?;
         if term < before.hard_state.current_term {
             require(STALE, before.is_as_before(node), || {
-                format!("{} is moved by a message of term {term}, in {}", node.id(), node.current_term())
+                format!(
+                    "{} is moved by a message of term {term}, in {}",
+                    node.id(),
+                    node.current_term()
+                )
             })?;
         }
         let commit = node.log().commit_index();
-        let through =
-            self.shown.get(&(node.id(), node.current_term())).map_or(Index(0), |shown| shown.through);
+        let through = self
+            .shown
+            .get(&(node.id(), node.current_term()))
+            .map_or(Index(0), |shown| shown.through);
         let is_news = commit > before.commit_index && node.role() != RoleKind::Leader;
         require(SHOWN, !is_news || commit <= through, || {
             format!(
@@ -205,7 +231,8 @@ impl Agreement {
 
     /// A follower replies to its leader.
     fn on_send(&self, envelope: &Envelope) -> Verdict {
-        let Message::AppendEntriesReply(AppendReply::Accepted { match_index: index }) = envelope.message
+        let Message::AppendEntriesReply(AppendReply::Accepted { match_index: index }) =
+            envelope.message
         else {
             return Ok(());
         };
@@ -231,8 +258,8 @@ impl Shown {
 #[cfg(test)]
 mod tests {
     use tenure_raft::{
-        ClusterTime, Configuration, Effect, Entry, LogSlice, Options, Payload, Restored, Snapshot, Time,
-        WriteToken,
+        ClusterTime, Configuration, Effect, Entry, LogSlice, Options, Payload, Restored, Snapshot,
+        Time, WriteToken,
     };
     use tenure_replica::LogJob;
 
@@ -266,15 +293,18 @@ mod tests {
     }
 
     fn append(prev: EntryId, ids: &[EntryId], leader_commit: u64) -> Envelope {
-        let entries =
-            ids.iter().map(|&id| Entry { id, time: ClusterTime(0), payload: Payload::Empty }).collect();
+        let entries = ids
+            .iter()
+            .map(|&id| Entry { id, time: ClusterTime(0), payload: Payload::Empty })
+            .collect();
         let slice = LogSlice::parse(prev, entries).unwrap();
         let message = Message::AppendEntries { slice, leader_commit: Index(leader_commit) };
         Envelope { from: member(1), to: member(2), term: Term(3), message }
     }
 
     fn accepted(match_index: u64) -> Envelope {
-        let message = Message::AppendEntriesReply(AppendReply::Accepted { match_index: Index(match_index) });
+        let message =
+            Message::AppendEntriesReply(AppendReply::Accepted { match_index: Index(match_index) });
         Envelope { from: member(2), to: member(1), term: Term(3), message }
     }
 
@@ -290,7 +320,10 @@ mod tests {
         agreement.on_arrival(&node, &append(id(1, 1), &[id(2, 3), id(3, 3), id(4, 3)], 0));
         agreement.on_send(&accepted(5)).unwrap();
         agreement.on_started(member(2));
-        assert!(agreement.on_send(&accepted(1)).is_err(), "a member that has just started was shown nothing");
+        assert!(
+            agreement.on_send(&accepted(1)).is_err(),
+            "a member that has just started was shown nothing"
+        );
     }
 
     #[test]
@@ -329,7 +362,10 @@ mod tests {
             LATER
         );
         assert_eq!(
-            agreement.on_handled(&before, &node, arriving(1 << 40, false, false)).unwrap_err().checker,
+            agreement
+                .on_handled(&before, &node, arriving(1 << 40, false, false))
+                .unwrap_err()
+                .checker,
             LATER
         );
     }
@@ -358,7 +394,12 @@ mod tests {
         disks.begin(member(1), &LogJob::Write { hard_state, entries: Vec::new(), token });
         disks.finish(member(1));
         check_known(&node, &disks).unwrap();
-        step(&mut node, 1, 4, Message::AppendEntriesReply(AppendReply::Accepted { match_index: Index(2) }));
+        step(
+            &mut node,
+            1,
+            4,
+            Message::AppendEntriesReply(AppendReply::Accepted { match_index: Index(2) }),
+        );
         assert_eq!(check_known(&node, &disks).unwrap_err().checker, KNOWN);
     }
 }

@@ -42,7 +42,10 @@ impl Matrix {
 
     /// Machine `own` receives the knowledge of `sender`.
     fn merge(&mut self, own: usize, sender: usize, stamp: &Matrix) {
-        self.steps.iter_mut().zip(&stamp.steps).for_each(|(known, told)| *known = (*known).max(*told));
+        self.steps
+            .iter_mut()
+            .zip(&stamp.steps)
+            .for_each(|(known, told)| *known = (*known).max(*told));
         for speaker in 0..self.size {
             let known = &mut self.steps[own * self.size + speaker];
             *known = (*known).max(stamp.heard(sender, speaker));
@@ -91,7 +94,9 @@ impl Checker for Causality {
                 self.reads.insert(*operation, self.step);
             }
             Observation::Answered { member, operation, response, .. } => {
-                if let (Some(began), Response::Read { .. }) = (self.reads.remove(operation), response) {
+                if let (Some(began), Response::Read { .. }) =
+                    (self.reads.remove(operation), response)
+                {
                     return self.check_read(*member, began);
                 }
             }
@@ -116,7 +121,12 @@ impl Causality {
         self.stamps.insert(identity(member.id(), to, message), Arc::new(clock.clone()));
     }
 
-    fn on_arrived(&mut self, member: &MemberView<'_>, from: NodeId, message: &PeerMessage) -> Verdict {
+    fn on_arrived(
+        &mut self,
+        member: &MemberView<'_>,
+        from: NodeId,
+        message: &PeerMessage,
+    ) -> Verdict {
         let to = member.id();
         // What unknown peers send has no clock.
         let Some(stamp) = self.stamps.get(&identity(from, to, message)) else { return Ok(()) };
@@ -126,7 +136,8 @@ impl Causality {
         }
         self.clocks[own].merge(own, sender, stamp);
         // A member that has sent nothing in its term cannot have reached any other.
-        let term_began = self.terms.get(&(to, member.node().current_term())).copied().unwrap_or(Step::MAX);
+        let term_began =
+            self.terms.get(&(to, member.node().current_term())).copied().unwrap_or(Step::MAX);
         let started = self.starts.get(&to).copied().unwrap_or_default();
         let heard = stamp.heard(sender, own);
         let has_effect = match message {
@@ -138,7 +149,9 @@ impl Causality {
             }
             PeerMessage::ForwardRefused(_)
             | PeerMessage::ForwardMissing(_)
-            | PeerMessage::MembersChanged(_) => heard < started && causes_jobs(member, from, message),
+            | PeerMessage::MembersChanged(_) => {
+                heard < started && causes_jobs(member, from, message)
+            }
             _ => false,
         };
         require(STALE, !has_effect, || {
@@ -153,7 +166,8 @@ impl Causality {
         let own = machine_of(member);
         let has_heard = |id: NodeId| {
             id == member
-                || machine_of(id) < self.clocks.len() && self.clocks[own].heard(machine_of(id), own) > began
+                || machine_of(id) < self.clocks.len()
+                    && self.clocks[own].heard(machine_of(id), own) > began
         };
         let is_confirmed =
             self.configurations.iter().rev().any(|it| is_quorum(it, Quorum::Commit, has_heard));

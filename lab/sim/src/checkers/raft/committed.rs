@@ -57,7 +57,8 @@ fn check_news(committed: &Committed, member: &MemberView<'_>, commit: EntryId) -
     require(CHECKER, agrees, || {
         format!("{id} commits {commit} on top of another entry at {known} than is committed")
     })?;
-    let lacking = (known.0 + 1..=commit.index.0).map(Index).find(|&index| log.term_at(index).is_none());
+    let lacking =
+        (known.0 + 1..=commit.index.0).map(Index).find(|&index| log.term_at(index).is_none());
     require(CHECKER, lacking.is_none(), || {
         format!("{id} commits {commit} and lacks {}", lacking.unwrap_or_default())
     })

@@ -37,7 +37,12 @@ impl Checker for Durability {
 }
 
 /// Checks the log recovered by a member that starts from a checkpoint which ends at `checkpoint`.
-fn check_recovered(disks: &Disks, member: NodeId, checkpoint: EntryId, recovered: &Recovered) -> Verdict {
+fn check_recovered(
+    disks: &Disks,
+    member: NodeId,
+    checkpoint: EntryId,
+    recovered: &Recovered,
+) -> Verdict {
     let [without, with] = disks.after_crash(member, checkpoint);
     require(CHECKER, without.is_in(recovered) || with.is_in(recovered), || {
         format!(

@@ -26,7 +26,9 @@ impl Checker for Elections {
     #[inline]
     fn observe(&mut self, _: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
         match observation {
-            Observation::Sent { message: PeerMessage::Raft(envelope), .. } => self.on_send(envelope),
+            Observation::Sent { message: PeerMessage::Raft(envelope), .. } => {
+                self.on_send(envelope)
+            }
             Observation::Raft { member, event: Event::BecameLeader { term, .. } } => {
                 self.on_leader(member.id(), *term)
             }
@@ -76,7 +78,8 @@ mod tests {
     fn heartbeat_from_a_non_leader_is_detected() {
         let mut elections = Elections::default();
         elections.on_leader(id(1), Term(2)).unwrap();
-        let message = Message::Heartbeat { commit_index: Index(0), round: Round(0), time: ClusterTime(0) };
+        let message =
+            Message::Heartbeat { commit_index: Index(0), round: Round(0), time: ClusterTime(0) };
         let mut envelope = Envelope { from: id(1), to: id(2), term: Term(2), message };
         elections.on_send(&envelope).unwrap();
         envelope.from = id(3);

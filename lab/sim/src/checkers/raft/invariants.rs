@@ -35,7 +35,12 @@ impl Checker for Invariants {
                     *before = invariants::summary(node);
                 }
                 require(EVENTS, member.in_force == node.configuration(), || {
-                    format!("{} uses {}, and said {}", node.id(), node.configuration(), member.in_force)
+                    format!(
+                        "{} uses {}, and said {}",
+                        node.id(),
+                        node.configuration(),
+                        member.in_force
+                    )
                 })
             }
             _ => Ok(()),

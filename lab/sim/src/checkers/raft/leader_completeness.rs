@@ -26,7 +26,9 @@ impl Checker for LeaderCompleteness {
         let Observation::Raft { member, event } = observation else { return Ok(()) };
         let history = moment.history;
         match event {
-            Event::BecameLeader { term, .. } => check_elected(&history.committed, member.node(), *term),
+            Event::BecameLeader { term, .. } => {
+                check_elected(&history.committed, member.node(), *term)
+            }
             Event::CommitAdvanced { commit } if history.committed.is_news(*commit) => {
                 check_committed(&history.leaders, &history.entries, *commit)
             }
@@ -42,7 +44,10 @@ fn check_elected(committed: &Committed, node: &Node, term: Term) -> Verdict {
     let has_it = last.index < node.log().start().index || node.log().matches(last);
     require(CHECKER, has_it, || {
         let inherited = inherited_by(node, term);
-        format!("{} leads term {term} with a log to {inherited}, and {last} was committed before", node.id())
+        format!(
+            "{} leads term {term} with a log to {inherited}, and {last} was committed before",
+            node.id()
+        )
     })
 }
 
@@ -64,7 +69,8 @@ mod tests {
     use std::collections::BTreeMap;
 
     use tenure_raft::{
-        ClusterTime, Configuration, Entry, Index, NodeId, Options, Payload, Restored, Snapshot, Time,
+        ClusterTime, Configuration, Entry, Index, NodeId, Options, Payload, Restored, Snapshot,
+        Time,
     };
 
     use super::*;
@@ -76,7 +82,8 @@ mod tests {
     #[test]
     fn a_leader_without_a_committed_entry_is_detected() {
         let id = NodeId::new(1).unwrap();
-        let snapshot = Snapshot { configuration: Configuration::of_voters([id]), ..Snapshot::default() };
+        let snapshot =
+            Snapshot { configuration: Configuration::of_voters([id]), ..Snapshot::default() };
         let restored = Restored { snapshot, ..Restored::default() };
         let node = Node::new(id, Options::default(), 1, restored, Time(0));
         let committed = Committed::of_terms(&[1, 2], Term(2));

@@ -25,18 +25,26 @@ impl Checker for LogMatching {
     fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
         let history = moment.history;
         match observation {
-            Observation::Sent { message: PeerMessage::Raft(envelope), .. } => match &envelope.message {
-                Message::AppendEntries { slice, .. } => {
-                    check(&history.entries, slice.prev(), slice.entries())
+            Observation::Sent { message: PeerMessage::Raft(envelope), .. } => {
+                match &envelope.message {
+                    Message::AppendEntries { slice, .. } => {
+                        check(&history.entries, slice.prev(), slice.entries())
+                    }
+                    _ => Ok(()),
                 }
-                _ => Ok(()),
-            },
+            }
             Observation::LogJobBegun { member, job: LogJob::Write { entries, .. }, .. } => {
                 let Some(first) = entries.first() else { return Ok(()) };
                 let prev_index = first.id.index.previous();
                 let prev_term = history.disks.of(*member).term_at(prev_index);
-                require(CHECKER, prev_term.is_some(), || format!("{} is written behind a hole", first.id))?;
-                check(&history.entries, EntryId::new(prev_index, prev_term.unwrap_or_default()), entries)
+                require(CHECKER, prev_term.is_some(), || {
+                    format!("{} is written behind a hole", first.id)
+                })?;
+                check(
+                    &history.entries,
+                    EntryId::new(prev_index, prev_term.unwrap_or_default()),
+                    entries,
+                )
             }
             Observation::Started { recovered, .. } => {
                 check(&history.entries, recovered.start, &recovered.entries)

@@ -20,7 +20,8 @@ impl Checker for CommittedOnQuorum {
 
     #[inline]
     fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
-        let Observation::Raft { member, event: Event::CommitAdvanced { commit } } = observation else {
+        let Observation::Raft { member, event: Event::CommitAdvanced { commit } } = observation
+        else {
             return Ok(());
         };
         let node = member.node();
@@ -35,7 +36,12 @@ impl Checker for CommittedOnQuorum {
 }
 
 /// Checks that `commit`, reported by `reporter`, is durable on a quorum of `configuration`.
-fn check(disks: &Disks, configuration: &Configuration, commit: EntryId, reporter: NodeId) -> Verdict {
+fn check(
+    disks: &Disks,
+    configuration: &Configuration,
+    commit: EntryId,
+    reporter: NodeId,
+) -> Verdict {
     let has_quorum = is_quorum(configuration, Quorum::Commit, |id| disks.of(id).holds(commit));
     require(CHECKER, has_quorum, || {
         let holders: Vec<String> = configuration
@@ -43,7 +49,9 @@ fn check(disks: &Disks, configuration: &Configuration, commit: EntryId, reporter
             .filter(|&id| disks.of(id).holds(commit))
             .map(|id| id.to_string())
             .collect();
-        format!("{reporter} says that {commit} is committed; of {configuration} it is durable on {holders:?}")
+        format!(
+            "{reporter} says that {commit} is committed; of {configuration} it is durable on {holders:?}"
+        )
     })
 }
 
@@ -51,7 +59,9 @@ fn check(disks: &Disks, configuration: &Configuration, commit: EntryId, reporter
 /// by being on a quorum (paper §5.4.2, figure 8).
 fn check_term(leader: NodeId, term: Term, commit: EntryId) -> Verdict {
     require(CHECKER, commit.term == term, || {
-        format!("{leader} leads term {term} and says that {commit} is committed, of an earlier term")
+        format!(
+            "{leader} leads term {term} and says that {commit} is committed, of an earlier term"
+        )
     })
 }
 
@@ -67,13 +77,22 @@ mod tests {
         let id = |number| NodeId::new(number).unwrap();
         let mut disks = Disks::default();
         let configuration = Configuration::of_voters((1..=4).map(id));
-        let entry =
-            Entry { id: EntryId::new(Index(1), Term(1)), time: ClusterTime(0), payload: Payload::Empty };
+        let entry = Entry {
+            id: EntryId::new(Index(1), Term(1)),
+            time: ClusterTime(0),
+            payload: Payload::Empty,
+        };
         for (number, enough) in [(1, false), (2, false), (3, true)] {
             let token = WriteToken { attempt: 1, last: entry.id };
             let hard_state = Some(HardState { current_term: Term(1), voted_for: None });
-            disks.begin(id(number), &LogJob::Write { hard_state, entries: vec![entry.clone()], token });
-            assert!(check(&disks, &configuration, entry.id, id(1)).is_err(), "written and not yet durable");
+            disks.begin(
+                id(number),
+                &LogJob::Write { hard_state, entries: vec![entry.clone()], token },
+            );
+            assert!(
+                check(&disks, &configuration, entry.id, id(1)).is_err(),
+                "written and not yet durable"
+            );
             disks.finish(id(number));
             assert_eq!(check(&disks, &configuration, entry.id, id(1)).is_ok(), enough);
         }

@@ -67,16 +67,23 @@ impl Reads {
         match envelope.message {
             Message::ReadIndex { read } => {
                 let start = self.starts.get(&envelope.from).copied().unwrap_or_default();
-                let (_, since) = *self.asked.entry((envelope.from, read)).or_insert((committed, start));
+                let (_, since) =
+                    *self.asked.entry((envelope.from, read)).or_insert((committed, start));
                 require(ONCE, since == start, || {
-                    format!("{} asks {read:?} again, and may be given the old answer", envelope.from)
+                    format!(
+                        "{} asks {read:?} again, and may be given the old answer",
+                        envelope.from
+                    )
                 })
             }
             Message::ReadIndexReply { read, index: Some(index) } => {
                 // Its response may be duplicated.
                 let (asked, _) = self.asked.get(&(envelope.to, read)).copied().unwrap_or_default();
                 require(CHECKER, index >= asked, || {
-                    format!("{asked} was committed when {} asked, and it is told: {envelope}", envelope.to)
+                    format!(
+                        "{asked} was committed when {} asked, and it is told: {envelope}",
+                        envelope.to
+                    )
                 })
             }
             _ => Ok(()),
@@ -87,7 +94,9 @@ impl Reads {
 /// A member serves a read that it received while the log was committed up to `committed`.
 fn check_answered(member: NodeId, committed: Index, applied: Index) -> Verdict {
     require(CHECKER, applied >= committed, || {
-        format!("{member} answers a read at {applied}, and {committed} was committed when it was asked")
+        format!(
+            "{member} answers a read at {applied}, and {committed} was committed when it was asked"
+        )
     })
 }
 
@@ -104,7 +113,8 @@ mod tests {
         let mut send = |from, to, message, committed| {
             reads.on_send(&Envelope { from, to, term: Term(3), message }, Index(committed))
         };
-        let response = |index| Message::ReadIndexReply { read: ReadId(7), index: Some(Index(index)) };
+        let response =
+            |index| Message::ReadIndexReply { read: ReadId(7), index: Some(Index(index)) };
         send(follower, leader, Message::ReadIndex { read: ReadId(7) }, 5).unwrap();
         send(leader, follower, response(5), 9).unwrap();
         assert_eq!(send(leader, follower, response(4), 9).unwrap_err().checker, CHECKER);

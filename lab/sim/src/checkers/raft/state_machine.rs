@@ -38,7 +38,8 @@ impl Checker for StateMachines {
         match observation {
             Observation::Settled { member, .. } => {
                 let (id, store) = (member.id(), member.replica.store());
-                let (index, committed) = (store.applied_index(), moment.history.committed.last_index());
+                let (index, committed) =
+                    (store.applied_index(), moment.history.committed.last_index());
                 require(COMMITTED, index <= committed.0, || {
                     format!("{id} has applied {index}, but only {committed} is committed")
                 })?;
@@ -46,7 +47,11 @@ impl Checker for StateMachines {
                     format!("{id} knows of {:?}", store.alarms().collect::<Vec<_>>())
                 })?;
                 self.on_applied(id, index, store.state_hash())?;
-                if member.replica.has_caught_up() { self.on_shown(id, store.revision()) } else { Ok(()) }
+                if member.replica.has_caught_up() {
+                    self.on_shown(id, store.revision())
+                } else {
+                    Ok(())
+                }
             }
             Observation::Started { member, .. } => {
                 let (id, store) = (member.id(), member.replica.store());
@@ -54,7 +59,11 @@ impl Checker for StateMachines {
                 self.on_started(id, checkpoint.index.0);
                 self.on_state(id, checkpoint.index.0, store.state_hash())
             }
-            Observation::CheckpointJobBegun { member, job: CheckpointJob::Take { state, .. }, .. } => {
+            Observation::CheckpointJobBegun {
+                member,
+                job: CheckpointJob::Take { state, .. },
+                ..
+            } => {
                 let store = state.machine().store();
                 self.on_state(member.id(), store.applied_index(), store.state_hash())
             }
@@ -78,7 +87,9 @@ impl StateMachines {
     fn on_applied(&mut self, member: NodeId, index: u64, hash: StateHash) -> Verdict {
         let applied = self.applied.entry(member).or_default();
         let before = std::mem::replace(applied, index);
-        require(CHECKER, index >= before, || format!("{member} goes back from {before} to {index}"))?;
+        require(CHECKER, index >= before, || {
+            format!("{member} goes back from {before} to {index}")
+        })?;
         self.on_state(member, index, hash)
     }
 

@@ -25,7 +25,12 @@ impl Checker for Stickiness {
     #[inline]
     fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
         match observation {
-            Observation::Arrived { member, from, message: PeerMessage::Raft(envelope), is_heard: true } => {
+            Observation::Arrived {
+                member,
+                from,
+                message: PeerMessage::Raft(envelope),
+                is_heard: true,
+            } => {
                 let timeout_us = moment.plan.replica.raft.election_timeout_us;
                 let is_disturbed = is_disturbed_by(member, envelope, timeout_us);
                 self.disturbance = is_disturbed.then(|| (*from, member.node().status().hard_state));
@@ -35,7 +40,9 @@ impl Checker for Stickiness {
                 let Some((from, before)) = self.disturbance.take() else { return Ok(()) };
                 require(CHECKER, member.node().status().hard_state == before, || {
                     let id = member.id();
-                    format!("{id} has just heard its leader, and takes part in the election of {from}")
+                    format!(
+                        "{id} has just heard its leader, and takes part in the election of {from}"
+                    )
                 })
             }
             _ => Ok(()),
@@ -46,7 +53,8 @@ impl Checker for Stickiness {
 /// Whether this is a vote request to a member that has received from its leader within the shortest election timeout.
 fn is_disturbed_by(member: &MemberView<'_>, envelope: &Envelope, timeout_us: u64) -> bool {
     let node = member.node();
-    let follows = |leader: NodeId| node.role() == RoleKind::Follower && node.leader_id() == Some(leader);
+    let follows =
+        |leader: NodeId| node.role() == RoleKind::Follower && node.leader_id() == Some(leader);
     matches!(envelope.message, Message::RequestVote { leadership_transfer: false, .. })
         && member
             .heard_leader

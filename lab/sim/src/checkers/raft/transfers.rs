@@ -19,7 +19,9 @@ impl Checker for Transfers {
 
     #[inline]
     fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
-        let Observation::Sent { member, to, message: PeerMessage::Raft(envelope), .. } = observation else {
+        let Observation::Sent { member, to, message: PeerMessage::Raft(envelope), .. } =
+            observation
+        else {
             return Ok(());
         };
         let Envelope { message: Message::TimeoutNow, .. } = envelope else { return Ok(()) };

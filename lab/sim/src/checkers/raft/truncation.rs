@@ -31,9 +31,9 @@ impl Checker for Truncation {
                 let disk = history.disks.of(*member);
                 let term = disk.hard_state().current_term;
                 match history.disks.in_flight(*member).filter(|_| history.leaders.knows(term)) {
-                    Some(change) => {
-                        check_change(*member, disk, change, |index| history.in_leaders_log(term, index))
-                    }
+                    Some(change) => check_change(*member, disk, change, |index| {
+                        history.in_leaders_log(term, index)
+                    }),
                     None => Ok(()),
                 }
             }
@@ -47,7 +47,9 @@ impl Checker for Truncation {
                 check(member.id(), term, agreed, |id| after.holds(id))
             }
             Observation::CheckpointJobBegun {
-                member, job: CheckpointJob::Install { snapshot, .. }, ..
+                member,
+                job: CheckpointJob::Install { snapshot, .. },
+                ..
             } => check_needed(member.node(), snapshot.last_included),
             _ => Ok(()),
         }
@@ -58,7 +60,10 @@ impl Checker for Truncation {
 /// kept, including the entries after the snapshot (paper §7). A member that cannot apply them keeps the log, and takes the state.
 fn check_needed(node: &Node, last_included: EntryId) -> Verdict {
     require(CHECKER, !node.log().matches(last_included) || node.is_apply_paused(), || {
-        format!("{} has {last_included} in its log, and installs a snapshot that ends there", node.id())
+        format!(
+            "{} has {last_included} in its log, and installs a snapshot that ends there",
+            node.id()
+        )
     })
 }
 
@@ -79,16 +84,26 @@ fn check_change(
 }
 
 /// The last entry in which a log agrees with the leader's.
-fn last_agreed(disk: &DurableLog, in_leaders_log: impl Fn(Index) -> Option<Term>) -> Option<EntryId> {
+fn last_agreed(
+    disk: &DurableLog,
+    in_leaders_log: impl Fn(Index) -> Option<Term>,
+) -> Option<EntryId> {
     let held = (disk.start().index.0 + 1..=disk.last().index.0).rev().map(Index);
     let mut held = held.filter_map(|index| disk.term_at(index).map(|term| EntryId { index, term }));
     held.find(|id| in_leaders_log(id.index) == Some(id.term))
 }
 
-fn check(member: NodeId, term: Term, agreed: Option<EntryId>, is_kept: impl Fn(EntryId) -> bool) -> Verdict {
+fn check(
+    member: NodeId,
+    term: Term,
+    agreed: Option<EntryId>,
+    is_kept: impl Fn(EntryId) -> bool,
+) -> Verdict {
     require(CHECKER, agreed.is_none_or(is_kept), || {
         let agreed = agreed.unwrap_or_default();
-        format!("{member} and the leader of term {term} both had {agreed}, and {member} has it no more")
+        format!(
+            "{member} and the leader of term {term} both had {agreed}, and {member} has it no more"
+        )
     })
 }
 
@@ -107,8 +122,10 @@ mod tests {
     }
 
     fn write(term: u64, ids: &[EntryId]) -> LogJob {
-        let entries =
-            ids.iter().map(|&id| Entry { id, time: ClusterTime(0), payload: Payload::Empty }).collect();
+        let entries = ids
+            .iter()
+            .map(|&id| Entry { id, time: ClusterTime(0), payload: Payload::Empty })
+            .collect();
         let hard_state = Some(HardState { current_term: Term(term), voted_for: None });
         LogJob::Write { hard_state, entries, token: WriteToken { attempt: 1, last: EntryId::ZERO } }
     }
@@ -120,7 +137,8 @@ mod tests {
         let mut disks = Disks::default();
         disks.begin(member, &write(3, &[id(1, 1), id(2, 2), id(3, 2), id(4, 2)]));
         disks.finish(member);
-        let leaders = |index: Index| Some(Term([0, 1, 2].get(index.0 as usize).copied().unwrap_or(3)));
+        let leaders =
+            |index: Index| Some(Term([0, 1, 2].get(index.0 as usize).copied().unwrap_or(3)));
         disks.begin(member, job);
         let change = disks.in_flight(member).unwrap();
         check_change(member, disks.of(member), change, leaders).is_ok()
@@ -148,6 +166,8 @@ mod tests {
         assert!(may(&write(3, &[id(3, 3)])));
         assert!(!may(&write(3, &[id(2, 3)])) && !may(&write(3, &[id(1, 1)])));
         assert!(may(&write(4, &[id(2, 3)])), "another term, another leader");
-        assert!(may(&LogJob::Reset { start: id(5, 3) }) && !may(&LogJob::Reset { start: id(1, 1) }));
+        assert!(
+            may(&LogJob::Reset { start: id(5, 3) }) && !may(&LogJob::Reset { start: id(1, 1) })
+        );
     }
 }

@@ -28,7 +28,9 @@ impl Checker for Votes {
     #[inline]
     fn observe(&mut self, _: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
         match observation {
-            Observation::Sent { message: PeerMessage::Raft(envelope), .. } => self.on_send(envelope),
+            Observation::Sent { message: PeerMessage::Raft(envelope), .. } => {
+                self.on_send(envelope)
+            }
             Observation::Raft { member, event: Event::BecameLeader { term, .. } } => {
                 self.on_self_vote(member.id(), *term)?;
                 self.check_won(member.id(), *term, member.in_force)

@@ -24,20 +24,28 @@ impl Checker for WriteBeforeSend {
 
     #[inline]
     fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
-        let Observation::Sent { member, to, message: PeerMessage::Raft(envelope), .. } = observation else {
+        let Observation::Sent { member, to, message: PeerMessage::Raft(envelope), .. } =
+            observation
+        else {
             return Ok(());
         };
         let (from, history) = (member.id(), moment.history);
         require(GENUINE, envelope.from == from && envelope.to == *to, || {
             format!("{from} sends what it says {} sends", envelope.from)
         })?;
-        check(history.disks.of(from), envelope, |index| history.in_leaders_log(envelope.term, index))
+        check(history.disks.of(from), envelope, |index| {
+            history.in_leaders_log(envelope.term, index)
+        })
     }
 }
 
 /// Checks a message against its sender's disk, and against the log of the leader that it replies to:
 /// `in_leaders_log` returns the term of the leader's entry at an index, if that is known.
-fn check(disk: &DurableLog, envelope: &Envelope, in_leaders_log: impl Fn(Index) -> Option<Term>) -> Verdict {
+fn check(
+    disk: &DurableLog,
+    envelope: &Envelope,
+    in_leaders_log: impl Fn(Index) -> Option<Term>,
+) -> Verdict {
     let hard_state = disk.hard_state();
     require(CHECKER, hard_state.current_term >= envelope.term, || {
         format!("on disk is {hard_state}, and it sends {envelope}")
@@ -47,7 +55,8 @@ fn check(disk: &DurableLog, envelope: &Envelope, in_leaders_log: impl Fn(Index) 
         Message::RequestVote { .. } => Some(envelope.from),
         _ => None,
     };
-    let voted = vote.is_none() || hard_state.current_term > envelope.term || hard_state.voted_for == vote;
+    let voted =
+        vote.is_none() || hard_state.current_term > envelope.term || hard_state.voted_for == vote;
     require(CHECKER, voted, || format!("on disk is {hard_state}, and it sends {envelope}"))?;
     let Some(acknowledged) = acknowledged(envelope) else { return Ok(()) };
     require(CHECKER, disk.last().index >= acknowledged, || {
@@ -68,9 +77,9 @@ fn check(disk: &DurableLog, envelope: &Envelope, in_leaders_log: impl Fn(Index) 
 fn acknowledged(envelope: &Envelope) -> Option<Index> {
     match &envelope.message {
         Message::AppendEntriesReply(AppendReply::Accepted { match_index })
-        | Message::InstallSnapshotReply { reply: SnapshotReply::Installed { match_index }, .. } => {
-            Some(*match_index)
-        }
+        | Message::InstallSnapshotReply {
+            reply: SnapshotReply::Installed { match_index }, ..
+        } => Some(*match_index),
         _ => None,
     }
 }
@@ -96,8 +105,11 @@ mod tests {
     fn may_send_to_leader_with(in_leaders_log: Term, term: u64, to: u64, message: Message) -> bool {
         let mut disks = Disks::default();
         let hard_state = Some(HardState { current_term: Term(3), voted_for: Some(id(2)) });
-        let entry =
-            Entry { id: EntryId::new(Index(1), Term(2)), time: ClusterTime(0), payload: Payload::Empty };
+        let entry = Entry {
+            id: EntryId::new(Index(1), Term(2)),
+            time: ClusterTime(0),
+            payload: Payload::Empty,
+        };
         let token = WriteToken { attempt: 1, last: entry.id };
         disks.begin(id(1), &LogJob::Write { hard_state, entries: vec![entry], token });
         disks.finish(id(1));
@@ -108,12 +120,15 @@ mod tests {
     #[test]
     fn votes_terms_and_acknowledgements_that_are_not_on_disk_are_detected() {
         let granted = || Message::RequestVoteReply { granted: true };
-        assert!(may_send(3, 2, granted()) && !may_send(3, 3, granted()) && !may_send(4, 2, granted()));
+        assert!(
+            may_send(3, 2, granted()) && !may_send(3, 3, granted()) && !may_send(4, 2, granted())
+        );
         assert!(may_send(2, 3, granted()), "an older term is over anyway");
         assert!(may_send(3, 3, Message::RequestVoteReply { granted: false }));
         assert!(!may_send(4, 3, Message::RequestVoteReply { granted: false }), "it names a term");
-        let accepted =
-            |index| Message::AppendEntriesReply(AppendReply::Accepted { match_index: Index(index) });
+        let accepted = |index| {
+            Message::AppendEntriesReply(AppendReply::Accepted { match_index: Index(index) })
+        };
         assert!(may_send(3, 2, accepted(1)) && !may_send(3, 2, accepted(2)));
         assert!(!may_send_to_leader_with(Term(1), 3, 2, accepted(1)), "another entry stands there");
         let last = EntryId::ZERO;

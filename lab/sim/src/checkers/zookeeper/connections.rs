@@ -66,7 +66,8 @@ pub(crate) struct Connections {
 }
 
 impl Checker for Connections {
-    const RULES: &'static [&'static str] = &[ORDER, RESULTS, EVENTS, MONOTONIC, SYNC, EARLY, TRANSACTIONS];
+    const RULES: &'static [&'static str] =
+        &[ORDER, RESULTS, EVENTS, MONOTONIC, SYNC, EARLY, TRANSACTIONS];
 
     #[inline]
     fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
@@ -75,7 +76,9 @@ impl Checker for Connections {
                 return self.on_traffic(moment, client, connection, traffic);
             }
             Observation::Committed { entry, time, content, .. } => match content {
-                Content::Nothing | Content::Configuration(_) => self.model.on_no_op(entry.term.0, time.0),
+                Content::Nothing | Content::Configuration(_) => {
+                    self.model.on_no_op(entry.term.0, time.0)
+                }
                 Content::Command(command) => {
                     let Command::Znodes(command) = &**command else { return Ok(()) };
                     self.on_committed(moment, command, time.0)?;
@@ -86,7 +89,8 @@ impl Checker for Connections {
             Observation::Settled { member, .. } if !self.zxids.is_empty() => {
                 let (index, zxid) =
                     (member.replica.store().applied_index(), member.replica.store().tree().zxid());
-                let expected = self.zxids.range(..=index).next_back().map_or(zxid, |(_, zxid)| *zxid);
+                let expected =
+                    self.zxids.range(..=index).next_back().map_or(zxid, |(_, zxid)| *zxid);
                 return require(TRANSACTIONS, zxid == expected, || {
                     format!("at {index} {} has zxid {zxid}, not {expected}", member.id())
                 });
@@ -101,12 +105,20 @@ impl Checker for Connections {
 }
 
 impl Connections {
-    fn on_committed(&mut self, moment: &Moment<'_>, command: &TreeCommand, time_us: u64) -> Verdict {
+    fn on_committed(
+        &mut self,
+        moment: &Moment<'_>,
+        command: &TreeCommand,
+        time_us: u64,
+    ) -> Verdict {
         match command {
             TreeCommand::Connect(connect) => {
-                let result =
-                    self.model.connect(*connect, time_us).map(|session| (session, self.model.zxid()));
-                let before = self.by_id.entry(connect.connection).or_default().handshake.replace(result);
+                let result = self
+                    .model
+                    .connect(*connect, time_us)
+                    .map(|session| (session, self.model.zxid()));
+                let before =
+                    self.by_id.entry(connect.connection).or_default().handshake.replace(result);
                 require(ORDER, before.is_none(), || format!("{connect:?} is executed twice"))
             }
             TreeCommand::Batch(batch) => self.on_batch(batch, time_us),
@@ -150,7 +162,13 @@ impl Connections {
         })
     }
 
-    fn on_traffic(&mut self, moment: &Moment<'_>, client: usize, id: u64, traffic: Traffic<'_>) -> Verdict {
+    fn on_traffic(
+        &mut self,
+        moment: &Moment<'_>,
+        client: usize,
+        id: u64,
+        traffic: Traffic<'_>,
+    ) -> Verdict {
         let connection = self.by_id.entry(id).or_default();
         match traffic {
             Traffic::Sent(Frame::Request(request)) => {
@@ -168,7 +186,8 @@ impl Connections {
                 require(RESULTS, Some(found) == connection.handshake, || {
                     format!("#{id} gets {found:?}, not {:?}", connection.handshake)
                 })?;
-                (connection.session, connection.zxid) = (result.ok(), found.map_or(0, |(_, zxid)| zxid));
+                (connection.session, connection.zxid) =
+                    (result.ok(), found.map_or(0, |(_, zxid)| zxid));
             }
             Traffic::Output(Output::Event { zxid, event, path }) => {
                 connection.events.push((*zxid, *event, text(path)));
@@ -180,7 +199,9 @@ impl Connections {
                     result,
                     moment.plan.has_linearizable_znode_reads(),
                 )?;
-                let Some(Session { id, timeout_ms, .. }) = connection.session else { return Ok(()) };
+                let Some(Session { id, timeout_ms, .. }) = connection.session else {
+                    return Ok(());
+                };
                 // The member's clock may be slow while the grace period runs, and the cluster's fast.
                 let (grace_us, drift_ppm) = (grace_us(timeout_ms), moment.plan.max_clock_drift_ppm);
                 let lasts_us = (u64::from(timeout_ms) * 1000 + grace_us) * PPM / (PPM + drift_ppm)
@@ -210,12 +231,15 @@ impl Connection {
         result: &Result<Response, Code>,
         is_linearizable: bool,
     ) -> Verdict<u64> {
-        let Sent { request, at_us, committed } = self.sent.pop_front().expect("a response has a request");
+        let Sent { request, at_us, committed } =
+            self.sent.pop_front().expect("a response has a request");
         let what = || format!("{request:?} gets {result:?} at zxid {zxid}");
         require(MONOTONIC, zxid >= self.zxid, || format!("{}, after {}", what(), self.zxid))?;
         let is_write = matches!(request, Request::Write(_));
-        let next = if is_write { self.executed.pop_front() } else { self.executed.front().copied() };
-        let is_in_order = if is_write { next == Some(zxid) } else { next.is_none_or(|next| zxid < next) };
+        let next =
+            if is_write { self.executed.pop_front() } else { self.executed.front().copied() };
+        let is_in_order =
+            if is_write { next == Some(zxid) } else { next.is_none_or(|next| zxid < next) };
         require(ORDER, is_in_order && zxid <= model.zxid(), || {
             format!("{}, and the next write has {next:?}", what())
         })?;
@@ -231,7 +255,9 @@ impl Connection {
         }
         let transaction = model.at(zxid).expect("it is committed");
         let is_right = match &request {
-            Request::Write(write) => *write == Write::Close || results_of(result) == transaction.results,
+            Request::Write(write) => {
+                *write == Write::Close || results_of(result) == transaction.results
+            }
             Request::Read(read) => {
                 due.extend(
                     self.watches
@@ -239,8 +265,8 @@ impl Connection {
                         .into_iter()
                         .map(|(event, path)| (-1, event, path)),
                 );
-                let is_fresh =
-                    matches!(read, Read::Sync) || is_linearizable && !matches!(read, Read::Reply(_));
+                let is_fresh = matches!(read, Read::Sync)
+                    || is_linearizable && !matches!(read, Read::Reply(_));
                 require(SYNC, !is_fresh || zxid >= committed, || {
                     format!("{}, and {committed} was committed before", what())
                 })?;
@@ -249,8 +275,10 @@ impl Connection {
         };
         require(RESULTS, is_right, || format!("{}; the model has {transaction:?}", what()))?;
         let events = std::mem::take(&mut self.events);
-        require(EVENTS, events == due, || format!("{} after the events {events:?}, not {due:?}", what()))
-            .map(|()| at_us)
+        require(EVENTS, events == due, || {
+            format!("{} after the events {events:?}, not {due:?}", what())
+        })
+        .map(|()| at_us)
     }
 }
 
@@ -267,7 +295,8 @@ fn results_of(result: &Result<Response, Code>) -> Results {
 }
 
 fn is_result_of(read: &Read, result: &Result<Response, Code>, znodes: &Znodes) -> bool {
-    let (Read::Exists { path, .. } | Read::GetData { path, .. } | Read::GetChildren { path, .. }) = read
+    let (Read::Exists { path, .. } | Read::GetData { path, .. } | Read::GetChildren { path, .. }) =
+        read
     else {
         return matches!(result, Ok(Response::Empty));
     };

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use tenure_store::znodes::{Batch, Code, Connect, EventType, Kind, Op, Refusal, Stat, Tree, Write, perms};
+use tenure_store::znodes::{
+    Batch, Code, Connect, EventType, Kind, Op, Refusal, Stat, Tree, Write, perms,
+};
 
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(super) struct Znode {
@@ -46,8 +48,10 @@ pub(super) struct Model {
 
 impl Default for Model {
     fn default() -> Model {
-        let root =
-            Znode { stat: Stat { cversion: -1, num_children: 1, ..Stat::default() }, ..Znode::default() };
+        let root = Znode {
+            stat: Stat { cversion: -1, num_children: 1, ..Stat::default() },
+            ..Znode::default()
+        };
         let first = Transaction {
             znodes: Rc::new([("/".to_owned(), Rc::new(root))].into()),
             changes: Vec::new(),
@@ -77,7 +81,8 @@ pub(super) fn grace_us(timeout_ms: u32) -> u64 {
 
 impl Session {
     fn renew(&mut self, now_us: u64) {
-        self.end_us = now_us + u64::from(self.connect.timeout_ms) * 1000 + grace_us(self.connect.timeout_ms);
+        self.end_us =
+            now_us + u64::from(self.connect.timeout_ms) * 1000 + grace_us(self.connect.timeout_ms);
     }
 }
 
@@ -99,7 +104,8 @@ impl Model {
 
     /// Returns the session's id.
     pub(super) fn connect(&mut self, connect: Connect, now_us: u64) -> Result<i64, Refusal> {
-        let id = if connect.session == 0 { 0x7e << 56 | (self.zxid() + 1) } else { connect.session };
+        let id =
+            if connect.session == 0 { 0x7e << 56 | (self.zxid() + 1) } else { connect.session };
         if connect.session != 0
             && self.sessions.get(&id).is_none_or(|it| it.connect.password != connect.password)
         {
@@ -133,13 +139,20 @@ impl Model {
     }
 
     pub(super) fn renew(&mut self, ids: &[i64], now_us: u64) {
-        self.sessions.iter_mut().filter(|(id, _)| ids.contains(id)).for_each(|(_, it)| it.renew(now_us));
+        self.sessions
+            .iter_mut()
+            .filter(|(id, _)| ids.contains(id))
+            .for_each(|(_, it)| it.renew(now_us));
     }
 
     /// Returns the sessions that end.
     pub(super) fn expire(&mut self, now_us: u64) -> Vec<i64> {
-        let mut over: Vec<_> =
-            self.sessions.iter().map(|(&id, it)| (it.end_us, id)).filter(|it| it.0 <= now_us).collect();
+        let mut over: Vec<_> = self
+            .sessions
+            .iter()
+            .map(|(&id, it)| (it.end_us, id))
+            .filter(|it| it.0 <= now_us)
+            .collect();
         over.sort_unstable();
         over.into_iter().map(|(_, id)| id).inspect(|&id| self.end(id)).collect()
     }
@@ -164,10 +177,16 @@ impl Model {
             zxid: self.zxid() + 1,
             time_ms,
         };
-        let results: Results =
-            ops.iter().enumerate().map(|(at, op)| draft.execute(op).map_err(|code| (at, code))).collect();
-        let (znodes, changes) =
-            if results.is_ok() { (draft.znodes, draft.changes) } else { (self.znodes().clone(), Vec::new()) };
+        let results: Results = ops
+            .iter()
+            .enumerate()
+            .map(|(at, op)| draft.execute(op).map_err(|code| (at, code)))
+            .collect();
+        let (znodes, changes) = if results.is_ok() {
+            (draft.znodes, draft.changes)
+        } else {
+            (self.znodes().clone(), Vec::new())
+        };
         self.transactions.push(Rc::new(Transaction { znodes, changes, results }));
     }
 }
@@ -244,7 +263,9 @@ impl Draft {
                 self.changes.push((EventType::DataChanged, text(path)));
                 Ok(Some((text(path), stat)))
             }
-            Op::Check { path, version } => has(self.get(&text(path), false)?, *version).map(|()| None),
+            Op::Check { path, version } => {
+                has(self.get(&text(path), false)?, *version).map(|()| None)
+            }
             Op::Fail(code) => Err(*code),
             Op::SetAcl { .. } => unreachable!("no client sets an ACL"),
         }
@@ -260,8 +281,10 @@ impl Draft {
             ..*stat
         };
         *sequence += more.max(0);
-        self.changes
-            .extend([(event, path.to_owned()), (EventType::ChildrenChanged, parent_of(path).to_owned())]);
+        self.changes.extend([
+            (event, path.to_owned()),
+            (EventType::ChildrenChanged, parent_of(path).to_owned()),
+        ]);
         Ok(())
     }
 }

@@ -31,7 +31,9 @@ impl Watches {
     pub(super) fn on_read(&mut self, read: &Read, znodes: &Znodes) -> Vec<(EventType, String)> {
         let (set, path) = match read {
             Read::Exists { path, watch: true } => (&mut self.data, path),
-            Read::GetData { path, watch: true } if znodes.contains_key(&text(path)) => (&mut self.data, path),
+            Read::GetData { path, watch: true } if znodes.contains_key(&text(path)) => {
+                (&mut self.data, path)
+            }
             Read::GetChildren { path, watch: true } if znodes.contains_key(&text(path)) => {
                 (&mut self.child, path)
             }
@@ -54,8 +56,12 @@ impl Watches {
             for path in paths.iter().map(|path| text(path)) {
                 match (event, znodes.get(&path).map(|znode| znode.stat)) {
                     (DataChanged | ChildrenChanged, None) => missed.push((Deleted, path)),
-                    (DataChanged, Some(stat)) if stat.mzxid <= *zxid => drop(self.data.insert(path)),
-                    (ChildrenChanged, Some(stat)) if stat.pzxid <= *zxid => drop(self.child.insert(path)),
+                    (DataChanged, Some(stat)) if stat.mzxid <= *zxid => {
+                        drop(self.data.insert(path))
+                    }
+                    (ChildrenChanged, Some(stat)) if stat.pzxid <= *zxid => {
+                        drop(self.child.insert(path))
+                    }
                     (_, None) => drop(self.data.insert(path)),
                     (_, Some(_)) => missed.push((event, path)),
                 }

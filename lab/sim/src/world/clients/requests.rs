@@ -40,7 +40,9 @@ impl World {
         let it = &mut self.members[member];
         let (id, now) = (it.id, it.clock.shows(self.now_us));
         let is_local = command.is_none() && !action.is_linearizable();
-        let Some(process) = it.process.as_mut().filter(|it| !is_local || it.replica.has_caught_up()) else {
+        let Some(process) =
+            it.process.as_mut().filter(|it| !is_local || it.replica.has_caught_up())
+        else {
             // No process runs there, or it does not serve yet: certainly nothing was done.
             self.observers.observe(self.now_us, &Observation::Rejected { operation });
             self.add_in(
@@ -63,7 +65,8 @@ impl World {
             }
         };
         process.requests.insert(number, Waiter { client, operation });
-        self.observers.observe(self.now_us, &Observation::Accepted { member: id, operation, action });
+        self.observers
+            .observe(self.now_us, &Observation::Accepted { member: id, operation, action });
         self.wake(member);
     }
 
@@ -74,8 +77,10 @@ impl World {
         number: RequestId,
         reply: tenure_replica::Reply<Written>,
     ) {
-        let has_failed =
-            matches!(reply, tenure_replica::Reply::Write(Err(_)) | tenure_replica::Reply::Read(Err(_)));
+        let has_failed = matches!(
+            reply,
+            tenure_replica::Reply::Write(Err(_)) | tenure_replica::Reply::Read(Err(_))
+        );
         if self.on_zookeeper_reply(member, number, has_failed) {
             return;
         }
@@ -130,7 +135,9 @@ impl World {
             Reply::Write(Err(failure)) | Reply::Read(Err(failure)) => {
                 self.respond(member, client, operation, action, Response::Failed(failure));
             }
-            Reply::Change(_) | Reply::KeepAlive(_) => panic!("that is no response to a client: {reply:?}"),
+            Reply::Change(_) | Reply::KeepAlive(_) => {
+                panic!("that is no response to a client: {reply:?}")
+            }
         }
     }
 
@@ -147,7 +154,13 @@ impl World {
         let permitted = state.permit(self.clients.operations.caller(operation), access);
         let mut result = permitted.and_then(|()| state.range(&range));
         if !self.load(member, &mut result) {
-            return self.respond(member, client, operation, action, Response::Failed(Failure::TimedOut));
+            return self.respond(
+                member,
+                client,
+                operation,
+                action,
+                Response::Failed(Failure::TimedOut),
+            );
         }
         self.respond(member, client, operation, action, Response::Read { state, result: &result });
     }
@@ -165,7 +178,10 @@ impl World {
             Err(_) => true,
         };
         if !is_loaded {
-            self.add_in(0, Event::To { member, start: self.members[member].start, input: Input::Batch });
+            self.add_in(
+                0,
+                Event::To { member, start: self.members[member].start, input: Input::Batch },
+            );
         }
         is_loaded
     }
@@ -186,7 +202,12 @@ impl World {
     }
 
     /// A response is sent, and may be lost.
-    pub(crate) fn send_response(&mut self, client: usize, operation: OperationId, response: ClientResponse) {
+    pub(crate) fn send_response(
+        &mut self,
+        client: usize,
+        operation: OperationId,
+        response: ClientResponse,
+    ) {
         if !self.network.loses() {
             let delay_us = self.network.delay_us();
             self.add_in(delay_us, Event::ClientResponse { client, operation, response });
@@ -194,7 +215,12 @@ impl World {
     }
 
     /// A response, or the lack of one, reaches a client.
-    pub(crate) fn on_response(&mut self, client: usize, operation: OperationId, response: ClientResponse) {
+    pub(crate) fn on_response(
+        &mut self,
+        client: usize,
+        operation: OperationId,
+        response: ClientResponse,
+    ) {
         if self.clients.each[client].waiting != Waiting::ClientResponse(operation) {
             return;
         }

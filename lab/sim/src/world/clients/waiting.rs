@@ -47,7 +47,12 @@ impl World {
     }
 
     /// A client sends a member a request about a lease.
-    pub(crate) fn ask_about_lease(&mut self, member: usize, action: LeaseAction, waiter: LeaseWaiter) {
+    pub(crate) fn ask_about_lease(
+        &mut self,
+        member: usize,
+        action: LeaseAction,
+        waiter: LeaseWaiter,
+    ) {
         let it = &mut self.members[member];
         let now = it.clock.shows(self.now_us);
         // If no process runs there, the client tries again next time.
@@ -71,9 +76,11 @@ impl World {
         waiter: LeaseWaiter,
         reply: &Reply,
     ) {
-        let answered = Observation::LeaseCompleted { member: self.members[member].id, request, reply };
+        let answered =
+            Observation::LeaseCompleted { member: self.members[member].id, request, reply };
         self.observers.observe(self.now_us, &answered);
-        let is_success = matches!(reply, Reply::Write(Ok(_)) | Reply::Read(Ok(_)) | Reply::KeepAlive(Ok(_)));
+        let is_success =
+            matches!(reply, Reply::Write(Ok(_)) | Reply::Read(Ok(_)) | Reply::KeepAlive(Ok(_)));
         if let LeaseWaiter::LeaseClient(lease_client, _) = waiter
             && is_success
         {
@@ -88,7 +95,10 @@ impl World {
             ) => {
                 self.lease_clients.on_ended(lease_client, asked.id());
             }
-            (LeaseWaiter::LeaseClient(lease_client, asked), Reply::Read(Ok(ReadPoint { state, .. }))) => {
+            (
+                LeaseWaiter::LeaseClient(lease_client, asked),
+                Reply::Read(Ok(ReadPoint { state, .. })),
+            ) => {
                 self.lease_clients.on_claims(lease_client, asked.id(), place_of(asked.id(), state));
             }
             (
@@ -101,7 +111,8 @@ impl World {
             // It may have been asked for before.
             (LeaseWaiter::Session(client), Reply::Write(Ok(_))) => {
                 let Client { session, purpose, .. } = &mut self.clients.each[client];
-                let is_new = session.as_mut().is_some_and(|it| !std::mem::replace(&mut it.is_granted, true));
+                let is_new =
+                    session.as_mut().is_some_and(|it| !std::mem::replace(&mut it.is_granted, true));
                 // Clients of the load try again by themselves.
                 if is_new && matches!(purpose, Purpose::Errand(_)) {
                     self.act(client);
@@ -173,8 +184,13 @@ impl World {
                     watcher.at = Some(member);
                     let &mut Watcher { keys, next, is_quick, .. } = watcher;
                     let must_last = is_quick && next >= compact_revision;
-                    let begun =
-                        Observation::WatchBegun { watcher: number, member: it.id, keys, next, must_last };
+                    let begun = Observation::WatchBegun {
+                        watcher: number,
+                        member: it.id,
+                        keys,
+                        next,
+                        must_last,
+                    };
                     observers.observe(*now_us, &begun);
                 }
                 None => continue,
@@ -184,7 +200,9 @@ impl World {
             }
             let reads_all = *is_over || watcher.is_quick;
             let most = if reads_all { u64::MAX } else { random.below(MAX_READ + 1) };
-            read(watches, number, watcher, most, &mut load, |told| observers.observe(*now_us, &told));
+            read(watches, number, watcher, most, &mut load, |told| {
+                observers.observe(*now_us, &told)
+            });
         }
     }
 

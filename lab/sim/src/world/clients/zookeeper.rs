@@ -41,7 +41,14 @@ impl ZooKeeper {
         let mut random = Random::new(plan.seed ^ 0x200c);
         let client = |number| {
             let behavior = if number % 2 == 1 { Behavior::Idle } else { Behavior::Busy };
-            (number, ZooKeeperClient::new(random.pick(&[1_000, 4_000, 10_000]), behavior, random.split()))
+            (
+                number,
+                ZooKeeperClient::new(
+                    random.pick(&[1_000, 4_000, 10_000]),
+                    behavior,
+                    random.split(),
+                ),
+            )
         };
         ZooKeeper {
             clients: (0..plan.zookeeper_clients).map(client).collect(),
@@ -63,7 +70,8 @@ impl World {
 
     /// A client acts by itself.
     pub(crate) fn on_zookeeper_client(&mut self, client: usize) {
-        let Some(it) = self.zookeeper.clients.get_mut(&client).filter(|_| !self.zookeeper.is_over) else {
+        let Some(it) = self.zookeeper.clients.get_mut(&client).filter(|_| !self.zookeeper.is_over)
+        else {
             return;
         };
         let in_us = it.next_in_us();
@@ -86,12 +94,21 @@ impl World {
     }
 
     /// A script makes a client act.
-    pub(crate) fn direct_zookeeper_client(&mut self, machine: usize, client: usize, action: ZooKeeperAction) {
+    pub(crate) fn direct_zookeeper_client(
+        &mut self,
+        machine: usize,
+        client: usize,
+        action: ZooKeeperAction,
+    ) {
         if let ZooKeeperAction::Connect(timeout_ms) = action {
             if !self.zookeeper.clients.contains_key(&client) {
                 self.zookeeper.clients.insert(
                     client,
-                    ZooKeeperClient::new(timeout_ms, Behavior::Scripted, self.zookeeper.random.split()),
+                    ZooKeeperClient::new(
+                        timeout_ms,
+                        Behavior::Scripted,
+                        self.zookeeper.random.split(),
+                    ),
                 );
                 self.add_in(0, Event::ZooKeeperClient { client });
             }
@@ -99,7 +116,9 @@ impl World {
         }
         let Some(it) = self.zookeeper.clients.get_mut(&client) else { return };
         it.silent_until_us = if action == ZooKeeperAction::Freeze { u64::MAX } else { 0 };
-        if let Some((connection, request)) = it.link.as_ref().map(|link| link.id).zip(action.request()) {
+        if let Some((connection, request)) =
+            it.link.as_ref().map(|link| link.id).zip(action.request())
+        {
             self.send_frame(connection, Frame::Request(request));
         }
     }
@@ -108,13 +127,15 @@ impl World {
         let ZooKeeper { clients, wires, .. } = &mut self.zookeeper;
         let connection = wires.len() as u64;
         wires.push(Wire { client, machine, member: self.members[machine].id, arrivals_us: [0; 2] });
-        let handshake = clients.get_mut(&client).expect("it exists").connect(connection, self.now_us);
+        let handshake =
+            clients.get_mut(&client).expect("it exists").connect(connection, self.now_us);
         self.send_frame(connection, handshake);
     }
 
     fn show_traffic(&mut self, connection: u64, traffic: Traffic<'_>) {
         let Wire { client, member, .. } = self.zookeeper.wires[connection as usize];
-        self.observers.observe(self.now_us, &Observation::ZooKeeper { client, connection, member, traffic });
+        self.observers
+            .observe(self.now_us, &Observation::ZooKeeper { client, connection, member, traffic });
     }
 
     fn send_frame(&mut self, connection: u64, frame: Frame) {
@@ -135,8 +156,10 @@ impl World {
         if let Packet::ToMember { member, frame } = packet {
             return self.on_frame(member, connection, frame);
         }
-        let client = self.zookeeper.clients.get_mut(&self.zookeeper.wires[connection as usize].client);
-        let Some(client) = client.filter(|it| it.link.as_ref().is_some_and(|link| link.id == connection))
+        let client =
+            self.zookeeper.clients.get_mut(&self.zookeeper.wires[connection as usize].client);
+        let Some(client) =
+            client.filter(|it| it.link.as_ref().is_some_and(|link| link.id == connection))
         else {
             return;
         };
@@ -157,14 +180,17 @@ impl World {
             return self.transmit(connection, Packet::Reset);
         };
         let port = zookeeper.get_or_insert_with(|| {
-            let processor =
-                Processor::new(replica.store().tree().clone(), self.plan.has_linearizable_znode_reads());
+            let processor = Processor::new(
+                replica.store().tree().clone(),
+                self.plan.has_linearizable_znode_reads(),
+            );
             let (notices, proposals, renewal, ready) = Default::default();
             ZooKeeperPort { processor, notices, proposals, renewal, ready }
         });
         match frame {
             Frame::Connect(connect) => {
-                let command = Proposal(Command::Znodes(port.processor.connect(now, connect, Arc::new([]))));
+                let command =
+                    Proposal(Command::Znodes(port.processor.connect(now, connect, Arc::new([]))));
                 port.proposals.insert(replica.propose(now, &command), connection);
             }
             Frame::Request(request) => port.processor.push(connection, request.clone(), request, 0),
@@ -175,7 +201,12 @@ impl World {
     }
 
     /// The end of a request. Returns whether it was one for ZooKeeper's clients.
-    pub(crate) fn on_zookeeper_reply(&mut self, member: usize, request: RequestId, has_failed: bool) -> bool {
+    pub(crate) fn on_zookeeper_reply(
+        &mut self,
+        member: usize,
+        request: RequestId,
+        has_failed: bool,
+    ) -> bool {
         let now = self.members[member].clock.shows(self.now_us);
         let Some(port) = &mut self.process(member).zookeeper else { return false };
         if let Some((_, renewal)) = port.renewal.take_if(|(id, _)| *id == request) {
@@ -200,18 +231,24 @@ impl World {
             return false;
         };
         let ZooKeeperPort { processor, notices, proposals, renewal, ready } = port;
-        processor
-            .advance(std::mem::take(notices).iter().filter_map(Notice::get), replica.store().tree().clone());
+        processor.advance(
+            std::mem::take(notices).iter().filter_map(Notice::get),
+            replica.store().tree().clone(),
+        );
         let mut connections = processor.take_ready();
         connections.extend(ready.drain(..));
         let (mut has_proposed, mut packets) = (false, Vec::<(u64, Option<Output<Request>>)>::new());
         for connection in connections {
             if let Some((command, _)) = processor.poll(connection, now, self.now_us as i64 / 1000) {
-                proposals.insert(replica.propose(now, &Proposal(Command::Znodes(command))), connection);
+                proposals
+                    .insert(replica.propose(now, &Proposal(Command::Znodes(command))), connection);
                 has_proposed = true;
             }
             packets.extend(
-                processor.take_output(connection).into_iter().map(|output| (connection, Some(output))),
+                processor
+                    .take_output(connection)
+                    .into_iter()
+                    .map(|output| (connection, Some(output))),
             );
             if processor.usage(connection).is_closed {
                 processor.remove(connection);
@@ -221,7 +258,8 @@ impl World {
         if renewal.is_none()
             && let Some((overdue, command)) = processor.overdue_renewal(now)
         {
-            *renewal = Some((replica.extend_timers(now, &Proposal(Command::Znodes(command))), overdue));
+            *renewal =
+                Some((replica.extend_timers(now, &Proposal(Command::Znodes(command))), overdue));
             has_proposed = true;
         }
         for (connection, output) in packets {

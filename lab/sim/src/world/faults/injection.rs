@@ -162,7 +162,8 @@ impl World {
 
     pub(crate) fn mend(&mut self, cut: &Cut) {
         self.network.mend(cut);
-        self.observers.observe(self.now_us, &Observation::Healed { name: &cut.name, links: &cut.links });
+        self.observers
+            .observe(self.now_us, &Observation::Healed { name: &cut.name, links: &cut.links });
     }
 
     /// A member's connections break, though all peers are alive.

@@ -145,7 +145,8 @@ impl Nemesis {
 
     /// How long a member stays down. Some come back before the others have noticed.
     pub(crate) fn down_us(&mut self) -> u64 {
-        let mean_us = if self.random.chance(CERTAIN_PPM / 8) { BLINK_US } else { self.plan.mean_down_us };
+        let mean_us =
+            if self.random.chance(CERTAIN_PPM / 8) { BLINK_US } else { self.plan.mean_down_us };
         self.random.exponential(mean_us)
     }
 
@@ -179,8 +180,10 @@ impl Nemesis {
         let victim = self.victim(leader);
         let cut = match self.random.below(5) {
             0 if members > 2 => {
-                let mut others: Vec<usize> = (0..members).filter(|&member| member != victim).collect();
-                let side = others.split_off(1 + self.random.below(others.len() as u64 - 1) as usize);
+                let mut others: Vec<usize> =
+                    (0..members).filter(|&member| member != victim).collect();
+                let side =
+                    others.split_off(1 + self.random.below(others.len() as u64 - 1) as usize);
                 Cut::bridge(members, victim, &side)
             }
             1 => Cut::split(members, &self.side()),
@@ -246,7 +249,8 @@ impl Nemesis {
 
     /// A clock's new rate, and the size of its jump.
     pub(crate) fn clock_change(&mut self) -> (u64, u64) {
-        let jump_us = if self.random.chance(300_000) { self.random.exponential(500_000) } else { 0 };
+        let jump_us =
+            if self.random.chance(300_000) { self.random.exponential(500_000) } else { 0 };
         (self.clock_rate_ppm(), jump_us)
     }
 

@@ -46,7 +46,8 @@ impl Archive {
         sample.sent += 1;
         if sample.kept.len() < SAMPLE_SIZE {
             sample.kept.push((from, to, message.clone()));
-        } else if let Some(replaced) = sample.kept.get_mut(self.random.below(sample.sent) as usize) {
+        } else if let Some(replaced) = sample.kept.get_mut(self.random.below(sample.sent) as usize)
+        {
             *replaced = (from, to, message.clone());
         }
     }
@@ -60,9 +61,12 @@ impl World {
         }
         let Archive { samples, random } = &mut self.archive;
         for (_, sample) in samples.range((machine, 0)..(machine + 1, 0)) {
-            let (from, to, message) = sample.kept[random.below(sample.kept.len() as u64) as usize].clone();
+            let (from, to, message) =
+                sample.kept[random.below(sample.kept.len() as u64) as usize].clone();
             let at_us = self.now_us
-                + random.exponential(self.plan.network.min_delay_us + self.plan.network.mean_extra_delay_us);
+                + random.exponential(
+                    self.plan.network.min_delay_us + self.plan.network.mean_extra_delay_us,
+                );
             if !self.network.is_cut(machine, number_of(to)) {
                 self.queue.add(at_us, Event::Arrival { from, to, message });
             }

@@ -8,12 +8,12 @@
 use bytes::Bytes;
 use tenure_kv::Replica;
 use tenure_raft::{
-    ClusterTime, Entry, EntryId, Envelope, Index, LogSlice, Message, Node, NodeId, Payload, RoleKind, Round,
-    Snapshot, SnapshotChunk, Term, Time,
+    ClusterTime, Entry, EntryId, Envelope, Index, LogSlice, Message, Node, NodeId, Payload,
+    RoleKind, Round, Snapshot, SnapshotChunk, Term, Time,
 };
 use tenure_replica::{
-    ChangeMembers, ChangeResponse, Forward, ForwardRefusal, ForwardRefused, MemberChange, MembersChanged,
-    PeerMessage, RequestId,
+    ChangeMembers, ChangeResponse, Forward, ForwardRefusal, ForwardRefused, MemberChange,
+    MembersChanged, PeerMessage, RequestId,
 };
 use tenure_store::{Command, PutRequest};
 use tenure_testkit::Random;
@@ -37,12 +37,17 @@ impl World {
         let lie = lie(&process.replica, from, &mut self.nemesis.random);
         let (to, node) = (it.id, process.replica.node());
         let timeout_us = self.plan.replica.raft.election_timeout_us;
-        let hears =
-            |(leader, at): (NodeId, Time)| node.leader_id() == Some(leader) && now.since_us(at) < timeout_us;
+        let hears = |(leader, at): (NodeId, Time)| {
+            node.leader_id() == Some(leader) && now.since_us(at) < timeout_us
+        };
         let is_led = node.role() == RoleKind::Leader || process.heard_leader.is_some_and(hears);
         let is_heard = !is_led && process.replica.listens_to(now, from, &lie);
-        let spoke =
-            Observation::UnknownPeerSpoke { member: process.view(now), from, message: &lie, is_heard };
+        let spoke = Observation::UnknownPeerSpoke {
+            member: process.view(now),
+            from,
+            message: &lie,
+            is_heard,
+        };
         self.observers.observe(self.now_us, &spoke);
         if is_heard {
             if is_harmless(process.replica.node(), &lie) {
@@ -51,7 +56,8 @@ impl World {
             return;
         }
         process.replica.on_peer(now, from, lie);
-        self.observers.observe(self.now_us, &Observation::UnknownPeerIgnored { member: process.view(now) });
+        self.observers
+            .observe(self.now_us, &Observation::UnknownPeerIgnored { member: process.view(now) });
         self.wake(member);
     }
 }
@@ -75,7 +81,12 @@ fn lie(replica: &Replica, from: NodeId, random: &mut Random) -> PeerMessage {
                 ForwardRefusal::Overloaded,
                 ForwardRefusal::Unsupported,
             ]);
-            PeerMessage::ForwardRefused(ForwardRefused { term, boot, attempts: (1..NUMBERS).collect(), why })
+            PeerMessage::ForwardRefused(ForwardRefused {
+                term,
+                boot,
+                attempts: (1..NUMBERS).collect(),
+                why,
+            })
         }
         2 => {
             let change = MemberChange::Remove { id: to };
@@ -117,7 +128,8 @@ fn consensus(replica: &Replica, from: NodeId, term: Term, random: &mut Random) -
         7 => Message::CommitNotice { commit_index: last.index },
         8 => {
             let id = EntryId::new(last.index.next(), term.max(last.term));
-            let entry = Entry { id, time: ClusterTime(0), payload: Payload::Command(command(from, 1)) };
+            let entry =
+                Entry { id, time: ClusterTime(0), payload: Payload::Command(command(from, 1)) };
             let slice = LogSlice::parse(last, vec![entry]).expect("it follows");
             Message::AppendEntries { slice, leader_commit: id.index }
         }
@@ -127,8 +139,11 @@ fn consensus(replica: &Replica, from: NodeId, term: Term, random: &mut Random) -
                 time: ClusterTime(0),
                 configuration: node.configuration().clone(),
             };
-            let chunk =
-                SnapshotChunk { data: Bytes::from_static(b"lie"), done: true, ..SnapshotChunk::default() };
+            let chunk = SnapshotChunk {
+                data: Bytes::from_static(b"lie"),
+                done: true,
+                ..SnapshotChunk::default()
+            };
             Message::InstallSnapshot { snapshot: Box::new(snapshot), chunk }
         }
     }

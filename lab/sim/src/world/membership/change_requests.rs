@@ -14,7 +14,9 @@ impl World {
     pub(crate) fn ask_for_change(&mut self, member: Option<usize>) {
         let Some(change) = self.draw_change() else { return };
         let running: Vec<usize> = (0..self.members.len())
-            .filter(|&member| self.members[member].process.is_some() && self.members[member].held.is_none())
+            .filter(|&member| {
+                self.members[member].process.is_some() && self.members[member].held.is_none()
+            })
             .collect();
         if running.is_empty() {
             return;
@@ -76,19 +78,23 @@ impl World {
     fn draw_change(&mut self) -> Option<MemberChange> {
         let current = self.observers.history.configuration().clone();
         let ids: Vec<NodeId> = self.members.iter().map(|member| member.id).collect();
-        let outside: Vec<NodeId> = ids.iter().copied().filter(|&id| !current.is_member(id)).collect();
+        let outside: Vec<NodeId> =
+            ids.iter().copied().filter(|&id| !current.is_member(id)).collect();
         let inside: Vec<NodeId> = ids.iter().copied().filter(|&id| current.is_member(id)).collect();
         let learners: Vec<NodeId> = current.learners.keys().copied().collect();
         let random = &mut self.nemesis.random;
         match random.below(8) {
             0..3 if !outside.is_empty() => {
                 let id = random.pick(&outside);
-                let kinds = [Learner::Joins { votes: 1 }, Learner::Joins { votes: 2 }, Learner::Waits];
+                let kinds =
+                    [Learner::Joins { votes: 1 }, Learner::Joins { votes: 2 }, Learner::Waits];
                 let peer_urls = draw_urls(id, 1, &ids, random);
                 Some(MemberChange::Add { id, peer_urls, learner: random.pick(&kinds) })
             }
             // It may have been removed already.
-            3 if random.chance(CERTAIN_PPM / 4) => Some(MemberChange::Remove { id: random.pick(&ids) }),
+            3 if random.chance(CERTAIN_PPM / 4) => {
+                Some(MemberChange::Remove { id: random.pick(&ids) })
+            }
             3 | 4 if inside.len() > 1 => Some(MemberChange::Remove { id: random.pick(&inside) }),
             5 if !inside.is_empty() => {
                 let id = random.pick(&inside);

@@ -34,15 +34,18 @@ impl World {
             let has_been_member =
                 self.operators.restartable.contains(&member) || self.members[member].is_lost;
             // A member that an operator has asked to add may still be added at any time.
-            let may_come =
-                self.operators.asked_to_come.contains(&id) && !self.observers.history.was_member(id);
+            let may_come = self.operators.asked_to_come.contains(&id)
+                && !self.observers.history.was_member(id);
             // Even if all members that knew of it have restarted, the proposal may still be in flight, until another
             // change is committed.
             let changes = self.observers.history.configurations.len();
             let is_wanted = may_come
                 || self.operators.proposed.contains(&(id, changes))
                 || self.observers.history.configuration().is_member(id)
-                || self.members.iter().any(|other| other.id != id && other.in_force().is_member(id));
+                || self
+                    .members
+                    .iter()
+                    .any(|other| other.id != id && other.in_force().is_member(id));
             if has_been_member && !is_wanted && self.nemesis.random.chance(CERTAIN_PPM / 2) {
                 self.operators.restartable.retain(|&other| other != member);
                 let crash = self.nemesis.any_crash();

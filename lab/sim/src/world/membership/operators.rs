@@ -21,8 +21,9 @@ struct Draft {
 impl Draft {
     /// Changes something, and leaves at least one voter.
     fn change(&mut self, random: &mut Random, available: &[NodeId]) {
-        let is_member =
-            |id: &NodeId| self.learners.contains_key(id) || self.voters.iter().any(|(voter, _)| voter == id);
+        let is_member = |id: &NodeId| {
+            self.learners.contains_key(id) || self.voters.iter().any(|(voter, _)| voter == id)
+        };
         let outside: Vec<NodeId> = available.iter().copied().filter(|id| !is_member(id)).collect();
         let inside: Vec<NodeId> = available.iter().copied().filter(is_member).collect();
         match random.below(8) {
@@ -99,7 +100,8 @@ impl World {
         let Some(process) = &mut it.process else { return };
         let result = process.replica.change_membership(now, &target, force);
         let member = it.id;
-        let proposed = Observation::MembersProposed { member, target: &target, force, result: &result };
+        let proposed =
+            Observation::MembersProposed { member, target: &target, force, result: &result };
         self.observers.observe(self.now_us, &proposed);
         if result.is_ok() {
             let changes = self.observers.history.configurations.len();
@@ -115,7 +117,12 @@ impl World {
         let available: Vec<NodeId> = there.map(|member| member.id).collect();
         let mut draft = Draft {
             voters: current.voters.iter().filter(|(id, _)| available.contains(id)).collect(),
-            learners: current.learners.clone().into_iter().filter(|(id, _)| available.contains(id)).collect(),
+            learners: current
+                .learners
+                .clone()
+                .into_iter()
+                .filter(|(id, _)| available.contains(id))
+                .collect(),
         };
         draft.change(&mut self.nemesis.random, &available);
         let Draft { voters, mut learners } = draft;

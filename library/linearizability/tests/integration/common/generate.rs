@@ -51,12 +51,15 @@ pub(crate) fn generate(random: &mut Random, mix: &Mix) -> Numbered {
         for client in 0..mix.clients {
             if let Some(operation) = running.get_mut(&client) {
                 if operation.takes_effect_at == Some(now) {
-                    operation.output = Some(take_effect(&mut state, &history.operation(operation.id).input));
+                    operation.output =
+                        Some(take_effect(&mut state, &history.operation(operation.id).input));
                 }
                 if operation.returns_at <= now {
                     let operation = running.remove(&client).expect("it runs");
                     match (operation.is_completed, operation.takes_effect_at) {
-                        (true, _) => history.complete(operation.id, operation.output.expect("done"), now),
+                        (true, _) => {
+                            history.complete(operation.id, operation.output.expect("done"), now)
+                        }
                         (false, Some(at)) => late.push((at, operation.id)),
                         (false, None) => {}
                     }

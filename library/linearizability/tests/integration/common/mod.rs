@@ -52,7 +52,12 @@ impl Model for Numbers {
         BTreeMap::new()
     }
 
-    fn step(&self, state: &Self::State, input: &Input, output: Option<&Output>) -> Option<Self::State> {
+    fn step(
+        &self,
+        state: &Self::State,
+        input: &Input,
+        output: Option<&Output>,
+    ) -> Option<Self::State> {
         let (response, next) = apply(state, input);
         output.is_none_or(|output| *output == response).then_some(next)
     }
@@ -67,9 +72,10 @@ impl Model for Numbers {
 
     fn partition(&self, input: &Input) -> Option<char> {
         match input {
-            Input::Write(key, _) | Input::Read(key) | Input::CompareAndSet(key, ..) | Input::Add(key, _) => {
-                self.partitioned.then_some(*key)
-            }
+            Input::Write(key, _)
+            | Input::Read(key)
+            | Input::CompareAndSet(key, ..)
+            | Input::Add(key, _) => self.partitioned.then_some(*key),
             Input::ReadAll => None,
         }
     }
@@ -90,7 +96,9 @@ fn apply(state: &BTreeMap<char, u32>, input: &Input) -> (Output, BTreeMap<char, 
     match input {
         Input::Write(key, new) => (Output::Done, with(key, *new)),
         Input::Read(key) => (Output::Seen(value(key)), state.clone()),
-        Input::CompareAndSet(key, old, new) if value(key) == *old => (Output::Done, with(key, *new)),
+        Input::CompareAndSet(key, old, new) if value(key) == *old => {
+            (Output::Done, with(key, *new))
+        }
         Input::CompareAndSet(..) => (Output::Differs, state.clone()),
         Input::Add(key, more) => (Output::Done, with(key, value(key) + more)),
         Input::ReadAll => (Output::SeenAll(state.clone()), state.clone()),
@@ -108,7 +116,8 @@ pub(crate) fn draw(drawing: &str) -> (Numbered, Vec<(String, OpId)>) {
         let columns: Vec<char> = line.chars().collect();
         let calls = (0..columns.len()).filter(|&at| columns[at] == '[');
         for call in calls {
-            let text: String = columns[call + 1..].iter().take_while(|&&c| c != ']' && c != '[').collect();
+            let text: String =
+                columns[call + 1..].iter().take_while(|&&c| c != ']' && c != '[').collect();
             let end = call + 1 + text.chars().count();
             let (input, output) = parse(text.trim().trim_end_matches('x').trim());
             let id = history.invoke(client as u64, input, call as u64);
@@ -126,7 +135,9 @@ pub(crate) fn draw(drawing: &str) -> (Numbered, Vec<(String, OpId)>) {
 
 fn parse(text: &str) -> (Input, Output) {
     let letters: Vec<char> = text.chars().collect();
-    let digit = |at: usize| letters[at].to_digit(10).unwrap_or_else(|| panic!("{text} has a digit at {at}"));
+    let digit = |at: usize| {
+        letters[at].to_digit(10).unwrap_or_else(|| panic!("{text} has a digit at {at}"))
+    };
     match letters[0] {
         'w' => (Input::Write(letters[1], digit(2)), Output::Done),
         'r' => (Input::Read(letters[1]), Output::Seen(letters.get(2).map_or(0, |_| digit(2)))),
@@ -136,7 +147,8 @@ fn parse(text: &str) -> (Input, Output) {
         }
         '+' => (Input::Add(letters[1], digit(2)), Output::Done),
         'a' => {
-            let pairs = letters[1..].chunks(2).enumerate().map(|(at, pair)| (pair[0], digit(2 + 2 * at)));
+            let pairs =
+                letters[1..].chunks(2).enumerate().map(|(at, pair)| (pair[0], digit(2 + 2 * at)));
             (Input::ReadAll, Output::SeenAll(pairs.filter(|&(_, value)| value != 0).collect()))
         }
         other => panic!("{other} is no operation"),
@@ -170,7 +182,10 @@ pub(crate) fn prove(model: &Numbers, history: &Numbered, orders: &[Vec<OpId>]) {
             let operation = history.operation(id);
             state = model.step(&state, &operation.input, operation.output()).expect("allowed");
             latest_call = latest_call.max(operation.called);
-            assert!(operation.returned().is_none_or(|at| at >= latest_call), "{id} is too late in {order:?}");
+            assert!(
+                operation.returned().is_none_or(|at| at >= latest_call),
+                "{id} is too late in {order:?}"
+            );
         }
     }
 }

@@ -22,7 +22,8 @@ impl Disk {
     }
 
     fn holds(&self, envelope: &Envelope) -> bool {
-        let Message::AppendEntriesReply(AppendReply::Accepted { match_index }) = envelope.message else {
+        let Message::AppendEntriesReply(AppendReply::Accepted { match_index }) = envelope.message
+        else {
             panic!("only acknowledgements are sent here")
         };
         self.entries.iter().any(|entry| entry.id == EntryId::new(match_index, envelope.term))

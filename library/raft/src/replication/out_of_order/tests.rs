@@ -16,7 +16,8 @@ fn slice(prev: u64, bytes: Option<usize>) -> LogSlice {
         time: ClusterTime(0),
         payload: Payload::Command(Bytes::from(vec![0; len])),
     });
-    LogSlice::parse(EntryId::new(Index(prev), Term(1)), entry.into_iter().collect()).expect("contiguous")
+    LogSlice::parse(EntryId::new(Index(prev), Term(1)), entry.into_iter().collect())
+        .expect("contiguous")
 }
 
 #[derive(Clone, Debug)]

@@ -115,13 +115,22 @@ fn retransmission_timeout_counts_from_the_last_response() {
     for last in 1..=9 {
         progress.sent(Time(0), Index(last), 10);
     }
-    assert!(!progress.is_overdue(Time(99), TIME_LIMIT_US) && progress.is_overdue(Time(100), TIME_LIMIT_US));
+    assert!(
+        !progress.is_overdue(Time(99), TIME_LIMIT_US)
+            && progress.is_overdue(Time(100), TIME_LIMIT_US)
+    );
     progress.accept(Time(90), Index(1));
     progress.accept(Time(180), Index(2));
-    assert!(!progress.is_overdue(Time(279), TIME_LIMIT_US), "the other seven are two intervals old");
+    assert!(
+        !progress.is_overdue(Time(279), TIME_LIMIT_US),
+        "the other seven are two intervals old"
+    );
     assert!(progress.is_overdue(Time(280), TIME_LIMIT_US));
     progress.asked(Time(280));
-    assert!(!progress.is_overdue(Time(479), TIME_LIMIT_US) && progress.is_overdue(Time(480), TIME_LIMIT_US));
+    assert!(
+        !progress.is_overdue(Time(479), TIME_LIMIT_US)
+            && progress.is_overdue(Time(480), TIME_LIMIT_US)
+    );
     progress.accept(Time(481), Index(3));
     assert!(progress.is_overdue(Time(581), TIME_LIMIT_US), "a response ends the back-off");
 }
@@ -142,7 +151,10 @@ fn only_unsent_appends_are_resent() {
     progress.become_probe();
     assert_eq!(progress.next_index, Index(4));
     progress.accept(Time(2), Index(2));
-    assert!(matches!(progress.state, ProgressState::Probe { .. }), "a response to something earlier");
+    assert!(
+        matches!(progress.state, ProgressState::Probe { .. }),
+        "a response to something earlier"
+    );
 }
 
 /// Refilling a gap is not counted twice.

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use tenure_raft::quorum::quorum_value;
 use tenure_raft::{
-    AppendReply, Configuration, Entry, EntryId, Envelope, Index, Message, NodeId, Payload, Quorum, Term,
+    AppendReply, Configuration, Entry, EntryId, Envelope, Index, Message, NodeId, Payload, Quorum,
+    Term,
 };
 
 use super::disk::Image;
@@ -84,8 +85,14 @@ impl Checkers {
                 self.on_vote(*term, *from, *to);
             }
             Message::RequestVote { .. } => self.on_vote(*term, *from, *from),
-            Message::AppendEntries { .. } | Message::Heartbeat { .. } | Message::CommitNotice { .. } => {
-                assert_eq!(self.leader_of(*term), Some(*from), "only the leader of a term sends {message}");
+            Message::AppendEntries { .. }
+            | Message::Heartbeat { .. }
+            | Message::CommitNotice { .. } => {
+                assert_eq!(
+                    self.leader_of(*term),
+                    Some(*from),
+                    "only the leader of a term sends {message}"
+                );
             }
             Message::AppendEntriesReply(AppendReply::Accepted { match_index }) => {
                 let covered = durable.snapshot.last_included.index >= *match_index;

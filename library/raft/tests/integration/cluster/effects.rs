@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use tenure_raft::{
-    AppendReply, Effect, Entry, EntryId, Envelope, Event, Index, Message, Node, NodeId, ProposalOutcome,
-    ReadId, RoleKind, Snapshot, SnapshotChunk, Time, invariants,
+    AppendReply, Effect, Entry, EntryId, Envelope, Event, Index, Message, Node, NodeId,
+    ProposalOutcome, ReadId, RoleKind, Snapshot, SnapshotChunk, Time, invariants,
 };
 
 use super::{ClientResponse, Cluster, Happening, Image, Machine, Operation, Write};
@@ -18,7 +18,9 @@ impl Cluster {
                     self.input(to, |node, now| node.step(now, envelope));
                 }
             }
-            Happening::DiskDone { id, start } if self.is_running(id, start) => self.on_disk_done(id),
+            Happening::DiskDone { id, start } if self.is_running(id, start) => {
+                self.on_disk_done(id)
+            }
             Happening::Persisted { id, start, token } if self.is_running(id, start) => {
                 self.input(id, |node, now| node.on_persisted(now, token));
             }
@@ -79,7 +81,8 @@ impl Cluster {
     fn carry_out(&mut self, id: NodeId, effect: Effect) {
         match effect {
             Effect::Persist(write) => {
-                let before = write.entries.first().and_then(|first| self.entry_before(id, first.id.index));
+                let before =
+                    write.entries.first().and_then(|first| self.entry_before(id, first.id.index));
                 self.checkers.on_write(before, &write.entries);
                 self.write(id, Write::Log(write));
             }
@@ -173,7 +176,10 @@ impl Cluster {
     }
 
     fn install(&mut self, id: NodeId, snapshot: &Snapshot, data: &[u8]) {
-        assert!(self.server(id).applying.is_empty(), "nothing is applied while a snapshot is put in place");
+        assert!(
+            self.server(id).applying.is_empty(),
+            "nothing is applied while a snapshot is put in place"
+        );
         let last_included = snapshot.last_included;
         let mut expected = Machine::default();
         for entry in self.checkers.executed_up_to(last_included.index) {
@@ -210,7 +216,9 @@ impl Cluster {
         let data = all.slice(first..end);
         let chunk = SnapshotChunk { above, offset, data, done };
         // The caller drains the resulting effects. Draining here would recurse once for each chunk.
-        self.input_before_drain(id, |node, now| node.on_snapshot_chunk_loaded(now, to, snapshot, chunk));
+        self.input_before_drain(id, |node, now| {
+            node.on_snapshot_chunk_loaded(now, to, snapshot, chunk)
+        });
     }
 
     fn store_chunk(&mut self, id: NodeId, last_included: EntryId, offset: u64, data: &[u8]) {
@@ -314,7 +322,8 @@ impl Cluster {
 
     /// A server that no longer leads tells the waiting clients; the outcome of their entries is unknown.
     fn tell_waiting_clients(&mut self, id: NodeId) {
-        let waits = |operation: &&mut Operation| operation.server == id && operation.answered.is_none();
+        let waits =
+            |operation: &&mut Operation| operation.server == id && operation.answered.is_none();
         for operation in self.operations.iter_mut().filter(waits) {
             operation.leadership_lost = true;
         }
@@ -322,7 +331,8 @@ impl Cluster {
 
     /// The entries that a follower acknowledges must match the leader's.
     fn assess_acknowledgement(&self, envelope: &Envelope) {
-        let Message::AppendEntriesReply(AppendReply::Accepted { match_index }) = envelope.message else {
+        let Message::AppendEntriesReply(AppendReply::Accepted { match_index }) = envelope.message
+        else {
             return;
         };
         let Some(leader) = &self.servers[&envelope.to].node else { return };

@@ -17,7 +17,11 @@ pub(crate) struct Machine {
 impl Machine {
     /// Executes one entry of the log; returns the response for the client that proposed it.
     pub(crate) fn apply(&mut self, entry: &Entry) -> String {
-        assert_eq!(entry.id.index, self.applied.next(), "entries are executed one by one, in order");
+        assert_eq!(
+            entry.id.index,
+            self.applied.next(),
+            "entries are executed one by one, in order"
+        );
         self.applied = entry.id.index;
         match &entry.payload {
             Payload::Command(command) => self.execute(&String::from_utf8_lossy(command)),
@@ -27,7 +31,8 @@ impl Machine {
 
     fn execute(&mut self, command: &str) -> String {
         let mut words = command.splitn(3, ' ');
-        let (verb, key, value) = (words.next(), words.next().unwrap_or(""), words.next().unwrap_or(""));
+        let (verb, key, value) =
+            (words.next(), words.next().unwrap_or(""), words.next().unwrap_or(""));
         match verb {
             Some("put") => {
                 self.values.insert(key.to_owned(), value.to_owned());
@@ -45,7 +50,8 @@ impl Machine {
 
     /// The state as bytes.
     pub(crate) fn snapshot(&self) -> Bytes {
-        let lines: Vec<String> = self.values.iter().map(|(key, value)| format!("{key} {value}\n")).collect();
+        let lines: Vec<String> =
+            self.values.iter().map(|(key, value)| format!("{key} {value}\n")).collect();
         Bytes::from(lines.concat())
     }
 

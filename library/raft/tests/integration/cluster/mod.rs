@@ -16,8 +16,8 @@ pub(crate) mod single;
 use std::collections::BTreeMap;
 
 use tenure_raft::{
-    Configuration, EntryId, Envelope, Index, Node, NodeId, Options, ReadError, RoleKind, Term, Time,
-    WriteToken, invariants,
+    Configuration, EntryId, Envelope, Index, Node, NodeId, Options, ReadError, RoleKind, Term,
+    Time, WriteToken, invariants,
 };
 
 pub(crate) use checkers::Checkers;
@@ -79,7 +79,8 @@ impl Cluster {
         world: World,
     ) -> Cluster {
         let ids: Vec<NodeId> = images.keys().copied().collect();
-        let server = |durable| Server { disk: Disk { durable, ..Disk::default() }, ..Server::default() };
+        let server =
+            |durable| Server { disk: Disk { durable, ..Disk::default() }, ..Server::default() };
         let mut cluster = Cluster {
             now: Time(0),
             options,
@@ -128,7 +129,8 @@ impl Cluster {
             "time goes on: a server does not wake itself without end"
         );
         self.now = next;
-        let due: Vec<NodeId> = self.up().filter(|&id| self.node(id).next_deadline() <= self.now).collect();
+        let due: Vec<NodeId> =
+            self.up().filter(|&id| self.node(id).next_deadline() <= self.now).collect();
         if let Some(&id) = due.first() {
             self.input(id, Node::on_time);
         } else if let Some((_, happening)) = self.happenings.pop_first() {
@@ -176,7 +178,9 @@ impl Cluster {
     /// Waits until one of these leads and more than half of all servers follow it.
     pub(crate) fn await_leader_among(&mut self, those: &[NodeId]) -> NodeId {
         self.await_that(5_000, "one of them is elected", |cluster| {
-            cluster.leader().is_some_and(|leader| those.contains(&leader) && cluster.is_followed(leader))
+            cluster
+                .leader()
+                .is_some_and(|leader| those.contains(&leader) && cluster.is_followed(leader))
         });
         self.leader().expect("it was awaited")
     }
@@ -187,10 +191,9 @@ impl Cluster {
             let Some(leader) = cluster.leader() else { return false };
             let last = cluster.node(leader).log().last();
             let configuration = cluster.node(leader).configuration();
-            cluster
-                .up()
-                .filter(|&id| configuration.is_member(id))
-                .all(|id| cluster.node(id).log().last() == last && cluster.machine(id).applied == last.index)
+            cluster.up().filter(|&id| configuration.is_member(id)).all(|id| {
+                cluster.node(id).log().last() == last && cluster.machine(id).applied == last.index
+            })
         });
     }
 
@@ -248,8 +251,9 @@ impl Cluster {
     /// Whether more than half of all servers follow this leader.
     pub(crate) fn is_followed(&self, leader: NodeId) -> bool {
         let term = self.node(leader).current_term();
-        let follows =
-            |&id: &NodeId| self.node(id).leader_id() == Some(leader) && self.node(id).current_term() == term;
+        let follows = |&id: &NodeId| {
+            self.node(id).leader_id() == Some(leader) && self.node(id).current_term() == term
+        };
         self.up().filter(follows).count() > self.servers.len() / 2
     }
 
@@ -293,7 +297,8 @@ impl Cluster {
         id: NodeId,
         commands: &[&str],
     ) -> Result<Vec<OperationId>, tenure_raft::ProposeError> {
-        let bytes: Vec<bytes::Bytes> = commands.iter().map(|command| (*command).to_owned().into()).collect();
+        let bytes: Vec<bytes::Bytes> =
+            commands.iter().map(|command| (*command).to_owned().into()).collect();
         let entries: Result<Vec<EntryId>, _> = self.input_before_drain(id, |node, now| {
             bytes.into_iter().map(|command| node.propose(now, command)).collect()
         });
@@ -424,7 +429,8 @@ impl Cluster {
 
     /// Transfers leadership to `target`.
     pub(crate) fn transfer(&mut self, from: NodeId, target: NodeId) {
-        self.input(from, |node, now| node.transfer_leadership(now, target)).expect("the server leads");
+        self.input(from, |node, now| node.transfer_leadership(now, target))
+            .expect("the server leads");
     }
 
     /// Delivers a message now, whatever the network would do.

@@ -90,6 +90,10 @@ impl Server {
         let is_ready = |read: &WaitingRead| read.ready_at.is_some_and(|index| index <= applied);
         let ready: Vec<ReadId> =
             self.reads.iter().filter(|(_, read)| is_ready(read)).map(|(&id, _)| id).collect();
-        ready.into_iter().filter_map(|id| self.reads.remove(&id)).map(|read| read.operation).collect()
+        ready
+            .into_iter()
+            .filter_map(|id| self.reads.remove(&id))
+            .map(|read| read.operation)
+            .collect()
     }
 }

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use tenure_raft::{
-    Configuration, Effect, Entry, EntryId, Envelope, Event, Index, LogSlice, Message, Node, NodeId, Options,
-    ReadId, Snapshot, SnapshotChunk, Term, Time, Write, invariants,
+    Configuration, Effect, Entry, EntryId, Envelope, Event, Index, LogSlice, Message, Node, NodeId,
+    Options, ReadId, Snapshot, SnapshotChunk, Term, Time, Write, invariants,
 };
 
 use super::{Image, entries_of, n};
@@ -69,8 +69,9 @@ impl Single {
                 }
                 Effect::Event(event) => self.events.push(event),
                 Effect::ReadReady { read, index } => self.reads_ready.push((read, index)),
-                Effect::ReadFailed { .. } | Effect::LoadEntries { .. } | Effect::LoadSnapshotChunk { .. } => {
-                }
+                Effect::ReadFailed { .. }
+                | Effect::LoadEntries { .. }
+                | Effect::LoadSnapshotChunk { .. } => {}
                 Effect::StoreSnapshotChunk { chunk, .. } => self.storing.push(chunk),
                 Effect::InstallSnapshot(snapshot) => self.installing.push(*snapshot),
             }
@@ -110,7 +111,8 @@ impl Single {
     /// Lets the server win an election with the votes of 2, 3, …, as many as needed.
     pub(crate) fn lead(&mut self) -> Term {
         self.run_to_deadline();
-        let voters: Vec<NodeId> = self.node.configuration().members().filter(|&id| id != n(1)).collect();
+        let voters: Vec<NodeId> =
+            self.node.configuration().members().filter(|&id| id != n(1)).collect();
         for voter in &voters {
             let term = self.node.current_term();
             let reply = Message::PreVoteReply { proposed_term: term.next(), granted: true };
@@ -137,7 +139,8 @@ pub(crate) fn id(index: u64, term: u64) -> EntryId {
 
 /// AppendEntries with entries of these terms after `prev`.
 pub(crate) fn append(prev: EntryId, terms: &[u64], leader_commit: u64) -> Message {
-    let slice = LogSlice::parse(prev, entries_of(prev, terms)).expect("the test's entries are contiguous");
+    let slice =
+        LogSlice::parse(prev, entries_of(prev, terms)).expect("the test's entries are contiguous");
     Message::AppendEntries { slice, leader_commit: Index(leader_commit) }
 }
 

@@ -12,7 +12,8 @@ fn l1_what_clients_see_is_linearizable() {
     for seed in 0..40 {
         let mut dice = Dice::new(seed);
         let mut cluster = Cluster::new(3, seed);
-        cluster.world = World { delay_us: (500, 40_000), disk_us: (500, 20_000), ..World::default() };
+        cluster.world =
+            World { delay_us: (500, 40_000), disk_us: (500, 20_000), ..World::default() };
         for round in 0..40 {
             let id = n(dice.between(1, 3));
             if dice.percent(50) {
@@ -54,7 +55,10 @@ fn l1_a_stale_read_is_noticed() {
     assert!(linear::is_linearizable(&cluster.operations, "x"));
     let (at, _) = cluster.operations[read].answered.clone().expect("answered");
     cluster.operations[read].answered = Some((at, ClientResponse::Done("1".to_owned())));
-    assert!(!linear::is_linearizable(&cluster.operations, "x"), "1 was overwritten before the read began");
+    assert!(
+        !linear::is_linearizable(&cluster.operations, "x"),
+        "1 was overwritten before the read began"
+    );
 }
 
 /// L3, §8: a read need not enter the log, but a leader exchanges heartbeats with a majority before it
@@ -75,7 +79,11 @@ fn l3_a_leader_that_was_replaced_answers_no_read() {
     let new = cluster.await_leader_among(&majority);
     let put = cluster.propose(new, "put x new");
     cluster.await_response(put);
-    assert_eq!(cluster.machine(old).get("x"), "old", "read from its state at once it would be stale");
+    assert_eq!(
+        cluster.machine(old).get("x"),
+        "old",
+        "read from its state at once it would be stale"
+    );
     cluster.run_for_ms(5_000);
     for read in [read, forwarded] {
         assert_eq!(
@@ -125,7 +133,8 @@ fn l3_replies_to_earlier_heartbeats_confirm_nothing() {
 fn l3_reply_to_a_future_round_confirms_no_read() {
     let mut leader = Single::new(3, &[1]);
     let term = leader.lead().0;
-    let accepted = tenure_raft::AppendReply::Accepted { match_index: leader.node.log().last_index() };
+    let accepted =
+        tenure_raft::AppendReply::Accepted { match_index: leader.node.log().last_index() };
     leader.receive(2, term, Message::AppendEntriesReply(accepted));
     leader.receive(2, term, Message::HeartbeatReply { round: Round(99) });
     leader.input(tenure_raft::Node::read_index).expect("it leads");
@@ -155,7 +164,10 @@ fn l3_no_read_before_the_no_op_entry_of_the_term() {
     cluster.network.catch(|envelope| matches!(envelope.message, Message::AppendEntries { .. }));
     cluster.await_that(5_000, "another leads", |cluster| cluster.leader().is_some());
     let new = cluster.leader().expect("awaited");
-    assert!(cluster.node(new).log().commit_index() < last.index, "it does not know that {last} is committed");
+    assert!(
+        cluster.node(new).log().commit_index() < last.index,
+        "it does not know that {last} is committed"
+    );
     let read = cluster.read(new, "x").expect("it leads");
     cluster.run_for_ms(500);
     assert_eq!(cluster.operations[read].answered, None, "nothing would be wrong: x is 1");
@@ -205,8 +217,8 @@ fn l4_leadership_is_transferred_to_the_target() {
         cluster.transfer(leader, target);
         let refused = cluster.try_propose(leader, "append x lost");
         assert_eq!(refused, Err(ProposeError::TransferInProgress { target }));
-        let took_us =
-            cluster.await_that(1_000, "the target leads", |cluster| cluster.leader() == Some(target));
+        let took_us = cluster
+            .await_that(1_000, "the target leads", |cluster| cluster.leader() == Some(target));
         assert!(took_us < 20_000, "in a few messages, not after a timeout: {took_us} µs");
         for operation in operations {
             assert!(matches!(cluster.await_response(operation), ClientResponse::Done(_)));

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use tenure_raft::{
-    ClusterTime, Event, Index, Message, NodeId, Options, OptionsError, RoleKind, Round, StepDownReason, Term,
-    Time,
+    ClusterTime, Event, Index, Message, NodeId, Options, OptionsError, RoleKind, Round,
+    StepDownReason, Term, Time,
 };
 
 use crate::cluster::single::{Single, append, id, to};
@@ -59,7 +59,11 @@ fn e2_one_vote_a_term_first_come_first_served() {
     let refused = voter.receive(3, 5, request.clone());
     assert_eq!(to(&refused, 3), [&Message::RequestVoteReply { granted: false }], "second come");
     let again = voter.receive(2, 5, request.clone());
-    assert_eq!(to(&again, 2), [&Message::RequestVoteReply { granted: true }], "the response was lost");
+    assert_eq!(
+        to(&again, 2),
+        [&Message::RequestVoteReply { granted: true }],
+        "the response was lost"
+    );
     // After a restart the vote still counts.
     let mut image = Image::new(voter.node.configuration().clone()).with_terms(&[1]);
     image.hard_state = written;
@@ -77,7 +81,10 @@ fn e3_three_ways_out_of_candidacy() {
         server.run_to_deadline();
         server.receive(2, 1, pre_vote_granted(1));
         server.receive(3, 1, pre_vote_granted(1));
-        assert_eq!((server.node.role(), server.node.current_term()), (RoleKind::Candidate, Term(2)));
+        assert_eq!(
+            (server.node.role(), server.node.current_term()),
+            (RoleKind::Candidate, Term(2))
+        );
         server
     };
     let granted = Message::RequestVoteReply { granted: true };
@@ -111,7 +118,10 @@ fn e4_a_new_leader_announces_itself_immediately() {
     winner.receive(2, 1, pre_vote_granted(1));
     let announced = winner.receive(2, 2, Message::RequestVoteReply { granted: true });
     for other in [2, 3] {
-        assert!(matches!(to(&announced, other)[..], [Message::AppendEntries { .. }]), "{announced:?}");
+        assert!(
+            matches!(to(&announced, other)[..], [Message::AppendEntries { .. }]),
+            "{announced:?}"
+        );
     }
     let mut cluster = Cluster::new(5, 1);
     cluster.await_that(5_000, "a leader", |cluster| cluster.leader().is_some());
@@ -119,7 +129,10 @@ fn e4_a_new_leader_announces_itself_immediately() {
     let spread_us = cluster.await_that(5_000, "known to all", |cluster| {
         cluster.up().all(|id| cluster.node(id).leader_id() == Some(leader))
     });
-    assert!(spread_us <= cluster.world.delay_us.1, "one message later, not one heartbeat: {spread_us}");
+    assert!(
+        spread_us <= cluster.world.delay_us.1,
+        "one message later, not one heartbeat: {spread_us}"
+    );
     assert_eq!(cluster.highest_term(), Term(1));
 }
 
@@ -148,7 +161,10 @@ fn e5_timeouts_are_spread_so_that_split_votes_are_rare() {
     }
     assert!(first_try >= 80, "{first_try} of 100 elections had one candidate");
     let (earliest, latest) = (deadlines.first().expect("some"), deadlines.last().expect("some"));
-    assert!(*earliest < 102_000 && *latest > 198_000, "the whole spread is used: {earliest}..{latest}");
+    assert!(
+        *earliest < 102_000 && *latest > 198_000,
+        "the whole spread is used: {earliest}..{latest}"
+    );
 }
 
 /// E6, §5.6: broadcast time ≪ election timeout ≪ time between failures. With broadcasts of 0.5 to 20 ms a
@@ -160,11 +176,19 @@ fn e6_slow_broadcasts_do_not_depose_the_leader() {
     let leader = cluster.await_leader();
     let term = cluster.highest_term();
     cluster.run_for_ms(60_000);
-    assert_eq!((cluster.leader(), cluster.highest_term()), (Some(leader), term), "a minute without election");
+    assert_eq!(
+        (cluster.leader(), cluster.highest_term()),
+        (Some(leader), term),
+        "a minute without election"
+    );
     assert!(!cluster.seen.contains_key("stepped down"));
 
     let mut slow = Options { heartbeat_interval_us: 600_000, ..Options::default() };
-    assert_eq!(slow.check(), Err(OptionsError::HeartbeatTooSlow), "followers would campaign in between");
+    assert_eq!(
+        slow.check(),
+        Err(OptionsError::HeartbeatTooSlow),
+        "followers would campaign in between"
+    );
     slow.heartbeat_interval_us = 0;
     assert_eq!(slow.check(), Err(OptionsError::HeartbeatTooSlow));
 }
@@ -218,7 +242,8 @@ fn e8_an_old_leader_in_the_minority_steps_down() {
         assert!(!cluster.node(id).log().matches(tail), "the tail is replaced");
     }
     assert!(
-        lost.iter().all(|&operation| cluster.operations[operation].response() == ClientResponse::NotDone)
+        lost.iter()
+            .all(|&operation| cluster.operations[operation].response() == ClientResponse::NotDone)
     );
 }
 
@@ -245,8 +270,9 @@ fn e9_a_leader_that_gets_no_replies_steps_down() {
         cluster.network.cut(other, deaf);
     }
     let timeout_us = cluster.options.election_timeout_us;
-    let after_us =
-        cluster.await_that(5_000, "it steps down", |cluster| cluster.node(deaf).role() != RoleKind::Leader);
+    let after_us = cluster.await_that(5_000, "it steps down", |cluster| {
+        cluster.node(deaf).role() != RoleKind::Leader
+    });
     assert!((timeout_us - 200_000..=timeout_us + 200_000).contains(&after_us), "{after_us}");
     let others = cluster.others(&[deaf]);
     let new = cluster.await_leader_among(&others);
@@ -263,16 +289,18 @@ fn e10_one_round_of_messages_commits() {
     cluster.run_for_ms(500);
     let put = cluster.propose(leader, "put x 1");
     let last = cluster.node(leader).log().last_index();
-    let commits =
-        cluster.await_that(1_000, "committed", |cluster| cluster.node(leader).log().commit_index() == last);
+    let commits = cluster.await_that(1_000, "committed", |cluster| {
+        cluster.node(leader).log().commit_index() == last
+    });
     assert_eq!(commits, 20_000, "there and back");
     cluster.await_response(put);
 
     // Without a leader: the vote takes one more round (and the pre-vote another).
     cluster.crash(leader);
     let others = cluster.others(&[leader]);
-    let is_candidate =
-        move |cluster: &Cluster| cluster.up().any(|id| cluster.node(id).role() == RoleKind::Candidate);
+    let is_candidate = move |cluster: &Cluster| {
+        cluster.up().any(|id| cluster.node(id).role() == RoleKind::Candidate)
+    };
     cluster.await_that(5_000, "somebody campaigns", is_candidate);
     let commit = cluster.checkers.committed.len();
     let took_us = cluster.await_that(1_000, "its first entry is committed", |cluster| {
@@ -298,7 +326,11 @@ fn e11_only_an_up_to_date_candidate_gets_a_vote() {
     for (last, up_to_date) in cases {
         let mut voter = Single::new(3, &own);
         let reply = voter.receive(2, 5, Message::RequestVote { last, leadership_transfer: false });
-        assert_eq!(to(&reply, 2), [&Message::RequestVoteReply { granted: up_to_date }], "last {last}");
+        assert_eq!(
+            to(&reply, 2),
+            [&Message::RequestVoteReply { granted: up_to_date }],
+            "last {last}"
+        );
         let mut asked = Single::new(3, &own);
         let reply = asked.receive(2, 4, Message::PreVote { proposed_term: Term(5), last });
         let expected = Message::PreVoteReply { proposed_term: Term(5), granted: up_to_date };
@@ -340,6 +372,10 @@ fn early_pre_votes_end_at_the_first_message_of_a_leader() {
     assert_eq!(alone.node.current_term(), Term(1));
 
     let mut led = Single::with_image(&image, options);
-    led.receive(2, 1, Message::Heartbeat { commit_index: Index(0), round: Round(0), time: ClusterTime(0) });
+    led.receive(
+        2,
+        1,
+        Message::Heartbeat { commit_index: Index(0), round: Round(0), time: ClusterTime(0) },
+    );
     assert!(led.node.next_deadline() >= Time(1_000_000));
 }

@@ -25,7 +25,10 @@ fn m1_initial_state_and_log_determine_the_state() {
     for entry in &cluster.disk(leader).entries {
         replayed.apply(entry);
     }
-    assert!(replayed.get("x").starts_with("01234567891011"), "the commands were executed in their order");
+    assert!(
+        replayed.get("x").starts_with("01234567891011"),
+        "the commands were executed in their order"
+    );
     for id in cluster.others(&[]) {
         assert_eq!(*cluster.machine(id), replayed, "{id}");
     }
@@ -47,8 +50,9 @@ fn m2_any_replica_can_take_over() {
         cluster.await_response(put);
         if first != n(successor) {
             cluster.transfer(first, n(successor));
-            cluster
-                .await_that(1_000, "the successor leads", |cluster| cluster.leader() == Some(n(successor)));
+            cluster.await_that(1_000, "the successor leads", |cluster| {
+                cluster.leader() == Some(n(successor))
+            });
         }
         // Also without a transfer: one of the remaining servers takes over.
         cluster.crash(n(successor));
@@ -74,8 +78,9 @@ fn m3_a_proposal_returns_at_once_and_is_answered_when_committed() {
     assert_eq!((first, second), (id(2, term), id(3, term)), "after the no-op entry of the term");
     server.finish_writes();
     assert_eq!(server.applied, [], "nothing is executed before a quorum has it");
-    let accepted =
-        Message::AppendEntriesReply(tenure_raft::AppendReply::Accepted { match_index: second.index });
+    let accepted = Message::AppendEntriesReply(tenure_raft::AppendReply::Accepted {
+        match_index: second.index,
+    });
     server.receive(2, term, accepted);
     let applied: Vec<_> = server.applied.iter().map(|entry| entry.id).collect();
     assert_eq!(applied, [id(1, term), first, second], "each committed entry, in order");
@@ -98,7 +103,9 @@ fn m4_no_client_gets_the_result_of_another_entry() {
     cluster.isolate(old);
     let lost = cluster.propose(old, "put x old");
     let place = cluster.node(old).log().last();
-    cluster.await_that(5_000, "the client is told", |cluster| cluster.operations[lost].leadership_lost);
+    cluster.await_that(5_000, "the client is told", |cluster| {
+        cluster.operations[lost].leadership_lost
+    });
     assert_eq!(cluster.operations[lost].answered, None, "which proves nothing about the entry");
     let new = cluster.await_leader_among(&cluster.others(&[old]));
     let put = cluster.propose(new, "put x new");
@@ -174,7 +181,8 @@ fn m7_followers_are_passive_and_know_the_leader() {
         cluster.propose(leader, &format!("put x {round}"));
         cluster.run_for_ms(500);
     }
-    let asks = cluster.network.sent.iter().filter(|sent| sent.at > since).map(|sent| &sent.envelope);
+    let asks =
+        cluster.network.sent.iter().filter(|sent| sent.at > since).map(|sent| &sent.envelope);
     for envelope in asks.filter(|envelope| envelope.message.is_request()) {
         assert_eq!(envelope.from, leader, "{envelope}");
     }
@@ -189,7 +197,8 @@ fn m7_followers_are_passive_and_know_the_leader() {
 fn m8_a_get_through_the_log_sees_all_earlier_writes() {
     let mut cluster = Cluster::new(3, 1);
     let leader = cluster.await_leader();
-    let operations = cluster.propose_all(leader, &["put x 1", "get x", "put x 2", "get x", "put x 3"]);
+    let operations =
+        cluster.propose_all(leader, &["put x 1", "get x", "put x 2", "get x", "put x 3"]);
     let responses: Vec<ClientResponse> =
         operations.into_iter().map(|operation| cluster.await_response(operation)).collect();
     let expected = ["1", "1", "2", "2", "3"].map(|value| ClientResponse::Done(value.to_owned()));

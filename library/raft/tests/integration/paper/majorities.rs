@@ -199,7 +199,11 @@ fn f3_a_single_arbiter_is_a_single_point_of_failure() {
     assert_eq!(arbiter.test_and_set(n(1)), Some(n(1)), "the first to ask becomes primary");
     assert_eq!(arbiter.test_and_set(n(2)), Some(n(1)), "the other learns who is");
     arbiter.is_up = false;
-    assert_eq!(arbiter.test_and_set(n(2)), None, "a living replica cannot take over without the arbiter");
+    assert_eq!(
+        arbiter.test_and_set(n(2)),
+        None,
+        "a living replica cannot take over without the arbiter"
+    );
 
     for second in 2..=5 {
         let mut cluster = Cluster::new(5, second);

@@ -1,8 +1,8 @@
 //! Persistence: P1 and P2 (§5.1, figure 2, §7).
 
 use tenure_raft::{
-    AppendReply, ClusterTime, Configuration, HardState, Index, Message, Options, RoleKind, Round, Snapshot,
-    SnapshotChunk, Term,
+    AppendReply, ClusterTime, Configuration, HardState, Index, Message, Options, RoleKind, Round,
+    Snapshot, SnapshotChunk, Term,
 };
 
 use crate::cluster::single::{Single, append, id, to};
@@ -41,7 +41,11 @@ fn p1_no_message_is_sent_before_its_state_is_durable() {
     for voter in [2, 3] {
         candidate.receive_only(voter, 2, Message::RequestVoteReply { granted: true });
     }
-    assert_eq!(candidate.node.role(), RoleKind::Candidate, "its own vote is not known to be durable yet");
+    assert_eq!(
+        candidate.node.role(),
+        RoleKind::Candidate,
+        "its own vote is not known to be durable yet"
+    );
     candidate.finish_writes();
     assert_eq!(candidate.node.role(), RoleKind::Leader);
     // A leader's own entries count for a commit only once its own disk has them (thesis §10.2.1).
@@ -54,7 +58,9 @@ fn p1_no_message_is_sent_before_its_state_is_durable() {
         term,
         Message::AppendEntriesReply(AppendReply::Accepted { match_index: id(2, 1).index }),
     );
-    assert!(to(&leader.sent, 2).iter().any(|message| matches!(message, Message::AppendEntries { .. })));
+    assert!(
+        to(&leader.sent, 2).iter().any(|message| matches!(message, Message::AppendEntries { .. }))
+    );
     leader.receive_only(
         2,
         term,
@@ -138,8 +144,8 @@ fn p2_a_crashed_server_catches_up_by_the_log() {
     }
     cluster.run_for_ms(10_000);
     cluster.restart(late);
-    let took_us =
-        cluster.await_that(2_000, "it has caught up", |cluster| cluster.machine(late).get("x99") == "99");
+    let took_us = cluster
+        .await_that(2_000, "it has caught up", |cluster| cluster.machine(late).get("x99") == "99");
     assert!(took_us < 200_000, "within two heartbeats: {took_us} µs");
     assert_eq!(cluster.machine(late), cluster.machine(leader));
     assert!(!cluster.seen.contains_key("snapshot installed"));
@@ -172,7 +178,10 @@ fn p2_a_crashed_server_catches_up_by_a_snapshot() {
     cluster.await_equal();
     assert_eq!(cluster.seen["snapshot installed"], 1);
     assert_eq!(cluster.machine(late), cluster.machine(leader));
-    assert!(cluster.node(late).log().first_index() > Index(100), "the log begins behind the snapshot");
+    assert!(
+        cluster.node(late).log().first_index() > Index(100),
+        "the log begins behind the snapshot"
+    );
     // It is a full member again: the leader commits with it alone.
     cluster.crash(cluster.others(&[leader, late])[0]);
     let put = cluster.propose(leader, "put last 1");
@@ -191,7 +200,8 @@ fn p2_a_snapshot_waits_for_the_entries_being_applied() {
     follower.receive(2, 1, append(id(2, 1), &[], 2));
     assert_eq!(follower.applied.len(), 2, "they are being applied");
     let configuration = follower.node.configuration().clone();
-    let snapshot = Box::new(Snapshot { last_included: id(9, 1), time: ClusterTime(0), configuration });
+    let snapshot =
+        Box::new(Snapshot { last_included: id(9, 1), time: ClusterTime(0), configuration });
     let chunk = SnapshotChunk { data: "x".into(), done: true, ..SnapshotChunk::default() };
     let message = Message::InstallSnapshot { snapshot: snapshot.clone(), chunk };
     follower.receive(2, 1, message);
@@ -213,11 +223,17 @@ fn p2_at_most_one_window_of_snapshot_chunks_waits_for_the_disk() {
         let image = Image::new(Configuration::of_voters((1..=3).map(n))).with_terms(&[1]);
         let mut follower = Single::with_image(&image, options);
         let configuration = follower.node.configuration().clone();
-        let snapshot = Box::new(Snapshot { last_included: id(9, 1), time: ClusterTime(0), configuration });
+        let snapshot =
+            Box::new(Snapshot { last_included: id(9, 1), time: ClusterTime(0), configuration });
         let send_next = |follower: &mut Single, term: u64| {
-            let (offset, data) = ((follower.storing.len() * CHUNK_BYTES) as u64, vec![7; CHUNK_BYTES].into());
+            let (offset, data) =
+                ((follower.storing.len() * CHUNK_BYTES) as u64, vec![7; CHUNK_BYTES].into());
             let chunk = SnapshotChunk { offset, data, ..SnapshotChunk::default() };
-            follower.receive(2, term, Message::InstallSnapshot { snapshot: snapshot.clone(), chunk });
+            follower.receive(
+                2,
+                term,
+                Message::InstallSnapshot { snapshot: snapshot.clone(), chunk },
+            );
         };
         for term in 2..10 {
             send_next(&mut follower, term);
@@ -245,7 +261,12 @@ fn p1_pending_replies_of_an_old_term_are_dropped() {
     let first = follower.writes.remove(0);
     follower.input(|node, now| node.on_persisted(now, first.token));
     follower.finish_writes();
-    assert_eq!(to(&follower.sent, 2).len(), 1, "only the question for its vote: {:?}", follower.sent);
+    assert_eq!(
+        to(&follower.sent, 2).len(),
+        1,
+        "only the question for its vote: {:?}",
+        follower.sent
+    );
 }
 
 /// P1: a server that lost power before its vote was written has not voted.

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use tenure_raft::{
-    AppendReply, ClusterTime, Configuration, Entry, EntryId, Event, Index, Message, NodeId, Options, Payload,
-    RoleKind, Round, Term,
+    AppendReply, ClusterTime, Configuration, Entry, EntryId, Event, Index, Message, NodeId,
+    Options, Payload, RoleKind, Round, Term,
 };
 
 use crate::cluster::single::{Single, append, id, to};
@@ -20,7 +20,8 @@ fn cluster_with_logs(logs: &[&[u64]], seed: u64) -> Cluster {
     let configuration = Configuration::of_voters((1..=count).map(n));
     let latest = logs.iter().filter_map(|terms| terms.last()).max().copied().unwrap_or(0);
     let image = |terms| Image::new(configuration.clone()).with_terms(terms).in_term(latest);
-    let images: BTreeMap<NodeId, Image> = (1..).map(n).zip(logs.iter().map(|terms| image(terms))).collect();
+    let images: BTreeMap<NodeId, Image> =
+        (1..).map(n).zip(logs.iter().map(|terms| image(terms))).collect();
     Cluster::with_disks(images, seed, Options::default(), World::default())
 }
 
@@ -34,9 +35,9 @@ fn elect_first(cluster: &mut Cluster, supporters: &[NodeId]) {
             break;
         }
         // The others' timeouts may come first; then their pre-votes are dropped, and 1 is told to campaign.
-        cluster
-            .network
-            .catch(|envelope| envelope.from != n(1) && matches!(envelope.message, Message::PreVote { .. }));
+        cluster.network.catch(|envelope| {
+            envelope.from != n(1) && matches!(envelope.message, Message::PreVote { .. })
+        });
         cluster.run_for_ms(100);
     }
     cluster.network.stop_catching();
@@ -52,9 +53,11 @@ fn r1_a_leader_only_appends() {
     let term = leader.lead().0;
     let entry = leader.propose("put x 1");
     leader.finish_writes();
-    for other in
-        [append(id(2, 1), &[term, term], 4), append(id(1, 1), &[term], 0), append(id(0, 0), &[term], 9)]
-    {
+    for other in [
+        append(id(2, 1), &[term, term], 4),
+        append(id(1, 1), &[term], 0),
+        append(id(0, 0), &[term], 9),
+    ] {
         assert_eq!(leader.receive(2, term, other), [], "nobody else leads this term");
     }
     assert_eq!(leader.node.role(), RoleKind::Leader);
@@ -90,13 +93,19 @@ fn r1_a_leader_only_appends() {
 #[test]
 fn r2_a_follower_without_the_previous_entry_rejects_the_append() {
     let own = [1, 1, 2];
-    for (prev, fits) in
-        [(id(3, 2), true), (id(2, 1), true), (id(3, 1), false), (id(2, 2), false), (id(4, 2), false)]
-    {
+    for (prev, fits) in [
+        (id(3, 2), true),
+        (id(2, 1), true),
+        (id(3, 1), false),
+        (id(2, 2), false),
+        (id(4, 2), false),
+    ] {
         let mut follower = Single::new(3, &own);
         let reply = follower.receive(2, 3, append(prev, &[3], 0));
         let replies = to(&reply, 2);
-        let [Message::AppendEntriesReply(reply)] = replies[..] else { panic!("one answer to {prev}") };
+        let [Message::AppendEntriesReply(reply)] = replies[..] else {
+            panic!("one answer to {prev}")
+        };
         match reply {
             AppendReply::Accepted { match_index } => {
                 assert!(fits, "it took an entry after {prev}");
@@ -139,20 +148,33 @@ fn r3_the_leader_goes_back_until_the_logs_agree() {
         other => panic!("an append is expected, not {other}"),
     };
     assert_eq!(prev_of(to(&first, 2)[0]), id(4, 4), "nextIndex starts after its own last entry");
-    let refuse =
-        |prev: EntryId, hint: EntryId| Message::AppendEntriesReply(AppendReply::Rejected { prev, hint });
+    let refuse = |prev: EntryId, hint: EntryId| {
+        Message::AppendEntriesReply(AppendReply::Rejected { prev, hint })
+    };
     let second = leader.receive(2, 5, refuse(id(4, 4), id(3, 2)));
     assert_eq!(prev_of(to(&second, 2)[0]), id(2, 1), "and goes back where the terms allow");
     let third = leader.receive(2, 5, refuse(id(2, 1), id(0, 0)));
     assert_eq!(prev_of(to(&third, 2)[0]), id(0, 0));
-    assert_eq!(leader.receive(2, 5, refuse(id(4, 4), id(3, 2))), [], "an old refusal moves nothing");
+    assert_eq!(
+        leader.receive(2, 5, refuse(id(4, 4), id(3, 2))),
+        [],
+        "an old refusal moves nothing"
+    );
     // nextIndex never goes back below what is known to match, whatever a follower replies; and no endless
     // loop begins.
     leader.receive(2, 5, accepted(3));
     leader.input(|node, now| node.on_unreachable(now, n(2)));
-    assert_eq!(leader.receive(2, 5, refuse(id(3, 4), id(1, 1))), [], "that waits for the next heartbeat");
+    assert_eq!(
+        leader.receive(2, 5, refuse(id(3, 4), id(1, 1))),
+        [],
+        "that waits for the next heartbeat"
+    );
     let reply = Message::HeartbeatReply { round: Round(0) };
-    assert_eq!(leader.receive(2, 5, reply.clone()), [], "not for the response to one that was sent before");
+    assert_eq!(
+        leader.receive(2, 5, reply.clone()),
+        [],
+        "not for the response to one that was sent before"
+    );
     leader.run_to_deadline();
     let probe = leader.receive(2, 5, reply);
     assert_eq!(prev_of(to(&probe, 2)[0]), id(5, 5), "what was sent before may have arrived");
@@ -226,7 +248,11 @@ fn r6_only_entries_of_the_own_term_commit_by_counting() {
     assert_eq!(term, 4);
     leader.receive(2, term, accepted(2));
     leader.receive(3, term, accepted(2));
-    assert_eq!(leader.node.log().commit_index(), Index(0), "2@2 is on three of five, and not committed");
+    assert_eq!(
+        leader.node.log().commit_index(),
+        Index(0),
+        "2@2 is on three of five, and not committed"
+    );
     leader.receive(2, term, accepted(3));
     assert_eq!(leader.node.log().commit_index(), Index(0));
     leader.receive(3, term, accepted(3));
@@ -278,7 +304,11 @@ fn r8_out_of_order_appends_are_buffered() {
     follower.receive(2, 1, append(id(0, 0), &[1], 0));
     let early = follower.receive(2, 1, append(id(3, 1), &[1, 1], 0));
     let refusal = AppendReply::Rejected { prev: id(3, 1), hint: id(1, 1) };
-    assert_eq!(to(&early, 2), [&Message::AppendEntriesReply(refusal)], "the leader learns of the hole");
+    assert_eq!(
+        to(&early, 2),
+        [&Message::AppendEntriesReply(refusal)],
+        "the leader learns of the hole"
+    );
     let filled = follower.receive(2, 1, append(id(1, 1), &[1, 1], 0));
     assert_eq!(to(&filled, 2), [&accepted(5)], "one answer for all that is there now");
 
@@ -321,7 +351,8 @@ fn r8_out_of_order_appends_are_buffered() {
 fn r9_a_new_leader_has_all_that_is_committed() {
     for seed in 0..20 {
         let mut cluster = Cluster::new(5, seed);
-        cluster.world = World { delay_us: (500, 30_000), disk_us: (500, 20_000), ..World::default() };
+        cluster.world =
+            World { delay_us: (500, 30_000), disk_us: (500, 20_000), ..World::default() };
         for round in 0..5 {
             let leader = cluster.await_leader();
             for part in 0..5 {
@@ -332,7 +363,10 @@ fn r9_a_new_leader_has_all_that_is_committed() {
             cluster.crash(leader);
             cluster.run_for_ms(2_500);
             let new = cluster.await_leader();
-            assert!(committed.iter().all(|&entry| cluster.node(new).log().matches(entry)), "seed {seed}");
+            assert!(
+                committed.iter().all(|&entry| cluster.node(new).log().matches(entry)),
+                "seed {seed}"
+            );
             cluster.restart(leader);
         }
         for sent in &cluster.network.sent {

@@ -1,8 +1,8 @@
 //! Terms: T1 to T3 (§5.1, §5.2).
 
 use tenure_raft::{
-    AppendReply, ClusterTime, Configuration, Event, Index, Message, ReadId, RoleKind, Round, Snapshot,
-    SnapshotChunk, SnapshotReply, Term,
+    AppendReply, ClusterTime, Configuration, Event, Index, Message, ReadId, RoleKind, Round,
+    Snapshot, SnapshotChunk, SnapshotReply, Term,
 };
 
 use crate::cluster::single::{Single, append, id};

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use tenure_raft::quorum::quorum_value;
 use tenure_raft::{
-    AppendReply, Configuration, Entry, Envelope, Index, Message, NodeId, Quorum, SnapshotReply, Term,
+    AppendReply, Configuration, Entry, Envelope, Index, Message, NodeId, Quorum, SnapshotReply,
+    Term,
 };
 
 use super::disk::{Disk, Machine};
@@ -24,7 +25,10 @@ impl History {
         let first = *self.leaders.entry(term).or_insert(id);
         assert_eq!(first, id, "Election Safety: term {term} has two leaders");
         for entry in self.committed.values() {
-            assert!(log.holds(entry), "Leader Completeness: {id} leads term {term} without {entry}");
+            assert!(
+                log.holds(entry),
+                "Leader Completeness: {id} leads term {term} without {entry}"
+            );
         }
     }
 
@@ -75,7 +79,10 @@ impl History {
                 assert!(!lost, "{envelope}: the vote is not yet on disk");
             }
             Message::AppendEntriesReply(AppendReply::Accepted { match_index })
-            | Message::InstallSnapshotReply { reply: SnapshotReply::Installed { match_index }, .. } => {
+            | Message::InstallSnapshotReply {
+                reply: SnapshotReply::Installed { match_index },
+                ..
+            } => {
                 assert!(*match_index <= disk.last().index, "{envelope}: not yet on disk");
             }
             Message::RequestVote { .. } => {
@@ -107,11 +114,15 @@ impl History {
 pub(crate) fn check_log_matching(logs: &[Disk]) {
     for (position, one) in logs.iter().enumerate() {
         for other in &logs[position + 1..] {
-            let agree = |entry: &&Entry| other.entry(entry.id.index).is_some_and(|it| it.id == entry.id);
+            let agree =
+                |entry: &&Entry| other.entry(entry.id.index).is_some_and(|it| it.id == entry.id);
             let Some(last_shared) = one.entries.iter().rev().find(agree) else { continue };
             for entry in one.entries.iter().filter(|entry| entry.id.index <= last_shared.id.index) {
                 let same = other.entry(entry.id.index).is_none_or(|it| it == entry);
-                assert!(same || entry.id.index <= other.log_start.index, "Log Matching: {entry} differs");
+                assert!(
+                    same || entry.id.index <= other.log_start.index,
+                    "Log Matching: {entry} differs"
+                );
             }
         }
     }

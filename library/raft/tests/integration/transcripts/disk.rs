@@ -5,7 +5,9 @@
 //! so that a mixture of two snapshots is noticed.
 
 use bytes::Bytes;
-use tenure_raft::{Entry, EntryId, HardState, Index, NodeId, Payload, Restored, Snapshot, Time, Write};
+use tenure_raft::{
+    Entry, EntryId, HardState, Index, NodeId, Payload, Restored, Snapshot, Time, Write,
+};
 
 /// What survives a crash.
 #[derive(Clone, Default)]
@@ -57,7 +59,8 @@ impl Disk {
 
     /// Whether the entry is here, in the log or in the snapshot.
     pub(crate) fn holds(&self, entry: &Entry) -> bool {
-        entry.id.index <= self.snapshot.last_included.index || self.entry(entry.id.index) == Some(entry)
+        entry.id.index <= self.snapshot.last_included.index
+            || self.entry(entry.id.index) == Some(entry)
     }
 
     /// Executes a write.
@@ -115,7 +118,8 @@ impl Machine {
 
     /// The state as a snapshot made by `maker`.
     pub(crate) fn to_snapshot(&self, maker: NodeId) -> Bytes {
-        let parts: Vec<String> = self.commands.iter().map(|command| format!("{command}/{maker}")).collect();
+        let parts: Vec<String> =
+            self.commands.iter().map(|command| format!("{command}/{maker}")).collect();
         parts.join(" ").into()
     }
 

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::error::Error;
 
 use tenure_raft::{
-    ClusterTime, Configuration, Entry, EntryId, Envelope, Index, Learner, LogSlice, Message, NodeId, Payload,
-    Quorums, ReadId, Round, Term, Voters,
+    ClusterTime, Configuration, Entry, EntryId, Envelope, Index, Learner, LogSlice, Message,
+    NodeId, Payload, Quorums, ReadId, Round, Term, Voters,
 };
 
 type Parsed<T> = Result<T, Box<dyn Error>>;
@@ -20,7 +20,8 @@ pub(crate) fn node_id(text: &str) -> Parsed<NodeId> {
 
 /// `1 2×3`: ids, each with the number of its votes if that is not one; then `elect 4 commit 2`.
 pub(crate) fn voters(text: &str) -> Parsed<Voters> {
-    let (ids, quorums) = text.split_once("elect").map_or((text, None), |(ids, rest)| (ids, Some(rest)));
+    let (ids, quorums) =
+        text.split_once("elect").map_or((text, None), |(ids, rest)| (ids, Some(rest)));
     let weighted = ids.split_whitespace().map(weighted).collect::<Parsed<Vec<_>>>()?;
     let quorums = match quorums {
         Some(text) => {
@@ -123,7 +124,9 @@ fn message(text: &str) -> Parsed<Message> {
             let (commit_index, round) = (Index(commit.parse()?), Round(round.parse()?));
             Ok(Message::Heartbeat { commit_index, round, time: ClusterTime(0) })
         }
-        ["HeartbeatReply", "round", round] => Ok(Message::HeartbeatReply { round: Round(round.parse()?) }),
+        ["HeartbeatReply", "round", round] => {
+            Ok(Message::HeartbeatReply { round: Round(round.parse()?) })
+        }
         ["RequestVote", "last", last] => {
             Ok(Message::RequestVote { last: entry_id(last)?, leadership_transfer: false })
         }
@@ -133,7 +136,9 @@ fn message(text: &str) -> Parsed<Message> {
         ["PreVoteReply", "for", term, "granted"] => {
             Ok(Message::PreVoteReply { proposed_term: Term(term.parse()?), granted: true })
         }
-        ["ReadIndex", read] => Ok(Message::ReadIndex { read: ReadId(read.trim_start_matches('r').parse()?) }),
+        ["ReadIndex", read] => {
+            Ok(Message::ReadIndex { read: ReadId(read.trim_start_matches('r').parse()?) })
+        }
         ["NewerTerm"] => Ok(Message::NewerTerm),
         ["TimeoutNow"] => Ok(Message::TimeoutNow),
         _ => Err(format!("no script has needed to invent this yet: {text}").into()),

@@ -90,7 +90,8 @@ impl Rig {
         *self = Rig { options, ..Rig::default() };
         for id in first.members().chain(also.iter().copied()) {
             let is_first = first.is_member(id);
-            let restored = if is_first { Restored::bootstrap(first.clone()) } else { Restored::default() };
+            let restored =
+                if is_first { Restored::bootstrap(first.clone()) } else { Restored::default() };
             let disk = Disk { snapshot: restored.snapshot, ..Disk::default() };
             self.servers.insert(id, Server { disk, ..Server::default() });
             self.start(id);
@@ -163,9 +164,11 @@ impl Rig {
 
     /// The next thing that becomes due: a server's deadline, or a slow disk's write.
     pub(crate) fn next_deadline(&self) -> Option<(Time, NodeId, Due)> {
-        let timers = self.running().into_iter().map(|id| (self.node(id).next_deadline(), id, Due::Timer));
+        let timers =
+            self.running().into_iter().map(|id| (self.node(id).next_deadline(), id, Due::Timer));
         let slow = self.servers.iter().filter(|(_, server)| !server.disk_held);
-        let writes = slow.filter_map(|(&id, server)| Some((server.writes.front()?.due, id, Due::Write)));
+        let writes =
+            slow.filter_map(|(&id, server)| Some((server.writes.front()?.due, id, Due::Write)));
         timers.filter(|(at, ..)| *at != Time::NEVER).chain(writes).min()
     }
 
@@ -184,7 +187,8 @@ impl Rig {
     /// Proposes commands together, and tracks their outcome.
     pub(crate) fn propose(&mut self, id: NodeId, commands: &[String]) -> Result<(), String> {
         for command in commands {
-            let response = self.call(id, |node, now| node.propose(now, Bytes::from(command.clone())));
+            let response =
+                self.call(id, |node, now| node.propose(now, Bytes::from(command.clone())));
             let entry = response.map_err(|error| error.to_string())?;
             self.server(id).pending.insert(entry, command.clone());
             self.say(LineKind::Event, id, format_args!("proposes {entry}={command}"));
@@ -207,7 +211,11 @@ impl Rig {
         self.input(id, |node, now| node.on_snapshot_taken(now, node.log().applied_snapshot()));
         let snapshot = self.node(id).log().snapshot().clone();
         let Snapshot { last_included, configuration, .. } = &snapshot;
-        self.say(LineKind::Event, id, format_args!("takes snapshot {last_included} {configuration}"));
+        self.say(
+            LineKind::Event,
+            id,
+            format_args!("takes snapshot {last_included} {configuration}"),
+        );
         let server = self.server(id);
         (server.disk.snapshot, server.disk.snapshot_data) = (snapshot, data);
     }
@@ -238,7 +246,11 @@ impl Rig {
             Effect::Persist(write) => {
                 let now = self.now;
                 let server = self.server(id);
-                let due = server.writes.back().map_or(now, |held| held.due.max(now)).after(server.disk_us);
+                let due = server
+                    .writes
+                    .back()
+                    .map_or(now, |held| held.due.max(now))
+                    .after(server.disk_us);
                 server.writes.push_back(HeldWrite { write, due, done: false });
                 if !server.disk_held && server.disk_us == 0 {
                     self.finish_writes(id, usize::MAX);
@@ -417,7 +429,10 @@ impl Rig {
         let server = self.server(id);
         let data = Bytes::from(std::mem::take(&mut server.incoming));
         server.machine = Machine::of_snapshot(&data);
-        assert_eq!(server.machine, expected, "a snapshot holds what was committed up to {last_included}");
+        assert_eq!(
+            server.machine, expected,
+            "a snapshot holds what was committed up to {last_included}"
+        );
         server.disk.install(snapshot, data);
         // The waiting writes belonged to the log that was replaced.
         server.writes.iter_mut().for_each(|held| held.write.entries.clear());
@@ -442,7 +457,8 @@ impl Rig {
             Event::CommitAdvanced { commit } => {
                 let disks = self.servers.iter().map(|(&id, server)| (id, &server.disk)).collect();
                 let node = self.servers[&id].node.as_ref().expect("it has just spoken");
-                let counted = (node.role() == RoleKind::Leader).then_some(&self.servers[&id].in_force);
+                let counted =
+                    (node.role() == RoleKind::Leader).then_some(&self.servers[&id].in_force);
                 self.history.on_commit(&log, commit.index, counted, &disks);
             }
             Event::ConfigurationChanged { configuration } => {
@@ -467,7 +483,8 @@ impl Rig {
     pub(crate) fn check(&self) {
         let logs: Vec<Disk> = self.servers.values().map(Server::log).collect();
         check_log_matching(&logs);
-        let leaders = self.running().into_iter().filter(|&id| self.node(id).role() == RoleKind::Leader);
+        let leaders =
+            self.running().into_iter().filter(|&id| self.node(id).role() == RoleKind::Leader);
         let terms: Vec<_> = leaders.map(|id| self.node(id).current_term()).collect();
         let distinct: BTreeSet<_> = terms.iter().collect();
         assert_eq!(terms.len(), distinct.len(), "Election Safety: two lead in one term");
@@ -481,7 +498,9 @@ impl Rig {
                 self.line(LineKind::Traffic, format!("{envelope}{lost}"));
             }
             Effect::Event(event) => self.say(LineKind::Event, id, event),
-            Effect::ReadReady { .. } | Effect::ReadFailed { .. } => self.say(LineKind::Event, id, effect),
+            Effect::ReadReady { .. } | Effect::ReadFailed { .. } => {
+                self.say(LineKind::Event, id, effect)
+            }
             Effect::Persist { .. }
             | Effect::Apply(_)
             | Effect::LoadEntries { .. }

@@ -54,7 +54,9 @@ impl Runner {
             Command::Propose(id, words, pairs) => self.propose(node_id(*id)?, words, pairs)?,
             Command::Read(id) => rig.read(node_id(*id)?)?,
             Command::Transfer(id, target) => self.transfer(node_id(*id)?, node_id(*target)?)?,
-            Command::Change(id, target, settings) => self.change(node_id(*id)?, target, settings)?,
+            Command::Change(id, target, settings) => {
+                self.change(node_id(*id)?, target, settings)?
+            }
             Command::Unreachable(id, peer) => self.unreachable(node_id(*id)?, node_id(*peer)?),
 
             Command::Wire => self.show_wire(),
@@ -73,13 +75,17 @@ impl Runner {
             Command::Crash(id) => rig.crash(node_id(*id)?),
             Command::Restart(id) => rig.start(node_id(*id)?),
             Command::HoldDisk(id) => rig.server(node_id(*id)?).disk_held = true,
-            Command::SlowDisk(id, milliseconds) => rig.server(node_id(*id)?).disk_us = milliseconds * 1_000,
+            Command::SlowDisk(id, milliseconds) => {
+                rig.server(node_id(*id)?).disk_us = milliseconds * 1_000
+            }
             Command::Flush(id) => rig.flush(node_id(*id)?, 1),
             Command::Persist(id, count) => rig.persist(node_id(*id)?, count.unwrap_or(1)),
             Command::MergeWrites(id) => rig.merge_writes(node_id(*id)?),
             Command::ReleaseDisk(id) => rig.release_disk(node_id(*id)?),
             Command::Snapshot(id) => rig.take_snapshot(node_id(*id)?),
-            Command::Compact(id, through) => rig.compact(node_id(*id)?, Index(through.unwrap_or(u64::MAX))),
+            Command::Compact(id, through) => {
+                rig.compact(node_id(*id)?, Index(through.unwrap_or(u64::MAX)))
+            }
             Command::HoldChunks(id) => rig.server(node_id(*id)?).chunks_held = true,
             Command::Load(id) => rig.load(node_id(*id)?, 1),
             Command::HoldSnapshots(id) => rig.server(node_id(*id)?).snapshots_held = true,
@@ -108,7 +114,10 @@ impl Runner {
                     let ids = (1..=value.parse()?).filter_map(NodeId::new);
                     configuration = Configuration::of_voters(ids);
                 }
-                "also" => also = value.split_whitespace().map(notation::node_id).collect::<Result<_, _>>()?,
+                "also" => {
+                    also =
+                        value.split_whitespace().map(notation::node_id).collect::<Result<_, _>>()?
+                }
                 "configuration" => configuration = notation::configuration(value)?,
                 "max_append_bytes" => options.max_append_bytes = value.parse()?,
                 "max_inflight_messages" => options.max_inflight_messages = value.parse()?,
@@ -243,7 +252,11 @@ impl Runner {
     }
 
     /// Takes messages off the wire.
-    fn take(&mut self, link: &[u64], which: &[(String, String)]) -> Result<Vec<Envelope>, Box<dyn Error>> {
+    fn take(
+        &mut self,
+        link: &[u64],
+        which: &[(String, String)],
+    ) -> Result<Vec<Envelope>, Box<dyn Error>> {
         let selection = Selection::parse(link, which)?;
         let mut taken = Vec::new();
         for envelope in std::mem::take(&mut self.rig.wire) {
@@ -251,7 +264,8 @@ impl Runner {
             if wanted { taken.push(envelope) } else { self.rig.wire.push(envelope) }
         }
         // If a script selects messages, there must be some.
-        let means_something = selection.from.is_some() || selection.to.is_some() || selection.kind.is_some();
+        let means_something =
+            selection.from.is_some() || selection.to.is_some() || selection.kind.is_some();
         if taken.is_empty() && means_something {
             return Err("no such message is on the wire".into());
         }
@@ -324,7 +338,8 @@ impl Runner {
             Some(leader) if leader != status.id => format!(" of {leader}"),
             Some(_) | None => String::new(),
         };
-        let matches: Vec<String> = node.match_indexes().map(|(id, index)| format!("{id}={index}")).collect();
+        let matches: Vec<String> =
+            node.match_indexes().map(|(id, index)| format!("{id}={index}")).collect();
         format!(
             "{}{leader} {} last {} persisted {} commit {} applied {}{}{}",
             status.role,
@@ -346,8 +361,12 @@ impl Runner {
 
     fn times(_: NodeId, server: &Server) -> String {
         let Some(node) = &server.node else { return "crashed".to_string() };
-        let times: Vec<String> =
-            server.log().entries.iter().map(|entry| format!("{}@{}", entry.id.index, entry.time)).collect();
+        let times: Vec<String> = server
+            .log()
+            .entries
+            .iter()
+            .map(|entry| format!("{}@{}", entry.id.index, entry.time))
+            .collect();
         format!("{} [{}]", node.cluster_time(), times.join(" "))
     }
 

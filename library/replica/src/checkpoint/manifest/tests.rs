@@ -28,7 +28,13 @@ fn manifest() -> Manifest {
         segment(last_included, 40),
     ];
     let files = [(4, 40), (9, 17)]
-        .map(|(id, cursor)| DataFile { id: FileId(id), cursor, len_bytes: 99, crc: 1, is_withheld: false })
+        .map(|(id, cursor)| DataFile {
+            id: FileId(id),
+            cursor,
+            len_bytes: 99,
+            crc: 1,
+            is_withheld: false,
+        })
         .to_vec();
     Manifest {
         snapshot: Snapshot { last_included, time: ClusterTime(4_000_001), configuration },
@@ -44,7 +50,8 @@ fn encoding_round_trips() {
 
 #[test]
 fn follower_is_sent_only_data_files_newer_than_its_segments() {
-    let ids = |above| manifest().files_above(Index(above)).map(|file| file.id.0).collect::<Vec<_>>();
+    let ids =
+        |above| manifest().files_above(Index(above)).map(|file| file.id.0).collect::<Vec<_>>();
     assert_eq!([29, 30, 60].map(ids), [vec![4, 9], vec![4], vec![]]);
 }
 
@@ -61,7 +68,11 @@ fn any_flipped_bit_and_any_missing_or_added_byte_is_noticed() {
                 "byte {offset}, bit {bit}"
             );
         }
-        assert_eq!(Manifest::decode(&bytes[..offset]), Err(FrameError::Damaged.into()), "{offset} bytes");
+        assert_eq!(
+            Manifest::decode(&bytes[..offset]),
+            Err(FrameError::Damaged.into()),
+            "{offset} bytes"
+        );
     }
     assert_eq!(Manifest::decode(&[&bytes[..], &[0]].concat()), Err(FrameError::Damaged.into()));
 }
@@ -86,7 +97,10 @@ fn unknown_format_version_is_rejected() {
         let mut body = bytes[..bytes.len() - 4].to_vec();
         body[8..12].copy_from_slice(&version.to_le_bytes());
         let refused = Manifest::decode(&with_checksum(&body));
-        assert_eq!(refused, Err(FrameError::UnknownVersion { found: version, supported: 7 }.into()));
+        assert_eq!(
+            refused,
+            Err(FrameError::UnknownVersion { found: version, supported: 7 }.into())
+        );
     }
 }
 

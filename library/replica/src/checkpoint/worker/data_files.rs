@@ -39,21 +39,32 @@ impl<D: Disk> CheckpointWorker<D> {
         let directory = Directory { worker: self, files: files.to_vec(), fault: OnceCell::new() };
         let opened = (M::CAPABILITIES.open_files)(machine, &directory);
         directory.fault.into_inner().map_or(Ok(()), Err)?;
-        opened.map_err(|error| CheckpointFault::Load { path: self.disk.path_of(""), why: error.to_string() })
+        opened.map_err(|error| CheckpointFault::Load {
+            path: self.disk.path_of(""),
+            why: error.to_string(),
+        })
     }
 
     /// Creates the next data file.
-    pub(super) fn create_data_file(&mut self) -> Result<(FileId, Output<D::File>), CheckpointFault> {
+    pub(super) fn create_data_file(
+        &mut self,
+    ) -> Result<(FileId, Output<D::File>), CheckpointFault> {
         let id = self.next_file_id;
         self.next_file_id.0 += 1;
         let name = id.to_string();
-        Ok((id, Output::new(self.disk.create(&name).map_err(fault("create", self.disk.path_of(&name)))?)))
+        Ok((
+            id,
+            Output::new(
+                self.disk.create(&name).map_err(fault("create", self.disk.path_of(&name)))?,
+            ),
+        ))
     }
 
     /// Whether an older checkpoint that no follower needs has a data file that the newest has not.
     pub(super) fn holds_obsolete_files(&self) -> bool {
         let Some((newest, older)) = self.checkpoints.split_last() else { return false };
-        let unused = older.iter().filter(|manifest| !self.sent.contains(&manifest.snapshot.last_included));
+        let unused =
+            older.iter().filter(|manifest| !self.sent.contains(&manifest.snapshot.last_included));
         let is_obsolete =
             |old: &DataFile| newest.files.binary_search_by_key(&old.id, |file| file.id).is_err();
         unused.flat_map(|manifest| &manifest.files).any(is_obsolete)
@@ -103,8 +114,10 @@ impl<D: Disk> SnapshotFiles for Directory<'_, D> {
     ) -> io::Result<FileId> {
         let (id, mut output) = self.worker.create_data_file().map_err(|fault| self.fail(fault))?;
         self.worker.unlisted.push(FileName::Data(id));
-        let mut out =
-            BufWriter::with_capacity(BUFFER_BYTES, Appender { directory: self, id, output: &mut output });
+        let mut out = BufWriter::with_capacity(
+            BUFFER_BYTES,
+            Appender { directory: self, id, output: &mut output },
+        );
         write(&mut out).and_then(|()| out.flush())?;
         drop(out);
         output.file.sync().map_err(|error| self.fail(fault("sync", self.path(id))(error)))?;
@@ -136,7 +149,9 @@ struct Appender<'a, 'w, D: Disk> {
 impl<D: Disk> Write for Appender<'_, '_, D> {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
         let appended = self.directory.worker.append(self.output, data);
-        appended.map_err(|error| self.directory.fail(fault("write", self.directory.path(self.id))(error)))?;
+        appended.map_err(|error| {
+            self.directory.fail(fault("write", self.directory.path(self.id))(error))
+        })?;
         Ok(data.len())
     }
 

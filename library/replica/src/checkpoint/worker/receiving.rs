@@ -61,7 +61,10 @@ impl<D: Disk> CheckpointWorker<D> {
                     if output.crc != file.crc {
                         return Ok(());
                     }
-                    output.file.sync().map_err(fault("sync", self.disk.path_of(&file.id.to_string())))?;
+                    output
+                        .file
+                        .sync()
+                        .map_err(fault("sync", self.disk.path_of(&file.id.to_string())))?;
                     files.push(file);
                     Next::Header(Vec::new())
                 }
@@ -96,7 +99,8 @@ impl<D: Disk> CheckpointWorker<D> {
             return Ok(Next::Data(DataFile { id, ..file }, output));
         }
         let path = self.disk.path_of(INCOMING_FILE);
-        let mut output = Output::new(self.disk.create(INCOMING_FILE).map_err(fault("create", path.clone()))?);
+        let mut output =
+            Output::new(self.disk.create(INCOMING_FILE).map_err(fault("create", path.clone()))?);
         self.append(&mut output, first_bytes).map_err(fault("write", path))?;
         Ok(Next::Segments(output))
     }
@@ -106,7 +110,11 @@ impl<D: Disk> CheckpointWorker<D> {
         self.incoming = None;
         remove_if_there(&self.disk, INCOMING_FILE)
             .map_err(fault("remove", self.disk.path_of(INCOMING_FILE)))?;
-        if std::mem::take(&mut self.received).is_empty() { Ok(()) } else { self.remove_old(KEPT_CHECKPOINTS) }
+        if std::mem::take(&mut self.received).is_empty() {
+            Ok(())
+        } else {
+            self.remove_old(KEPT_CHECKPOINTS)
+        }
     }
 
     pub(super) fn discard_incoming(
@@ -130,8 +138,14 @@ impl<D: Disk> CheckpointWorker<D> {
             return Err(CheckpointFault::Damaged { path, why: "it is incomplete".into() });
         };
         self.open_files(&mut state.machine, &files)?;
-        SegmentReader::new(&file, len_bytes).load(state).map_err(|error| not_loaded(error, &path))?;
-        self.checkpoints.push(Manifest { snapshot: Snapshot::default(), segments: Vec::new(), files });
+        SegmentReader::new(&file, len_bytes)
+            .load(state)
+            .map_err(|error| not_loaded(error, &path))?;
+        self.checkpoints.push(Manifest {
+            snapshot: Snapshot::default(),
+            segments: Vec::new(),
+            files,
+        });
         self.forget_incoming()
     }
 
@@ -142,8 +156,10 @@ impl<D: Disk> CheckpointWorker<D> {
     ) -> Result<CheckpointDone, CheckpointFault> {
         let last_included = snapshot.last_included;
         let path = self.disk.path_of(INCOMING_FILE);
-        let Some(Incoming { files: received, next: Next::Segments(Output { mut file, len_bytes, crc }) }) =
-            self.incoming.take()
+        let Some(Incoming {
+            files: received,
+            next: Next::Segments(Output { mut file, len_bytes, crc }),
+        }) = self.incoming.take()
         else {
             return Ok(CheckpointDone::Damaged { last_included });
         };
@@ -152,14 +168,17 @@ impl<D: Disk> CheckpointWorker<D> {
                 return Ok(CheckpointDone::OtherLog { last_included });
             }
             Ok((since, last)) if last.applied_index == last_included.index => (since, last.cursor),
-            Ok(_) | Err(PartError::Damaged(_)) => return Ok(CheckpointDone::Damaged { last_included }),
+            Ok(_) | Err(PartError::Damaged(_)) => {
+                return Ok(CheckpointDone::Damaged { last_included });
+            }
             Err(error) => return Err(not_loaded(error, &path)),
         };
         // A checkpoint that builds on our own is stored after it.
         let own = self.checkpoints.last().filter(|_| since.is_some());
         let (mut segments, mut files) =
             own.map(|newest| (newest.segments.clone(), newest.files.clone())).unwrap_or_default();
-        let follows = |since| segments.last().is_some_and(|last| last.cursor >= since) && !self.is_suspect;
+        let follows =
+            |since| segments.last().is_some_and(|last| last.cursor >= since) && !self.is_suspect;
         if segments.len() == MAX_SEGMENTS || !since.is_none_or(follows) {
             return Ok(CheckpointDone::CannotFollow { last_included });
         }
@@ -169,11 +188,16 @@ impl<D: Disk> CheckpointWorker<D> {
         // cannot be set back if the disk is full, and its own storage must not be ahead of the checkpoints after a crash.
         if state.is_fork {
             self.open_files(&mut state.machine, &files)?;
-            SegmentReader::new(&file, len_bytes).load(state).map_err(|error| not_loaded(error, &path))?;
+            SegmentReader::new(&file, len_bytes)
+                .load(state)
+                .map_err(|error| not_loaded(error, &path))?;
         }
         file.sync().map_err(fault("sync", path))?;
         segments.push(Segment { last_included, cursor, len_bytes, crc });
-        self.publish(INCOMING_FILE, Manifest { snapshot: snapshot.clone(), segments, files: files.clone() })?;
+        self.publish(
+            INCOMING_FILE,
+            Manifest { snapshot: snapshot.clone(), segments, files: files.clone() },
+        )?;
         self.received.clear();
         self.is_suspect = false;
         if !state.is_fork {
@@ -182,7 +206,9 @@ impl<D: Disk> CheckpointWorker<D> {
             let loaded = SegmentReader::new(&file, len_bytes).load(state);
             // Never a reason to try again later: the machine may be half loaded.
             loaded.map_err(|error| match not_loaded(error, &path) {
-                CheckpointFault::Io { source, .. } => CheckpointFault::Load { path, why: source.to_string() },
+                CheckpointFault::Io { source, .. } => {
+                    CheckpointFault::Load { path, why: source.to_string() }
+                }
                 fault => fault,
             })?;
         }

@@ -26,15 +26,19 @@ impl<D: Disk> CheckpointWorker<D> {
         offset: u64,
         max_bytes: usize,
     ) -> CheckpointDone {
-        let unavailable = |unreadable| CheckpointDone::Unavailable { to, last_included, unreadable };
-        let manifest = self.checkpoints.iter().find(|it| it.snapshot.last_included == last_included);
+        let unavailable =
+            |unreadable| CheckpointDone::Unavailable { to, last_included, unreadable };
+        let manifest =
+            self.checkpoints.iter().find(|it| it.snapshot.last_included == last_included);
         let Some(manifest) = manifest else { return unavailable(None) };
         let snapshot = manifest.snapshot.clone();
         let (pieces, done) = pieces_at(manifest, above, offset, max_bytes as u64);
         let mut data = Vec::new();
         for Piece { section, within, len } in pieces {
             let read = match section {
-                Section::Header(file) => Ok(encode_header(&file)[within as usize..][..len as usize].to_vec()),
+                Section::Header(file) => {
+                    Ok(encode_header(&file)[within as usize..][..len as usize].to_vec())
+                }
                 Section::File(file) => self.read(Reader::Follower(to), file, within, len),
             };
             match read {
@@ -54,9 +58,12 @@ impl<D: Disk> CheckpointWorker<D> {
     pub(super) fn scrub(&mut self) -> CheckpointDone {
         let at = self.scrub_at.take();
         let is_left = |file: &Listed| {
-            at.is_none_or(|(name, offset)| file.name > name || file.name == name && offset < file.len_bytes)
+            at.is_none_or(|(name, offset)| {
+                file.name > name || file.name == name && offset < file.len_bytes
+            })
         };
-        let Some(file) = self.checkpoints.last().and_then(|newest| newest.listed().find(is_left)) else {
+        let Some(file) = self.checkpoints.last().and_then(|newest| newest.listed().find(is_left))
+        else {
             return CheckpointDone::Scrubbed { is_complete: true, damage: None };
         };
         let within = at.filter(|&(name, _)| name == file.name).map_or(0, |(_, offset)| offset);
@@ -76,8 +83,9 @@ impl<D: Disk> CheckpointWorker<D> {
     ) -> Result<Vec<u8>, Option<String>> {
         let name = file.name.text();
         let path = self.disk.path_of(&name);
-        let read = (!self.reads.is_corrupt(file.name))
-            .then(|| self.disk.open(&name).and_then(|opened| read_exact(&opened, within, len as usize)));
+        let read = (!self.reads.is_corrupt(file.name)).then(|| {
+            self.disk.open(&name).and_then(|opened| read_exact(&opened, within, len as usize))
+        });
         let why = match read {
             Some(Ok(data)) if self.reads.on_read(reader, file, within, &data) => return Ok(data),
             Some(Ok(_)) | None => format!("checksum mismatch in {}", path.display()),

@@ -18,7 +18,8 @@ fn put(state: &mut State<Text>, bytes: usize) {
 
 fn take(worker: &mut CheckpointWorker<MemoryDisk>, state: &State<Text>) -> CheckpointDone {
     let last_included = EntryId::new(state.applied_index, Term(1));
-    let snapshot = Snapshot { last_included, time: ClusterTime(0), configuration: Configuration::default() };
+    let snapshot =
+        Snapshot { last_included, time: ClusterTime(0), configuration: Configuration::default() };
     let job = CheckpointJob::Take {
         snapshot,
         state: Box::new(state.clone()),
@@ -35,7 +36,8 @@ fn checkpoint_is_atomic_on_a_nearly_full_disk() {
     let mut taken = 0;
     for space in 0..2_000 {
         let disk = MemoryDisk::new();
-        let (mut worker, _) = CheckpointWorker::open(disk.clone(), 0, &mut empty()).expect("an empty disk");
+        let (mut worker, _) =
+            CheckpointWorker::open(disk.clone(), 0, &mut empty()).expect("an empty disk");
         let mut state = empty();
         for value in [400, 300] {
             put(&mut state, value);
@@ -50,7 +52,11 @@ fn checkpoint_is_atomic_on_a_nearly_full_disk() {
         let (_, found) =
             CheckpointWorker::open(disk, 0, &mut empty()).expect("whatever was taken can be read");
         let snapshot = found.expect("there is one");
-        assert_eq!(snapshot.last_included.index.0, if is_taken { 3 } else { 2 }, "with {space} bytes");
+        assert_eq!(
+            snapshot.last_included.index.0,
+            if is_taken { 3 } else { 2 },
+            "with {space} bytes"
+        );
     }
     assert!((1..2_000).contains(&taken), "both ends were seen: {taken}");
 }
@@ -59,7 +65,8 @@ fn checkpoint_is_atomic_on_a_nearly_full_disk() {
 fn a_long_file_is_synced_in_steps() {
     let syncs = |value_bytes| {
         let (disk, mut state) = (MemoryDisk::new(), empty());
-        let (mut worker, _) = CheckpointWorker::open(disk.clone(), 0, &mut empty()).expect("an empty disk");
+        let (mut worker, _) =
+            CheckpointWorker::open(disk.clone(), 0, &mut empty()).expect("an empty disk");
         put(&mut state, value_bytes);
         take(&mut worker, &state);
         disk.count(Operation::Sync)
@@ -70,13 +77,15 @@ fn a_long_file_is_synced_in_steps() {
 #[test]
 fn small_files_share_a_chunk() {
     let mut state = empty();
-    let (mut worker, _) = CheckpointWorker::open(MemoryDisk::new(), 0, &mut empty()).expect("an empty disk");
+    let (mut worker, _) =
+        CheckpointWorker::open(MemoryDisk::new(), 0, &mut empty()).expect("an empty disk");
     put(&mut state, 400);
     take(&mut worker, &state);
     let file = DataFile { id: FileId(9), cursor: 1, len_bytes: 100, crc: 0, is_withheld: false };
     let manifest = Manifest { files: vec![file; 3], ..worker.checkpoints[0].clone() };
     let lengths = |offset, max_bytes| {
-        let (pieces, done) = crate::checkpoint::stream::pieces_at(&manifest, Index(0), offset, max_bytes);
+        let (pieces, done) =
+            crate::checkpoint::stream::pieces_at(&manifest, Index(0), offset, max_bytes);
         (pieces.iter().map(|piece| piece.len).collect::<Vec<_>>(), done)
     };
     assert_eq!(lengths(2, 200), (vec![38, 100, 40, 22], false));

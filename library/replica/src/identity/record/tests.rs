@@ -11,16 +11,24 @@ fn id(number: u64) -> NodeId {
 fn full_record() -> MemberRecord {
     let mut record = MemberRecord::new(7, id(1), 100, Configuration::of_voters([1, 2].map(id)));
     record.count_start(11);
-    let seen = Pin { directory_id: 200, incarnation: None, acknowledged: EntryId::new(Index(9), Term(2)) };
+    let seen =
+        Pin { directory_id: 200, incarnation: None, acknowledged: EntryId::new(Index(9), Term(2)) };
     MemberRecord {
         initial_state: InitialState::Restored(0),
         history_id: HistoryId::new(5),
         was_forced: true,
         state_machine: "Text".into(),
-        flags: BootstrapFlags { token: "t".into(), cluster: "n1=http://h:1".into(), peer_urls: "u".into() },
+        flags: BootstrapFlags {
+            token: "t".into(),
+            cluster: "n1=http://h:1".into(),
+            peer_urls: "u".into(),
+        },
         contacts: [(id(2), MemberInfo { name: "n2".into(), ..MemberInfo::default() })].into(),
-        pins: [(id(2), seen), (id(3), Pin { incarnation: Some(Incarnation { boot: 1, id: 0 }), ..seen })]
-            .into(),
+        pins: [
+            (id(2), seen),
+            (id(3), Pin { incarnation: Some(Incarnation { boot: 1, id: 0 }), ..seen }),
+        ]
+        .into(),
         ..record
     }
 }
@@ -53,7 +61,10 @@ fn any_damage_is_noticed() {
     for offset in 0..disk.content(IDENTITY_FILE).unwrap().len() {
         let damaged = disk.fork();
         damaged.flip(IDENTITY_FILE, offset, 1);
-        assert!(matches!(MemberRecord::load(&damaged), Err(IdentityError::Damaged { .. })), "byte {offset}");
+        assert!(
+            matches!(MemberRecord::load(&damaged), Err(IdentityError::Damaged { .. })),
+            "byte {offset}"
+        );
     }
     disk.place(IDENTITY_FILE, &SmallFile { version: 3, ..FORMAT }.encode(&body));
     assert!(matches!(MemberRecord::load(&disk), Err(IdentityError::Version { found: 3, .. })));

@@ -6,8 +6,13 @@ use super::Verdict::{Accept, Refuse, Stop};
 use super::*;
 
 const DURABLE: EntryId = EntryId { term: Term(3), index: Index(70) };
-const ESTABLISHED: OwnData<'_> =
-    OwnData { starts: &[11, 12, 13], durable: DURABLE, is_new: false, is_founder: true, is_leaving: false };
+const ESTABLISHED: OwnData<'_> = OwnData {
+    starts: &[11, 12, 13],
+    durable: DURABLE,
+    is_new: false,
+    is_founder: true,
+    is_leaving: false,
+};
 const NEW: OwnData<'_> = OwnData { is_new: true, ..ESTABLISHED };
 
 fn id(number: u64) -> NodeId {
@@ -68,7 +73,10 @@ fn rolled_back_directory_is_detected_regardless_of_its_boot_count() {
         judge(
             &own,
             ESTABLISHED,
-            &Hello { pin: Some(Pin { directory_id: 100, incarnation, acknowledged }), ..peer.clone() },
+            &Hello {
+                pin: Some(Pin { directory_id: 100, incarnation, acknowledged }),
+                ..peer.clone()
+            },
         )
     };
     for sound in [verdict(5, 13, 3, 70), verdict(3, 11, 2, 900), verdict(2, 99, 0, 0)] {
@@ -118,7 +126,11 @@ fn history_mismatch_stops_only_an_accidental_or_superseded_cluster() {
         (restored(&own, 1), with(&restored(&peer, 1), other.forced(1)), undecided.clone()),
         (with(&own, first.forced(1)), with(&peer, first.forced(2)), undecided.clone()),
         (Hello { is_removed: true, ..own.clone() }, with(&peer, first.forced(1)), undecided),
-        (with(&own, first.forced(1)), with(&accusing(&peer), first), Refuse(Mismatch::Removed(id(2)))),
+        (
+            with(&own, first.forced(1)),
+            with(&accusing(&peer), first),
+            Refuse(Mismatch::Removed(id(2))),
+        ),
     ] {
         assert_eq!(judge(&own, ESTABLISHED, &peer), expected, "{own:?}\n{peer:?}");
     }
@@ -136,7 +148,8 @@ fn a_founder_stops_if_another_history_has_another_member_at_its_address() {
 
 #[test]
 fn only_a_new_member_stops_for_another_initial_state() {
-    let (stops, refuses) = (Stop(IdentityFault::OtherInitialState(id(2))), Refuse(Mismatch::InitialState));
+    let (stops, refuses) =
+        (Stop(IdentityFault::OtherInitialState(id(2))), Refuse(Mismatch::InitialState));
     let ((own, peer), leader) = (pair(None, None), hello(2, 1, HistoryId::new(5)));
     assert_eq!(judge(&own, NEW, &restored(&peer, 1)), stops);
     assert_eq!(judge(&restored(&own, 1), NEW, &restored(&leader, 2)), stops);

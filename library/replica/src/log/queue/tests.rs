@@ -1,7 +1,9 @@
 //! Which writes are collected and merged, and which messages are sent when.
 
 use bytes::Bytes;
-use tenure_raft::{AppendReply, ClusterTime, EntryId, HardState, Index, Message, NodeId, Payload, Term};
+use tenure_raft::{
+    AppendReply, ClusterTime, EntryId, HardState, Index, Message, NodeId, Payload, Term,
+};
 
 use super::*;
 
@@ -19,7 +21,12 @@ fn hard_state(term: u64) -> HardState {
 
 fn accepted(term: u64, index: u64) -> Envelope {
     let message = Message::AppendEntriesReply(AppendReply::Accepted { match_index: Index(index) });
-    Envelope { from: NodeId::new(1).unwrap(), to: NodeId::new(2).unwrap(), term: Term(term), message }
+    Envelope {
+        from: NodeId::new(1).unwrap(),
+        to: NodeId::new(2).unwrap(),
+        term: Term(term),
+        message,
+    }
 }
 
 fn token(attempt: u64) -> WriteToken {
@@ -31,7 +38,9 @@ fn ask(attempt: u64, term: Option<u64>, entries: Vec<Entry>, then_send: Vec<Enve
 }
 
 fn write(job: Option<LogJob>) -> (Option<HardState>, Vec<EntryId>, WriteToken) {
-    let Some(LogJob::Write { hard_state, entries, token }) = job else { panic!("a write, not {job:?}") };
+    let Some(LogJob::Write { hard_state, entries, token }) = job else {
+        panic!("a write, not {job:?}")
+    };
     (hard_state, entries.iter().map(|entry| entry.id).collect(), token)
 }
 

@@ -25,9 +25,13 @@ fn learners() -> impl Strategy<Value = Learner> {
 
 fn configurations() -> impl Strategy<Value = Configuration> {
     let context = btree_map(ids(), vec(any::<u8>(), 0..9).prop_map(Bytes::from), 0..4);
-    (voters(), proptest::option::of(voters()), btree_map(ids(), learners(), 0..4), context).prop_map(
-        |(voters, old_voters, learners, context)| Configuration { voters, old_voters, learners, context },
-    )
+    (voters(), proptest::option::of(voters()), btree_map(ids(), learners(), 0..4), context)
+        .prop_map(|(voters, old_voters, learners, context)| Configuration {
+            voters,
+            old_voters,
+            learners,
+            context,
+        })
 }
 
 fn payloads() -> impl Strategy<Value = Payload> {
@@ -92,7 +96,10 @@ fn oversized_list_length_is_rejected_before_reading() {
 #[test]
 fn invalid_index_term_time_or_kind_is_rejected() {
     for (index, term) in [(0, 1), (1, 0), (u64::MAX, 1), (1, Term::LIMIT.0 + 1)] {
-        assert_eq!(from_parts(index, term, 0, KIND_EMPTY, Bytes::new()), Err(RecordError::InvalidId));
+        assert_eq!(
+            from_parts(index, term, 0, KIND_EMPTY, Bytes::new()),
+            Err(RecordError::InvalidId)
+        );
     }
     let late = ClusterTime::LIMIT.0 + 1;
     assert_eq!(from_parts(1, 1, late, KIND_EMPTY, Bytes::new()), Err(RecordError::Time));

@@ -5,8 +5,8 @@ use std::fmt::Display;
 use std::mem::discriminant;
 
 use serde::de::{
-    self, DeserializeSeed, Deserializer, EnumAccess, IntoDeserializer, MapAccess, SeqAccess, VariantAccess,
-    Visitor,
+    self, DeserializeSeed, Deserializer, EnumAccess, IntoDeserializer, MapAccess, SeqAccess,
+    VariantAccess, Visitor,
 };
 
 use super::samples::Samples;
@@ -75,7 +75,11 @@ pub(super) enum Question<'a> {
 
 impl<'a> Probe<'a> {
     /// The deserializer of the outermost value. `path` has the position of each step among its siblings.
-    pub(super) fn new(path: &'a [usize], question: Question<'a>, samples: &'a Samples) -> Probe<'a> {
+    pub(super) fn new(
+        path: &'a [usize],
+        question: Question<'a>,
+        samples: &'a Samples,
+    ) -> Probe<'a> {
         Probe { goal: Goal::Reach(path, question), samples }
     }
 
@@ -128,13 +132,18 @@ impl<'a> Probe<'a> {
         visitor: V,
     ) -> Result<V::Value, Stop> {
         let entries: Vec<_> = match self.goal {
-            Goal::Reach([], Question::Identity(at)) => return visitor.visit_map(FieldName(names[at])),
-            Goal::Reach([], Question::Missing(offered)) => {
-                offered.iter().map(|&at| (names[at], Probe { goal: Goal::Sample(0), ..self })).collect()
+            Goal::Reach([], Question::Identity(at)) => {
+                return visitor.visit_map(FieldName(names[at]));
             }
+            Goal::Reach([], Question::Missing(offered)) => offered
+                .iter()
+                .map(|&at| (names[at], Probe { goal: Goal::Sample(0), ..self }))
+                .collect(),
             Goal::Reach(..) | Goal::Sample(_) => {
                 let (next, probe) = self.enter("struct", rust_type, names)?;
-                next.map_or(0..names.len(), |at| at..at + 1).map(|at| (names[at], probe(at))).collect()
+                next.map_or(0..names.len(), |at| at..at + 1)
+                    .map(|at| (names[at], probe(at)))
+                    .collect()
             }
         };
         visitor.visit_map(Fields { entries: entries.into_iter(), value: None })
@@ -203,7 +212,11 @@ impl<'de> Deserializer<'de> for Probe<'_> {
         self.deserialize_str(visitor)
     }
 
-    fn deserialize_unit_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, Stop> {
+    fn deserialize_unit_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, Stop> {
         self.deserialize_unit(visitor)
     }
 
@@ -276,7 +289,10 @@ struct Elements<I>(I);
 impl<'de, 'a, I: Iterator<Item = Probe<'a>>> SeqAccess<'de> for Elements<I> {
     type Error = Stop;
 
-    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Stop> {
+    fn next_element_seed<S: DeserializeSeed<'de>>(
+        &mut self,
+        seed: S,
+    ) -> Result<Option<S::Value>, Stop> {
         self.0.next().map(|element| element.feed(seed)).transpose()
     }
 }
@@ -291,7 +307,10 @@ struct Fields<'a> {
 impl<'de> MapAccess<'de> for Fields<'_> {
     type Error = Stop;
 
-    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Stop> {
+    fn next_key_seed<K: DeserializeSeed<'de>>(
+        &mut self,
+        seed: K,
+    ) -> Result<Option<K::Value>, Stop> {
         let Some((name, value)) = self.entries.next() else { return Ok(None) };
         self.value = Some(value);
         seed.deserialize(name.into_deserializer()).map(Some)
@@ -311,7 +330,10 @@ struct MapEntry<'a> {
 impl<'de> MapAccess<'de> for MapEntry<'_> {
     type Error = Stop;
 
-    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Stop> {
+    fn next_key_seed<K: DeserializeSeed<'de>>(
+        &mut self,
+        seed: K,
+    ) -> Result<Option<K::Value>, Stop> {
         self.key.take().map(|key| key.feed(seed)).transpose()
     }
 
@@ -339,11 +361,18 @@ struct FieldName(&'static str);
 impl<'de> MapAccess<'de> for FieldName {
     type Error = Stop;
 
-    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Stop> {
+    fn next_key_seed<K: DeserializeSeed<'de>>(
+        &mut self,
+        seed: K,
+    ) -> Result<Option<K::Value>, Stop> {
         let field = seed.deserialize(IntoDeserializer::<Stop>::into_deserializer(self.0))?;
         // Derived code parses a name into a small enum. Handwritten code may keep the string.
         let is_enum = size_of::<K::Value>() <= 2;
-        Err(Stop::Identity(if is_enum { format!("{:?}", discriminant(&field)) } else { self.0.to_owned() }))
+        Err(Stop::Identity(if is_enum {
+            format!("{:?}", discriminant(&field))
+        } else {
+            self.0.to_owned()
+        }))
     }
 
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, _: V) -> Result<V::Value, Stop> {

@@ -46,7 +46,9 @@ pub(crate) struct ShapePath<'a> {
 impl fmt::Display for ShapePath<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.parent {
-            Some(parent) => f.write_str(&parent.shape.child_path(&parent.to_string(), &self.shape.name)),
+            Some(parent) => {
+                f.write_str(&parent.shape.child_path(&parent.to_string(), &self.shape.name))
+            }
             None => f.write_str(self.root),
         }
     }
@@ -55,7 +57,8 @@ impl fmt::Display for ShapePath<'_> {
 impl<'a> Copier<'a, '_> {
     fn copy(&mut self, input: &mut &'a [u8], place: &ShapePath<'_>) -> io::Result<()> {
         let Shape { kind, children, .. } = place.shape;
-        if let Some(above) = kind.strip_prefix('^').and_then(|above| above.parse().ok().filter(|&it| it > 0))
+        if let Some(above) =
+            kind.strip_prefix('^').and_then(|above| above.parse().ok().filter(|&it| it > 0))
             && let Some(same) = std::iter::successors(Some(place), |place| place.parent).nth(above)
         {
             return self.copy(input, same);
@@ -98,7 +101,8 @@ impl<'a> Copier<'a, '_> {
             }
             // A variant is its name, or a map from its name to its content.
             ("enum", _, count @ (None | Some(1)), _) => {
-                let Ok((name, rest)) = read_str_from_slice(if count.is_some() { after_map } else { *input })
+                let Ok((name, rest)) =
+                    read_str_from_slice(if count.is_some() { after_map } else { *input })
                 else {
                     return self.out.write_all(skip(input)?);
                 };
@@ -114,7 +118,12 @@ impl<'a> Copier<'a, '_> {
         }
     }
 
-    fn copy_fields(&mut self, input: &mut &'a [u8], place: &ShapePath<'_>, count: u32) -> io::Result<()> {
+    fn copy_fields(
+        &mut self,
+        input: &mut &'a [u8],
+        place: &ShapePath<'_>,
+        count: u32,
+    ) -> io::Result<()> {
         let mut kept = Vec::new();
         for _ in 0..count {
             let key = skip(input)?;
@@ -126,12 +135,17 @@ impl<'a> Copier<'a, '_> {
             }
         }
         // The content of an adjacently tagged enum is dynamic, and only some variants require it.
-        for field in place.shape.children.iter().filter(|field| field.is_required && field.kind != DYNAMIC) {
+        for field in
+            place.shape.children.iter().filter(|field| field.is_required && field.kind != DYNAMIC)
+        {
             if !kept
                 .iter()
                 .any(|(_, _, shape)| shape.name == field.name || shape.has_alias && field.has_alias)
             {
-                return Err(io::Error::other(format!("`{place}.{}` is skipped, but required", field.name)));
+                return Err(io::Error::other(format!(
+                    "`{place}.{}` is skipped, but required",
+                    field.name
+                )));
             }
         }
         write_map_len(&mut self.out, kept.len() as u32)?;

@@ -98,7 +98,10 @@ fn a_command_is_written_for_the_older_release_unless_it_uses_something_new() {
     };
     let expected = everywhere!(v1, v1::Job { id: 7 }).map(Some);
     assert_eq!(everywhere!(v2, v2::Job { id: 7, priority: 0 }).each_ref().map(for_first), expected);
-    assert_eq!(everywhere!(v2, v2::Job { id: 7, priority: 1 }).each_ref().map(for_first), [None, None, None]);
+    assert_eq!(
+        everywhere!(v2, v2::Job { id: 7, priority: 1 }).each_ref().map(for_first),
+        [None, None, None]
+    );
     assert_eq!(for_first(&v2::Command::Batch(vec![v2::Command::Pause])), None);
 }
 
@@ -188,8 +191,9 @@ fn a_tagged_type_may_begin_to_skip_an_empty_string() {
             note: String,
         },
     }
-    let written =
-        BTreeMap::from([("kind", "Put"), ("note", "")].map(|(key, text)| (key.to_owned(), text.to_owned())));
+    let written = BTreeMap::from(
+        [("kind", "Put"), ("note", "")].map(|(key, text)| (key.to_owned(), text.to_owned())),
+    );
     Tagged::decode(&encoded(&written)).expect("no field is lost");
 }
 
@@ -226,11 +230,17 @@ fn a_field_that_only_the_parent_requires_is_not_required() {
         child: T,
         priority: u8,
     }
-    assert_eq!(schema::<Parent<v2::Job>>().check_extends(&schema::<Parent<v1::Job>>(), true), Ok(()));
+    assert_eq!(
+        schema::<Parent<v2::Job>>().check_extends(&schema::<Parent<v1::Job>>(), true),
+        Ok(())
+    );
 }
 
 /// Writes a command for a release of level 1, which must be able to decode the result.
-fn restrict_to<Old: Codec, New: Codec>(command: &New, declared_by: Option<u8>) -> std::io::Result<()> {
+fn restrict_to<Old: Codec, New: Codec>(
+    command: &New,
+    declared_by: Option<u8>,
+) -> std::io::Result<()> {
     let mut bytes = Vec::new();
     command.encode(&mut bytes)?;
     let restricted = New::restrict(&bytes.into(), &Old::shape(), declared_by)?;
@@ -248,7 +258,8 @@ fn types_beyond_the_size_limit_are_opaque() {
 fn a_field_that_the_older_release_requires_must_not_be_skipped() {
     release!(old { tags: Vec<u8> } {});
     release!(new { #[serde(default, skip_serializing_if = "Vec::is_empty")] tags: Vec<u8> } {});
-    let error = restrict_to::<old::Command, _>(&new::Command::Put(new::Job::default()), None).unwrap_err();
+    let error =
+        restrict_to::<old::Command, _>(&new::Command::Put(new::Job::default()), None).unwrap_err();
     assert_eq!(error.to_string(), "`Command::Put.tags` is skipped, but required");
 }
 
@@ -281,7 +292,9 @@ fn map_values_are_traced_whatever_the_key_accepts() {
 fn a_required_field_after_a_date_is_traced() {
     release!(old { at: Checked<true> } {});
     release!(new { at: Checked<true>, priority: u8 } {});
-    assert_incompatible::<old::Command, new::Command>("priority` is new: it needs #[serde(default)]");
+    assert_incompatible::<old::Command, new::Command>(
+        "priority` is new: it needs #[serde(default)]",
+    );
 }
 
 #[test]

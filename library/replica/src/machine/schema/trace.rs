@@ -47,7 +47,8 @@ impl Tracer<'_> {
         let Some(Stop::Found { kind, rust_type, children }) = self.ask(Question::Kind) else {
             return leaf(UNTRACED);
         };
-        if let Some(above) = self.types.iter().rev().position(|other| other.is_some() && *other == rust_type)
+        if let Some(above) =
+            self.types.iter().rev().position(|other| other.is_some() && *other == rust_type)
         {
             return Shape { kind: format!("^{}", above + 1), ..Shape::default() };
         }
@@ -112,7 +113,8 @@ impl Tracer<'_> {
     fn examine(&self, fields: &mut [Shape]) {
         let mut required = Vec::new();
         while let Some(Stop::Missing(name)) = self.ask(Question::Missing(&required))
-            && let Some(at) = fields.iter().position(|field| field.name == name && !field.is_required)
+            && let Some(at) =
+                fields.iter().position(|field| field.name == name && !field.is_required)
         {
             fields[at].is_required = true;
             required.push(at);

@@ -30,7 +30,8 @@ impl Leader {
 
     fn next(&self, change: &MemberChange) -> NextConfiguration {
         let Leader { cluster, configuration, is_caught_up } = self;
-        let view = LeaderView { cluster, configuration, is_caught_up: *is_caught_up, max_learners: 1 };
+        let view =
+            LeaderView { cluster, configuration, is_caught_up: *is_caught_up, max_learners: 1 };
         change.next_configuration(&view)
     }
 
@@ -93,7 +94,11 @@ fn invalid_membership_changes_are_rejected() {
         (promote(9, None, None), "there is no such member"),
         (update(1, 2), "another member has one of the peer URLs"),
         (
-            MemberChange::Add { id: id(4), peer_urls: [url(4), url(2)].concat(), learner: Learner::Waits },
+            MemberChange::Add {
+                id: id(4),
+                peer_urls: [url(4), url(2)].concat(),
+                learner: Learner::Waits,
+            },
             "another member has one of the peer URLs",
         ),
         (update(1, 1), "{n1 n2 n3}"),
@@ -110,7 +115,10 @@ fn invalid_membership_changes_are_rejected() {
         assert_eq!(leader.shows(&change), shown, "{change:?}");
     }
     leader.is_caught_up = false;
-    assert_eq!(leader.shows(&promote(4, None, None)), "the learner has not caught up with the leader");
+    assert_eq!(
+        leader.shows(&promote(4, None, None)),
+        "the learner has not caught up with the leader"
+    );
 }
 
 #[test]

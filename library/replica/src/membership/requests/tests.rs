@@ -20,14 +20,22 @@ fn request_is_retried_until_it_is_answered_or_expires() {
     let (number, term) = (RequestId(7), Term(2));
     let mut requests = ChangeRequests::default();
     assert!(requests.insert(number, Time(10_000), task(3)));
-    assert_eq!(requests.take_due(Time(0), term, REPEAT_US), [], "the read before it is not served yet");
+    assert_eq!(
+        requests.take_due(Time(0), term, REPEAT_US),
+        [],
+        "the read before it is not served yet"
+    );
     assert_eq!(requests.allow(number), Some(&remove(3)));
     assert_eq!(requests.take_due(Time(0), term, REPEAT_US), [(number, task(3))]);
     assert_eq!(requests.take_due(Time(499), term, REPEAT_US), []);
     assert_eq!(requests.next_deadline(true, REPEAT_US), Time(500));
     assert_eq!(requests.next_deadline(false, REPEAT_US), Time(10_000), "there is no leader");
     assert_eq!(requests.take_due(Time(500), term, REPEAT_US).len(), 1);
-    assert_eq!(requests.take_due(Time(501), Term(3), REPEAT_US).len(), 1, "another leader is asked at once");
+    assert_eq!(
+        requests.take_due(Time(501), Term(3), REPEAT_US).len(),
+        1,
+        "another leader is asked at once"
+    );
     let refusal = ChangeResponse::Refused(ChangeRefusal::NotCaughtUp);
     assert_eq!(requests.on_response(number, term, refusal), None, "the other leader may do it");
     // The client is answered when this member has applied the change.
@@ -41,7 +49,11 @@ fn request_is_retried_until_it_is_answered_or_expires() {
         "it is the last entry that this member receives"
     );
     assert_eq!(
-        requests.on_response(number, Term(3), ChangeResponse::Refused(ChangeRefusal::MemberNotFound)),
+        requests.on_response(
+            number,
+            Term(3),
+            ChangeResponse::Refused(ChangeRefusal::MemberNotFound)
+        ),
         None
     );
 }

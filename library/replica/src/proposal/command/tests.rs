@@ -68,10 +68,14 @@ fn command_of_a_newer_version_is_rejected_with_the_reason() {
     };
     assert_eq!(decode(&changed(0, 2), LEVEL), Err(CommandError::HeaderVersion(2)));
     let next = LEVEL.0 + 1;
-    assert_eq!(decode(&changed(1, next), LEVEL), Err(CommandError::Level { needed: next, has: LEVEL }));
+    assert_eq!(
+        decode(&changed(1, next), LEVEL),
+        Err(CommandError::Level { needed: next, has: LEVEL })
+    );
     assert_eq!(decode(&changed(1, next), FeatureLevel(next)), Ok((proposal(1, 2, 3), put())));
-    let field =
-        [&whole[..2], &[3, 0], &whole[4..FIXED_BYTES], &[9, 1, 0], &whole[FIXED_BYTES..]].concat().into();
+    let field = [&whole[..2], &[3, 0], &whole[4..FIXED_BYTES], &[9, 1, 0], &whole[FIXED_BYTES..]]
+        .concat()
+        .into();
     assert_eq!(decode(&field, LEVEL), Err(CommandError::Field(9)));
     // A member that refuses the command can still read its proposal id; the command is at the same place.
     for newer in [changed(0, 2), changed(1, next), field] {
@@ -83,7 +87,11 @@ fn command_of_a_newer_version_is_rejected_with_the_reason() {
 #[test]
 fn a_command_that_cannot_be_decoded_is_not_encoded() {
     assert_eq!(
-        super::encode::<Text>(proposal(1, 2, 3), &Append("two\nlines".into()), Conditions::default()),
+        super::encode::<Text>(
+            proposal(1, 2, 3),
+            &Append("two\nlines".into()),
+            Conditions::default()
+        ),
         None
     );
 }

@@ -25,7 +25,11 @@ fn duplicate_forward_gets_the_outcome_of_the_first() {
     assert_eq!(forwards.status(id(2), 10), ForwardStatus::Appended);
     assert_eq!(forwards.status(id(2), 11), ForwardStatus::Refused(ForwardRefusal::NotLeader));
     assert_eq!(forwards.status(id(2), 12), ForwardStatus::New);
-    assert_eq!(forwards.status(id(3), 10), ForwardStatus::New, "every member counts its own attempts");
+    assert_eq!(
+        forwards.status(id(3), 10),
+        ForwardStatus::New,
+        "every member counts its own attempts"
+    );
 }
 
 #[test]
@@ -47,7 +51,11 @@ fn messages_of_an_earlier_start_are_dropped() {
     let mut forwards = leading();
     forwards.take(id(2), 10);
     assert!(forwards.begin(Term(5), id(2), 2, 1));
-    assert_eq!(forwards.status(id(2), 10), ForwardStatus::New, "the second start counts from one again");
+    assert_eq!(
+        forwards.status(id(2), 10),
+        ForwardStatus::New,
+        "the second start counts from one again"
+    );
     assert!(!forwards.begin(Term(5), id(2), 1, 10));
 }
 
@@ -82,7 +90,8 @@ fn runs_match_a_reference_set() {
             }
             let found: BTreeSet<u64> = (0..41).filter(|&number| runs.contains(number)).collect();
             assert_eq!(found, numbers, "seed {seed}");
-            let gaps = numbers.iter().filter(|&&number| number == 0 || !numbers.contains(&(number - 1)));
+            let gaps =
+                numbers.iter().filter(|&&number| number == 0 || !numbers.contains(&(number - 1)));
             assert_eq!(runs.runs.len(), gaps.count(), "as few runs as there can be, seed {seed}");
         }
     }

@@ -55,9 +55,16 @@ fn attempt_is_abandoned_only_when_a_later_term_is_applied() {
     assert_eq!(numbers(&writes.offer(Time(1), Term(2), usize::MAX)), [1]);
     assert!(writes.offer(Time(2), Term(3), usize::MAX).is_empty(), "another leader proves nothing");
     writes.on_applied(Time(3), Term(2), None);
-    assert!(writes.offer(Time(3), Term(3), usize::MAX).is_empty(), "nor does an entry of the same term");
+    assert!(
+        writes.offer(Time(3), Term(3), usize::MAX).is_empty(),
+        "nor does an entry of the same term"
+    );
     writes.on_applied(Time(4), Term(3), None);
-    assert_eq!(numbers(&writes.offer(Time(4), Term(3), usize::MAX)), [2], "a new attempt, for the new term");
+    assert_eq!(
+        numbers(&writes.offer(Time(4), Term(3), usize::MAX)),
+        [2],
+        "a new attempt, for the new term"
+    );
     assert_eq!(
         writes.on_applied(Time(5), Term(3), Some(proposal(1))),
         None,
@@ -92,7 +99,10 @@ fn unsent_write_gets_a_new_attempt_unless_it_was_a_retransmission() {
     assert_eq!(writes.next_probe(AFTER_US), Time(10 + 3 * AFTER_US), "with backoff");
     assert_eq!(numbers(&writes.repeat(Term(2), &[1, 2, 3])), [2], "the same attempt, and no other");
     writes.not_sent(2, Time(0));
-    assert!(writes.offer(Time(5_000), Term(2), usize::MAX).is_empty(), "the first message may have arrived");
+    assert!(
+        writes.offer(Time(5_000), Term(2), usize::MAX).is_empty(),
+        "the first message may have arrived"
+    );
     assert_eq!(writes.expire(Time(TIMEOUT_US), false), [(RequestId(1), Failure::TimedOut)]);
 }
 
@@ -129,7 +139,9 @@ fn proposed_bytes_are_limited_and_further_writes_wait() {
     assert!(writes.offer(Time(1), Term(2), 30).is_empty());
     writes.on_applied(Time(2), Term(2), Some(proposal(1)));
     assert_eq!(numbers(&writes.offer(Time(2), Term(2), 30)), [3]);
-    assert!(writes.expire(Time(TIMEOUT_US), true).contains(&(RequestId(5), Failure::TooManyRequests)));
+    assert!(
+        writes.expire(Time(TIMEOUT_US), true).contains(&(RequestId(5), Failure::TooManyRequests))
+    );
 }
 
 #[test]
@@ -155,7 +167,11 @@ fn snapshot_install_makes_covered_proposals_unknown() {
     assert!(writes.on_snapshot_installed(Term(1)).is_empty(), "it was offered after all of that");
     writes.insert(Time(0), Time(TIMEOUT_US), RequestId(2), command());
     assert_eq!(writes.on_snapshot_installed(Term(2)), [RequestId(1)]);
-    assert_eq!(numbers(&writes.offer(Time(1), Term(3), usize::MAX)), [2], "what was in no log waits on");
+    assert_eq!(
+        numbers(&writes.offer(Time(1), Term(3), usize::MAX)),
+        [2],
+        "what was in no log waits on"
+    );
 }
 
 #[test]
@@ -198,12 +214,18 @@ fn every_request_completes_exactly_once() {
                 3 => {
                     let asked = writes.ask(now, Term(term), AFTER_US);
                     let repeated = writes.repeat(Term(term), &asked);
-                    assert_eq!(numbers(&repeated), asked, "seed {seed}: what is asked after still waits");
+                    assert_eq!(
+                        numbers(&repeated),
+                        asked,
+                        "seed {seed}: what is asked after still waits"
+                    );
                 }
                 4 => writes.refused(attempt, now.after(10)),
                 5 => writes.not_sent(attempt, now.after(10)),
                 6 => {
-                    if let Some(request) = writes.on_applied(now, Term(term), Some(proposal(attempt))) {
+                    if let Some(request) =
+                        writes.on_applied(now, Term(term), Some(proposal(attempt)))
+                    {
                         over(&mut waiting, request);
                     }
                 }
@@ -223,7 +245,8 @@ fn every_request_completes_exactly_once() {
             }
             assert_eq!(writes.len(), waiting.len(), "seed {seed}");
             assert_eq!(writes.bytes(), 29 * waiting.len(), "seed {seed}");
-            let parked = writes.writes.values().filter(|w| matches!(w.stage, Stage::Parked { .. })).count();
+            let parked =
+                writes.writes.values().filter(|w| matches!(w.stage, Stage::Parked { .. })).count();
             assert_eq!(writes.parked, parked, "seed {seed}");
             assert_eq!(writes.attempts.len(), waiting.len() - parked, "seed {seed}");
             assert_eq!(writes.offered_bytes, 29 * writes.attempts.len(), "seed {seed}");

@@ -23,7 +23,9 @@ pub(crate) struct Contents {
 
 impl Contents {
     pub(crate) fn last(&self) -> Position {
-        self.entries.last().map_or(self.start, |entry| Position { index: entry.index, term: entry.term })
+        self.entries
+            .last()
+            .map_or(self.start, |entry| Position { index: entry.index, term: entry.term })
     }
 
     pub(crate) fn term(&self) -> u64 {
@@ -40,7 +42,11 @@ impl Contents {
 
 impl From<Recovered> for Contents {
     fn from(recovered: Recovered) -> Self {
-        Self { hard_state: recovered.hard_state, start: recovered.start, entries: recovered.entries }
+        Self {
+            hard_state: recovered.hard_state,
+            start: recovered.start,
+            entries: recovered.entries,
+        }
     }
 }
 
@@ -115,7 +121,9 @@ pub(crate) fn records(first_index: u64, count: u64, term: u64, data_bytes: usize
     (first_index..first_index + count)
         .map(|index| {
             let mut data = format!("{index}@{term} ").into_bytes();
-            data.extend((data.len()..data_bytes).map(|place| (place as u64 * 31 + index * 7 + term) as u8));
+            data.extend(
+                (data.len()..data_bytes).map(|place| (place as u64 * 31 + index * 7 + term) as u8),
+            );
             record(index, term, data)
         })
         .collect()
@@ -154,7 +162,11 @@ pub(crate) struct Pair<D: Disk> {
 }
 
 impl<D: Disk> Pair<D> {
-    pub(crate) fn open(disk: D, options: Options, mut model: Model) -> Result<Self, (Model, WalError)> {
+    pub(crate) fn open(
+        disk: D,
+        options: Options,
+        mut model: Model,
+    ) -> Result<Self, (Model, WalError)> {
         match Wal::open(disk, options) {
             Ok((wal, recovered)) => {
                 model.recovered(recovered);
@@ -173,7 +185,8 @@ impl<D: Disk> Pair<D> {
         match *op {
             Op::Append { back, count, data_bytes, next_term, vote } => {
                 // A member overwrites entries only after it has heard of a later term.
-                let next_term = next_term || state.term() == 0 || (back > 0 && !state.entries.is_empty());
+                let next_term =
+                    next_term || state.term() == 0 || (back > 0 && !state.entries.is_empty());
                 let term = state.term() + u64::from(next_term);
                 let first_index = state.last().index + 1 - back.min(state.entries.len() as u64);
                 let new = next_term.then(|| hard_state(term, if vote { 1 + term % 3 } else { 0 }));
@@ -191,8 +204,8 @@ impl<D: Disk> Pair<D> {
                 self.model.sync();
             }
             Op::Compact { sixteenths } => {
-                let through =
-                    state.position(state.start.index + state.entries.len() as u64 * sixteenths / 16);
+                let through = state
+                    .position(state.start.index + state.entries.len() as u64 * sixteenths / 16);
                 self.model.compact(through);
                 self.wal.compact(through)?;
             }
@@ -223,18 +236,25 @@ impl<D: Disk> Pair<D> {
             assert_eq!(self.wal.term_at(entry.index), Some(entry.term));
         }
         if state.entries.is_empty() {
-            let error = self.wal.read(first_index, first_index, 1).expect_err("there is nothing to read");
+            let error =
+                self.wal.read(first_index, first_index, 1).expect_err("there is nothing to read");
             assert!(matches!(error, WalError::NotInLog { .. }));
         } else {
-            let entries =
-                self.wal.read(first_index, state.last().index, usize::MAX).expect("entries can be read");
+            let entries = self
+                .wal
+                .read(first_index, state.last().index, usize::MAX)
+                .expect("entries can be read");
             assert_eq!(entries, state.entries);
         }
     }
 }
 
 /// Opens a copy of the disk after a power failure, and returns the contents.
-pub(crate) fn after_power_loss(disk: &MemoryDisk, options: Options, seed: u64) -> Result<Contents, WalError> {
+pub(crate) fn after_power_loss(
+    disk: &MemoryDisk,
+    options: Options,
+    seed: u64,
+) -> Result<Contents, WalError> {
     let disk = disk.fork();
     disk.crash(tenure_disk::Crash::Power, seed);
     Wal::open(disk, options).map(|(_, recovered)| recovered.into())

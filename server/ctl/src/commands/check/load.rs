@@ -57,7 +57,8 @@ impl Outcome {
     pub(super) fn deviation_s(&self) -> f64 {
         let count = self.latencies_s.len().max(1) as f64;
         let mean = self.latencies_s.iter().sum::<f64>() / count;
-        (self.latencies_s.iter().map(|latency| (latency - mean).powi(2)).sum::<f64>() / count).sqrt()
+        (self.latencies_s.iter().map(|latency| (latency - mean).powi(2)).sum::<f64>() / count)
+            .sqrt()
     }
 }
 
@@ -121,12 +122,17 @@ impl Load {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let mut connections = Vec::new();
         for endpoint in options.endpoints()?.iter().cycle().take(self.clients) {
-            let cannot = |status| Failure::new(exit::ERROR, format!("{endpoint}: {}", describe(&status)));
+            let cannot =
+                |status| Failure::new(exit::ERROR, format!("{endpoint}: {}", describe(&status)));
             connections.push(open(options, endpoint).await.map_err(cannot)?);
         }
         let turns = Turns::new(&self);
-        let running =
-            Rc::new(Running { load: self, options: options.clone(), turns, outcome: RefCell::default() });
+        let running = Rc::new(Running {
+            load: self,
+            options: options.clone(),
+            turns,
+            outcome: RefCell::default(),
+        });
         let all = async {
             let mut clients = JoinSet::new();
             for connection in connections {
@@ -155,8 +161,11 @@ impl Running {
         let value = Bytes::from(vec![0; self.load.value_bytes]);
         while let Some((number, at)) = self.turns.take() {
             sleep_until(at.into()).await;
-            let request =
-                PutRequest { key: self.load.key(number), value: value.clone(), ..PutRequest::default() };
+            let request = PutRequest {
+                key: self.load.key(number),
+                value: value.clone(),
+                ..PutRequest::default()
+            };
             let began = Instant::now();
             let response = with_deadline(self.options.command_timeout, client.put(request)).await;
             let mut outcome = self.outcome.borrow_mut();
@@ -219,7 +228,9 @@ mod tests {
         assert_eq!(taken.len(), 2000);
         assert_eq!(taken[7], (7, turns.began + Duration::from_millis(7)));
         let keys: BTreeSet<Bytes> = taken.iter().map(|(number, _)| load.key(*number)).collect();
-        assert!(keys.len() == 2000 && keys.iter().all(|key| key.starts_with(b"p/") && key.len() == 22));
+        assert!(
+            keys.len() == 2000 && keys.iter().all(|key| key.starts_with(b"p/") && key.len() == 22)
+        );
     }
 
     #[test]
@@ -228,7 +239,10 @@ mod tests {
         turns.began -= Duration::from_secs(1);
         turns.next.set(turns.began);
         let (_, at) = turns.take().expect("the first");
-        assert!(at >= turns.began + Duration::from_millis(990), "ten clients may lag behind by ten puts");
+        assert!(
+            at >= turns.began + Duration::from_millis(990),
+            "ten clients may lag behind by ten puts"
+        );
         assert!(turns.take().is_some() && turns.take().is_none());
     }
 }

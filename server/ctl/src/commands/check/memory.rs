@@ -24,7 +24,10 @@ pub(super) async fn resident_bytes(options: &Options, when: &str) -> Result<f64,
     match found {
         Ok(bytes) => Ok(bytes),
         Err(why) => {
-            print(format!("{why}\nFAIL: Could not read {NAME} {when} the put operations.\n").as_bytes())?;
+            print(
+                format!("{why}\nFAIL: Could not read {NAME} {when} the put operations.\n")
+                    .as_bytes(),
+            )?;
             Err(Failure::silent(exit::ERROR))
         }
     }
@@ -54,8 +57,9 @@ mod tests {
 
     #[test]
     fn metric_is_found_among_other_metrics() {
-        let response =
-            format!("HTTP/1.0 200 OK\r\n\r\n# TYPE {NAME} gauge\n{NAME}_total 3\n{NAME} 2.5e+07\nother 1\n");
+        let response = format!(
+            "HTTP/1.0 200 OK\r\n\r\n# TYPE {NAME} gauge\n{NAME}_total 3\n{NAME} 2.5e+07\nother 1\n"
+        );
         assert_eq!(value(&response), Some(2.5e7));
         assert_eq!(value("HTTP/1.0 404 Not Found\r\n\r\n"), None);
     }

@@ -11,7 +11,9 @@ use clap::ValueEnum;
 use clap::builder::PossibleValue;
 use load::{Load, Outcome, Stop};
 use tenure_api::pb::etcdserverpb::maintenance_client::MaintenanceClient;
-use tenure_api::pb::etcdserverpb::{CompactionRequest, DefragmentRequest, DeleteRangeRequest, RangeRequest};
+use tenure_api::pb::etcdserverpb::{
+    CompactionRequest, DefragmentRequest, DeleteRangeRequest, RangeRequest,
+};
 
 use crate::commands::kv::client;
 use crate::connection::{self, Kind};
@@ -137,7 +139,10 @@ pub(crate) async fn perf(options: &Options, arguments: PerfArguments) -> Result<
 }
 
 /// `tenure check datascale`.
-pub(crate) async fn datascale(options: &Options, arguments: DatascaleArguments) -> Result<(), Failure> {
+pub(crate) async fn datascale(
+    options: &Options,
+    arguments: DatascaleArguments,
+) -> Result<(), Failure> {
     let DatascaleArguments { load: size, prefix, cleanup } = arguments;
     refuse_keys(options, &prefix).await?;
     let load = Load {
@@ -175,12 +180,17 @@ async fn refuse_keys(options: &Options, prefix: &str) -> Result<(), Failure> {
     if connection::request(options, Kind::Read, read).await?.get_ref().kvs.is_empty() {
         return Ok(());
     }
-    let message = format!("prefix {prefix:?} has keys. Delete with 'tenure del --prefix {prefix}' first");
+    let message =
+        format!("prefix {prefix:?} has keys. Delete with 'tenure del --prefix {prefix}' first");
     Err(Failure::new(exit::INVALID_INPUT, message))
 }
 
 /// Deletes the keys, and compacts and defragments if requested.
-async fn clean_up(options: &Options, prefix: &str, wanted: CleanupArguments) -> Result<(), Failure> {
+async fn clean_up(
+    options: &Options,
+    prefix: &str,
+    wanted: CleanupArguments,
+) -> Result<(), Failure> {
     let options = &Options { command_timeout: CLEANUP_TIMEOUT, ..options.clone() };
     let (key, range_end) = (prefix.to_owned().into(), prefix_end(prefix.as_bytes()));
     let request = DeleteRangeRequest { key, range_end, prev_kv: false };
@@ -196,8 +206,9 @@ async fn clean_up(options: &Options, prefix: &str, wanted: CleanupArguments) -> 
     }
     for endpoint in options.endpoints()?.iter().filter(|_| wanted.auto_defrag) {
         print(format!("Defragmenting {endpoint:?}\n").as_bytes())?;
-        let defragment =
-            async |connection| MaintenanceClient::new(connection).defragment(DefragmentRequest {}).await;
+        let defragment = async |connection| {
+            MaintenanceClient::new(connection).defragment(DefragmentRequest {}).await
+        };
         let done = connection::request_of(options, endpoint, defragment).await;
         done.map_err(|error| Failure::new(exit::ERROR, error))?;
         print(format!("Defragmented {endpoint:?}\n").as_bytes())?;
@@ -221,13 +232,22 @@ fn verdict(outcome: &Outcome, puts_per_s: u32) -> (String, bool) {
             "FAIL: Throughput too low:",
             format!("{} writes/s", rate as u64 + 1),
         ),
-        (slowest <= 0.5, "Slowest request took", "Slowest request took too long:", format!("{slowest:.6}s")),
+        (
+            slowest <= 0.5,
+            "Slowest request took",
+            "Slowest request took too long:",
+            format!("{slowest:.6}s"),
+        ),
         (deviation <= 0.1, "Stddev is", "Stddev too high:", format!("{deviation:.6}s")),
     ];
     let mut text = if outcome.errors.is_empty() { String::new() } else { errors(&outcome.errors) };
     let mut passes = outcome.errors.is_empty();
     for (is_good, good, bad, value) in checks {
-        let line = if is_good { ["PASS: ", good, " ", &value, "\n"] } else { ["", bad, " ", &value, "\n"] };
+        let line = if is_good {
+            ["PASS: ", good, " ", &value, "\n"]
+        } else {
+            ["", bad, " ", &value, "\n"]
+        };
         text.extend(line);
         passes &= is_good;
     }

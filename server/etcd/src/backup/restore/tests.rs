@@ -1,8 +1,8 @@
 //! A restored state is the one that was saved, also where today's requests could not produce it.
 
 use tenure_store::{
-    Access, Caller, Command, LeaseCommand, Proof, PutRequest, RangeRequest, Rejection, SessionCommand, Store,
-    UserCommand,
+    Access, Caller, Command, LeaseCommand, Proof, PutRequest, RangeRequest, Rejection,
+    SessionCommand, Store, UserCommand,
 };
 
 use super::*;
@@ -35,7 +35,8 @@ fn with(rest: Imported) -> Store {
 #[test]
 fn a_bump_leaves_room_for_further_revisions() {
     let bumped = |bump_revision| {
-        let options = RestoreOptions { bump_revision, marks_compacted: true, ..RestoreOptions::default() };
+        let options =
+            RestoreOptions { bump_revision, marks_compacted: true, ..RestoreOptions::default() };
         read_snapshot(saved(&Store::new()), options)
     };
     assert!(bumped(1 << 60).is_ok());
@@ -47,10 +48,12 @@ fn a_bump_leaves_room_for_further_revisions() {
 #[test]
 fn restored_revision_and_zxid_derive_from_the_new_term() {
     let mut store = Store::new();
-    apply(&mut store, &Command::put(PutRequest { key: "k".into(), ..PutRequest::default() })).expect("a put");
+    apply(&mut store, &Command::put(PutRequest { key: "k".into(), ..PutRequest::default() }))
+        .expect("a put");
     let begun = |store: &Store, bump_revision, term| {
         let options = RestoreOptions { bump_revision, ..RestoreOptions::default() };
-        let mut store = read_snapshot(saved(store), options).expect("it is restored").0.store().clone();
+        let mut store =
+            read_snapshot(saved(store), options).expect("it is restored").0.store().clone();
         store.set_term(term);
         // Only the first term counts.
         store.set_term(term + 1);
@@ -88,14 +91,16 @@ fn the_auth_revision_does_not_decrease() {
         restored.users().user("ann").expect("she exists").password.is_some(),
         "she can still get a password"
     );
-    apply(&mut store, &Command::Users(UserCommand::DeleteUser { name: "ann".into() })).expect("she goes");
+    apply(&mut store, &Command::Users(UserCommand::DeleteUser { name: "ann".into() }))
+        .expect("she goes");
     assert_eq!(saved_and_restored(&store).users().revision(), 13, "also without any user");
 }
 
 #[test]
 fn restore_resets_lease_ttls_and_ends_sessions() {
     let mut store = Store::new();
-    apply(&mut store, &Command::Leases(LeaseCommand::Grant { id: 7, ttl_s: 900 })).expect("a lease");
+    apply(&mut store, &Command::Leases(LeaseCommand::Grant { id: 7, ttl_s: 900 }))
+        .expect("a lease");
     store.set_time(300_000_000);
     let mut restored = saved_and_restored(&store);
     let lease = restored.snapshot().leases().next().copied().expect("a lease");
@@ -116,7 +121,8 @@ fn keep_leases_does_not_renew_a_lease_that_an_earlier_recovery_has_fenced() {
     apply(&mut store, &grant(8)).expect("a lease");
 
     let options = RestoreOptions { keep_leases: true, ..RestoreOptions::default() };
-    let restored = read_snapshot(saved(&store), options).expect("it is restored").0.store().snapshot();
+    let restored =
+        read_snapshot(saved(&store), options).expect("it is restored").0.store().snapshot();
     let leases: Vec<_> = restored.leases().map(|lease| (lease.id, lease.is_fenced())).collect();
     assert_eq!(leases, [(7, true), (8, false)]);
 }
@@ -130,7 +136,8 @@ fn invalid_stored_permissions_load_and_grant_no_more() {
         range_end: range_end.into(),
     };
     let writes = Permission { reads: false, writes: true, ..reads("k", "l") };
-    let permissions = vec![reads("k", "l"), reads("c", "c"), reads("e", "d"), reads("", "\0"), writes];
+    let permissions =
+        vec![reads("k", "l"), reads("c", "c"), reads("e", "d"), reads("", "\0"), writes];
     let store = saved_and_restored(&with(Imported {
         roles: [("old".into(), permissions), (String::new(), Vec::new())].into(),
         users: [("ann".into(), (None, vec!["old".into(), "gone".into()]))].into(),
@@ -139,7 +146,8 @@ fn invalid_stored_permissions_load_and_grant_no_more() {
     }));
     store.check_invariants();
     let ann = Caller::User { name: "ann".into(), proof: Proof::Certificate };
-    let may_read = |key| store.snapshot().permit(Some(&ann), Access::Range { key, range_end: b"" }).is_ok();
+    let may_read =
+        |key| store.snapshot().permit(Some(&ann), Access::Range { key, range_end: b"" }).is_ok();
     assert_eq!([b"c", b"d", b"e", b"k"].map(|key| may_read(key)), [false, false, false, true]);
     let role = store.users().role("old").expect("a role");
     assert_eq!(role.len(), 5, "they are kept as they are");
@@ -147,7 +155,8 @@ fn invalid_stored_permissions_load_and_grant_no_more() {
 
 #[test]
 fn a_permission_of_an_unknown_type_allows_nothing() {
-    let unknown = permission(authpb::Permission { perm_type: 9, key: "k".into(), range_end: Bytes::new() });
+    let unknown =
+        permission(authpb::Permission { perm_type: 9, key: "k".into(), range_end: Bytes::new() });
     assert!(!unknown.reads && !unknown.writes);
 }
 
@@ -161,7 +170,13 @@ fn etcd_revision_bump_marker_is_preserved_but_not_listed() {
         let key = main.to_string().into();
         change(
             main,
-            KeyValue { key, create_revision: main, mod_revision: main, version: 1, ..KeyValue::default() },
+            KeyValue {
+                key,
+                create_revision: main,
+                mod_revision: main,
+                version: 1,
+                ..KeyValue::default()
+            },
         )
     };
     let records = (2..500).map(pair).chain([change(1_000, KeyValue::default()), pair(1_001)]);

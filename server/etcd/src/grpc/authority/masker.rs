@@ -65,13 +65,17 @@ impl Masker {
                     (1, Position::Preface { seen: seen + 1 })
                 }
                 Position::Preface { .. } => (0, Position::NotHttp2),
-                Position::FrameHeader { header, seen: FRAME_HEADER_BYTES } => (0, payload_of(header)),
+                Position::FrameHeader { header, seen: FRAME_HEADER_BYTES } => {
+                    (0, payload_of(header))
+                }
                 Position::FrameHeader { mut header, seen } => {
                     let used = data.len().min(FRAME_HEADER_BYTES - seen);
                     header[seen..seen + used].copy_from_slice(&data[..used]);
                     (used, Position::FrameHeader { header, seen: seen + used })
                 }
-                Position::PadLength { priority, payload } => (1, split(payload, priority, byte.into())),
+                Position::PadLength { priority, payload } => {
+                    (1, split(payload, priority, byte.into()))
+                }
                 Position::Payload { skip: 0, block: 0, padding: 0 } => (0, FRAME_START),
                 Position::Payload { skip: 0, block: 0, padding } => (0, split(padding, padding, 0)),
                 Position::Payload { skip: 0, block, padding } => {
@@ -94,7 +98,9 @@ fn payload_of([high, middle, low, kind, flags, ..]: [u8; FRAME_HEADER_BYTES]) ->
     let length = u32::from_be_bytes([0, high, middle, low]) as usize;
     let priority = if flags & PRIORITY == 0 { 0 } else { PRIORITY_BYTES };
     match kind {
-        HEADERS if flags & PADDED != 0 && length > 0 => Position::PadLength { priority, payload: length - 1 },
+        HEADERS if flags & PADDED != 0 && length > 0 => {
+            Position::PadLength { priority, payload: length - 1 }
+        }
         HEADERS => split(length, priority, 0),
         CONTINUATION => split(length, 0, 0),
         _ => split(length, length, 0),
@@ -199,7 +205,9 @@ impl Literal {
     fn at(self, seen: usize) -> Field {
         match self.kind {
             _ if seen < self.length => Field::Text { literal: self, seen },
-            Kind::Name { matches: true } if seen == self.name().len() => Field::Length(Kind::Authority),
+            Kind::Name { matches: true } if seen == self.name().len() => {
+                Field::Length(Kind::Authority)
+            }
             Kind::Name { .. } => Field::Length(Kind::Value),
             Kind::Value | Kind::Authority => Field::Start,
         }
@@ -213,7 +221,9 @@ impl Literal {
         let name = self.name();
         match &mut self.kind {
             Kind::Value => {}
-            Kind::Name { matches } => *matches &= name.get(offset..offset + bytes.len()) == Some(bytes),
+            Kind::Name { matches } => {
+                *matches &= name.get(offset..offset + bytes.len()) == Some(bytes)
+            }
             Kind::Authority if self.is_huffman => {
                 for (at, byte) in (offset..).zip(bytes) {
                     *byte = huffman_filler(at, self.length);
@@ -281,7 +291,8 @@ mod tests {
         let (mut client, server) = tokio::io::duplex(1 << 16);
         client.write_all(&sent).await.expect("there is space");
         let mut connection = h2::server::handshake(server).await.ok()?;
-        let (request, _) = timeout(Duration::from_secs(1), connection.accept()).await.ok()??.ok()?;
+        let (request, _) =
+            timeout(Duration::from_secs(1), connection.accept()).await.ok()??.ok()?;
         assert_eq!(request.headers()["a"], "b,c");
         Some(request.uri().authority()?.to_string())
     }
@@ -294,19 +305,28 @@ mod tests {
             [&[0x40][..], &literal(false, NAMES[0])].concat(),
             [&[0x10][..], &literal(true, NAMES[1])].concat(),
         ];
-        let values =
-            [b"#initially=[127.0.0.1:2379]".to_vec(), b"[::1]:1,[::1]:2".to_vec(), b"/run/a.sock".repeat(20)];
-        for (name, value) in names.iter().flat_map(|name| values.iter().map(move |value| (name, value))) {
+        let values = [
+            b"#initially=[127.0.0.1:2379]".to_vec(),
+            b"[::1]:1,[::1]:2".to_vec(),
+            b"/run/a.sock".repeat(20),
+        ];
+        for (name, value) in
+            names.iter().flat_map(|name| values.iter().map(move |value| (name, value)))
+        {
             let block = [REQUEST, name, &literal(false, value), OTHER_FIELD].concat();
             let padded = [&[2, 0, 0, 0, 0, 9][..], &block, b"\0\0"].concat();
             for frames in [
                 frame(HEADERS, END_HEADERS, &block),
                 frame(HEADERS, END_HEADERS | PADDED | PRIORITY, &padded),
-                [frame(HEADERS, 0, &block[..9]), frame(CONTINUATION, END_HEADERS, &block[9..])].concat(),
+                [frame(HEADERS, 0, &block[..9]), frame(CONTINUATION, END_HEADERS, &block[9..])]
+                    .concat(),
             ] {
                 assert_eq!(accepted(&frames, None).await, None, "h2 refuses it as it is");
                 for chunk_bytes in [1, 2, 7, 1000] {
-                    assert_eq!(accepted(&frames, Some(chunk_bytes)).await, Some("~".repeat(value.len())));
+                    assert_eq!(
+                        accepted(&frames, Some(chunk_bytes)).await,
+                        Some("~".repeat(value.len()))
+                    );
                 }
             }
         }
@@ -316,8 +336,10 @@ mod tests {
     async fn a_huffman_coded_authority_does_not_grow() {
         for length in 1..=200_usize {
             // 0xfa is the code of a comma.
-            let block = [REQUEST, &[0x41], &literal(true, &vec![0xfa; length]), OTHER_FIELD].concat();
-            let authority = accepted(&frame(HEADERS, END_HEADERS, &block), Some(3)).await.expect("a request");
+            let block =
+                [REQUEST, &[0x41], &literal(true, &vec![0xfa; length]), OTHER_FIELD].concat();
+            let authority =
+                accepted(&frame(HEADERS, END_HEADERS, &block), Some(3)).await.expect("a request");
             assert_eq!(authority.len(), (8 * length - 7).div_ceil(13), "{authority}");
             assert!(!authority.contains(','));
         }
@@ -325,9 +347,11 @@ mod tests {
 
     #[test]
     fn other_headers_frames_and_http1_are_not_masked() {
-        let like_authority = [&[0x40][..], &literal(false, b":authority2"), &literal(false, b"a,b")].concat();
+        let like_authority =
+            [&[0x40][..], &literal(false, b":authority2"), &literal(false, b"a,b")].concat();
         let http2 =
-            [PREFACE, &frame(0, 0, b"\x41\x03a,b"), &frame(HEADERS, END_HEADERS, &like_authority)].concat();
+            [PREFACE, &frame(0, 0, b"\x41\x03a,b"), &frame(HEADERS, END_HEADERS, &like_authority)]
+                .concat();
         for sent in [&http2[..], b"GET /health HTTP/1.1\r\nhost: a:1,b:2\r\n\r\n"] {
             let mut read = sent.to_vec();
             Masker::default().mask(&mut read);

@@ -76,8 +76,10 @@ mod tests {
             converter.count(arrived).expect("space for what arrives");
             converter.convert(arrived, || Ok(vec![0; 100 << 20])).await
         };
-        let held =
-            [convert(10).await.expect("there is space"), convert(1 << 20).await.expect("there is space")];
+        let held = [
+            convert(10).await.expect("there is space"),
+            convert(1 << 20).await.expect("there is space"),
+        ];
         let refused = convert(10).await.expect_err("all is taken");
         assert_eq!(refused.code(), Code::ResourceExhausted);
         drop(held);

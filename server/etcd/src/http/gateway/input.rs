@@ -132,12 +132,14 @@ impl Objects {
     /// Stops reading a body of HTTP/2. Dropping it before its end would reset the stream, which curl takes for an error even
     /// after a complete response; so what is still on its way is discarded for a moment.
     fn release_body(&mut self) {
-        let Some(mut body) = self.body.take_if(|_| self.is_shared).filter(|body| !body.is_end_stream())
+        let Some(mut body) =
+            self.body.take_if(|_| self.is_shared).filter(|body| !body.is_end_stream())
         else {
             return;
         };
-        let discard =
-            async move { while let Some(Ok(_)) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {} };
+        let discard = async move {
+            while let Some(Ok(_)) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {}
+        };
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(async { tokio::time::timeout(LINGER, discard).await });
         }
@@ -154,7 +156,8 @@ impl Objects {
 
     fn convert(&mut self, object: BytesMut) {
         let input = self.input.clone();
-        self.conversion = Some(self.converter.convert(object.len(), move || to_message(input, &object)));
+        self.conversion =
+            Some(self.converter.convert(object.len(), move || to_message(input, &object)));
     }
 }
 
@@ -168,7 +171,10 @@ impl HttpBody for Input {
     type Data = Bytes;
     type Error = Status;
 
-    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         match self.get_mut() {
             Input::Grpc(body) => {
                 Pin::new(body).poll_frame(cx).map_err(|error| Status::from_error(error.into()))

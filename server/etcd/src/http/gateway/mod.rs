@@ -59,10 +59,12 @@ where
     let converter = || Converter::new(pool, reserved);
     let (parts, body) = request.into_parts();
     let is_shared = parts.version == Version::HTTP_2;
-    let mut call = Request::new(Input::of_json(body, is_shared, &method, converter(), max_message_bytes));
+    let mut call =
+        Request::new(Input::of_json(body, is_shared, &method, converter(), max_message_bytes));
     let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
     *call.method_mut() = Method::POST;
-    *call.uri_mut() = path.parse::<Uri>().expect("names of services and methods are valid in a path");
+    *call.uri_mut() =
+        path.parse::<Uri>().expect("names of services and methods are valid in a path");
     *call.headers_mut() = metadata(&parts.headers);
     response::convert(make_call(call).await, &method, converter()).await
 }
@@ -75,10 +77,12 @@ fn metadata(headers: &HeaderMap) -> HeaderMap {
     for (name, value) in headers {
         let name = match name.as_str() {
             "authorization" | "grpc-timeout" => name.clone(),
-            name => match name.strip_prefix(PREFIX).and_then(|name| name.parse::<HeaderName>().ok()) {
-                Some(name) => name,
-                None => continue,
-            },
+            name => {
+                match name.strip_prefix(PREFIX).and_then(|name| name.parse::<HeaderName>().ok()) {
+                    Some(name) => name,
+                    None => continue,
+                }
+            }
         };
         metadata.insert(name, value.clone());
     }
@@ -94,7 +98,9 @@ fn refused(status: StatusCode, code: Code, message: &str) -> Response<Body> {
     let body = serde_json::json!({ "code": code as i32, "message": message }).to_string();
     let mut response = Response::new(Body::new(axum::body::Body::from(body)));
     *response.status_mut() = status;
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
+        .headers_mut()
+        .insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response
 }
 
@@ -102,7 +108,9 @@ fn refused(status: StatusCode, code: Code, message: &str) -> Response<Body> {
 fn http_status(code: Code) -> StatusCode {
     match code {
         Code::Ok => StatusCode::OK,
-        Code::InvalidArgument | Code::OutOfRange | Code::FailedPrecondition => StatusCode::BAD_REQUEST,
+        Code::InvalidArgument | Code::OutOfRange | Code::FailedPrecondition => {
+            StatusCode::BAD_REQUEST
+        }
         Code::Unauthenticated => StatusCode::UNAUTHORIZED,
         Code::PermissionDenied => StatusCode::FORBIDDEN,
         Code::NotFound => StatusCode::NOT_FOUND,

@@ -13,7 +13,8 @@ pub(super) fn to_message(input: MessageDescriptor, object: &[u8]) -> Result<Vec<
     let options = DeserializeOptions::new().deny_unknown_fields(false);
     let message = DynamicMessage::deserialize_with_options(input, &mut json, &options);
     let message = message.and_then(|message| json.end().map(|()| message));
-    let message = message.map_err(|error| Status::invalid_argument(format!("invalid JSON: {error}")))?;
+    let message =
+        message.map_err(|error| Status::invalid_argument(format!("invalid JSON: {error}")))?;
     let length = message.encoded_len();
     let mut frame = Vec::with_capacity(5 + length);
     frame.put_u8(0);
@@ -67,7 +68,8 @@ mod tests {
         let text = br#" {"a":"}\"{","b":[{"c":1}]} {"d":2}"#;
         for chunk in [1, 2, 5, text.len()] {
             let mut scan = Scan::default();
-            let ends = (chunk..=text.len()).step_by(chunk).find_map(|end| scan.object_end(&text[..end]));
+            let ends =
+                (chunk..=text.len()).step_by(chunk).find_map(|end| scan.object_end(&text[..end]));
             assert_eq!(ends, Some(27), "in chunks of {chunk}");
         }
         assert_eq!(Scan::default().object_end(br#"{"a":"}"#), None);

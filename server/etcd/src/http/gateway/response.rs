@@ -81,7 +81,8 @@ impl Messages {
                 return Poll::Ready(None);
             }
             if let Some(part) = self.splitter.next(&mut self.data) {
-                self.conversion = Some(self.converter.convert(part.source_bytes, move || part.render()));
+                self.conversion =
+                    Some(self.converter.convert(part.source_bytes, move || part.render()));
                 continue;
             }
             let error = match ready!(Pin::new(&mut self.body).poll_frame(cx)) {
@@ -117,7 +118,10 @@ impl HttpBody for Chunked {
     type Data = Bytes;
     type Error = Status;
 
-    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let Chunked { first, messages } = self.get_mut();
         if let Some(first) = first.take() {
             return Poll::Ready(Some(Ok(Frame::data(first))));

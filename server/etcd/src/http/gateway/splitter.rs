@@ -90,7 +90,8 @@ impl Splitter {
     }
 
     fn close(&mut self) -> Part {
-        let is_in_array = self.open.pop().and_then(|open| open.last).is_some_and(|last| last.is_list());
+        let is_in_array =
+            self.open.pop().and_then(|open| open.last).is_some_and(|last| last.is_list());
         let after = if self.open.is_empty() { self.wrapper.1 } else { "" };
         Part { before: if is_in_array { "]}" } else { "}" }.to_owned(), after, ..Part::default() }
     }
@@ -99,7 +100,8 @@ impl Splitter {
         let open = self.open.last_mut()?;
         let available = &data[..data.len().min(open.left_bytes)];
         let first = Extent::of(available)?;
-        let field = open.descriptor.get_field(first.number).expect("responses have only declared fields");
+        let field =
+            open.descriptor.get_field(first.number).expect("responses have only declared fields");
         if let Kind::Message(descriptor) = field.kind()
             && first.value_bytes > PART_BYTES
         {
@@ -116,7 +118,8 @@ impl Splitter {
             length += next.bytes();
         }
         let (before, encoded) = (open.introduce(&field, length), data.split_to(length).freeze());
-        let content = Some(Content { descriptor: open.descriptor.clone(), encoded, field: Some(field) });
+        let content =
+            Some(Content { descriptor: open.descriptor.clone(), encoded, field: Some(field) });
         Some(Part { before, content, ..Part::default() })
     }
 }
@@ -208,19 +211,30 @@ mod tests {
                 version,
                 ..KeyValue::default()
             };
-            let range = RangeResponse { header, kvs: (0..count).map(pair).collect(), more: true, count };
+            let range =
+                RangeResponse { header, kvs: (0..count).map(pair).collect(), more: true, count };
             ResponseOp { response: Some(Response::ResponseRange(range)) }
         };
-        let responses =
-            vec![range(0, 0), range(5_000, 20), range(1, 1), range(3, 100_000), ResponseOp::default()];
-        let encoded = Bytes::from(TxnResponse { header, succeeded: true, responses }.encode_to_vec());
-        let descriptor = DESCRIPTORS.get_message_by_name("etcdserverpb.TxnResponse").expect("a message");
-        let content = Some(Content { descriptor: descriptor.clone(), encoded: encoded.clone(), field: None });
-        let whole = Part { before: "{\"result\":".to_owned(), content, after: "}\n", source_bytes: 0 };
+        let responses = vec![
+            range(0, 0),
+            range(5_000, 20),
+            range(1, 1),
+            range(3, 100_000),
+            ResponseOp::default(),
+        ];
+        let encoded =
+            Bytes::from(TxnResponse { header, succeeded: true, responses }.encode_to_vec());
+        let descriptor =
+            DESCRIPTORS.get_message_by_name("etcdserverpb.TxnResponse").expect("a message");
+        let content =
+            Some(Content { descriptor: descriptor.clone(), encoded: encoded.clone(), field: None });
+        let whole =
+            Part { before: "{\"result\":".to_owned(), content, after: "}\n", source_bytes: 0 };
         let expected = whole.render().expect("JSON").repeat(2);
         let body = [&[0][..], &(encoded.len() as u32).to_be_bytes(), &encoded].concat().repeat(2);
         for chunk_bytes in [37, 4096, body.len()] {
-            let (mut splitter, mut data) = (Splitter::new(descriptor.clone(), true), BytesMut::new());
+            let (mut splitter, mut data) =
+                (Splitter::new(descriptor.clone(), true), BytesMut::new());
             let (mut text, mut source_bytes) = (Vec::new(), 0);
             for chunk in body.chunks(chunk_bytes) {
                 data.extend_from_slice(chunk);

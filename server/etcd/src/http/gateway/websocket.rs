@@ -53,8 +53,11 @@ pub(crate) struct Upgrade(Arc<Mutex<Option<Session>>>);
 /// Whether a request asks for a WebSocket.
 pub(crate) fn is_requested<B>(request: &Request<B>) -> bool {
     let lists = |name, token: &str| {
-        let values = request.headers().get_all(name).into_iter().filter_map(|value| value.to_str().ok());
-        values.flat_map(|value| value.split(',')).any(|item| item.trim().eq_ignore_ascii_case(token))
+        let values =
+            request.headers().get_all(name).into_iter().filter_map(|value| value.to_str().ok());
+        values
+            .flat_map(|value| value.split(','))
+            .any(|item| item.trim().eq_ignore_ascii_case(token))
     };
     request.version() == Version::HTTP_11
         && lists(header::UPGRADE, "websocket")
@@ -63,13 +66,20 @@ pub(crate) fn is_requested<B>(request: &Request<B>) -> bool {
 
 /// The token in a cookie.
 pub(crate) fn cookie(headers: &HeaderMap) -> Option<&str> {
-    let values = headers.get_all(header::COOKIE).into_iter().filter_map(|value| value.to_str().ok());
-    values.flat_map(|value| value.split(';')).find_map(|cookie| cookie.trim().strip_prefix("token="))
+    let values =
+        headers.get_all(header::COOKIE).into_iter().filter_map(|value| value.to_str().ok());
+    values
+        .flat_map(|value| value.split(';'))
+        .find_map(|cookie| cookie.trim().strip_prefix("token="))
 }
 
 /// The response to a page that may not open a WebSocket.
 pub(crate) fn forbidden() -> Response<Body> {
-    refused(StatusCode::FORBIDDEN, Code::PermissionDenied, "the origin of this page is not listed in --cors")
+    refused(
+        StatusCode::FORBIDDEN,
+        Code::PermissionDenied,
+        "the origin of this page is not listed in --cors",
+    )
 }
 
 impl Upgrade {
@@ -87,16 +97,21 @@ impl Upgrade {
         let is_valid = parts.method == Method::GET
             && headers.get(header::SEC_WEBSOCKET_VERSION).is_some_and(|it| it == "13");
         let Some(key) = headers.get(header::SEC_WEBSOCKET_KEY).filter(|_| is_valid) else {
-            return refused(StatusCode::BAD_REQUEST, Code::InvalidArgument, "invalid WebSocket handshake");
+            return refused(
+                StatusCode::BAD_REQUEST,
+                Code::InvalidArgument,
+                "invalid WebSocket handshake",
+            );
         };
-        let accept =
-            BASE64_STANDARD.encode(Sha1::new().chain_update(key).chain_update(KEY_SUFFIX).finalize());
+        let accept = BASE64_STANDARD
+            .encode(Sha1::new().chain_update(key).chain_update(KEY_SUFFIX).finalize());
         let mut response = Response::builder()
             .status(StatusCode::SWITCHING_PROTOCOLS)
             .header(header::CONNECTION, "Upgrade")
             .header(header::UPGRADE, "websocket")
             .header(header::SEC_WEBSOCKET_ACCEPT, accept);
-        let protocols = headers.get(header::SEC_WEBSOCKET_PROTOCOL).and_then(|value| value.to_str().ok());
+        let protocols =
+            headers.get(header::SEC_WEBSOCKET_PROTOCOL).and_then(|value| value.to_str().ok());
         let bearer = protocols.and_then(|protocols| protocols.strip_prefix("Bearer"));
         if bearer.is_some() {
             response = response.header(header::SEC_WEBSOCKET_PROTOCOL, "Bearer");
@@ -108,7 +123,8 @@ impl Upgrade {
         // As with HTTP/2, the connection outlives the body of the request.
         (parts.method, parts.version) = (Method::POST, Version::HTTP_2);
         let call = move |body| post(Request::from_parts(parts, body));
-        let session = serve(switched, reserved, max_message_bytes.saturating_mul(MAX_EXPANSION), call);
+        let session =
+            serve(switched, reserved, max_message_bytes.saturating_mul(MAX_EXPANSION), call);
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Box::pin(session));
         response.body(Body::empty()).expect("the headers are valid")
     }
@@ -145,12 +161,17 @@ async fn serve<F>(
         .max_write_buffer_size(4 * max_bytes)
         .max_frame_size(Some(max_bytes))
         .max_message_size(Some(max_bytes));
-    let socket =
-        WebSocketStream::from_raw_socket(tokio::io::join(reader, writer), Role::Server, Some(config));
+    let socket = WebSocketStream::from_raw_socket(
+        tokio::io::join(reader, writer),
+        Role::Server,
+        Some(config),
+    );
     let (mut sink, mut stream) = socket.await.split();
     let (requests, mut queue) = mpsc::channel(1);
-    let body = axum::body::Body::from_stream(futures_util::stream::poll_fn(move |cx| queue.poll_recv(cx)));
-    let mut response = Box::pin(async { send(respond(Body::new(body)).await.into_body(), &mut sink).await });
+    let body =
+        axum::body::Body::from_stream(futures_util::stream::poll_fn(move |cx| queue.poll_recv(cx)));
+    let mut response =
+        Box::pin(async { send(respond(Body::new(body)).await.into_body(), &mut sink).await });
     tokio::select! {
         () = receive(&mut stream, requests, &pending_bytes) => {}
         _ = poll_fn(|cx| reserved.client().serve(|| response.as_mut().poll(cx))) => {}
@@ -179,7 +200,10 @@ async fn receive(
 }
 
 /// Sends each object of a response as a message; a large one in fragments.
-async fn send(mut body: Body, sink: &mut (impl Sink<Message, Error = Error> + Unpin)) -> Result<(), Error> {
+async fn send(
+    mut body: Body,
+    sink: &mut (impl Sink<Message, Error = Error> + Unpin),
+) -> Result<(), Error> {
     let mut kind = Data::Text;
     while let Some(frame) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
         let mut text = frame.map_err(io::Error::other)?.into_data().unwrap_or_default();
@@ -213,7 +237,8 @@ impl<R: AsyncRead + Unpin> AsyncRead for Charged<R> {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.reader).poll_read(cx, buffer))?;
         let read = buffer.filled().len() - before;
-        let peak_bytes = self.peak_bytes.max(self.pending_bytes.fetch_add(read, Ordering::Relaxed) + read);
+        let peak_bytes =
+            self.peak_bytes.max(self.pending_bytes.fetch_add(read, Ordering::Relaxed) + read);
         self.peak_bytes = peak_bytes;
         Poll::Ready(self.reserved.set(peak_bytes).map_err(io::Error::other))
     }

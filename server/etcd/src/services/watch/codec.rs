@@ -22,11 +22,17 @@ const PREV_KV: u32 = 3;
 pub(super) const CHUNK_BYTES: usize = 64 << 10;
 
 /// Appends gRPC's prefix and a response, except for the events that it returns: they are many, or their values must be loaded.
-pub(super) fn begin(responder: Responder, response: WatchResponse, out: &mut Vec<u8>) -> Option<Events> {
+pub(super) fn begin(
+    responder: Responder,
+    response: WatchResponse,
+    out: &mut Vec<u8>,
+) -> Option<Events> {
     let head = head(responder, &response);
-    let events = if let WatchBody::Events { events, .. } = response.body { Some(events) } else { None };
+    let events =
+        if let WatchBody::Events { events, .. } = response.body { Some(events) } else { None };
     let lengths = events.iter().flat_map(Events::iter_borrowed).map(event_len);
-    let events_bytes: usize = lengths.map(|len| key_len(EVENTS) + encoded_len_varint(len as u64) + len).sum();
+    let events_bytes: usize =
+        lengths.map(|len| key_len(EVENTS) + encoded_len_varint(len as u64) + len).sum();
     // No client accepts a message of 4 GiB: it ends the stream when it sees that length.
     put_prefix((head.encoded_len() + events_bytes).min(u32::MAX as usize), out);
     head.encode(out).expect("the buffer grows");
@@ -67,7 +73,8 @@ fn head(responder: Responder, response: &WatchResponse) -> pb::WatchResponse {
     let WatchResponse { revision, watch_id, body } = response;
     // etcd omits the revision if the requested one was compacted.
     let header = Some(responder.header(revision.unwrap_or(0)));
-    let response = pb::WatchResponse { header, watch_id: *watch_id, ..pb::WatchResponse::default() };
+    let response =
+        pb::WatchResponse { header, watch_id: *watch_id, ..pb::WatchResponse::default() };
     match body {
         WatchBody::Created => pb::WatchResponse { created: true, ..response },
         WatchBody::Refused(why) => {
@@ -78,7 +85,9 @@ fn head(responder: Responder, response: &WatchResponse) -> pb::WatchResponse {
         WatchBody::Compacted { compact_revision } => {
             pb::WatchResponse { canceled: true, compact_revision: *compact_revision, ..response }
         }
-        WatchBody::Events { is_fragment, .. } => pb::WatchResponse { fragment: *is_fragment, ..response },
+        WatchBody::Events { is_fragment, .. } => {
+            pb::WatchResponse { fragment: *is_fragment, ..response }
+        }
         WatchBody::Progress => response,
     }
 }
@@ -115,7 +124,8 @@ mod tests {
             watches.next_response(StreamId(1)).expect("it is created");
         }
         for (index, value) in [(1, "one".to_owned()), (2, "two".repeat(CHUNK_BYTES))] {
-            let put = PutRequest { key: "key".into(), value: value.into(), ..PutRequest::default() };
+            let put =
+                PutRequest { key: "key".into(), value: value.into(), ..PutRequest::default() };
             let _ = store.apply(index, &Command::put(put));
         }
         watches.on_applied(store.changes());

@@ -51,8 +51,10 @@ impl WatchServer {
         let is_compressed = !compat::is_plain(&head.headers);
         let decoder = ProstCodec::<pb::WatchResponse, pb::WatchRequest>::default().decoder();
         let encoding = is_compressed.then_some(compat::ENCODING);
-        let requests = Streaming::new_request(decoder, body, encoding, Some(self.max_request_bytes));
-        let request = Request::from_parts(MetadataMap::from_headers(head.headers), head.extensions, requests);
+        let requests =
+            Streaming::new_request(decoder, body, encoding, Some(self.max_request_bytes));
+        let request =
+            Request::from_parts(MetadataMap::from_headers(head.headers), head.extensions, requests);
         match self.open(request, is_compressed).await {
             Ok(stream) => compat::response(Body::new(stream), is_compressed),
             Err(status) => status.into_http(),
@@ -116,7 +118,9 @@ async fn denial(
         return Ok(None);
     }
     let service = match credentials.apply_to(service).await {
-        Err(error) if error == Error::INVALID_TOKEN => return Ok(Some(UserRejection::InvalidToken)),
+        Err(error) if error == Error::INVALID_TOKEN => {
+            return Ok(Some(UserRejection::InvalidToken));
+        }
         service => service?,
     };
     let (state, _) = service.state().await?;

@@ -72,8 +72,15 @@ impl WatchStream {
     }
 
     /// Appends the first of these events, or begins to load them.
-    fn next_chunk(&self, mut events: Events, reserved: Option<Reservation>, out: &mut Vec<u8>) -> Next {
-        let next = events.split_off(CHUNK_BYTES).map_or(Next::Response, |rest| Next::Chunk(rest, reserved));
+    fn next_chunk(
+        &self,
+        mut events: Events,
+        reserved: Option<Reservation>,
+        out: &mut Vec<u8>,
+    ) -> Next {
+        let next = events
+            .split_off(CHUNK_BYTES)
+            .map_or(Next::Response, |rest| Next::Chunk(rest, reserved));
         let values = self.handle.service.values();
         if values.try_load(&mut events) {
             codec::put_events(&events, out);

@@ -38,13 +38,15 @@ impl<T> Processor<T> {
         };
         let (connections, sessions): (Vec<_>, Vec<_>) =
             self.connections.iter().filter_map(overdue).take(MAX_SESSIONS).unzip();
-        (!sessions.is_empty()).then_some((Renewal { since: now, connections }, TreeCommand::Renew(sessions)))
+        (!sessions.is_empty())
+            .then_some((Renewal { since: now, connections }, TreeCommand::Renew(sessions)))
     }
 
     /// Reports that a renewal was confirmed.
     pub fn on_renewed(&mut self, now: Time, renewal: Renewal) {
         for id in renewal.connections {
-            if let Some(connection) = self.connections.get_mut(&id).filter(|it| it.is_alive_at(now)) {
+            if let Some(connection) = self.connections.get_mut(&id).filter(|it| it.is_alive_at(now))
+            {
                 connection.renewed_at = connection.renewed_at.max(renewal.since);
                 self.ready.insert(id);
             }
@@ -89,8 +91,13 @@ mod tests {
     fn stalled(requests: &[Request]) -> (Store, Processor<()>, TreeCommand) {
         let mut store = Store::new();
         let mut processor = Processor::new(store.tree().clone(), false);
-        let connect =
-            Connect { connection: 1, last_zxid: 0, timeout_ms: 4_000, session: 0, password: [1; 16] };
+        let connect = Connect {
+            connection: 1,
+            last_zxid: 0,
+            timeout_ms: 4_000,
+            session: 0,
+            password: [1; 16],
+        };
         let command = processor.connect(at(0), connect, Arc::new([]));
         apply(&mut store, &mut processor, command);
         processor.take_output(1);
@@ -117,7 +124,8 @@ mod tests {
 
     #[test]
     fn a_write_holds_up_later_pings_and_its_failure_closes_the_connection() {
-        let (_, mut processor, _) = stalled(&[PING, Request::Write(Write::Multi(Vec::new())), PING]);
+        let (_, mut processor, _) =
+            stalled(&[PING, Request::Write(Write::Multi(Vec::new())), PING]);
         assert_eq!(renew(&mut processor, 3_000, 3_000), 1);
         processor.on_failure(1);
         assert!(processor.usage(1).is_closed);

@@ -81,10 +81,12 @@ fn hosts_get_equal_write_throughput() {
 fn a_large_write_does_not_wait_forever_for_small_ones() {
     let writes = writes();
     let (mut in_flight, _) = flood(&writes, 0, 0);
-    let (mut first, mut next) = (join(&writes, from(1, 1), LARGE), join(&writes, from(1, 1), LARGE));
+    let (mut first, mut next) =
+        (join(&writes, from(1, 1), LARGE), join(&writes, from(1, 1), LARGE));
     drop(in_flight.remove(0));
     in_flight.push(first.permit.try_recv().expect("there is space"));
-    let mut small: Vec<Waiter> = (2..12).map(|number| join(&writes, from(1, number), 2000)).collect();
+    let mut small: Vec<Waiter> =
+        (2..12).map(|number| join(&writes, from(1, number), 2000)).collect();
     let mut bytes = 0;
     while let Some(waiter) = small.iter_mut().find(|waiter| !waiter.permit.is_empty()) {
         bytes += waiter.permit.try_recv().expect("it is there").cost;
@@ -112,7 +114,9 @@ async fn only_a_backlogged_connection_is_refused_immediately() {
 #[tokio::test(start_paused = true)]
 async fn a_started_upload_is_shed_only_if_its_own_connection_is_backlogged() {
     let own = ClientId::current();
-    for (behind, goes_on) in [(own, false), (ClientId { connection: own.connection + 1, ..own }, true)] {
+    for (behind, goes_on) in
+        [(own, false), (ClientId { connection: own.connection + 1, ..own }, true)]
+    {
         let writes = writes();
         let _full = writes.acquire(MAX_BYTES).await.expect("there is space");
         let _waiter = join(&writes, behind, 2 * MAX_BYTES);
@@ -154,7 +158,8 @@ fn hosts_alternate_and_so_do_the_connections_of_a_host() {
     let mut order = Vec::new();
     while order.len() < 9 {
         drop(permit);
-        let at = waiters.iter().position(|waiter| !waiter.permit.is_empty()).expect("one is admitted");
+        let at =
+            waiters.iter().position(|waiter| !waiter.permit.is_empty()).expect("one is admitted");
         let mut next = waiters.remove(at);
         permit = next.permit.try_recv().expect("it is there");
         order.push(next.ticket.client().connection);

@@ -61,8 +61,9 @@ impl Key {
         let scheme = match method.algorithm {
             Algorithm::Pair(scheme) => scheme,
             Algorithm::Secret(algorithm) => {
-                let file =
-                    private_key.as_deref().ok_or_else(|| missing("missing priv-key (the HMAC secret)"))?;
+                let file = private_key
+                    .as_deref()
+                    .ok_or_else(|| missing("missing priv-key (the HMAC secret)"))?;
                 let secret = tenure_tls::read(file)?;
                 // Everybody knows the empty secret.
                 return if secret.is_empty() {
@@ -125,13 +126,18 @@ fn ecdsa_width(scheme: SignatureScheme) -> Option<usize> {
 }
 
 /// A private key, and the public one that belongs to it.
-fn read_private(file: &Path, scheme: SignatureScheme) -> Result<(PublicKey, Box<dyn Signer>), TlsError> {
+fn read_private(
+    file: &Path,
+    scheme: SignatureScheme,
+) -> Result<(PublicKey, Box<dyn Signer>), TlsError> {
     let (key, public) = read_private_key(file)?;
     Ok((public, key.choose_scheme(&[scheme]).ok_or_else(|| of_another_kind(file))?))
 }
 
 fn read_public(file: &Path, scheme: SignatureScheme) -> Result<PublicKey, TlsError> {
-    Some(read_public_key(file)?).filter(|key| key.is_for(scheme)).ok_or_else(|| of_another_kind(file))
+    Some(read_public_key(file)?)
+        .filter(|key| key.is_for(scheme))
+        .ok_or_else(|| of_another_kind(file))
 }
 
 fn of_another_kind(file: &Path) -> TlsError {

@@ -76,7 +76,8 @@ impl Jwt {
 
     fn sign_claims(&self, claims: &Value) -> Option<String> {
         let header = json!({ "alg": self.method.name, "typ": "JWT" });
-        let [header, claims] = [&header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string()));
+        let [header, claims] =
+            [&header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string()));
         let signed = format!("{header}.{claims}");
         let signature = self.key.sign(signed.as_bytes())?;
         Some(format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature)))
@@ -104,7 +105,8 @@ impl Jwt {
             return None;
         }
         let (header, claims) = signed.split_once('.')?;
-        let [header, claims] = [header, claims].map(|part| serde_json::from_slice(&decode(part)?).ok());
+        let [header, claims] =
+            [header, claims].map(|part| serde_json::from_slice(&decode(part)?).ok());
         let (header, claims): (Value, Value) = (header?, claims?);
         // "crit" names extensions that must be understood.
         if header["alg"] != self.method.name || header.get("crit").is_some() {

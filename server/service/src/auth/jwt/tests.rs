@@ -45,7 +45,9 @@ fn etcd_and_tenure_sign_the_same_tokens_and_accept_each_others() {
 #[test]
 fn a_token_with_a_wrong_method_key_or_claims_is_rejected() {
     let signer = jwt("RS256", Some("rsa"), None).expect("a key");
-    for (method, key) in [("HS256", "secret"), ("ES256", "p256"), ("RS384", "rsa"), ("PS256", "rsa")] {
+    for (method, key) in
+        [("HS256", "secret"), ("ES256", "p256"), ("RS384", "rsa"), ("PS256", "rsa")]
+    {
         let other = jwt(method, Some(key), None).expect(method);
         assert_eq!(signer.check(&other.sign("root", 4).expect("a token")), None, "{method}");
     }

@@ -25,10 +25,19 @@ fn verify(
 }
 
 /// A state with a single record, as a bug could create it.
-fn state_of(revision: Revision, key: &'static [u8], create_revision: i64, version: i64) -> Snapshot {
+fn state_of(
+    revision: Revision,
+    key: &'static [u8],
+    create_revision: i64,
+    version: i64,
+) -> Snapshot {
     let mut state = State::default();
-    let change =
-        Change::Put { create_revision, version, lease: 0, value: crate::ValueView::Loaded(b"value") };
+    let change = Change::Put {
+        create_revision,
+        version,
+        lease: 0,
+        value: crate::ValueView::Loaded(b"value"),
+    };
     state.tables.keys.append(Record::new(revision, key, change, None));
     state.tables.keys.advance_revision();
     state.advance_applied_index(1);
@@ -76,7 +85,8 @@ fn appending_a_delete_of_a_missing_key_panics() {
 #[test]
 fn verifier_rejects_a_mismatched_or_corrupt_part() {
     let mut store = Store::new();
-    let mut apply = |command| assert!(store.apply(store.applied_index() + 1, &command).result.is_ok());
+    let mut apply =
+        |command| assert!(store.apply(store.applied_index() + 1, &command).result.is_ok());
     for command in [put("a"), put("b"), put("a")] {
         apply(command);
     }
@@ -132,8 +142,10 @@ fn a_value_of_many_blocks_is_not_moved_for_each_of_them() {
 fn a_write_copies_no_node_for_a_part_of_the_history() {
     let mut store = Store::new();
     let _ = store.apply(1, &put("a"));
-    let (writer, mut verifier) = (Writer::new(store.snapshot()), Verifier::new(store.snapshot(), 0));
-    let place = |store: &Store| store.snapshot().state().keys().latest(b"a").map(std::ptr::from_ref);
+    let (writer, mut verifier) =
+        (Writer::new(store.snapshot()), Verifier::new(store.snapshot(), 0));
+    let place =
+        |store: &Store| store.snapshot().state().keys().latest(b"a").map(std::ptr::from_ref);
     let before = place(&store);
     let _ = store.apply(2, &put("a"));
     assert_eq!(place(&store), before, "the leaf was changed where it is");

@@ -35,10 +35,12 @@ impl Bases {
 
     /// All of them, ascending by revision.
     pub(super) fn values(&self) -> impl Iterator<Item = &Record> {
-        let (mut sorted, mut single) = (self.sorted.iter().peekable(), self.single.iter().peekable());
+        let (mut sorted, mut single) =
+            (self.sorted.iter().peekable(), self.single.iter().peekable());
         std::iter::from_fn(move || {
             let next_single = single.peek().map(|(revision, _)| **revision);
-            let first = sorted.next_if(|(revision, _)| next_single.is_none_or(|other| *revision < other));
+            let first =
+                sorted.next_if(|(revision, _)| next_single.is_none_or(|other| *revision < other));
             first.map(|(_, record)| record).or_else(|| single.next().map(|(_, record)| record))
         })
     }
@@ -70,17 +72,17 @@ mod tests {
     #[test]
     fn bases_are_sorted_regardless_of_insertion_order() {
         let base = |main| {
-            (Revision { main, sub: 0 }, Record::new(Revision { main, sub: 0 }, b"key", Change::Delete, None))
+            (
+                Revision { main, sub: 0 },
+                Record::new(Revision { main, sub: 0 }, b"key", Change::Delete, None),
+            )
         };
         let mut bases = Bases::of_sorted((0..40).step_by(4).map(base).collect());
         (1..40).step_by(4).for_each(|main| bases.insert(base(main)));
         bases.insert_all((0..10).rev().map(|at| base(4 * at + 2)).collect());
         (3..40).step_by(4).for_each(|main| bases.insert_all(vec![base(main)]));
         assert!(bases.values().map(|record| record.revision().main).eq(0..40));
-        assert!(
-            (0..41)
-                .all(|main| bases.get(&base(main).0).map(Record::revision)
-                    == (main < 40).then(|| base(main).0))
-        );
+        assert!((0..41).all(|main| bases.get(&base(main).0).map(Record::revision)
+            == (main < 40).then(|| base(main).0)));
     }
 }

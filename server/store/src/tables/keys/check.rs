@@ -5,7 +5,8 @@
 
 use crate::tables::keys::txn::overlap;
 use crate::{
-    DeleteRangeRequest, PutRequest, RangeRequest, Rejection, RequestOp, SortOrder, SortTarget, TxnRequest,
+    DeleteRangeRequest, PutRequest, RangeRequest, Rejection, RequestOp, SortOrder, SortTarget,
+    TxnRequest,
 };
 
 /// The limits that an operator may set.
@@ -41,9 +42,11 @@ pub fn check_range(request: &RangeRequest) -> Result<(), Rejection> {
         SortOrder::Unknown => return Err(Rejection::InvalidSortOption),
     }
     match request.sort_target {
-        SortTarget::Key | SortTarget::Version | SortTarget::Create | SortTarget::Mod | SortTarget::Value => {
-            Ok(())
-        }
+        SortTarget::Key
+        | SortTarget::Version
+        | SortTarget::Create
+        | SortTarget::Mod
+        | SortTarget::Value => Ok(()),
         SortTarget::Unknown => Err(Rejection::InvalidSortOption),
     }
 }

@@ -21,7 +21,9 @@ use super::request::{
     Compare, DeleteRangeRequest, Operand, PutRequest, RangeRequest, Relation, RequestOp, SortOrder,
     SortTarget, TxnRequest,
 };
-use crate::wire::{DecodeError, Reader, flags, put_bytes, put_list, put_signed, take_flags, take_list};
+use crate::wire::{
+    DecodeError, Reader, flags, put_bytes, put_list, put_signed, take_flags, take_list,
+};
 
 const UNSET: u8 = 0;
 const PUT: u8 = 1;
@@ -99,7 +101,12 @@ fn put_range(request: &RangeRequest, out: &mut Vec<u8>) {
         SortTarget::Value => 4,
         SortTarget::Unknown => 5,
     };
-    out.extend([RANGE, flags([request.serializable, request.keys_only, request.count_only]), order, target]);
+    out.extend([
+        RANGE,
+        flags([request.serializable, request.keys_only, request.count_only]),
+        order,
+        target,
+    ]);
     put_bytes(key, out);
     put_bytes(range_end, out);
     put_signed(request.limit, out);

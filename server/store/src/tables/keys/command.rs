@@ -185,7 +185,12 @@ impl Allowance<'_> {
     }
 
     /// Subtracts the keys of a range, and the `bytes` of each that are copied or compared.
-    fn takes_range(&mut self, key: &[u8], range_end: &[u8], bytes: impl Fn(&Record) -> usize) -> bool {
+    fn takes_range(
+        &mut self,
+        key: &[u8],
+        range_end: &[u8],
+        bytes: impl Fn(&Record) -> usize,
+    ) -> bool {
         if range_end.is_empty() {
             return true;
         }
@@ -222,7 +227,11 @@ impl Allowance<'_> {
     /// A tombstone has a copy of its key.
     fn takes_delete(&mut self, request: &DeleteRangeRequest) -> bool {
         self.takes_range(&request.key, &request.range_end, |record| record.key().len())
-            && self.is_in_memory(request.prev_kv && self.keeps_response, &request.key, &request.range_end)
+            && self.is_in_memory(
+                request.prev_kv && self.keeps_response,
+                &request.key,
+                &request.range_end,
+            )
     }
 
     fn takes_compare(&mut self, compare: &Compare) -> bool {
@@ -273,10 +282,12 @@ mod tests {
         let heavy = |command: Command, keys| store.is_heavy(&command, keys);
         let all = delete("key", "kez");
         assert!(
-            heavy(Command::delete_range(all.clone()), 9) && !heavy(Command::delete_range(all.clone()), 10)
+            heavy(Command::delete_range(all.clone()), 9)
+                && !heavy(Command::delete_range(all.clone()), 10)
         );
         assert!(!heavy(Command::delete_range(delete("key01", "")), 0));
-        let within = TxnRequest { success: vec![RequestOp::DeleteRange(all)], ..TxnRequest::default() };
+        let within =
+            TxnRequest { success: vec![RequestOp::DeleteRange(all)], ..TxnRequest::default() };
         let twice = TxnRequest {
             success: vec![RequestOp::Txn(within.clone()), RequestOp::Txn(within)],
             ..TxnRequest::default()

@@ -40,7 +40,8 @@ impl Keys {
         let records = self.history.iter_from(self.compact_revision);
         let oldest = records.take_while(|record| record.revision().main == self.compact_revision);
         let tombstones = oldest.filter(|record| record.is_tombstone());
-        self.oldest_tombstones_hash = tombstones.fold(0, |sum, record| sum.wrapping_add(record.hash()));
+        self.oldest_tombstones_hash =
+            tombstones.fold(0, |sum, record| sum.wrapping_add(record.hash()));
     }
 
     /// The records before `revision` that reads at it still need: the predecessor of each first change after it, in
@@ -48,7 +49,8 @@ impl Keys {
     fn predecessors_across(&mut self, revision: i64) -> Vec<Revision> {
         let mut needed = Vec::new();
         for record in self.history.iter_from(revision) {
-            let Some(previous) = record.previous().filter(|previous| previous.revision.main < revision)
+            let Some(previous) =
+                record.previous().filter(|previous| previous.revision.main < revision)
             else {
                 continue;
             };
@@ -99,7 +101,10 @@ impl Keys {
     pub(crate) fn drop_compacted(&mut self, key: &[u8]) {
         let Some(old) = self.live.remove(key) else { return };
         self.detach(&old);
-        assert!(old.revision().main < self.compact_revision, "history is kept from the compact revision on");
+        assert!(
+            old.revision().main < self.compact_revision,
+            "history is kept from the compact revision on"
+        );
         self.totals.remove_live(&old);
         self.totals.values.subtract(old.value_bytes());
     }

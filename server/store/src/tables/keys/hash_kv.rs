@@ -111,7 +111,8 @@ fn finds_a_pair(keys: &Keys, revision: i64) -> bool {
 /// Whether etcd finds this pair, the key's newest at `revision`, when it looks for pairs to keep. It does not find a
 /// pair that was deleted and put again in that same revision: its search stops at the delete.
 fn is_found(record: &Record, revision: i64) -> bool {
-    let follows_a_delete_in = |main| record.previous().is_some_and(|previous| previous.revision.main == main);
+    let follows_a_delete_in =
+        |main| record.previous().is_some_and(|previous| previous.revision.main == main);
     record.revision().main < revision || !follows_a_delete_in(revision)
 }
 

@@ -24,7 +24,8 @@ pub(crate) fn check(keys: &Keys) {
 
 /// `leased` contains exactly the present keys that are attached to a lease.
 fn check_leased(keys: &Keys) {
-    let of = |record: &Record| record.lease().map(|lease| (lease, Bytes::copy_from_slice(record.key())));
+    let of =
+        |record: &Record| record.lease().map(|lease| (lease, Bytes::copy_from_slice(record.key())));
     let expected: imbl::OrdSet<_> = keys.iter_latest(&Interval::From(b"")).filter_map(of).collect();
     assert!(expected == keys.leased, "the keys of each lease are those that hang on it");
 }
@@ -38,9 +39,15 @@ fn check_counters(keys: &Keys) {
 fn check_live(keys: &Keys) {
     for record in keys.iter_latest(&Interval::From(b"")) {
         assert!(!record.is_tombstone(), "a present key's newest record is a put");
-        assert!(record.revision().main <= keys.revision(), "no record lies above the latest revision");
+        assert!(
+            record.revision().main <= keys.revision(),
+            "no record lies above the latest revision"
+        );
         let kv = record.key_value(&keys.values).expect("a put has a pair");
-        assert!((2..=kv.mod_revision).contains(&kv.create_revision), "1 < create revision ≤ mod revision");
+        assert!(
+            (2..=kv.mod_revision).contains(&kv.create_revision),
+            "1 < create revision ≤ mod revision"
+        );
         assert!(kv.version >= 1, "a version counts the put that created the key");
     }
 }
@@ -68,7 +75,10 @@ fn check_bases(keys: &Keys) {
         }
     }
     let bases: BTreeSet<Revision> = keys.bases.values().map(Record::revision).collect();
-    assert!(bases == needed, "a base is kept for each key changed since the compaction, and only then");
+    assert!(
+        bases == needed,
+        "a base is kept for each key changed since the compaction, and only then"
+    );
 }
 
 fn check_totals(keys: &Keys) {
@@ -78,5 +88,9 @@ fn check_totals(keys: &Keys) {
     let history = || keys.changes_from(keys.compact_revision());
     let superseded = keys.bases.values().chain(history().filter(is_superseded));
     let totals = Totals::from_scratch(&keys.live, keys.bases.values(), history(), superseded);
-    assert!(totals == keys.totals, "the totals are those of the records: {totals:?} {:?}", keys.totals);
+    assert!(
+        totals == keys.totals,
+        "the totals are those of the records: {totals:?} {:?}",
+        keys.totals
+    );
 }

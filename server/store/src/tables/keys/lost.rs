@@ -38,7 +38,9 @@ impl Keys {
         let describe = |record: &Record| LostValue {
             key: Bytes::copy_from_slice(record.key()),
             revision: record.revision(),
-            is_current: self.latest(record.key()).is_some_and(|it| it.revision() == record.revision()),
+            is_current: self
+                .latest(record.key())
+                .is_some_and(|it| it.revision() == record.revision()),
         };
         let mut lost: Vec<_> =
             records.filter(|it| revisions.contains(&it.revision())).map(describe).collect();
@@ -51,19 +53,24 @@ impl Keys {
     pub(crate) fn drop_values(&mut self, lost: &[LostValue]) {
         let mut writer = Writer::new(self, Responses::None);
         for LostValue { key, .. } in lost.iter().filter(|it| it.is_current) {
-            writer.delete_range(&DeleteRangeRequest { key: key.clone(), ..DeleteRangeRequest::default() });
+            writer.delete_range(&DeleteRangeRequest {
+                key: key.clone(),
+                ..DeleteRangeRequest::default()
+            });
         }
         writer.finish(&mut Applying::new(Responses::None, 0));
         let revisions: BTreeSet<_> = lost.iter().map(|it| it.revision).collect();
         // A compaction keeps all changes of its own revision, and a nested transaction may change a key twice.
         let dropped_at = |record: &Record| {
-            let replaced = record.previous().map(|it| it.revision).filter(|it| revisions.contains(it))?;
+            let replaced =
+                record.previous().map(|it| it.revision).filter(|it| revisions.contains(it))?;
             Some(record.revision().main.max(replaced.main + 1))
         };
         let Some(revision) = self.changes_from(0).filter_map(dropped_at).max() else { return };
         if revision > self.revision() {
             self.advance_revision();
         }
-        self.compact(revision).expect("a value that is kept was replaced after the last compaction");
+        self.compact(revision)
+            .expect("a value that is kept was replaced after the last compaction");
     }
 }

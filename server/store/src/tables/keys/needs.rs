@@ -15,9 +15,9 @@ use super::state::Keys;
 use super::txn::execute::needs_bytes;
 use super::write::SMALL;
 use crate::{
-    Compare, DeleteRangeRequest, KeyCommand, LARGE_VALUE_BYTES, MAX_COMPARED_KEYS, MOVABLE_VALUE_BYTES,
-    Operand, PutRequest, RangeRequest, Relation, RequestOp, SortTarget, StoredValue, TxnRequest, Value,
-    ValueRef,
+    Compare, DeleteRangeRequest, KeyCommand, LARGE_VALUE_BYTES, MAX_COMPARED_KEYS,
+    MOVABLE_VALUE_BYTES, Operand, PutRequest, RangeRequest, Relation, RequestOp, SortTarget,
+    StoredValue, TxnRequest, Value, ValueRef,
 };
 
 /// How a command uses values of the state.
@@ -116,23 +116,32 @@ impl<'a> Needs<'a> {
                     if !self.takes(1 + record.value().len() / LARGE_VALUE_BYTES) {
                         break;
                     }
-                    if record.reference().is_some_and(|it| needs_bytes(it, compare.relation, operand)) {
+                    if record
+                        .reference()
+                        .is_some_and(|it| needs_bytes(it, compare.relation, operand))
+                    {
                         self.add_value(find(record));
                     }
                 }
             }
-            Use::Copy(key) => keys.latest(key).into_iter().for_each(|record| self.add_value(find(record))),
+            Use::Copy(key) => {
+                keys.latest(key).into_iter().for_each(|record| self.add_value(find(record)))
+            }
             Use::Previous(key, range_end) => {
                 self.add_response(keys.iter_latest(&Interval::parse(key, range_end)).map(find));
             }
             Use::Range(request) if self.left > 0 => {
                 // The state may be behind the revision. What it lacks will come with the log.
-                let request =
-                    RangeRequest { revision: request.revision.min(keys.revision()), ..request.clone() };
+                let request = RangeRequest {
+                    revision: request.revision.min(keys.revision()),
+                    ..request.clone()
+                };
                 if let Ok(Some(selection)) =
                     range::select(keys, keys.revision(), &request, Extent::Whole, SMALL)
                 {
-                    self.add_response(selection.into_response().kvs.into_iter().map(|pair| pair.value));
+                    self.add_response(
+                        selection.into_response().kvs.into_iter().map(|pair| pair.value),
+                    );
                 } else {
                     self.takes(SMALL.keys);
                 }

@@ -90,12 +90,17 @@ impl Previous {
 
     /// The size of its value, if its key has this length.
     pub(super) fn value_bytes(&self, key_bytes: usize) -> ValueBytes {
-        ValueBytes::of((self.data_bytes as usize).saturating_sub(key_bytes), self.is_stored, self.has_lease)
+        ValueBytes::of(
+            (self.data_bytes as usize).saturating_sub(key_bytes),
+            self.is_stored,
+            self.has_lease,
+        )
     }
 
     /// Enters it among the numbers of a record of the revision `main`.
     fn enter(&self, main: i64, numbers: &mut Numbers) {
-        let Previous { revision, data_bytes, is_stored, has_lease, changes_before, milestone } = *self;
+        let Previous { revision, data_bytes, is_stored, has_lease, changes_before, milestone } =
+            *self;
         assert!(milestone <= revision && revision.main <= main, "previous changes come before");
         numbers.set(Number::SincePrevious, (main - revision.main) as u64 + 1);
         numbers.set(Number::PreviousSub, revision.sub.into());
@@ -227,7 +232,11 @@ impl Record {
     #[inline]
     pub(crate) fn reference(&self) -> Option<ValueRef> {
         let mut bytes = self.is_stored().then(|| &self.data()[self.key().len()..])?;
-        Some(ValueRef { revision: self.revision(), len: bytes.get_u32_le(), crc: bytes.get_u32_le() })
+        Some(ValueRef {
+            revision: self.revision(),
+            len: bytes.get_u32_le(),
+            crc: bytes.get_u32_le(),
+        })
     }
 
     /// The value for a response. It does no I/O.
@@ -282,7 +291,8 @@ impl Record {
         let (revision, previous) = (self.revision(), self.previous());
         let changes_before = previous.map_or(0, |previous| previous.changes_before.wrapping_add(1));
         let is_milestone = changes_before.is_multiple_of(MILESTONE_CHANGES);
-        let milestone = previous.filter(|_| !is_milestone).map_or(revision, |previous| previous.milestone);
+        let milestone =
+            previous.filter(|_| !is_milestone).map_or(revision, |previous| previous.milestone);
         let data_bytes = if self.is_tombstone() { 0 } else { self.data_bytes() as u32 };
         Previous {
             revision,
@@ -362,7 +372,9 @@ impl Record {
 
     /// Like [`Self::key_value`]; `find` provides a value that the record has by reference.
     pub(crate) fn key_value_with(&self, find: impl FnOnce(ValueRef) -> Value) -> Option<KeyValue> {
-        let Change::Put { create_revision, version, lease, .. } = self.change() else { return None };
+        let Change::Put { create_revision, version, lease, .. } = self.change() else {
+            return None;
+        };
         let mod_revision = self.main();
         let mut key = Bytes::from_owner(Data(self.clone()));
         let own = key.split_off(self.key().len());
@@ -382,7 +394,8 @@ impl Record {
 
 /// Has the processor fetch these records from memory all at once. Otherwise it would wait for one after another.
 pub(super) fn read_ahead<'a>(records: impl IntoIterator<Item = &'a Record>) {
-    let ends = |record: &Record| record.0.slice[0] ^ record.0.slice[record.0.slice.len().min(64) - 1];
+    let ends =
+        |record: &Record| record.0.slice[0] ^ record.0.slice[record.0.slice.len().min(64) - 1];
     std::hint::black_box(records.into_iter().fold(0, |sum, record| sum ^ ends(record)));
 }
 
@@ -434,14 +447,19 @@ const PUT_DOMAIN: u64 = 1;
 const DELETE_DOMAIN: u64 = 2;
 
 fn hash(revision: Revision, key: &[u8], change: Change<'_>) -> u64 {
-    let place =
-        |domain| Hasher::new(domain).word(revision.main as u64).word(u64::from(revision.sub)).bytes(key);
+    let place = |domain| {
+        Hasher::new(domain).word(revision.main as u64).word(u64::from(revision.sub)).bytes(key)
+    };
     match change {
         Change::Put { create_revision, version, lease, value } => {
             // By its checksum, so that it does not matter where the value is.
             let ValueRef { len, crc, .. } = value.reference(revision);
-            let numbers =
-                [create_revision as u64, version as u64, lease as u64, u64::from(len) << 32 | u64::from(crc)];
+            let numbers = [
+                create_revision as u64,
+                version as u64,
+                lease as u64,
+                u64::from(len) << 32 | u64::from(crc),
+            ];
             numbers.into_iter().fold(place(PUT_DOMAIN), Hasher::word).finish()
         }
         Change::Delete => place(DELETE_DOMAIN).finish(),

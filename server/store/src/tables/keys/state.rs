@@ -371,7 +371,8 @@ impl Keys {
         }
         // More keys are deleted than stay: building a new map of the remaining ones is less work.
         let mut doomed = doomed.iter().peekable();
-        let stays = self.live.iter().filter(|live| doomed.next_if(|next| next.is_same(live)).is_none());
+        let stays =
+            self.live.iter().filter(|live| doomed.next_if(|next| next.is_same(live)).is_none());
         let stays = Tree::of_sorted(stays.cloned().collect());
         assert_eq!(stays.len(), left, "what is deleted is present, and in the order of the keys");
         Some(mem::replace(&mut self.live, stays))
@@ -383,7 +384,12 @@ impl Keys {
         Tombstones(is_bulk.then(|| (Vec::with_capacity(count), Vec::new())))
     }
 
-    pub(super) fn append_tombstone(&mut self, old: &Record, tombstone: Record, batch: &mut Tombstones) {
+    pub(super) fn append_tombstone(
+        &mut self,
+        old: &Record,
+        tombstone: Record,
+        batch: &mut Tombstones,
+    ) {
         if let Some((dead, bases)) = &mut batch.0 {
             self.check_follows(&tombstone, Some(old));
             self.totals.add_superseded(&tombstone);
@@ -478,7 +484,8 @@ impl Keys {
         self.detach(old);
         self.totals.remove_live(old);
         self.totals.add_superseded(old);
-        let revision = Some(old.revision()).filter(|revision| revision.main < self.compact_revision)?;
+        let revision =
+            Some(old.revision()).filter(|revision| revision.main < self.compact_revision)?;
         self.totals.bases_hash = self.totals.bases_hash.wrapping_add(old.hash());
         Some((revision, old.clone()))
     }

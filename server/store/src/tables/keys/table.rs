@@ -39,7 +39,11 @@ impl Table for Keys {
         restoring::begin_part(self, header);
     }
 
-    fn restore(&mut self, item: &mut Reader<'_>, progress: &mut Progress) -> Result<(), CheckpointError> {
+    fn restore(
+        &mut self,
+        item: &mut Reader<'_>,
+        progress: &mut Progress,
+    ) -> Result<(), CheckpointError> {
         restoring::restore(self, item, progress)
     }
 
@@ -47,7 +51,11 @@ impl Table for Keys {
         restoring::end_part(self, progress)
     }
 
-    fn verify(&self, item: &mut Reader<'_>, progress: &mut Progress) -> Result<(), CheckpointError> {
+    fn verify(
+        &self,
+        item: &mut Reader<'_>,
+        progress: &mut Progress,
+    ) -> Result<(), CheckpointError> {
         restoring::verify(self, item, progress)
     }
 

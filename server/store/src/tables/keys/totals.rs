@@ -78,7 +78,9 @@ impl Totals {
     ) -> Self {
         let superseded: Vec<_> = superseded.collect();
         let mut values = ValueBytes::default();
-        live.iter().chain(superseded.iter().copied()).for_each(|record| values.add(record.value_bytes()));
+        live.iter()
+            .chain(superseded.iter().copied())
+            .for_each(|record| values.add(record.value_bytes()));
         Self {
             values,
             live_hash: hash_sum(live.iter()),

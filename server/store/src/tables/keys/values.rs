@@ -7,7 +7,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use imbl::OrdMap;
 
-use crate::{LARGE_VALUE_BYTES, Revision, StoredValue, Value, ValueError, ValueFiles, ValueRef, ValueView};
+use crate::{
+    LARGE_VALUE_BYTES, Revision, StoredValue, Value, ValueError, ValueFiles, ValueRef, ValueView,
+};
 
 /// The unsaved values and the files of a store. A clone only costs a few counters, and keeps all of them readable.
 #[derive(Clone, Debug)]

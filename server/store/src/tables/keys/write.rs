@@ -14,8 +14,8 @@ use crate::tables::keys::record::{Change, Record, read_ahead};
 use crate::tables::keys::state::Keys;
 use crate::tables::leases::Leases;
 use crate::{
-    Budget, DeleteRangeRequest, DeleteRangeResponse, KeyValue, OperationCounts, PutRequest, PutResponse,
-    RangeRequest, RangeResponse, Rejection, ResponseOp, Revision, ValueError,
+    Budget, DeleteRangeRequest, DeleteRangeResponse, KeyValue, OperationCounts, PutRequest,
+    PutResponse, RangeRequest, RangeResponse, Rejection, ResponseOp, Revision, ValueError,
 };
 
 /// The limit of all immediate reads together in a transaction whose large reads are deferred.
@@ -64,8 +64,10 @@ impl<'a> Writer<'a> {
             self.keys.advance_revision();
         }
         let OperationCounts { ranges, puts, deletes, .. } = self.operations;
-        applying.operations +=
-            OperationCounts { transactions: (ranges + puts + deletes > 1).into(), ..self.operations };
+        applying.operations += OperationCounts {
+            transactions: (ranges + puts + deletes > 1).into(),
+            ..self.operations
+        };
         applying.changes += self.changes;
     }
 
@@ -86,7 +88,8 @@ impl<'a> Writer<'a> {
             Responses::Small => self.small,
             Responses::None => return Ok(ResponseOp::Range(RangeResponse::default())),
         };
-        let Some(selection) = range::select_checked(self.keys, self.revision(), request, budget)? else {
+        let Some(selection) = range::select_checked(self.keys, self.revision(), request, budget)?
+        else {
             // A transaction with one large read probably has more, and each attempt would use up the rest of the
             // budget.
             self.small = Budget { keys: 0, bytes: 0 };
@@ -99,7 +102,11 @@ impl<'a> Writer<'a> {
     }
 
     fn defer(&mut self, request: &RangeRequest) -> DeferredRange {
-        DeferredRange::new(self.end.get_or_insert_default().clone(), self.next_revision(), request.clone())
+        DeferredRange::new(
+            self.end.get_or_insert_default().clone(),
+            self.next_revision(),
+            request.clone(),
+        )
     }
 
     /// The transaction has made all its changes: its deferred reads can be done from now on.
@@ -128,7 +135,8 @@ impl<'a> Writer<'a> {
         } else {
             request.lease
         };
-        let value = values.put(next, kept.as_ref().unwrap_or(&request.value), lease != 0, resident_bytes);
+        let value =
+            values.put(next, kept.as_ref().unwrap_or(&request.value), lease != 0, resident_bytes);
         let old = newest.as_ref().map(Record::change);
         let change = match old {
             Some(Change::Put { create_revision, version, .. }) => {
@@ -141,8 +149,10 @@ impl<'a> Writer<'a> {
         let previous = newest.as_ref().map(Record::as_previous);
         self.keys.append(Record::new(next, &request.key, change, previous));
         self.changes += 1;
-        let prev_kv =
-            newest.as_ref().filter(|_| request.prev_kv).and_then(|old| old.key_value(&self.keys.values));
+        let prev_kv = newest
+            .as_ref()
+            .filter(|_| request.prev_kv)
+            .and_then(|old| old.key_value(&self.keys.values));
         Ok(PutResponse { revision: self.revision(), prev_kv })
     }
 
@@ -163,7 +173,8 @@ impl<'a> Writer<'a> {
 
     /// Deletes the keys that are attached to a lease, in the order of the keys.
     pub(crate) fn delete_leased(&mut self, lease: i64) {
-        let latest = |key: &Bytes| self.keys.latest(key).expect("what hangs on a lease is present").clone();
+        let latest =
+            |key: &Bytes| self.keys.latest(key).expect("what hangs on a lease is present").clone();
         let doomed: Vec<_> = self.keys.leased_keys(lease).map(latest).collect();
         self.operations.deletes += doomed.len() as u64;
         self.delete(&doomed);
@@ -207,7 +218,11 @@ impl<'a> Writer<'a> {
 }
 
 /// The checks of a put that depend on the state, in etcd's order.
-pub(crate) fn check_put(keys: &Keys, leases: &Leases, request: &PutRequest) -> Result<(), Rejection> {
+pub(crate) fn check_put(
+    keys: &Keys,
+    leases: &Leases,
+    request: &PutRequest,
+) -> Result<(), Rejection> {
     if request.lease != 0 && !leases.contains(request.lease) {
         return Err(Rejection::LeaseNotFound);
     }

@@ -37,7 +37,11 @@ impl Log {
     }
 
     fn keys(&self) -> Vec<Bytes> {
-        let all = RangeRequest { key: vec![0].into(), range_end: vec![0].into(), ..RangeRequest::default() };
+        let all = RangeRequest {
+            key: vec![0].into(),
+            range_end: vec![0].into(),
+            ..RangeRequest::default()
+        };
         let kvs = self.store.snapshot().range(&all).expect("the present can be read").kvs;
         kvs.into_iter().map(|kv| kv.key).collect()
     }
@@ -80,7 +84,8 @@ fn keys_of_a_lease_are_deleted_in_one_revision_in_key_order() {
     let before = log.store.revision();
     log.lease(1, LeaseCommand::Revoke { id: 1 }).expect("it is there");
     let events: Vec<_> = log.store.snapshot().changes(before + 1).expect("not compacted").collect();
-    let gone: Vec<_> = events.iter().map(|event| (event.kv.key.clone(), event.kv.mod_revision)).collect();
+    let gone: Vec<_> =
+        events.iter().map(|event| (event.kv.key.clone(), event.kv.mod_revision)).collect();
     assert_eq!(gone, [(Bytes::from("a"), before + 1), (Bytes::from("z"), before + 1)]);
     assert_eq!(log.keys(), ["m", "n"]);
     // The lease has no keys: nothing changes.

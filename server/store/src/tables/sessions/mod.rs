@@ -98,8 +98,8 @@ impl Sessions {
         is_over_quota: bool,
     ) -> Result<Option<(i64, Outcome)>, Rejection> {
         if let Some(Kept { revision, response }) = self.kept.get(&(session, serial)) {
-            let response =
-                response::decode(response).map_err(|_| Rejection::ResponseNotKept { revision: *revision });
+            let response = response::decode(response)
+                .map_err(|_| Rejection::ResponseNotKept { revision: *revision });
             return response.map(|response| Some((*revision, response)));
         }
         let latest = self.kept.range((session, 0)..=(session, u64::MAX)).next_back();
@@ -132,7 +132,8 @@ impl Sessions {
 
     /// The session has ended.
     pub(crate) fn end(&mut self, session: i64) {
-        let all: Vec<_> = self.kept.range((session, 0)..=(session, u64::MAX)).map(|(key, _)| *key).collect();
+        let all: Vec<_> =
+            self.kept.range((session, 0)..=(session, u64::MAX)).map(|(key, _)| *key).collect();
         for key in &all {
             self.forget(key);
         }
@@ -161,7 +162,8 @@ const RESPONSE_DOMAIN: u64 = 9;
 const SESSIONS_DOMAIN: u64 = 10;
 
 fn hash((session, serial): (i64, u64), kept: &Kept) -> u64 {
-    let hasher = Hasher::new(RESPONSE_DOMAIN).word(session as u64).word(serial).word(kept.revision as u64);
+    let hasher =
+        Hasher::new(RESPONSE_DOMAIN).word(session as u64).word(serial).word(kept.revision as u64);
     hasher.bytes(&kept.response).finish()
 }
 
@@ -229,7 +231,11 @@ impl Table for Sessions {
         *self = Self::default();
     }
 
-    fn restore(&mut self, item: &mut Reader<'_>, progress: &mut Progress) -> Result<(), CheckpointError> {
+    fn restore(
+        &mut self,
+        item: &mut Reader<'_>,
+        progress: &mut Progress,
+    ) -> Result<(), CheckpointError> {
         let (key, kept) = take_item(item)?;
         if progress.is_known {
             return Ok(());
@@ -242,7 +248,11 @@ impl Table for Sessions {
         Ok(())
     }
 
-    fn verify(&self, item: &mut Reader<'_>, _progress: &mut Progress) -> Result<(), CheckpointError> {
+    fn verify(
+        &self,
+        item: &mut Reader<'_>,
+        _progress: &mut Progress,
+    ) -> Result<(), CheckpointError> {
         let (key, kept) = take_item(item)?;
         require(self.kept.get(&key) == Some(&kept), "a session response does not match the state")
     }

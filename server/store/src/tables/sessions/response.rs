@@ -16,8 +16,8 @@ use bytes::Bytes;
 use crate::tables::keys::command::KeyResponse;
 use crate::wire::{DecodeError, Reader, put_bytes, put_list, put_signed, take_list};
 use crate::{
-    DeleteRangeResponse, HasValues, KeyValue, LeaseResponse, MAX_TXN_DEPTH, PutResponse, RangeResponse,
-    Rejection, Response, ResponseOp, TxnResponse, ValueError, Values,
+    DeleteRangeResponse, HasValues, KeyValue, LeaseResponse, MAX_TXN_DEPTH, PutResponse,
+    RangeResponse, Rejection, Response, ResponseOp, TxnResponse, ValueError, Values,
 };
 
 /// A response that takes more is not kept: the session is told that its write was done, and when.
@@ -64,8 +64,10 @@ pub(super) fn encode(result: &Result<Response, Rejection>) -> Vec<u8> {
     let mut out = Vec::new();
     match result {
         Err(why) => {
-            let reason =
-                REASONS.iter().position(|reason| reason == why).expect("a write is refused for these");
+            let reason = REASONS
+                .iter()
+                .position(|reason| reason == why)
+                .expect("a write is refused for these");
             out.extend([REFUSED, reason as u8]);
         }
         Ok(Response::Keys(KeyResponse::Put(response))) => put(response, &mut out),
@@ -101,7 +103,9 @@ pub(super) fn decode(bytes: &Bytes) -> Result<Result<Response, Rejection>, Decod
     let result = match reader.byte("answer")? {
         REFUSED => {
             let reason = reader.byte("reason")?;
-            Err(*REASONS.get(usize::from(reason)).ok_or(DecodeError::UnknownTag("reason", reason))?)
+            Err(*REASONS
+                .get(usize::from(reason))
+                .ok_or(DecodeError::UnknownTag("reason", reason))?)
         }
         PUT => keys(KeyResponse::Put(take_put(&mut reader)?)),
         DELETE => keys(KeyResponse::DeleteRange(take_delete(&mut reader)?)),
@@ -180,8 +184,14 @@ fn take_operation(reader: &mut Reader<'_>, depth: usize) -> Result<ResponseOp, D
         DELETE => ResponseOp::DeleteRange(take_delete(reader)?),
         TXN => ResponseOp::Txn(take_txn(reader, depth)?),
         RANGE => {
-            let (revision, more, count) = (reader.signed()?, reader.byte("flag")? == 1, reader.signed()?);
-            ResponseOp::Range(RangeResponse { revision, more, count, kvs: take_list(reader, take_pair)? })
+            let (revision, more, count) =
+                (reader.signed()?, reader.byte("flag")? == 1, reader.signed()?);
+            ResponseOp::Range(RangeResponse {
+                revision,
+                more,
+                count,
+                kvs: take_list(reader, take_pair)?,
+            })
         }
         other => return Err(DecodeError::UnknownTag("operation response", other)),
     })

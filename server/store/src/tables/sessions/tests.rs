@@ -20,7 +20,8 @@ impl Client {
     }
 
     fn once(&mut self, serial: u64, command: Command) -> Result<Response, Rejection> {
-        let command = Command::Sessions(SessionCommand { session: 7, serial, command: Box::new(command) });
+        let command =
+            Command::Sessions(SessionCommand { session: 7, serial, command: Box::new(command) });
         let result = self.apply(&command);
         self.store.check_invariants();
         result
@@ -28,7 +29,12 @@ impl Client {
 }
 
 fn put(value: &'static str) -> Command {
-    Command::put(PutRequest { key: "k".into(), value: value.into(), prev_kv: true, ..PutRequest::default() })
+    Command::put(PutRequest {
+        key: "k".into(),
+        value: value.into(),
+        prev_kv: true,
+        ..PutRequest::default()
+    })
 }
 
 #[test]
@@ -49,11 +55,18 @@ fn a_write_that_is_repeated_is_executed_once_and_gets_its_first_response() {
     let swap = TxnRequest {
         compare: vec![compare],
         success: vec![RequestOp::Put(PutRequest { key: "k".into(), ..PutRequest::default() })],
-        failure: vec![RequestOp::Range(RangeRequest { key: "k".into(), ..RangeRequest::default() })],
+        failure: vec![RequestOp::Range(RangeRequest {
+            key: "k".into(),
+            ..RangeRequest::default()
+        })],
     };
     let swapped = client.once(3, Command::txn(swap.clone())).unwrap();
     assert_eq!(client.once(3, Command::txn(swap.clone())), Ok(swapped.clone()));
-    assert_ne!(client.once(4, Command::txn(swap)), Ok(swapped), "another write, and its value has gone");
+    assert_ne!(
+        client.once(4, Command::txn(swap)),
+        Ok(swapped),
+        "another write, and its value has gone"
+    );
 }
 
 #[test]
@@ -108,7 +121,8 @@ fn serial_numbers_outside_the_window_are_rejected() {
 #[test]
 fn only_the_revision_of_a_large_response_is_stored() {
     let mut client = Client::new();
-    let long = PutRequest { key: "k".into(), value: vec![b'x'; 5000].into(), ..PutRequest::default() };
+    let long =
+        PutRequest { key: "k".into(), value: vec![b'x'; 5000].into(), ..PutRequest::default() };
     client.apply(&Command::put(long)).unwrap();
     assert!(matches!(client.once(1, put("a")), Ok(Response::Keys(_))));
     assert_eq!(client.once(1, put("a")), Err(Rejection::ResponseNotKept { revision: 3 }));
@@ -129,7 +143,8 @@ fn a_response_of_many_small_parts_can_be_too_long_to_be_kept() {
     let mut client = Client::new();
     let read = RequestOp::Range(RangeRequest { key: "missing".into(), ..RangeRequest::default() });
     let put = RequestOp::Put(PutRequest { key: "k".into(), ..PutRequest::default() });
-    let txn = TxnRequest { success: [vec![read; 2000], vec![put]].concat(), ..TxnRequest::default() };
+    let txn =
+        TxnRequest { success: [vec![read; 2000], vec![put]].concat(), ..TxnRequest::default() };
     assert!(client.once(1, Command::txn(txn.clone())).is_ok());
     assert_eq!(client.once(1, Command::txn(txn)), Err(Rejection::ResponseNotKept { revision: 2 }));
 }
@@ -151,8 +166,11 @@ fn short_responses_are_kept_even_when_there_is_no_space_for_others() {
     for _ in 0..2 {
         assert_eq!(apply(&mut client, 1, &unknown), Err(Rejection::LeaseNotFound));
     }
-    let long =
-        Command::put(PutRequest { value: vec![b'v'; 100].into(), key: "k".into(), ..PutRequest::default() });
+    let long = Command::put(PutRequest {
+        value: vec![b'v'; 100].into(),
+        key: "k".into(),
+        ..PutRequest::default()
+    });
     apply(&mut client, 2, &long).unwrap();
     apply(&mut client, 3, &put("a")).unwrap();
     assert_eq!(apply(&mut client, 3, &put("a")), Err(Rejection::ResponseNotKept { revision: 3 }));

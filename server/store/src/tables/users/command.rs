@@ -142,9 +142,13 @@ impl UserCommand {
                 put_password(password.as_ref(), out);
             }
             Self::DeleteUser { name } => put(DELETE_USER, &[name.as_bytes()]),
-            Self::ChangePassword { name, password } => put(CHANGE_PASSWORD, &[name.as_bytes(), password]),
+            Self::ChangePassword { name, password } => {
+                put(CHANGE_PASSWORD, &[name.as_bytes(), password])
+            }
             Self::GrantRole { user, role } => put(GRANT_ROLE, &[user.as_bytes(), role.as_bytes()]),
-            Self::RevokeRole { user, role } => put(REVOKE_ROLE, &[user.as_bytes(), role.as_bytes()]),
+            Self::RevokeRole { user, role } => {
+                put(REVOKE_ROLE, &[user.as_bytes(), role.as_bytes()])
+            }
             Self::AddRole { name } => put(ADD_ROLE, &[name.as_bytes()]),
             Self::DeleteRole { name } => put(DELETE_ROLE, &[name.as_bytes()]),
             Self::GrantPermission { role, permission } => {
@@ -164,7 +168,9 @@ impl UserCommand {
             DISABLE => Self::Disable,
             ADD_USER => Self::AddUser { name: reader.text()?, password: take_password(reader)? },
             DELETE_USER => Self::DeleteUser { name: reader.text()? },
-            CHANGE_PASSWORD => Self::ChangePassword { name: reader.text()?, password: reader.bytes()? },
+            CHANGE_PASSWORD => {
+                Self::ChangePassword { name: reader.text()?, password: reader.bytes()? }
+            }
             GRANT_ROLE => Self::GrantRole { user: reader.text()?, role: reader.text()? },
             REVOKE_ROLE => Self::RevokeRole { user: reader.text()?, role: reader.text()? },
             ADD_ROLE => Self::AddRole { name: reader.text()? },

@@ -146,8 +146,9 @@ impl Users {
     /// The item after this one; the settings are the first.
     fn item_after(&self, last: Option<&Item>) -> Option<Item> {
         use std::ops::Bound::{Excluded, Unbounded};
-        let role =
-            |(name, permissions): (&String, &Vec<Permission>)| Item::Role(name.clone(), permissions.clone());
+        let role = |(name, permissions): (&String, &Vec<Permission>)| {
+            Item::Role(name.clone(), permissions.clone())
+        };
         let user = |(name, user): (&String, &User)| Item::User(name.clone(), user.clone());
         match last {
             None => (self.changes > 0).then(|| self.settings()),
@@ -216,7 +217,11 @@ impl Table for Users {
         *self = Self::default();
     }
 
-    fn restore(&mut self, item: &mut Reader<'_>, progress: &mut Progress) -> Result<(), CheckpointError> {
+    fn restore(
+        &mut self,
+        item: &mut Reader<'_>,
+        progress: &mut Progress,
+    ) -> Result<(), CheckpointError> {
         let item = Item::take(item)?;
         if progress.is_known {
             return Ok(());
@@ -245,7 +250,11 @@ impl Table for Users {
         Ok(())
     }
 
-    fn verify(&self, item: &mut Reader<'_>, _progress: &mut Progress) -> Result<(), CheckpointError> {
+    fn verify(
+        &self,
+        item: &mut Reader<'_>,
+        _progress: &mut Progress,
+    ) -> Result<(), CheckpointError> {
         let item = Item::take(item)?;
         let is_the_same = match &item {
             Item::Settings { .. } => item == self.settings(),
@@ -274,6 +283,9 @@ impl Table for Users {
             let is_sorted = permissions.is_sorted_by(|one, next| one.key <= next.key);
             assert!(is_sorted, "permissions are in the order of their keys");
         }
-        assert!(self.changes > 0 || self.by_name.is_empty() && self.roles.is_empty(), "changes are counted");
+        assert!(
+            self.changes > 0 || self.by_name.is_empty() && self.roles.is_empty(),
+            "changes are counted"
+        );
     }
 }

@@ -88,7 +88,8 @@ impl Users {
         revision: u64,
     ) -> Users {
         let mut table = Users { is_enabled, revision: revision.max(1), ..Users::default() };
-        table.changes = table.imported_changes().max(u64::from(!roles.is_empty() || !users.is_empty()));
+        table.changes =
+            table.imported_changes().max(u64::from(!roles.is_empty() || !users.is_empty()));
         for (name, mut permissions) in roles {
             permissions.sort_by(|one, other| one.key.cmp(&other.key));
             table.put_role(&name, permissions);
@@ -96,7 +97,10 @@ impl Users {
         for (name, (password, mut roles)) in users {
             roles.sort();
             roles.dedup();
-            table.put_user(&name, User { password, credential: IMPORTED, roles, rights: Arc::default() });
+            table.put_user(
+                &name,
+                User { password, credential: IMPORTED, roles, rights: Arc::default() },
+            );
         }
         table
     }
@@ -110,7 +114,8 @@ impl Users {
     /// indexes, and compare their states.
     pub(crate) fn count_as_imported(&mut self, command: &UserCommand) {
         self.changes = self.imported_changes();
-        if let UserCommand::AddUser { name, .. } | UserCommand::ChangePassword { name, .. } = command
+        if let UserCommand::AddUser { name, .. } | UserCommand::ChangePassword { name, .. } =
+            command
             && let Some(user) = self.by_name.get(name)
         {
             self.put_user(name, User { credential: IMPORTED, ..user.clone() });
@@ -189,7 +194,9 @@ impl Users {
         };
         let user = self.by_name.get(name.as_str());
         match *proof {
-            Proof::Credential(credential) if user.is_none_or(|user| user.credential != credential) => {
+            Proof::Credential(credential)
+                if user.is_none_or(|user| user.credential != credential) =>
+            {
                 return Err(UserRejection::InvalidToken);
             }
             // A later revision may be from before a restore.
@@ -221,17 +228,22 @@ impl Users {
             UserCommand::Disable => self.disable(),
             UserCommand::AddUser { name, password } => self.add_user(name, password.as_ref())?,
             UserCommand::DeleteUser { name } => self.delete_user(name)?,
-            UserCommand::ChangePassword { name, password } => self.change_password(name, password)?,
+            UserCommand::ChangePassword { name, password } => {
+                self.change_password(name, password)?
+            }
             UserCommand::GrantRole { user, role } => self.grant_role(user, role)?,
             UserCommand::RevokeRole { user, role } => self.revoke_role(user, role)?,
             UserCommand::AddRole { name } => self.add_role(name)?,
             UserCommand::DeleteRole { name } => self.delete_role(name)?,
-            UserCommand::GrantPermission { role, permission } => self.grant_permission(role, permission)?,
+            UserCommand::GrantPermission { role, permission } => {
+                self.grant_permission(role, permission)?
+            }
             UserCommand::RevokePermission { role, key, range_end } => {
                 self.revoke_permission(role, key, range_end)?;
             }
         }
-        let is_enabling = matches!(command, UserCommand::Enable { .. } | UserCommand::SetSecret { .. });
+        let is_enabling =
+            matches!(command, UserCommand::Enable { .. } | UserCommand::SetSecret { .. });
         if self.changes > before && !is_enabling {
             self.revision += 1;
         }
@@ -267,8 +279,12 @@ impl Users {
         }
         self.changes += 1;
         let credential = self.changes;
-        let user =
-            User { password: password.cloned(), credential, roles: Vec::new(), rights: Arc::default() };
+        let user = User {
+            password: password.cloned(),
+            credential,
+            roles: Vec::new(),
+            rights: Arc::default(),
+        };
         self.put_user(name, user);
         Ok(())
     }
@@ -309,7 +325,11 @@ impl Users {
             return Err(UserRejection::InvalidManagement);
         }
         let mut user = self.by_name.get(name).ok_or(UserRejection::UserNotFound)?.clone();
-        let at = user.roles.iter().position(|other| other == role).ok_or(UserRejection::RoleNotGranted)?;
+        let at = user
+            .roles
+            .iter()
+            .position(|other| other == role)
+            .ok_or(UserRejection::RoleNotGranted)?;
         user.roles.remove(at);
         self.put_user(name, user);
         self.changes += 1;
@@ -336,7 +356,11 @@ impl Users {
     }
 
     /// As in etcd, only the first permission with the same first key can be replaced. Any other stays, and the rights add up.
-    fn grant_permission(&mut self, role: &str, permission: &Permission) -> Result<(), UserRejection> {
+    fn grant_permission(
+        &mut self,
+        role: &str,
+        permission: &Permission,
+    ) -> Result<(), UserRejection> {
         let mut permissions = self.roles.get(role).ok_or(UserRejection::RoleNotFound)?.clone();
         match permissions.iter_mut().find(|other| other.key == permission.key) {
             Some(first) if first.range_end == permission.range_end => *first = permission.clone(),
@@ -351,9 +375,18 @@ impl Users {
         Ok(())
     }
 
-    fn revoke_permission(&mut self, role: &str, key: &Bytes, range_end: &Bytes) -> Result<(), UserRejection> {
+    fn revoke_permission(
+        &mut self,
+        role: &str,
+        key: &Bytes,
+        range_end: &Bytes,
+    ) -> Result<(), UserRejection> {
         let mut permissions = self.roles.get(role).ok_or(UserRejection::RoleNotFound)?.clone();
-        if permissions.extract_if(.., |other| other.key == key && other.range_end == range_end).count() == 0 {
+        if permissions
+            .extract_if(.., |other| other.key == key && other.range_end == range_end)
+            .count()
+            == 0
+        {
             return Err(UserRejection::PermissionNotGranted);
         }
         self.put_role(role, permissions);
@@ -366,7 +399,8 @@ impl Users {
     fn change_users_with(&mut self, role: &str, change: impl Fn(&mut User)) {
         let has_role = |user: &User| user.roles.iter().any(|other| other == role);
         let users = self.by_name.iter().filter(|(_, user)| has_role(user));
-        let users: Vec<(String, User)> = users.map(|(name, user)| (name.clone(), user.clone())).collect();
+        let users: Vec<(String, User)> =
+            users.map(|(name, user)| (name.clone(), user.clone())).collect();
         for (name, mut user) in users {
             change(&mut user);
             self.put_user(&name, user);

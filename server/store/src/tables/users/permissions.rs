@@ -37,7 +37,8 @@ impl Spans {
     fn of<'a>(permissions: impl Iterator<Item = &'a Permission>) -> Spans {
         let mut spans: Vec<Span> = permissions.map(span_of).collect();
         // Older versions of etcd have stored ranges that contain no key. To etcd, an empty first key is beyond all others.
-        spans.retain(|(start, end)| !start.is_empty() && end.as_ref().is_none_or(|end| start < end));
+        spans
+            .retain(|(start, end)| !start.is_empty() && end.as_ref().is_none_or(|end| start < end));
         spans.sort();
         let mut merged: Vec<Span> = Vec::with_capacity(spans.len());
         for (start, end) in spans {
@@ -154,8 +155,12 @@ mod tests {
         /// The dumb version: every short key of the interval is in one of the permissions.
         fn all_keys() -> Vec<String> {
             let parts = ["", "\0", "a", "b", "c", "d", "\u{7f}"];
-            let pairs = parts.iter().flat_map(|one| parts.iter().map(move |two| format!("{one}{two}")));
-            pairs.flat_map(|pair| [pair.clone(), pair + "\0\0"]).filter(|key| !key.is_empty()).collect()
+            let pairs =
+                parts.iter().flat_map(|one| parts.iter().map(move |two| format!("{one}{two}")));
+            pairs
+                .flat_map(|pair| [pair.clone(), pair + "\0\0"])
+                .filter(|key| !key.is_empty())
+                .collect()
         }
 
         fn is_in(key: &str, (start, end): (&str, &str)) -> bool {

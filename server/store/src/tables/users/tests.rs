@@ -3,7 +3,8 @@
 use super::*;
 use crate::{
     Access, CallerCommand, Command, Compare, DeleteRangeRequest, KeyCommand, LeaseCommand, Operand,
-    PutRequest, RangeRequest, Rejection, Relation, RequestOp, Response, SessionCommand, Store, TxnRequest,
+    PutRequest, RangeRequest, Rejection, Relation, RequestOp, Response, SessionCommand, Store,
+    TxnRequest,
 };
 
 const ALLOWED: Result<(), UserRejection> = Ok(());
@@ -25,7 +26,9 @@ impl Cluster {
         for (user, role) in [("root", "root"), ("ann", "some")] {
             cluster.change(UserCommand::AddUser { name: user.into(), password: None }).unwrap();
             cluster.change(UserCommand::AddRole { name: role.into() }).unwrap();
-            cluster.change(UserCommand::GrantRole { user: user.into(), role: role.into() }).unwrap();
+            cluster
+                .change(UserCommand::GrantRole { user: user.into(), role: role.into() })
+                .unwrap();
         }
         for (kind, key, range_end) in permissions {
             cluster.change(grant(kind, key, range_end)).unwrap();
@@ -53,7 +56,8 @@ impl Cluster {
     }
 
     fn ann(&self) -> Caller {
-        let credential = self.store.snapshot().users().user("ann").expect("she is there").credential;
+        let credential =
+            self.store.snapshot().users().user("ann").expect("she is there").credential;
         Caller::User { name: "ann".into(), proof: Proof::Credential(credential) }
     }
 
@@ -101,7 +105,11 @@ fn auth_revision_increases_with_each_change_except_auth_enable() {
         (UserCommand::Enable { secret: Bytes::new() }, Err(UserRejection::NoRootRole), 2),
         (UserCommand::GrantRole { user: root(), role: root() }, Ok(()), 3),
         (UserCommand::GrantRole { user: root(), role: root() }, Ok(()), 3),
-        (UserCommand::GrantRole { user: root(), role: "x".into() }, Err(UserRejection::RoleNotFound), 3),
+        (
+            UserCommand::GrantRole { user: root(), role: "x".into() },
+            Err(UserRejection::RoleNotFound),
+            3,
+        ),
         (UserCommand::AddRole { name: "some".into() }, Ok(()), 4),
         (grant("r", "a", ""), Ok(()), 5),
         (grant("r", "a", ""), Ok(()), 6),
@@ -113,7 +121,11 @@ fn auth_revision_increases_with_each_change_except_auth_enable() {
         (UserCommand::Enable { secret: Bytes::new() }, Ok(()), 8),
         (UserCommand::DeleteUser { name: root() }, Err(UserRejection::InvalidManagement), 8),
         (UserCommand::DeleteRole { name: root() }, Err(UserRejection::InvalidManagement), 8),
-        (UserCommand::RevokeRole { user: root(), role: root() }, Err(UserRejection::InvalidManagement), 8),
+        (
+            UserCommand::RevokeRole { user: root(), role: root() },
+            Err(UserRejection::InvalidManagement),
+            8,
+        ),
         (UserCommand::Disable, Ok(()), 9),
         (UserCommand::Disable, Ok(()), 9),
         (UserCommand::DeleteUser { name: root() }, Ok(()), 10),
@@ -226,7 +238,8 @@ fn only_root_compacts_and_changes_users() {
 fn tokens_and_permissions_are_checked_at_apply_time() {
     let mut cluster = Cluster::with_ann(&[("rw", "a", "")]);
     let (token, write) = (cluster.ann(), Command::put(put("a")));
-    let claim = |revision| Caller::User { name: "ann".into(), proof: Proof::AuthRevision(revision) };
+    let claim =
+        |revision| Caller::User { name: "ann".into(), proof: Proof::AuthRevision(revision) };
     let signed = claim(cluster.store.snapshot().users().revision());
     assert_eq!(cluster.run(token.clone(), write.clone()), ALLOWED);
     assert_eq!(cluster.run(signed.clone(), write.clone()), ALLOWED);
@@ -251,17 +264,24 @@ fn tokens_and_permissions_are_checked_at_apply_time() {
     cluster.change(UserCommand::GrantRole { user: user.clone(), role }).unwrap();
     assert_eq!(cluster.run(token.clone(), write.clone()), ALLOWED);
 
-    cluster.change(UserCommand::ChangePassword { name: user.clone(), password: "hash".into() }).unwrap();
+    cluster
+        .change(UserCommand::ChangePassword { name: user.clone(), password: "hash".into() })
+        .unwrap();
     assert_eq!(cluster.run(token.clone(), write.clone()), Err(UserRejection::InvalidToken));
     let token = cluster.ann();
     cluster.change(UserCommand::DeleteUser { name: user.clone() }).unwrap();
     cluster.change(UserCommand::AddUser { name: user, password: None }).unwrap();
-    assert_eq!(cluster.run(token, write), Err(UserRejection::InvalidToken), "another user of that name");
+    assert_eq!(
+        cluster.run(token, write),
+        Err(UserRejection::InvalidToken),
+        "another user of that name"
+    );
 }
 
 #[test]
 fn user_commands_round_trip() {
-    let permission = Permission { reads: true, writes: false, key: "k".into(), range_end: "l".into() };
+    let permission =
+        Permission { reads: true, writes: false, key: "k".into(), range_end: "l".into() };
     let (user, role) = ("ann".to_owned(), "some".to_owned());
     let commands = [
         UserCommand::Enable { secret: "secret".into() },
@@ -308,7 +328,8 @@ fn a_checkpoint_has_the_users_and_roles() {
     let mut cluster = Cluster::with_ann(&[("rw", "b", "d"), ("r", "a", "")]);
     let password = UserCommand::ChangePassword { name: "ann".into(), password: "hash".into() };
     cluster.change(password).unwrap();
-    let written: Vec<u8> = crate::checkpoint::Writer::new(cluster.store.snapshot()).flatten().collect();
+    let written: Vec<u8> =
+        crate::checkpoint::Writer::new(cluster.store.snapshot()).flatten().collect();
     let mut reader = crate::checkpoint::Reader::new();
     reader.push(&written).expect("it is sound");
     let restored = reader.finish().expect("it is whole");
@@ -353,7 +374,9 @@ fn a_kept_response_needs_the_right_to_read_its_keys() {
     let reading = || PutRequest { prev_kv: true, ..put("b") };
     let doing = |operation| TxnRequest { success: vec![operation], ..TxnRequest::default() };
     let nested = Command::txn(doing(RequestOp::Txn(doing(RequestOp::Put(reading())))));
-    for (serial, command) in [(1, Command::put(put("b"))), (2, Command::put(reading())), (3, nested)] {
+    for (serial, command) in
+        [(1, Command::put(put("b"))), (2, Command::put(reading())), (3, nested)]
+    {
         assert_eq!(cluster.as_ann(once(serial, command)), ALLOWED);
     }
     let repeat = |cluster: &mut Cluster| {
@@ -368,8 +391,10 @@ fn a_kept_response_needs_the_right_to_read_its_keys() {
 #[test]
 fn an_outdated_token_is_rejected_for_a_lease_with_keys() {
     let mut cluster = Cluster::with_ann(&[("rw", "b", "d")]);
-    let old =
-        Caller::User { name: "ann".into(), proof: Proof::AuthRevision(cluster.store.users().revision()) };
+    let old = Caller::User {
+        name: "ann".into(),
+        proof: Proof::AuthRevision(cluster.store.users().revision()),
+    };
     for id in [1, 2] {
         assert_eq!(cluster.as_ann(Command::Leases(LeaseCommand::Grant { id, ttl_s: 9 })), ALLOWED);
     }
@@ -396,7 +421,8 @@ fn a_certificate_of_an_unknown_user_has_no_roles() {
 
 #[test]
 fn as_in_etcd_only_the_first_permission_with_a_key_is_replaced_and_every_grant_counts() {
-    let mut cluster = Cluster::with_ann(&[("r", "a", ""), ("r", "a", "b"), ("w", "a", "b"), ("w", "a", "")]);
+    let mut cluster =
+        Cluster::with_ann(&[("r", "a", ""), ("r", "a", "b"), ("w", "a", "b"), ("w", "a", "")]);
     let role = cluster.store.users().role("some").expect("it exists");
     let rights: Vec<_> = role.iter().map(|it| (it.reads, it.range_end.len())).collect();
     assert_eq!(rights, [(false, 0), (true, 1), (false, 1)]);
@@ -419,6 +445,10 @@ fn an_entry_of_etcds_log_is_authorized_as_etcd_does() {
         ("", 0, Command::Keys(KeyCommand::Compact { revision: 2, physical: false }), ALLOWED),
     ] {
         let caller = Caller::Etcd { name: name.into(), auth_revision };
-        assert_eq!(cluster.run(caller, command.clone()), expected, "{name}, {auth_revision}: {command:?}");
+        assert_eq!(
+            cluster.run(caller, command.clone()),
+            expected,
+            "{name}, {auth_revision}: {command:?}"
+        );
     }
 }

@@ -80,7 +80,9 @@ impl<'a> Readers<'a> {
     pub fn of(node: &'a Node) -> Readers<'a> {
         let index = (node.acl_bytes() >= MIN_REMEMBERED_BYTES).then(|| {
             let mut index = ReaderIndex::default();
-            for entry in acl::entries(node.encoded_acl()).filter(|entry| entry.perms & perms::READ != 0) {
+            for entry in
+                acl::entries(node.encoded_acl()).filter(|entry| entry.perms & perms::READ != 0)
+            {
                 match (entry.scheme, entry.id) {
                     (Scheme::World, _) => index.is_public = true,
                     (Scheme::Ip, id) => {
@@ -102,7 +104,10 @@ impl<'a> Readers<'a> {
         let is_listed = |Identity { scheme, id }: &Identity| match scheme {
             Scheme::Super => true,
             Scheme::Ip => parse_network(id).is_some_and(|(address, _)| {
-                index.networks.iter().any(|(&bits, networks)| networks.contains(&prefix(address, bits)))
+                index
+                    .networks
+                    .iter()
+                    .any(|(&bits, networks)| networks.contains(&prefix(address, bits)))
             }),
             _ => index.ids.contains(&(*scheme, &id[..])),
         };

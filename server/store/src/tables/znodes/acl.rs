@@ -56,7 +56,10 @@ impl Scheme {
 
     pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Scheme, DecodeError> {
         let number = reader.byte("scheme")?;
-        Scheme::ALL.get(usize::from(number)).copied().ok_or(DecodeError::UnknownTag("scheme", number))
+        Scheme::ALL
+            .get(usize::from(number))
+            .copied()
+            .ok_or(DecodeError::UnknownTag("scheme", number))
     }
 }
 
@@ -82,7 +85,8 @@ pub struct AclEntry<'a> {
 
 impl AclEntry<'_> {
     /// Everything, for everybody.
-    pub const OPEN: AclEntry<'static> = AclEntry { perms: perms::ALL, scheme: Scheme::World, id: b"anyone" };
+    pub const OPEN: AclEntry<'static> =
+        AclEntry { perms: perms::ALL, scheme: Scheme::World, id: b"anyone" };
 }
 
 /// An encoded list of entries. The default is [`AclEntry::OPEN`] alone, which most znodes have, and takes no memory.
@@ -129,7 +133,9 @@ pub(super) fn granted(encoded: &[u8], identities: &[Identity], wanted: i32) -> i
     let matches = |entry: AclEntry<'_>| match entry.scheme {
         Scheme::World => true,
         Scheme::Ip => address.is_some_and(|address| is_in_network(address, entry.id)),
-        scheme => identities.binary_search_by_key(&(scheme, entry.id), |it| (it.scheme, &it.id)).is_ok(),
+        scheme => {
+            identities.binary_search_by_key(&(scheme, entry.id), |it| (it.scheme, &it.id)).is_ok()
+        }
     };
     let mut missing = wanted;
     for entry in entries(encoded) {
@@ -146,7 +152,8 @@ pub(super) fn granted(encoded: &[u8], identities: &[Identity], wanted: i32) -> i
 /// The address and the prefix length of `address` or `address/bits`.
 pub fn parse_network(id: &[u8]) -> Option<(IpAddr, u32)> {
     let id = std::str::from_utf8(id).ok()?;
-    let (address, bits) = id.split_once('/').map_or((id, None), |(address, bits)| (address, Some(bits)));
+    let (address, bits) =
+        id.split_once('/').map_or((id, None), |(address, bits)| (address, Some(bits)));
     let address: IpAddr = address.parse().ok()?;
     let width = if address.is_ipv4() { 32 } else { 128 };
     let bits = bits.map_or(Some(width), |bits| bits.parse().ok())?;

@@ -20,17 +20,32 @@ use super::acl::{Acl, Identity, Scheme};
 use super::command::{Batch, Connect, ImportStep, Op, TreeCommand, Write};
 use super::node::{Kind, Meta, Record};
 use super::outcome::Code;
-use crate::wire::{DecodeError, Reader, put_bytes, put_list, put_signed, put_varint, take_flags, take_list};
+use crate::wire::{
+    DecodeError, Reader, put_bytes, put_list, put_signed, put_varint, take_flags, take_list,
+};
 
 impl TreeCommand {
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         match self {
-            TreeCommand::Connect(Connect { connection, last_zxid, timeout_ms, session, password }) => {
+            TreeCommand::Connect(Connect {
+                connection,
+                last_zxid,
+                timeout_ms,
+                session,
+                password,
+            }) => {
                 out.push(1);
                 put_numbers([*connection as i64, *last_zxid, (*timeout_ms).into(), *session], out);
                 out.extend_from_slice(password);
             }
-            TreeCommand::Batch(Batch { connection, session, generation, time_ms, identities, writes }) => {
+            TreeCommand::Batch(Batch {
+                connection,
+                session,
+                generation,
+                time_ms,
+                identities,
+                writes,
+            }) => {
                 out.push(2);
                 put_numbers([*connection as i64, *session, *generation, *time_ms], out);
                 put_list(identities, out, |Identity { scheme, id }, out| {
@@ -59,7 +74,13 @@ impl TreeCommand {
                 let [connection, last_zxid, timeout_ms, session] = take_numbers(reader)?;
                 let (connection, timeout_ms, password) =
                     (connection as u64, timeout_ms as u32, reader.array("password")?);
-                TreeCommand::Connect(Connect { connection, last_zxid, timeout_ms, session, password })
+                TreeCommand::Connect(Connect {
+                    connection,
+                    last_zxid,
+                    timeout_ms,
+                    session,
+                    password,
+                })
             }
             2 => {
                 let [connection, session, generation, time_ms] = take_numbers(reader)?;
@@ -67,7 +88,14 @@ impl TreeCommand {
                     Ok(Identity { scheme: Scheme::decode(reader)?, id: reader.bytes()? })
                 })?;
                 let (connection, writes) = (connection as u64, take_list(reader, take_write)?);
-                TreeCommand::Batch(Batch { connection, session, generation, time_ms, identities, writes })
+                TreeCommand::Batch(Batch {
+                    connection,
+                    session,
+                    generation,
+                    time_ms,
+                    identities,
+                    writes,
+                })
             }
             3 => TreeCommand::Expire,
             4 => TreeCommand::Configure {
@@ -132,7 +160,9 @@ impl ImportStep {
             }
             ImportStep::Sessions(timeouts) => {
                 out.push(22);
-                put_list(timeouts, out, |&(id, timeout_ms), out| put_numbers([id, timeout_ms.into()], out));
+                put_list(timeouts, out, |&(id, timeout_ms), out| {
+                    put_numbers([id, timeout_ms.into()], out)
+                });
             }
             ImportStep::End { timeout_ms } => {
                 out.push(21);
@@ -197,27 +227,52 @@ fn take_op(tag: u8, reader: &mut Reader<'_>) -> Result<Op, DecodeError> {
             is_sequential: take_flags::<1>(reader)?[0],
         },
         2 => Op::Delete { path: reader.bytes()?, version: reader.signed()? as i32 },
-        3 => {
-            Op::SetData { path: reader.bytes()?, data: take_data(reader)?, version: reader.signed()? as i32 }
-        }
-        4 => Op::SetAcl { path: reader.bytes()?, acl: take_acl(reader)?, version: reader.signed()? as i32 },
+        3 => Op::SetData {
+            path: reader.bytes()?,
+            data: take_data(reader)?,
+            version: reader.signed()? as i32,
+        },
+        4 => Op::SetAcl {
+            path: reader.bytes()?,
+            acl: take_acl(reader)?,
+            version: reader.signed()? as i32,
+        },
         5 => Op::Check { path: reader.bytes()?, version: reader.signed()? as i32 },
         6 => {
             let number = reader.signed()? as i32;
-            Op::Fail(Code::from_number(number).ok_or(DecodeError::UnknownTag("error code", number as u8))?)
+            Op::Fail(
+                Code::from_number(number)
+                    .ok_or(DecodeError::UnknownTag("error code", number as u8))?,
+            )
         }
         other => return Err(DecodeError::UnknownTag("operation", other)),
     })
 }
 
-pub(super) fn put_record(path: &[u8], data: Option<&[u8]>, acl: &[u8], meta: &Meta, out: &mut Vec<u8>) {
-    let &Meta { kind, czxid, mzxid, pzxid, ctime, mtime, version, aversion, created_children } = meta;
+pub(super) fn put_record(
+    path: &[u8],
+    data: Option<&[u8]>,
+    acl: &[u8],
+    meta: &Meta,
+    out: &mut Vec<u8>,
+) {
+    let &Meta { kind, czxid, mzxid, pzxid, ctime, mtime, version, aversion, created_children } =
+        meta;
     put_bytes(path, out);
     put_data(data, out);
     put_bytes(acl, out);
     put_kind(kind, out);
     put_numbers(
-        [czxid, mzxid, pzxid, ctime, mtime, version.into(), aversion.into(), created_children.into()],
+        [
+            czxid,
+            mzxid,
+            pzxid,
+            ctime,
+            mtime,
+            version.into(),
+            aversion.into(),
+            created_children.into(),
+        ],
         out,
     );
 }
@@ -227,7 +282,8 @@ pub(super) fn take_record(reader: &mut Reader<'_>) -> Result<Record, DecodeError
         (reader.bytes()?, take_data(reader)?, take_acl(reader)?, take_kind(reader)?);
     let [czxid, mzxid, pzxid, ctime, mtime] = take_numbers(reader)?;
     let [version, aversion, created_children] = take_numbers(reader)?.map(|number| number as i32);
-    let meta = Meta { kind, czxid, mzxid, pzxid, ctime, mtime, version, aversion, created_children };
+    let meta =
+        Meta { kind, czxid, mzxid, pzxid, ctime, mtime, version, aversion, created_children };
     Ok(Record { path, data, acl, meta })
 }
 
@@ -237,7 +293,9 @@ pub(super) fn put_numbers<const N: usize>(numbers: [i64; N], out: &mut Vec<u8>) 
     }
 }
 
-pub(super) fn take_numbers<const N: usize>(reader: &mut Reader<'_>) -> Result<[i64; N], DecodeError> {
+pub(super) fn take_numbers<const N: usize>(
+    reader: &mut Reader<'_>,
+) -> Result<[i64; N], DecodeError> {
     let mut numbers = [0; N];
     for number in &mut numbers {
         *number = reader.signed()?;

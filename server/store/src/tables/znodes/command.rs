@@ -138,7 +138,9 @@ impl Write {
         let refused = || Op::Fail(Code::QuotaExceeded);
         match self {
             Write::Multi(ops) => Write::Multi(
-                ops.iter().map(|op| if op.needs_space() { refused() } else { op.clone() }).collect(),
+                ops.iter()
+                    .map(|op| if op.needs_space() { refused() } else { op.clone() })
+                    .collect(),
             ),
             write if write.needs_space() => Write::One(refused()),
             write => write.clone(),

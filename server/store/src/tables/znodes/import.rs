@@ -43,12 +43,12 @@ impl Execution<'_> {
                 Ok(())
             }
             _ if self.tree.importer != self.session => Err(Code::BadArguments),
-            ImportStep::Nodes(records) => {
-                records.iter().try_for_each(|record| self.tree.add_record(record, self.now_us, self.time_ms))
-            }
-            ImportStep::Sessions(timeouts) => {
-                timeouts.iter().try_for_each(|&(id, timeout_ms)| self.tree.add_session(id, timeout_ms))
-            }
+            ImportStep::Nodes(records) => records
+                .iter()
+                .try_for_each(|record| self.tree.add_record(record, self.now_us, self.time_ms)),
+            ImportStep::Sessions(timeouts) => timeouts
+                .iter()
+                .try_for_each(|&(id, timeout_ms)| self.tree.add_session(id, timeout_ms)),
             ImportStep::End { timeout_ms } => {
                 self.tree.start_sessions(*timeout_ms, self.now_us)?;
                 self.tree.importer = 0;
@@ -105,7 +105,8 @@ impl Tree {
             Some(node) if is_built_in => node.fields().num_children,
             Some(_) => return Err(Code::NodeExists),
             None => {
-                let parent = parent_path(path).and_then(|path| self.get(path)).ok_or(Code::NoNode)?;
+                let parent =
+                    parent_path(path).and_then(|path| self.get(path)).ok_or(Code::NoNode)?;
                 if let Kind::Ephemeral(_) = parent.kind() {
                     return Err(Code::NoChildrenForEphemerals);
                 }
@@ -139,7 +140,13 @@ impl Tree {
             if self.sessions.len() >= MAX_SESSIONS {
                 return Err(Code::QuotaExceeded);
             }
-            self.put_session(Session { id, timeout_ms, password: None, generation: 0, end_us: u64::MAX });
+            self.put_session(Session {
+                id,
+                timeout_ms,
+                password: None,
+                generation: 0,
+                end_us: u64::MAX,
+            });
         }
         Ok(())
     }
@@ -159,7 +166,9 @@ impl Tree {
         (self.term, self.restarted_us) = (before.term, before.restarted_us);
         for new in Tree::default().nodes.top_down() {
             let node = before.get(new.path()).unwrap_or(&new);
-            self.put(&node.with(Fields { num_children: new.fields().num_children, ..node.fields() }));
+            self.put(
+                &node.with(Fields { num_children: new.fields().num_children, ..node.fields() }),
+            );
         }
     }
 
@@ -169,10 +178,13 @@ impl Tree {
         if tree.importer != 0 {
             tree.undo_import();
         }
-        let timeout_ms = tree.sessions.values().map(|session| session.timeout_ms).max().unwrap_or(0);
+        let timeout_ms =
+            tree.sessions.values().map(|session| session.timeout_ms).max().unwrap_or(0);
         let mut header = Vec::new();
         put_numbers([tree.zxid, timeout_ms.into()], &mut header);
-        for session in tree.sessions.values().filter(|session| tree.ephemerals(session.id).next().is_some()) {
+        for session in
+            tree.sessions.values().filter(|session| tree.ephemerals(session.id).next().is_some())
+        {
             put_numbers([session.id, session.timeout_ms.into()], &mut header);
         }
         let records = tree.nodes.top_down().map(|node| {
@@ -180,14 +192,21 @@ impl Tree {
             put_record(node.path(), node.data(), node.encoded_acl(), &node.fields().meta, &mut out);
             out
         });
-        self.is_used().then(|| std::iter::once(header).chain(records)).into_iter().flatten().map(Bytes::from)
+        self.is_used()
+            .then(|| std::iter::once(header).chain(records))
+            .into_iter()
+            .flatten()
+            .map(Bytes::from)
     }
 
     /// The tree in the records of a [backup](Tree::backup); none if they are invalid.
     ///
     /// Clients may have seen later zxids than the backup has, so those of the restored tree are at least 2^32 higher, unless it
     /// [`begins_timeline`](crate::Store::begin_timeline), which raises them itself. The clock of the restored cluster begins at 0.
-    pub fn restored(records: impl IntoIterator<Item = Bytes>, begins_timeline: bool) -> Option<Tree> {
+    pub fn restored(
+        records: impl IntoIterator<Item = Bytes>,
+        begins_timeline: bool,
+    ) -> Option<Tree> {
         let (mut tree, mut records) = (Tree::default(), records.into_iter());
         let Some(header) = records.next() else { return Some(tree) };
         let mut header = Reader::sharing(&header);

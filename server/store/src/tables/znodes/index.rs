@@ -62,17 +62,26 @@ impl Index {
     pub(super) fn remove(&mut self, path: &[u8]) -> Option<Node> {
         let key = path::key(path);
         self.keys.remove(&key[..])?;
-        self.collided.remove(&key[..]).or_else(|| self.by_hash.remove(&hash(path)).map(|(_, node)| node))
+        self.collided
+            .remove(&key[..])
+            .or_else(|| self.by_hash.remove(&hash(path)).map(|(_, node)| node))
     }
 
     /// The znodes at these paths, which must exist, in their order; and all others. It searches for none of them.
-    pub(super) fn partition<'a>(&self, paths: impl Iterator<Item = &'a [u8]>) -> (Vec<Node>, Vec<Node>) {
+    pub(super) fn partition<'a>(
+        &self,
+        paths: impl Iterator<Item = &'a [u8]>,
+    ) -> (Vec<Node>, Vec<Node>) {
         let (mut wanted, mut found, mut collided) = (Vec::new(), Vec::new(), self.collided.clone());
-        let collided_hashes: BTreeSet<u32> = self.collided.keys().map(|key| hash(key.path())).collect();
+        let collided_hashes: BTreeSet<u32> =
+            self.collided.keys().map(|key| hash(key.path())).collect();
         for (at, path) in paths.enumerate() {
             let hash = hash(path);
             found.push(
-                collided_hashes.contains(&hash).then(|| collided.remove(&path::key(path)[..])).flatten(),
+                collided_hashes
+                    .contains(&hash)
+                    .then(|| collided.remove(&path::key(path)[..]))
+                    .flatten(),
             );
             wanted.extend(found[at].is_none().then_some((hash, at as u32)));
         }
@@ -119,7 +128,8 @@ impl Index {
         let (by_hash, mut rest) = (self.by_hash.clone(), Bound::Unbounded);
         // The owning iterator of the map would copy it.
         let runs = std::iter::from_fn(move || {
-            let changed = by_hash.range((rest, Bound::Unbounded)).filter(|(_, (changed, _))| *changed > zxid);
+            let changed =
+                by_hash.range((rest, Bound::Unbounded)).filter(|(_, (changed, _))| *changed > zxid);
             let run: Vec<Node> = changed.take(RUN).map(|(_, (_, node))| node.clone()).collect();
             rest = Bound::Excluded(hash(run.last()?.path()));
             Some(run)
@@ -139,8 +149,10 @@ mod tests {
     #[test]
     fn paths_with_the_same_hash_are_different_znodes() {
         let mut seen = BTreeMap::new();
-        let collision = |path: String| Some([seen.insert(hash(path.as_bytes()), path.clone())?, path]);
-        let paths = (0..).map(|number| format!("/{number}")).find_map(collision).expect("there is no end");
+        let collision =
+            |path: String| Some([seen.insert(hash(path.as_bytes()), path.clone())?, path]);
+        let paths =
+            (0..).map(|number| format!("/{number}")).find_map(collision).expect("there is no end");
         // Every sequence of five inserts and removals.
         for steps in 0..4_usize.pow(5) {
             let (mut index, mut model) = (Index::default(), BTreeMap::new());
@@ -151,14 +163,18 @@ mod tests {
                 if removes {
                     assert_eq!(index.remove(path).map(changed), model.remove(path));
                 } else {
-                    let node = Node::new(path, None, &[], Fields { changed: zxid, ..Fields::default() });
+                    let node =
+                        Node::new(path, None, &[], Fields { changed: zxid, ..Fields::default() });
                     assert_eq!(index.insert(&node).map(changed), model.insert(path, zxid));
                 }
                 assert!(index.top_down().map(changed).eq(model.values().copied()));
                 for taken in [&paths[..1], &paths[1..], &paths] {
                     let (mut rest, mut expected) = (model.clone(), Vec::new());
-                    let taken: Vec<_> =
-                        taken.iter().map(String::as_bytes).filter(|path| model.contains_key(path)).collect();
+                    let taken: Vec<_> = taken
+                        .iter()
+                        .map(String::as_bytes)
+                        .filter(|path| model.contains_key(path))
+                        .collect();
                     expected.extend(taken.iter().filter_map(|path| rest.remove(path)));
                     let (found, others) = index.partition(taken.into_iter());
                     assert!(found.into_iter().map(changed).eq(expected));
@@ -167,7 +183,10 @@ mod tests {
                         rest.into_values().collect()
                     );
                 }
-                assert_eq!(index.changed_after(1).count(), model.values().filter(|&&zxid| zxid > 1).count());
+                assert_eq!(
+                    index.changed_after(1).count(),
+                    model.values().filter(|&&zxid| zxid > 1).count()
+                );
             }
         }
     }

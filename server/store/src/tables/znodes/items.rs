@@ -88,8 +88,12 @@ impl Item {
             4 => {
                 let (Record { path, data, acl, meta }, [num_children, due_us, changed]) =
                     (take_record(reader)?, take_numbers(reader)?);
-                let fields =
-                    Fields { meta, num_children: num_children as u32, due_us: due_us as u64, changed };
+                let fields = Fields {
+                    meta,
+                    num_children: num_children as u32,
+                    due_us: due_us as u64,
+                    changed,
+                };
                 Item::Node(Node::new(&path, data.as_deref(), &acl.0, fields))
             }
             5 => Item::Restarted(reader.signed()? as u64),
@@ -108,10 +112,15 @@ impl Items for TreeItems {
 
 impl Tree {
     /// Finding the changed znodes takes a pass over all of them, on the checkpoint worker. An index would slow down every write.
-    fn items_after(&self, Cursor { zxid: since, .. }: Cursor) -> impl Iterator<Item = Item> + use<> {
+    fn items_after(
+        &self,
+        Cursor { zxid: since, .. }: Cursor,
+    ) -> impl Iterator<Item = Item> + use<> {
         let since = if since >= self.deletions.complete_above { since } else { 0 };
-        let Tree { zxid, term, restarted_us, importer, nodes, sessions, deletions, .. } = self.clone();
-        let deletions = deletions.list.into_iter().filter(move |(zxid, _)| since > 0 && *zxid > since);
+        let Tree { zxid, term, restarted_us, importer, nodes, sessions, deletions, .. } =
+            self.clone();
+        let deletions =
+            deletions.list.into_iter().filter(move |(zxid, _)| since > 0 && *zxid > since);
         // The built-in znodes of a new tree have the zxid 0.
         let changed = nodes.changed_after(if since == 0 { -1 } else { since });
         std::iter::once(Item::Header { since, zxid, term, importer })
@@ -142,7 +151,8 @@ impl Table for Tree {
             Item::Header { .. } | Item::Restarted(_) | Item::Session(_) => 48,
             Item::Deletion(_, path) => 8 + path.len() as u64,
             Item::Node(node) => {
-                56 + (node.path().len() + node.encoded_acl().len()) as u64 + node.stat().data_length as u64
+                56 + (node.path().len() + node.encoded_acl().len()) as u64
+                    + node.stat().data_length as u64
             }
         };
         self.items_after(since).map(bytes).sum()
@@ -163,9 +173,16 @@ impl Table for Tree {
     /// The header item says what the part builds on.
     fn begin_part(&mut self, _header: &Header) {}
 
-    fn restore(&mut self, item: &mut Reader<'_>, progress: &mut Progress) -> Result<(), CheckpointError> {
+    fn restore(
+        &mut self,
+        item: &mut Reader<'_>,
+        progress: &mut Progress,
+    ) -> Result<(), CheckpointError> {
         let item = Item::decode(item)?;
-        require(matches!(item, Item::Header { .. }) == (progress.position() == 0), "the tree has no header")?;
+        require(
+            matches!(item, Item::Header { .. }) == (progress.position() == 0),
+            "the tree has no header",
+        )?;
         if progress.is_known {
             return Ok(());
         }
@@ -180,7 +197,8 @@ impl Table for Tree {
                 if since == 0 {
                     *self = Tree::without_root(zxid);
                 }
-                (self.zxid, self.term, self.restarted_us, self.importer) = (zxid, term, 0, importer);
+                (self.zxid, self.term, self.restarted_us, self.importer) =
+                    (zxid, term, 0, importer);
                 self.sessions.clone().keys().for_each(|&id| self.remove_session(id));
             }
             Item::Restarted(time_us) => self.restarted_us = time_us,
@@ -196,7 +214,11 @@ impl Table for Tree {
         Ok(())
     }
 
-    fn verify(&self, item: &mut Reader<'_>, _progress: &mut Progress) -> Result<(), CheckpointError> {
+    fn verify(
+        &self,
+        item: &mut Reader<'_>,
+        _progress: &mut Progress,
+    ) -> Result<(), CheckpointError> {
         let is_the_same = match Item::decode(item)? {
             Item::Header { zxid, term, importer, .. } => {
                 (zxid, term, importer) == (self.zxid, self.term, self.importer)
@@ -204,7 +226,9 @@ impl Table for Tree {
             Item::Restarted(time_us) => time_us == self.restarted_us,
             Item::Session(session) => self.session(session.id) == Some(&session),
             Item::Deletion(zxid, _) => zxid <= self.zxid,
-            Item::Node(node) => self.nodes.get(node.path()).is_some_and(|own| own.hash() == node.hash()),
+            Item::Node(node) => {
+                self.nodes.get(node.path()).is_some_and(|own| own.hash() == node.hash())
+            }
         };
         require(is_the_same, "the znode tree does not match the state")
     }
@@ -216,9 +240,15 @@ impl Table for Tree {
         let mut children = BTreeMap::<&[u8], u32>::new();
         self.sessions.values().for_each(|session| rebuilt.put_session(*session));
         for node in &nodes {
-            assert!(is_valid_path(node.path()) && node.fields().changed <= self.zxid, "{node:?} is possible");
+            assert!(
+                is_valid_path(node.path()) && node.fields().changed <= self.zxid,
+                "{node:?} is possible"
+            );
             if let Kind::Ephemeral(owner) = node.kind() {
-                assert!(self.importer != 0 || self.session(owner).is_some(), "{node:?} has a session");
+                assert!(
+                    self.importer != 0 || self.session(owner).is_some(),
+                    "{node:?} has a session"
+                );
                 assert_eq!(node.fields().num_children, 0, "{node:?} is ephemeral");
             }
             if let Some(parent) = parent_path(node.path()).filter(|_| node.path() != b"/") {
@@ -239,7 +269,11 @@ impl Table for Tree {
             (rebuilt.sum, rebuilt.node_bytes) == (self.sum, self.node_bytes),
             "the sums are those of the znodes"
         );
-        let indexes = |tree: &Tree| (tree.ephemerals.clone(), tree.due.clone(), tree.by_end.clone());
-        assert!(indexes(&rebuilt) == indexes(self), "the indexes are those of the znodes and sessions");
+        let indexes =
+            |tree: &Tree| (tree.ephemerals.clone(), tree.due.clone(), tree.by_end.clone());
+        assert!(
+            indexes(&rebuilt) == indexes(self),
+            "the indexes are those of the znodes and sessions"
+        );
     }
 }

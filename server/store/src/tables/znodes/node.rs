@@ -140,7 +140,9 @@ pub fn read_ahead<'a>(nodes: impl Iterator<Item = &'a Node>) {
 type Data = Option<ThinArc<u64, u8>>;
 
 fn hashed(data: Option<&[u8]>) -> Data {
-    data.map(|data| ThinArc::from_header_and_slice(Hasher::new(CONTENT_DOMAIN).bytes(data).finish(), data))
+    data.map(|data| {
+        ThinArc::from_header_and_slice(Hasher::new(CONTENT_DOMAIN).bytes(data).finish(), data)
+    })
 }
 
 /// A znode at one moment. A clone only costs a counter.
@@ -217,7 +219,8 @@ impl Node {
     /// Its metadata, as clients see it.
     pub fn stat(&self) -> Stat {
         let Fields { meta, num_children, .. } = self.fields();
-        let Meta { kind, czxid, mzxid, pzxid, ctime, mtime, version, aversion, created_children } = meta;
+        let Meta { kind, czxid, mzxid, pzxid, ctime, mtime, version, aversion, created_children } =
+            meta;
         Stat {
             czxid,
             mzxid,
@@ -237,25 +240,31 @@ impl Node {
     /// Its approximate size in memory.
     pub fn size_bytes(&self) -> u64 {
         // The index of a session's znodes has the path again.
-        let index_bytes = if let Kind::Ephemeral(_) = self.kind() { 64 + self.path().len() } else { 0 };
+        let index_bytes =
+            if let Kind::Ephemeral(_) = self.kind() { 64 + self.path().len() } else { 0 };
         OVERHEAD_BYTES
-            + (self.key().0.slice.len() + self.data().unwrap_or_default().len() + index_bytes) as u64
+            + (self.key().0.slice.len() + self.data().unwrap_or_default().len() + index_bytes)
+                as u64
     }
 
     /// When the leader deletes it, if it does.
     pub(super) fn due_us(&self) -> Option<u64> {
         let Fields { meta, num_children, due_us, .. } = &self.0.0;
-        (*num_children == 0 && matches!(meta.kind, Kind::Container | Kind::Ttl(_))).then_some(*due_us)
+        (*num_children == 0 && matches!(meta.kind, Kind::Container | Kind::Ttl(_)))
+            .then_some(*due_us)
     }
 
     pub(super) fn hash(&self) -> u64 {
         let Fields { meta, num_children, due_us, changed } = self.fields();
-        let Meta { kind, czxid, mzxid, pzxid, ctime, mtime, version, aversion, created_children } = meta;
+        let Meta { kind, czxid, mzxid, pzxid, ctime, mtime, version, aversion, created_children } =
+            meta;
         let (tag, argument) = kind.to_parts();
         let data_hash = self.0.2.as_ref().map_or(0, |data| data.header.header);
-        let small = [version, aversion, created_children, num_children as i32, tag.into()].map(i64::from);
-        let words =
-            [argument, czxid, mzxid, pzxid, ctime, mtime, due_us as i64, changed].into_iter().chain(small);
+        let small =
+            [version, aversion, created_children, num_children as i32, tag.into()].map(i64::from);
+        let words = [argument, czxid, mzxid, pzxid, ctime, mtime, due_us as i64, changed]
+            .into_iter()
+            .chain(small);
         words
             .fold(Hasher::new(self.key().0.header.header.0).word(data_hash), |hasher, word| {
                 hasher.word(word as u64)

@@ -17,9 +17,11 @@ pub fn is_valid_path(path: &[u8]) -> bool {
         return false;
     };
     // ZooKeeper refuses UTF-16 surrogates, and so everything above U+FFFF.
-    let is_allowed = |c: char| !c.is_control() && !matches!(c, '\u{e000}'..='\u{f8ff}' | '\u{fff0}'..);
+    let is_allowed =
+        |c: char| !c.is_control() && !matches!(c, '\u{e000}'..='\u{f8ff}' | '\u{fff0}'..);
     names.is_empty()
-        || names.chars().all(is_allowed) && names.split('/').all(|name| !["", ".", ".."].contains(&name))
+        || names.chars().all(is_allowed)
+            && names.split('/').all(|name| !["", ".", ".."].contains(&name))
 }
 
 /// What precedes the last slash, or the root; none if there is no slash.

@@ -29,7 +29,12 @@ const ACL_BYTES_PER_OP: usize = 2 << 10;
 
 impl Tree {
     /// Applies a command. It cannot fail as a whole: errors are among its effects.
-    pub(crate) fn apply(&mut self, command: &TreeCommand, applying: &Applying, is_corrupt: bool) -> Outcome {
+    pub(crate) fn apply(
+        &mut self,
+        command: &TreeCommand,
+        applying: &Applying,
+        is_corrupt: bool,
+    ) -> Outcome {
         let (before, is_awaited) = (self.zxid, applying.responses != Responses::None);
         let mut execution = Execution {
             now_us: applying.time_us,
@@ -44,7 +49,8 @@ impl Tree {
         let (connection, result) = match command {
             TreeCommand::Connect(connect) => (Some(connect.connection), execution.connect(connect)),
             TreeCommand::Batch(batch) => {
-                (execution.session, execution.access) = (batch.session, Access::new(&batch.identities));
+                (execution.session, execution.access) =
+                    (batch.session, Access::new(&batch.identities));
                 execution.time_ms = batch.time_ms;
                 (Some(batch.connection), execution.batch(batch, is_awaited))
             }
@@ -92,11 +98,13 @@ impl Tree {
             TreeCommand::Connect(_) | TreeCommand::Configure { .. } => return false,
         };
         let work = |write: &Write| match write {
-            Write::Close if self.importer == 0 => self.ephemerals(batch.session).take(most).count() + 1,
-            Write::Close
-            | Write::Import(ImportStep::Nodes(_) | ImportStep::Sessions(_) | ImportStep::End { .. }) => {
-                usize::MAX
+            Write::Close if self.importer == 0 => {
+                self.ephemerals(batch.session).take(most).count() + 1
             }
+            Write::Close
+            | Write::Import(
+                ImportStep::Nodes(_) | ImportStep::Sessions(_) | ImportStep::End { .. },
+            ) => usize::MAX,
             write => write.ops().len().saturating_mul(1 + self.max_acl_bytes / ACL_BYTES_PER_OP),
         };
         batch.writes.iter().map(work).fold(0, usize::saturating_add) > most
@@ -122,8 +130,13 @@ impl Execution<'_> {
             return Err(Refusal::Expired);
         }
         self.tree.zxid += 1;
-        let session =
-            Session { id, timeout_ms, password: Some(password), generation: self.tree.zxid, end_us: 0 };
+        let session = Session {
+            id,
+            timeout_ms,
+            password: Some(password),
+            generation: self.tree.zxid,
+            end_us: 0,
+        };
         self.tree.put_session(session.renewed(self.now_us));
         self.effects.push(Effect::Attached(session));
         Ok(())
@@ -140,7 +153,8 @@ impl Execution<'_> {
             self.tree.zxid += i64::from(!matches!(write, Write::Barrier));
             let result = match write {
                 Write::Barrier => {
-                    self.effects.extend(is_awaited.then(|| Effect::Barrier(Arc::new(self.tree.clone()))));
+                    self.effects
+                        .extend(is_awaited.then(|| Effect::Barrier(Arc::new(self.tree.clone()))));
                     continue;
                 }
                 Write::One(op) => WriteResult::One(self.execute(op)),
@@ -151,7 +165,8 @@ impl Execution<'_> {
                     WriteResult::One(Ok(None))
                 }
             };
-            self.effects.extend(is_awaited.then_some(Effect::Done { zxid: self.tree.zxid, result }));
+            self.effects
+                .extend(is_awaited.then_some(Effect::Done { zxid: self.tree.zxid, result }));
             if matches!(write, Write::Close) {
                 self.effects.push(Effect::Ended(session.id));
                 break;
@@ -171,7 +186,8 @@ impl Execution<'_> {
     /// Whatever was renewed since the leader proposed this stays.
     fn expire(&mut self) {
         for _ in 0..MAX_EXPIRED {
-            let Some(&(end_us, id)) = self.tree.by_end.get_min().filter(|(end_us, _)| *end_us <= self.now_us)
+            let Some(&(end_us, id)) =
+                self.tree.by_end.get_min().filter(|(end_us, _)| *end_us <= self.now_us)
             else {
                 break;
             };
@@ -186,7 +202,8 @@ impl Execution<'_> {
         }
         for _ in 0..MAX_EXPIRED {
             // During an import, the children may still be to come.
-            let is_due = |(due_us, _): &&(u64, _)| *due_us <= self.now_us && self.tree.importer == 0;
+            let is_due =
+                |(due_us, _): &&(u64, _)| *due_us <= self.now_us && self.tree.importer == 0;
             let Some((_, key)) = self.tree.due.get_min().filter(is_due) else { break };
             let node = self.tree.get(key.path()).expect("a znode that is due exists").clone();
             self.tree.zxid += 1;
@@ -204,14 +221,18 @@ impl Execution<'_> {
         self.effects.reserve(2 * owned.len());
         for some in owned.chunks(DELETED_TOGETHER) {
             read_ahead(some.iter());
-            for siblings in some.chunk_by(|one, next| parent_path(one.path()) == parent_path(next.path())) {
+            for siblings in
+                some.chunk_by(|one, next| parent_path(one.path()) == parent_path(next.path()))
+            {
                 self.on_deleted(siblings);
             }
         }
     }
 
     fn configure(&mut self, mzxid: i64, data: &[u8]) {
-        if let Some(node) = self.tree.get(CONFIG_PATH).filter(|node| node.stat().mzxid == mzxid).cloned() {
+        if let Some(node) =
+            self.tree.get(CONFIG_PATH).filter(|node| node.stat().mzxid == mzxid).cloned()
+        {
             self.tree.zxid += 1;
             // ZooKeeper never counts its versions.
             self.set_data(&node, Some(data), -1);

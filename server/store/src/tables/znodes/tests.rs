@@ -22,8 +22,13 @@ fn apply(store: &mut Store, command: TreeCommand) -> Vec<Effect> {
 }
 
 fn connect(store: &mut Store) -> Result<Session, Refusal> {
-    let connect =
-        Connect { connection: 1, last_zxid: 0, timeout_ms: 3_600_000, session: 0, password: [7; 16] };
+    let connect = Connect {
+        connection: 1,
+        last_zxid: 0,
+        timeout_ms: 3_600_000,
+        session: 0,
+        password: [7; 16],
+    };
     match apply(store, TreeCommand::Connect(connect))[..] {
         [Effect::Attached(session)] => Ok(session),
         [Effect::Refused(refusal)] => Err(refusal),
@@ -40,7 +45,14 @@ impl Client {
     fn batch(&self, write: Write) -> TreeCommand {
         let Session { id: session, generation, .. } = self.session;
         let (identities, writes) = (Vec::new(), vec![write]);
-        TreeCommand::Batch(Batch { connection: 1, session, generation, time_ms: 0, identities, writes })
+        TreeCommand::Batch(Batch {
+            connection: 1,
+            session,
+            generation,
+            time_ms: 0,
+            identities,
+            writes,
+        })
     }
 
     fn write(&mut self, write: Write) -> Result<(), Code> {
@@ -57,11 +69,20 @@ impl Client {
 
     fn create(&mut self, path: &str, kind: Kind) -> Result<(), Code> {
         let (path, data) = (Bytes::from(path.to_owned()), Some(Bytes::from(vec![0; 100])));
-        self.write(Write::One(Op::Create { path, data, acl: Acl::default(), kind, is_sequential: false }))
+        self.write(Write::One(Op::Create {
+            path,
+            data,
+            acl: Acl::default(),
+            kind,
+            is_sequential: false,
+        }))
     }
 
     fn delete(&mut self, path: &str) {
-        assert_eq!(self.write(Write::One(Op::Delete { path: path.to_owned().into(), version: -1 })), Ok(()));
+        assert_eq!(
+            self.write(Write::One(Op::Delete { path: path.to_owned().into(), version: -1 })),
+            Ok(())
+        );
     }
 
     /// The children of the root that are left at a time.
@@ -90,7 +111,10 @@ fn unused_containers_and_ttl_nodes_are_deleted() {
         [Ok(()); 2]
     );
     assert_eq!(client.at(9), "cnpt");
-    assert_eq!(client.write(Write::One(Op::SetData { path: "/t".into(), data: None, version: -1 })), Ok(()));
+    assert_eq!(
+        client.write(Write::One(Op::SetData { path: "/t".into(), data: None, version: -1 })),
+        Ok(())
+    );
     assert_eq!([client.at(18), client.at(19), client.at(100)], ["cnpt", "cnp", "cnp"]);
     client.delete("/c/x");
     client.delete("/p/x");
@@ -111,7 +135,9 @@ fn a_new_term_restarts_all_timeouts_without_touching_a_session() {
     assert!(after.sessions.ptr_eq(&before.sessions) && after.by_end.ptr_eq(&before.by_end));
 
     let mut reader = Reader::new();
-    reader.push(&Writer::new(client.store.snapshot()).flatten().collect::<Vec<u8>>()).expect("its own part");
+    reader
+        .push(&Writer::new(client.store.snapshot()).flatten().collect::<Vec<u8>>())
+        .expect("its own part");
     client.store = reader.finish().expect("it is complete");
     assert_eq!(client.at(3_601), "e");
     assert_eq!(client.store.tree().next_expiry_us(), Some(6_601_000_000));
@@ -130,7 +156,10 @@ fn an_unfinished_import_blocks_new_sessions_and_is_undone_on_close() {
         let nodes = || Write::Import(ImportStep::Nodes(vec![owned.clone()]));
         assert_eq!(client.write(nodes()), Err(Code::BadArguments));
         assert_eq!(
-            [client.write(Write::Import(ImportStep::Begin { last_zxid: 9 << 32 })), client.write(nodes())],
+            [
+                client.write(Write::Import(ImportStep::Begin { last_zxid: 9 << 32 })),
+                client.write(nodes())
+            ],
             [Ok(()); 2]
         );
         assert_eq!(connect(&mut client.store), Err(Refusal::Busy));
@@ -161,8 +190,14 @@ fn imported_and_restored_sessions_keep_their_own_timeouts() {
     assert_eq!(client.at(100), "abc", "no timeout runs during the import");
     assert_eq!(client.write(Write::Import(ImportStep::End { timeout_ms: 20_000 })), Ok(()));
     let restored = Tree::restored(client.store.tree().backup(), false).expect("its own records");
-    assert_eq!([5, 6, 7].map(|id| restored.sessions[&id].end_us), [5_000_000, 41_000_000, 21_000_000]);
-    assert_eq!([104, 105, 120, 121, 140, 141].map(|at| client.at(at)), ["abc", "bc", "bc", "b", "b", ""]);
+    assert_eq!(
+        [5, 6, 7].map(|id| restored.sessions[&id].end_us),
+        [5_000_000, 41_000_000, 21_000_000]
+    );
+    assert_eq!(
+        [104, 105, 120, 121, 140, 141].map(|at| client.at(at)),
+        ["abc", "bc", "bc", "b", "b", ""]
+    );
 }
 
 #[test]
@@ -177,7 +212,10 @@ fn an_import_observes_the_limit_of_sessions() {
     ] {
         assert_eq!(client.write(Write::Import(step)), Ok(()));
     }
-    assert_eq!(client.write(Write::Import(ImportStep::End { timeout_ms: 0 })), Err(Code::QuotaExceeded));
+    assert_eq!(
+        client.write(Write::Import(ImportStep::End { timeout_ms: 0 })),
+        Err(Code::QuotaExceeded)
+    );
     assert_eq!(client.write(Write::Close), Ok(()));
     assert_eq!(client.store.tree().session_count(), 0);
 }
@@ -199,8 +237,12 @@ fn a_restored_tree_has_higher_zxids_and_no_resumable_sessions() {
 fn a_restored_tree_has_the_acl_of_the_configuration_but_not_its_members() {
     let mut client = Client::new();
     let (data, acl) = (Some(Bytes::from("server.1=old")), Acl::default());
-    let config =
-        Record { path: CONFIG_PATH.into(), data, acl, meta: Meta { aversion: 3, ..Meta::default() } };
+    let config = Record {
+        path: CONFIG_PATH.into(),
+        data,
+        acl,
+        meta: Meta { aversion: 3, ..Meta::default() },
+    };
     for step in [
         ImportStep::Begin { last_zxid: 0 },
         ImportStep::Nodes(vec![config]),
@@ -211,7 +253,10 @@ fn a_restored_tree_has_the_acl_of_the_configuration_but_not_its_members() {
     let imported = client.store.tree();
     for tree in [imported, &Tree::restored(imported.backup(), false).expect("its own records")] {
         let node = tree.get(CONFIG_PATH).expect("it is built in");
-        assert_eq!((node.encoded_acl(), node.stat().aversion, node.data()), (&[][..], 3, Some(&[][..])));
+        assert_eq!(
+            (node.encoded_acl(), node.stat().aversion, node.data()),
+            (&[][..], 3, Some(&[][..]))
+        );
     }
 }
 
@@ -231,9 +276,13 @@ fn beyond_the_quota_znodes_can_only_be_deleted() {
 #[test]
 fn a_part_has_only_the_changed_znodes_unless_the_deletions_are_forgotten() {
     let mut client = Client::new();
-    (0..200).for_each(|number| client.create(&format!("/n{number}"), Kind::Persistent).expect("it is new"));
-    let (first, since) =
-        (Writer::new(client.store.snapshot()).flatten().collect::<Vec<u8>>(), client.store.cursor());
+    (0..200).for_each(|number| {
+        client.create(&format!("/n{number}"), Kind::Persistent).expect("it is new")
+    });
+    let (first, since) = (
+        Writer::new(client.store.snapshot()).flatten().collect::<Vec<u8>>(),
+        client.store.cursor(),
+    );
     client.delete("/n7");
     assert_eq!(client.create("/new", Kind::Ephemeral(0)), Ok(()));
     for is_forgotten in [false, true] {
@@ -277,11 +326,18 @@ fn a_write_copies_only_what_it_changes() {
     let node = |client: &Client| client.store.tree().get(b"/a").expect("it exists").clone();
     let first = node(&client);
     assert_eq!(
-        client.write(Write::One(Op::SetAcl { path: "/a".into(), acl: Acl::default(), version: -1 })),
+        client.write(Write::One(Op::SetAcl {
+            path: "/a".into(),
+            acl: Acl::default(),
+            version: -1
+        })),
         Ok(())
     );
     let second = node(&client);
-    assert_eq!(client.write(Write::One(Op::SetData { path: "/a".into(), data: None, version: -1 })), Ok(()));
+    assert_eq!(
+        client.write(Write::One(Op::SetData { path: "/a".into(), data: None, version: -1 })),
+        Ok(())
+    );
     assert_eq!(first.data().map(<[u8]>::as_ptr), second.data().map(<[u8]>::as_ptr));
     assert_eq!(second.path().as_ptr(), node(&client).path().as_ptr());
 }
@@ -305,18 +361,29 @@ fn a_long_acl_check_is_cached_until_the_znode_is_replaced() {
     let mut client = Client::new();
     let create = |perms| {
         let acl = Acl::new(vec![AclEntry { perms, ..AclEntry::OPEN }; 1_000]);
-        Op::Create { path: "/a".into(), data: None, acl, kind: Kind::Persistent, is_sequential: false }
+        Op::Create {
+            path: "/a".into(),
+            data: None,
+            acl,
+            kind: Kind::Persistent,
+            is_sequential: false,
+        }
     };
     let check = Op::Check { path: "/a".into(), version: -1 };
     let checks = [vec![create(perms::READ)], vec![check.clone(); 20_000]].concat();
     assert_eq!(client.write(Write::Multi(checks)), Ok(()));
 
-    let (mut access, node) = (Access::default(), client.store.tree().get(b"/a").expect("it exists").clone());
+    let (mut access, node) =
+        (Access::default(), client.store.tree().get(b"/a").expect("it exists").clone());
     assert!(access.permits(&node, perms::READ) && !access.permits(&node, perms::WRITE));
     assert_eq!(access.checked_bytes(), node.acl_bytes());
 
-    let replace =
-        vec![check.clone(), Op::Delete { path: "/a".into(), version: -1 }, create(perms::WRITE), check];
+    let replace = vec![
+        check.clone(),
+        Op::Delete { path: "/a".into(), version: -1 },
+        create(perms::WRITE),
+        check,
+    ];
     assert_eq!(client.write(Write::Multi(replace)), Err(Code::NoAuth));
 }
 
@@ -332,12 +399,19 @@ fn the_index_of_a_long_acl_agrees_with_reading_it() {
         (Scheme::Sasl, "ann:x"),
         (Scheme::Super, ""),
     ];
-    let networks = ["10.1.0.0/15", "10.1.2.3", "10.1.2.3/16", "0.0.0.0/0", "::/0", "a01::/16", "a01:203::"];
-    let others = [entry(perms::READ, Scheme::Digest, "ann:x"), entry(perms::ALL, Scheme::World, "anyone")];
+    let networks =
+        ["10.1.0.0/15", "10.1.2.3", "10.1.2.3/16", "0.0.0.0/0", "::/0", "a01::/16", "a01:203::"];
+    let others =
+        [entry(perms::READ, Scheme::Digest, "ann:x"), entry(perms::ALL, Scheme::World, "anyone")];
     for granted in networks.map(|id| entry(perms::READ, Scheme::Ip, id)).into_iter().chain(others) {
         let (mut client, acl) = (Client::new(), Acl::new(padding.iter().copied().chain([granted])));
-        let create =
-            Op::Create { path: "/a".into(), data: None, acl, kind: Kind::Persistent, is_sequential: false };
+        let create = Op::Create {
+            path: "/a".into(),
+            data: None,
+            acl,
+            kind: Kind::Persistent,
+            is_sequential: false,
+        };
         assert_eq!(client.write(Write::One(create)), Ok(()));
         let node = client.store.tree().get(b"/a").expect("it exists");
         for (scheme, id) in identities {
@@ -355,33 +429,49 @@ fn the_index_of_a_long_acl_agrees_with_reading_it() {
 #[test]
 fn a_session_with_most_of_the_znodes_ends_as_if_each_were_deleted() {
     let mut client = Client::new();
-    for (path, kind) in [("/a", Kind::Persistent), ("/b", Kind::Container), ("/c", Kind::Ttl(1_000))] {
+    for (path, kind) in
+        [("/a", Kind::Persistent), ("/b", Kind::Container), ("/c", Kind::Ttl(1_000))]
+    {
         assert_eq!(client.create(path, kind), Ok(()));
     }
-    let mut other = Client { session: connect(&mut client.store).expect("a session"), store: client.store };
+    let mut other =
+        Client { session: connect(&mut client.store).expect("a session"), store: client.store };
     assert_eq!(other.create("/a/other", Kind::Ephemeral(0)), Ok(()));
     client.store = other.store;
-    let paths: Vec<_> =
-        (0..300).map(|number| format!("/{}/{number:03}", if number < 150 { 'a' } else { 'b' })).collect();
+    let paths: Vec<_> = (0..300)
+        .map(|number| format!("/{}/{number:03}", if number < 150 { 'a' } else { 'b' }))
+        .collect();
     for path in &paths {
         assert_eq!(client.create(path, Kind::Ephemeral(0)), Ok(()));
     }
     let before = client.store.snapshot();
-    let ops = paths.iter().map(|path| Op::Delete { path: path.clone().into(), version: -1 }).collect();
+    let ops =
+        paths.iter().map(|path| Op::Delete { path: path.clone().into(), version: -1 }).collect();
     let changes = |mut store: Store, write| {
-        let changes = apply(&mut store, client.batch(write)).into_iter().filter_map(|effect| match effect {
-            Effect::Changed(change) => Some((change.zxid, change.event, change.node.path().to_vec())),
-            _ => None,
-        });
+        let changes =
+            apply(&mut store, client.batch(write)).into_iter().filter_map(|effect| match effect {
+                Effect::Changed(change) => {
+                    Some((change.zxid, change.event, change.node.path().to_vec()))
+                }
+                _ => None,
+            });
         let tree = store.tree();
-        let stats = ["/", "/a", "/b", "/c", "/a/other"].map(|path| tree.get(path.as_bytes()).map(Node::stat));
+        let stats = ["/", "/a", "/b", "/c", "/a/other"]
+            .map(|path| tree.get(path.as_bytes()).map(Node::stat));
         (changes.collect::<Vec<_>>(), stats, tree.node_count(), tree.next_expiry_us(), store)
     };
-    let (closed, deleted) =
-        (changes(client.store.fork(), Write::Close), changes(client.store.fork(), Write::Multi(ops)));
-    assert_eq!((closed.0, closed.1, closed.2, closed.3), (deleted.0, deleted.1, deleted.2, deleted.3));
-    let (mut reader, part) =
-        (Reader::onto(client.store.fork()), Writer::part(closed.4.snapshot(), client.store.cursor()));
+    let (closed, deleted) = (
+        changes(client.store.fork(), Write::Close),
+        changes(client.store.fork(), Write::Multi(ops)),
+    );
+    assert_eq!(
+        (closed.0, closed.1, closed.2, closed.3),
+        (deleted.0, deleted.1, deleted.2, deleted.3)
+    );
+    let (mut reader, part) = (
+        Reader::onto(client.store.fork()),
+        Writer::part(closed.4.snapshot(), client.store.cursor()),
+    );
     reader.push(&part.flatten().collect::<Vec<_>>()).expect("it follows");
     assert_eq!(reader.finish().expect("it is complete").state_hash(), closed.4.state_hash());
     assert_eq!(before.tree().ephemeral_count(), 301, "a snapshot is not affected");

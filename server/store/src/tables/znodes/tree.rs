@@ -53,7 +53,8 @@ pub struct Session {
 impl Session {
     #[must_use]
     pub(super) fn renewed(self, now_us: u64) -> Session {
-        let end_us = now_us.saturating_add(u64::from(self.timeout_ms) * 1000 + grace_us(self.timeout_ms));
+        let end_us =
+            now_us.saturating_add(u64::from(self.timeout_ms) * 1000 + grace_us(self.timeout_ms));
         Session { end_us, ..self }
     }
 
@@ -113,9 +114,15 @@ impl Default for Tree {
         let mut tree = Tree::without_root(FIRST_ZXID);
         let read_only = Acl::new([AclEntry { perms: perms::READ, ..AclEntry::OPEN }]);
         for (path, num_children) in BUILT_IN.into_iter().zip([1, 2, 0, 0]) {
-            let (acl, version) = if path == CONFIG_PATH { (&read_only.0[..], -1) } else { (&[][..], 0) };
+            let (acl, version) =
+                if path == CONFIG_PATH { (&read_only.0[..], -1) } else { (&[][..], 0) };
             let meta = Meta { version, aversion: version, ..Meta::default() };
-            tree.put(&Node::new(path, Some(b""), acl, Fields { meta, num_children, ..Fields::default() }));
+            tree.put(&Node::new(
+                path,
+                Some(b""),
+                acl,
+                Fields { meta, num_children, ..Fields::default() },
+            ));
         }
         tree
     }
@@ -150,7 +157,11 @@ impl Tree {
     }
 
     /// The names of a znode's children from `first` on, ascending.
-    pub fn children_from(&self, parent: &Node, first: &[u8]) -> impl Iterator<Item = &[u8]> + use<'_> {
+    pub fn children_from(
+        &self,
+        parent: &Node,
+        first: &[u8],
+    ) -> impl Iterator<Item = &[u8]> + use<'_> {
         let name_at = if parent.path() == b"/" { 1 } else { parent.path().len() + 1 };
         self.nodes
             .paths_below(parent.path(), path::depth(parent.path()) + 1, first)
@@ -202,7 +213,11 @@ impl Tree {
 
     /// The approximate size in memory, the same on all members.
     pub fn size_bytes(&self) -> u64 {
-        if self.is_used() { self.node_bytes + self.sessions.len() as u64 * SESSION_BYTES } else { 0 }
+        if self.is_used() {
+            self.node_bytes + self.sessions.len() as u64 * SESSION_BYTES
+        } else {
+            0
+        }
     }
 
     /// A counter of this member. An older clone of the tree keeps at most as much memory alive as it has grown since.
@@ -267,7 +282,8 @@ impl Tree {
     pub(super) fn remove_ephemerals(&mut self, session: i64) -> Vec<Node> {
         let count = self.ephemerals(session).count();
         if count < MANY_EPHEMERALS || count < self.nodes.len() - count + self.sessions.len() {
-            let owned: Vec<_> = self.ephemerals(session).filter_map(|path| self.get(path).cloned()).collect();
+            let owned: Vec<_> =
+                self.ephemerals(session).filter_map(|path| self.get(path).cloned()).collect();
             for node in &owned {
                 self.remove(node.path());
             }

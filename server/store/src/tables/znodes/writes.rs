@@ -37,7 +37,9 @@ pub(super) fn due_us(meta: &Meta, now_us: u64, age_ms: i64) -> u64 {
         Kind::Persistent | Kind::Ephemeral(_) => return 0,
         Kind::Container if meta.created_children == 0 => UNUSED_CONTAINER_US,
         Kind::Container => EMPTY_CONTAINER_US,
-        Kind::Ttl(ttl_ms) => ttl_ms.saturating_sub(age_ms.max(0)).clamp(0, MAX_TTL_MS) as u64 * 1000,
+        Kind::Ttl(ttl_ms) => {
+            ttl_ms.saturating_sub(age_ms.max(0)).clamp(0, MAX_TTL_MS) as u64 * 1000
+        }
     };
     now_us.saturating_add(lasts_us)
 }
@@ -56,8 +58,11 @@ impl Execution<'_> {
     /// Executes all operations, or none.
     pub(super) fn multi(&mut self, ops: &[Op]) -> Result<Vec<Option<Node>>, (usize, Code)> {
         let (before, effects) = (self.tree.clone(), self.effects.len());
-        let results: Result<Vec<_>, _> =
-            ops.iter().enumerate().map(|(at, op)| self.execute(op).map_err(|code| (at, code))).collect();
+        let results: Result<Vec<_>, _> = ops
+            .iter()
+            .enumerate()
+            .map(|(at, op)| self.execute(op).map_err(|code| (at, code)))
+            .collect();
         if results.is_err() {
             *self.tree = before;
             self.effects.truncate(effects);
@@ -95,7 +100,8 @@ impl Execution<'_> {
                 Ok(Some(node))
             }
             Op::Check { path, version } => {
-                next_version(self.existing(path, perms::READ)?.fields().meta.version, *version).map(|_| None)
+                next_version(self.existing(path, perms::READ)?.fields().meta.version, *version)
+                    .map(|_| None)
             }
             Op::Fail(code) => Err(*code),
         }
@@ -114,7 +120,10 @@ impl Execution<'_> {
 
     /// The parent is looked up before the path is validated.
     fn parent(&mut self, path: &[u8], wanted: i32) -> Result<Node, Code> {
-        self.permitted(parent_path(path).filter(|_| !path.contains(&0)).ok_or(Code::BadArguments)?, wanted)
+        self.permitted(
+            parent_path(path).filter(|_| !path.contains(&0)).ok_or(Code::BadArguments)?,
+            wanted,
+        )
     }
 
     pub(super) fn permitted(&mut self, path: &[u8], wanted: i32) -> Result<Node, Code> {
@@ -135,7 +144,8 @@ impl Execution<'_> {
         let mut of_parent = parent.fields();
         let mut path = Cow::from(path);
         if is_sequential {
-            path.to_mut().extend_from_slice(format!("{:010}", of_parent.meta.created_children).as_bytes());
+            path.to_mut()
+                .extend_from_slice(format!("{:010}", of_parent.meta.created_children).as_bytes());
         }
         require(is_valid_path(&path), Code::BadArguments)?;
         require(self.tree.get(&path).is_none(), Code::NodeExists)?;
@@ -154,7 +164,8 @@ impl Execution<'_> {
             mtime: time_ms,
             ..Meta::default()
         };
-        let fields = Fields { meta, num_children: 0, due_us: due_us(&meta, self.now_us, 0), changed: zxid };
+        let fields =
+            Fields { meta, num_children: 0, due_us: due_us(&meta, self.now_us, 0), changed: zxid };
         let node = Node::new(&path, data, acl, fields);
         self.tree.put(&node);
         self.changed(EventType::Created, node.clone());

@@ -6,8 +6,9 @@ use proptest::option;
 use proptest::prelude::*;
 use tenure_store::{
     Alarm, AlarmKind, ApiVersion, Caller, CallerCommand, ClusterCommand, Command, Compare,
-    DeleteRangeRequest, KeyCommand, LeaseCommand, Operand, Permission, Proof, PutRequest, ROOT, RangeRequest,
-    Relation, RequestOp, SessionCommand, SortOrder, SortTarget, TxnRequest, UserCommand,
+    DeleteRangeRequest, KeyCommand, LeaseCommand, Operand, Permission, Proof, PutRequest, ROOT,
+    RangeRequest, Relation, RequestOp, SessionCommand, SortOrder, SortTarget, TxnRequest,
+    UserCommand,
 };
 
 fn key() -> impl Strategy<Value = Bytes> {
@@ -62,23 +63,24 @@ pub(crate) fn range() -> impl Strategy<Value = RangeRequest> {
         prop::sample::select(&[Key, Version, Create, Mod, Value][..]),
     );
     let flags = (any::<bool>(), any::<bool>(), prop::bool::weighted(0.1));
-    (key(), range_end(), -1..6_i64, filter(), sort, flags, [filter(), filter(), filter(), filter()]).prop_map(
-        |(key, range_end, limit, revision, (sort_order, sort_target), flags, filters)| RangeRequest {
-            key,
-            range_end,
-            limit,
-            revision,
-            sort_order,
-            sort_target,
-            serializable: flags.0,
-            keys_only: flags.1,
-            count_only: flags.2,
-            min_mod_revision: filters[0],
-            max_mod_revision: filters[1],
-            min_create_revision: filters[2],
-            max_create_revision: filters[3],
-        },
-    )
+    (key(), range_end(), -1..6_i64, filter(), sort, flags, [filter(), filter(), filter(), filter()])
+        .prop_map(|(key, range_end, limit, revision, (sort_order, sort_target), flags, filters)| {
+            RangeRequest {
+                key,
+                range_end,
+                limit,
+                revision,
+                sort_order,
+                sort_target,
+                serializable: flags.0,
+                keys_only: flags.1,
+                count_only: flags.2,
+                min_mod_revision: filters[0],
+                max_mod_revision: filters[1],
+                min_create_revision: filters[2],
+                max_create_revision: filters[3],
+            }
+        })
 }
 
 fn compare() -> impl Strategy<Value = Compare> {
@@ -92,11 +94,8 @@ fn compare() -> impl Strategy<Value = Compare> {
         Just(Operand::Unknown),
     ];
     let relation = prop::sample::select(&[Equal, Greater, Less, NotEqual, Unknown][..]);
-    (key(), range_end(), relation, operand).prop_map(|(key, range_end, relation, operand)| Compare {
-        key,
-        range_end,
-        relation,
-        operand,
+    (key(), range_end(), relation, operand).prop_map(|(key, range_end, relation, operand)| {
+        Compare { key, range_end, relation, operand }
     })
 }
 
@@ -128,8 +127,7 @@ fn lease_command() -> impl Strategy<Value = LeaseCommand> {
 
 /// Changes of few users and roles, so that they often concern the same ones.
 fn user_command() -> impl Strategy<Value = UserCommand> {
-    let name =
-        || prop_oneof![2 => Just(ROOT.to_owned()), 1 => Just("a".to_owned()), 1 => Just("b".to_owned())];
+    let name = || prop_oneof![2 => Just(ROOT.to_owned()), 1 => Just("a".to_owned()), 1 => Just("b".to_owned())];
     let password = || Just(Bytes::from_static(b"hash"));
     let permission = (1..4, key(), range_end()).prop_map(|(kind, key, range_end)| Permission {
         reads: kind & 1 != 0,
@@ -206,7 +204,9 @@ pub(crate) fn command() -> impl Strategy<Value = Command> {
 /// changes twice.
 pub(crate) fn spoiled_command() -> impl Strategy<Value = Command> {
     (command(), any::<bool>()).prop_map(|(command, doubles)| match command {
-        Command::Keys(KeyCommand::Put(put)) => Command::put(PutRequest { key: Bytes::new(), ..put }),
+        Command::Keys(KeyCommand::Put(put)) => {
+            Command::put(PutRequest { key: Bytes::new(), ..put })
+        }
         Command::Keys(KeyCommand::DeleteRange(delete)) => {
             Command::delete_range(DeleteRangeRequest { key: Bytes::new(), ..delete })
         }

@@ -9,7 +9,8 @@ pub(crate) mod render;
 use bytes::Bytes;
 use tenure_store::checkpoint::{Reader, Writer};
 use tenure_store::{
-    Command, KeyCommand, Limits, RangeRequest, Rejection, Store, TxnRequest, check, check_range, check_txn,
+    Command, KeyCommand, Limits, RangeRequest, Rejection, Store, TxnRequest, check, check_range,
+    check_txn,
 };
 
 /// A line of a vector or a transcript.
@@ -40,10 +41,12 @@ impl Machine {
             }
             Operation::Command(command) => self.apply(command),
             Operation::Range(request) => self.range(request),
-            Operation::HashKv { revision } => self.store.snapshot().hash_kv(*revision).map(|hash| {
-                let revision = self.store.revision();
-                render::hash_kv(revision, &hash)
-            }),
+            Operation::HashKv { revision } => {
+                self.store.snapshot().hash_kv(*revision).map(|hash| {
+                    let revision = self.store.revision();
+                    render::hash_kv(revision, &hash)
+                })
+            }
             Operation::Restart => {
                 self.restart();
                 Ok("restart".to_owned())

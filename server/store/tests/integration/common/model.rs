@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use tenure_store::{
     Command, Compare, DeleteRangeRequest, DeleteRangeResponse, KeyCommand, KeyResponse, KeyValue,
-    LeaseCommand, LeaseResponse, Operand, PutRequest, PutResponse, RangeRequest, RangeResponse, Rejection,
-    Relation, RequestOp, Response, ResponseOp, SESSION_WINDOW, SessionCommand, SortOrder, SortTarget,
-    TxnRequest, TxnResponse,
+    LeaseCommand, LeaseResponse, Operand, PutRequest, PutResponse, RangeRequest, RangeResponse,
+    Rejection, Relation, RequestOp, Response, ResponseOp, SESSION_WINDOW, SessionCommand,
+    SortOrder, SortTarget, TxnRequest, TxnResponse,
 };
 
 #[derive(Clone)]
@@ -46,8 +46,10 @@ impl Model {
     }
 
     fn at(&self, key: &Bytes, revision: i64) -> Option<KeyValue> {
-        let newest =
-            self.changes.iter().rfind(|change| change.key == *key && change.mod_revision <= revision);
+        let newest = self
+            .changes
+            .iter()
+            .rfind(|change| change.key == *key && change.mod_revision <= revision);
         newest.filter(|change| change.version > 0).cloned()
     }
 
@@ -57,7 +59,11 @@ impl Model {
             b"\0" => candidate >= key,
             end => candidate >= key && candidate.as_ref() < end,
         };
-        self.keys().iter().filter(|key| is_in(key)).filter_map(|key| self.at(key, revision)).collect()
+        self.keys()
+            .iter()
+            .filter(|key| is_in(key))
+            .filter_map(|key| self.at(key, revision))
+            .collect()
     }
 
     pub(crate) fn apply(&mut self, command: &Command) -> Result<Response, Rejection> {
@@ -81,7 +87,9 @@ impl Model {
                 let revision = next.latest();
                 Response::Keys(KeyResponse::Txn(TxnResponse { revision, succeeded, responses }))
             }
-            Command::Keys(KeyCommand::Compact { revision, .. }) if *revision <= self.compact_revision => {
+            Command::Keys(KeyCommand::Compact { revision, .. })
+                if *revision <= self.compact_revision =>
+            {
                 return Err(Rejection::Compacted);
             }
             Command::Keys(KeyCommand::Compact { revision, .. }) if *revision > self.revision => {
@@ -110,7 +118,8 @@ impl Model {
             return Err(Rejection::SessionNotFound);
         }
         let its = |response: &&(i64, u64, i64, _)| response.0 == *session;
-        if let Some(kept) = self.responses.iter().filter(its).find(|response| response.1 == *serial) {
+        if let Some(kept) = self.responses.iter().filter(its).find(|response| response.1 == *serial)
+        {
             self.answered_revision = kept.2;
             return kept.3.clone();
         }
@@ -124,7 +133,8 @@ impl Model {
         }
         let _ = self.apply_to_leases(&LeaseCommand::Renew { ids: vec![*session] });
         let response = self.apply(command);
-        self.responses.retain(|kept| kept.0 != *session || kept.1.saturating_add(SESSION_WINDOW) > *serial);
+        self.responses
+            .retain(|kept| kept.0 != *session || kept.1.saturating_add(SESSION_WINDOW) > *serial);
         if self.leases.iter().any(|lease| lease.0 == *session) {
             self.responses.push((*session, *serial, self.revision, response.clone()));
         }
@@ -173,7 +183,11 @@ impl Model {
         let before = self.latest();
         for key in self.keys() {
             if self.at(&key, i64::MAX).is_some_and(|pair| pair.lease == id) {
-                self.changes.push(KeyValue { key, mod_revision: before + 1, ..KeyValue::default() });
+                self.changes.push(KeyValue {
+                    key,
+                    mod_revision: before + 1,
+                    ..KeyValue::default()
+                });
             }
         }
     }
@@ -264,18 +278,27 @@ impl Model {
 
     fn check_op(&self, op: &RequestOp) -> Result<(), Rejection> {
         match op {
-            RequestOp::Put(put) if put.lease != 0 && self.leases.iter().all(|lease| lease.0 != put.lease) => {
+            RequestOp::Put(put)
+                if put.lease != 0 && self.leases.iter().all(|lease| lease.0 != put.lease) =>
+            {
                 Err(Rejection::LeaseNotFound)
             }
             RequestOp::Put(put) if put.ignore_value || put.ignore_lease => {
                 self.at(&put.key, i64::MAX).map(|_| ()).ok_or(Rejection::KeyNotFound)
             }
-            RequestOp::Range(range) if range.revision > self.revision => Err(Rejection::FutureRevision),
-            RequestOp::Range(range) if range.revision != 0 && range.revision < self.compact_revision => {
+            RequestOp::Range(range) if range.revision > self.revision => {
+                Err(Rejection::FutureRevision)
+            }
+            RequestOp::Range(range)
+                if range.revision != 0 && range.revision < self.compact_revision =>
+            {
                 Err(Rejection::Compacted)
             }
             RequestOp::Txn(inner) => self.branch(inner).iter().try_for_each(|op| self.check_op(op)),
-            RequestOp::Put(_) | RequestOp::Range(_) | RequestOp::DeleteRange(_) | RequestOp::Unset => Ok(()),
+            RequestOp::Put(_)
+            | RequestOp::Range(_)
+            | RequestOp::DeleteRange(_)
+            | RequestOp::Unset => Ok(()),
         }
     }
 
@@ -284,10 +307,16 @@ impl Model {
         let run_op = |op: &RequestOp| match op {
             RequestOp::Range(range) => ResponseOp::Range(self.range(range).expect("checked")),
             RequestOp::Put(put) => ResponseOp::Put(self.put(before.revision, put)),
-            RequestOp::DeleteRange(delete) => ResponseOp::DeleteRange(self.delete(before.revision, delete)),
+            RequestOp::DeleteRange(delete) => {
+                ResponseOp::DeleteRange(self.delete(before.revision, delete))
+            }
             RequestOp::Txn(inner) => {
                 let responses = self.run(before, inner);
-                ResponseOp::Txn(TxnResponse { revision: 0, succeeded: before.succeeds(inner), responses })
+                ResponseOp::Txn(TxnResponse {
+                    revision: 0,
+                    succeeded: before.succeeds(inner),
+                    responses,
+                })
             }
             RequestOp::Unset => unreachable!("checked"),
         };

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use tenure_store::{
-    ClusterCommand, Command, Compare, DeleteRangeRequest, KeyCommand, Operand, PutRequest, RangeRequest,
-    Relation, RequestOp, SortOrder, SortTarget, TxnRequest,
+    ClusterCommand, Command, Compare, DeleteRangeRequest, KeyCommand, Operand, PutRequest,
+    RangeRequest, Relation, RequestOp, SortOrder, SortTarget, TxnRequest,
 };
 
 use super::Operation;
@@ -173,7 +173,8 @@ fn ops(words: &mut Words<'_>) -> Vec<RequestOp> {
 
 /// `target key relation operand`; a range goes into the key as `key..end`.
 fn compare(words: &mut Words<'_>) -> Compare {
-    let (target, keys, relation, operand) = (words.next(), words.next(), words.next(), words.next());
+    let (target, keys, relation, operand) =
+        (words.next(), words.next(), words.next(), words.next());
     let (key, range_end) = keys.split_once("..").unwrap_or((keys, ""));
     let given = Some(&operand);
     Compare {

@@ -3,8 +3,8 @@
 use std::fmt::Write;
 
 use tenure_store::{
-    DeleteRangeResponse, Event, EventKind, HashKv, KeyResponse, KeyValue, LeaseResponse, PutResponse,
-    RangeResponse, Rejection, Response, ResponseOp, TxnResponse,
+    DeleteRangeResponse, Event, EventKind, HashKv, KeyResponse, KeyValue, LeaseResponse,
+    PutResponse, RangeResponse, Rejection, Response, ResponseOp, TxnResponse,
 };
 
 /// The text that etcd's clients see.
@@ -41,10 +41,13 @@ pub(crate) fn response(response: &Response, revision: i64) -> String {
         Response::Keys(KeyResponse::DeleteRange(response)) => delete_range(response),
         Response::Keys(KeyResponse::Txn(response)) => txn(response),
         Response::Keys(KeyResponse::Compact) => format!("compact rev={revision}"),
-        Response::Cluster | Response::Users | Response::Znodes | Response::Leases(LeaseResponse::Done) => {
-            "done".to_owned()
+        Response::Cluster
+        | Response::Users
+        | Response::Znodes
+        | Response::Leases(LeaseResponse::Done) => "done".to_owned(),
+        Response::Leases(LeaseResponse::Granted { id, ttl_s }) => {
+            format!("granted {id} for {ttl_s} s")
         }
-        Response::Leases(LeaseResponse::Granted { id, ttl_s }) => format!("granted {id} for {ttl_s} s"),
         Response::Leases(LeaseResponse::Renewed(ttls)) => format!("renewed {ttls:?}"),
     }
 }
@@ -80,7 +83,8 @@ fn kvs(kvs: &[KeyValue]) -> String {
 }
 
 fn put(response: &PutResponse) -> String {
-    let prev = response.prev_kv.as_ref().map(|prev| format!(" prev {}", kv(prev))).unwrap_or_default();
+    let prev =
+        response.prev_kv.as_ref().map(|prev| format!(" prev {}", kv(prev))).unwrap_or_default();
     format!("put rev={}{prev}", response.revision)
 }
 
@@ -101,7 +105,9 @@ pub(crate) fn txn(response: &TxnResponse) -> String {
 fn op(response: &ResponseOp) -> String {
     match response {
         ResponseOp::Range(response) => range(response),
-        ResponseOp::Deferred(later) => range(&later.select().expect("nothing is on disk").into_response()),
+        ResponseOp::Deferred(later) => {
+            range(&later.select().expect("nothing is on disk").into_response())
+        }
         ResponseOp::Put(response) => put(response),
         ResponseOp::DeleteRange(response) => delete_range(response),
         ResponseOp::Txn(response) => txn(response),
@@ -110,7 +116,9 @@ fn op(response: &ResponseOp) -> String {
 
 pub(crate) fn hash_kv(revision: i64, hash: &HashKv) -> String {
     let HashKv { hash, compact_revision, hash_revision } = hash;
-    format!("hashkv rev={revision} hash={hash:08x} compact={compact_revision} hash_rev={hash_revision}")
+    format!(
+        "hashkv rev={revision} hash={hash:08x} compact={compact_revision} hash_rev={hash_revision}"
+    )
 }
 
 pub(crate) fn event(event: &Event) -> String {

@@ -32,7 +32,10 @@ impl Fixture {
         command.encode(&mut bytes);
         self.index += 1;
         let (_, content) = self.clients.content_of(&Payload::Command(bytes.into()));
-        (self.checker.on_committed(self.index, 0, None, &content), self.store.apply(self.index, command))
+        (
+            self.checker.on_committed(self.index, 0, None, &content),
+            self.store.apply(self.index, command),
+        )
     }
 
     fn put(&mut self) -> (OperationId, Command) {
@@ -65,7 +68,10 @@ fn acknowledgement_of_an_uncommitted_write_is_detected() {
     let mut fixture = Fixture::new();
     let (id, command) = fixture.put();
     let response = fixture.store.apply(1, &command);
-    assert_eq!(rule(fixture.checker.on_written(id, &response.result, response.revision)), ACKNOWLEDGED);
+    assert_eq!(
+        rule(fixture.checker.on_written(id, &response.result, response.revision)),
+        ACKNOWLEDGED
+    );
 }
 
 #[test]

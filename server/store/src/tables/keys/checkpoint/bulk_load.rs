@@ -18,7 +18,11 @@ const FEW: usize = 8;
 const AHEAD: usize = 64;
 
 /// The record of an item, until [`add`] gives it its place.
-pub(crate) fn record(revision: Revision, key: &[u8], change: Change<'_>) -> Result<Record, CheckpointError> {
+pub(crate) fn record(
+    revision: Revision,
+    key: &[u8],
+    change: Change<'_>,
+) -> Result<Record, CheckpointError> {
     if let Change::Put { version, .. } = change {
         require((1..=MAX_COUNT).contains(&version), "invalid create revision or version")?;
     }

@@ -105,7 +105,10 @@ mod tests {
         assert_eq!(revisions(&tombstones, 8), [9]);
         tombstones.insert(delete(4), &Bytes::from_static(b"k"));
         assert_eq!(revisions(&tombstones, 0), [7, 8, 9], "nobody reaches back to it");
-        assert!(tombstones.reaches_back_to(3, 4), "deletes from the compact revision on are in the state");
+        assert!(
+            tombstones.reaches_back_to(3, 4),
+            "deletes from the compact revision on are in the state"
+        );
     }
 
     #[test]

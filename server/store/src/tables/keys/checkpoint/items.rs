@@ -25,7 +25,8 @@ const REFERENCE_BYTES: u64 = 8;
 fn below_compaction(keys: &Keys, since: i64) -> Vec<Record> {
     let deletes = deletes_below_compaction(keys, since)
         .map(|(&place, key)| Record::new(place, key, Change::Delete, None));
-    let mut records: Vec<_> = keys.records_below_compaction(since).cloned().chain(deletes).collect();
+    let mut records: Vec<_> =
+        keys.records_below_compaction(since).cloned().chain(deletes).collect();
     records.sort_unstable_by_key(Record::revision);
     records
 }
@@ -44,8 +45,10 @@ fn history_start(keys: &Keys, since: i64) -> Revision {
 pub(crate) fn part_bytes(keys: &Keys, since: i64) -> u64 {
     let history = keys.changes_from(history_start(keys, since).main);
     let records = keys.records_below_compaction(since).chain(history);
-    let records = records.map(|record| record.resident_bytes() - RECORD_OVERHEAD_BYTES + RECORD_BYTES);
-    let deletes = deletes_below_compaction(keys, since).map(|(_, key)| key.len() as u64 + RECORD_BYTES);
+    let records =
+        records.map(|record| record.resident_bytes() - RECORD_OVERHEAD_BYTES + RECORD_BYTES);
+    let deletes =
+        deletes_below_compaction(keys, since).map(|(_, key)| key.len() as u64 + RECORD_BYTES);
     records.chain(deletes).sum()
 }
 
@@ -175,9 +178,12 @@ pub(crate) fn take_item<'a>(reader: &mut Reader<'a>) -> Result<Item<'a>, DecodeE
     let value = if kind == PUT {
         ValueView::Loaded(reader.slice()?)
     } else {
-        let (len, crc) =
-            (u32::from_le_bytes(reader.array("length")?), u32::from_le_bytes(reader.array("checksum")?));
-        u32::try_from(key.len() as u64 + u64::from(len)).map_err(|_| DecodeError::NumberTooLarge)?;
+        let (len, crc) = (
+            u32::from_le_bytes(reader.array("length")?),
+            u32::from_le_bytes(reader.array("checksum")?),
+        );
+        u32::try_from(key.len() as u64 + u64::from(len))
+            .map_err(|_| DecodeError::NumberTooLarge)?;
         ValueView::Stored { len, crc }
     };
     Ok(Item { revision, key, change: Change::Put { create_revision, version, lease, value } })

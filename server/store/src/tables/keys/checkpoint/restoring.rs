@@ -88,7 +88,13 @@ pub(crate) fn verify(
         check_change(keys.compact_revision(), progress.since, revision, change, None)?;
     } else if revision.main <= keys.compact_revision() {
         let record = same(keys.find(revision).or_else(|| keys.latest(key)), revision, key, change)?;
-        check_change(keys.compact_revision(), progress.since, revision, change, predecessor(keys, record))?;
+        check_change(
+            keys.compact_revision(),
+            progress.since,
+            revision,
+            change,
+            predecessor(keys, record),
+        )?;
     } else {
         // Above the compact revision, the table checked the predecessor when it appended the record.
         let next = progress.expected.as_mut().and_then(Iterator::next).or_else(|| {
@@ -108,9 +114,12 @@ fn same<'a>(
     key: &[u8],
     change: Change<'_>,
 ) -> Result<&'a Record, CheckpointError> {
-    let is_this =
-        |record: &&Record| record.revision() == revision && record.key() == key && record.change() == change;
-    record.filter(is_this).ok_or(CheckpointError::Invalid { why: "a record does not match the state" })
+    let is_this = |record: &&Record| {
+        record.revision() == revision && record.key() == key && record.change() == change
+    };
+    record
+        .filter(is_this)
+        .ok_or(CheckpointError::Invalid { why: "a record does not match the state" })
 }
 
 /// The pair that a record of the table has replaced.

@@ -42,8 +42,8 @@ pub(crate) fn check_change(
         }
         Change::Delete if revision.main == compact_revision => Ok(()),
         Change::Put { create_revision, version, .. } if revision.main <= compact_revision => {
-            let is_possible =
-                (2..=revision.main).contains(&create_revision) && (1..=MAX_COUNT).contains(&version);
+            let is_possible = (2..=revision.main).contains(&create_revision)
+                && (1..=MAX_COUNT).contains(&version);
             require(is_possible, "invalid create revision or version")
         }
         Change::Delete | Change::Put { .. } => {

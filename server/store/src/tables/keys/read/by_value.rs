@@ -44,7 +44,8 @@ fn merge_sort(
     }
     let (left, right) = items.split_at(items.len() / 2);
     let (left, right) = (merge_sort(left, compare)?, merge_sort(right, compare)?);
-    let (mut left, mut right, mut sorted) = (&left[..], &right[..], Vec::with_capacity(items.len()));
+    let (mut left, mut right, mut sorted) =
+        (&left[..], &right[..], Vec::with_capacity(items.len()));
     while let (Some(&one), Some(&other)) = (left.first(), right.first()) {
         let next = if compare(one, other)?.is_le() { &mut left } else { &mut right };
         sorted.extend(next.split_off_first());

@@ -53,7 +53,10 @@ impl DeferredRange {
 impl fmt::Debug for DeferredRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut shown = f.debug_struct("DeferredRange");
-        shown.field("position", &self.position).field("request", &self.request).finish_non_exhaustive()
+        shown
+            .field("position", &self.position)
+            .field("request", &self.request)
+            .finish_non_exhaustive()
     }
 }
 

@@ -7,8 +7,8 @@ use crate::tables::keys::record::{Change, Record};
 use crate::tables::keys::state::Keys;
 use crate::tables::keys::tree::{Order, Walk};
 use crate::{
-    Budget, RangeRequest, RangeResponse, Rejection, Revision, Selection, SortOrder, SortTarget, ValueError,
-    Values,
+    Budget, RangeRequest, RangeResponse, Rejection, Revision, Selection, SortOrder, SortTarget,
+    ValueError, Values,
 };
 
 /// How far a range of an old revision is read. (The keys of the latest one need not be looked at to be counted.)
@@ -47,8 +47,14 @@ pub(crate) fn select(
         return Err(Rejection::FutureRevision);
     }
     let interval = Interval::parse(&request.key, &request.range_end);
-    let mut reading =
-        Reading { values: &keys.values, request, revision, budget, cap: fetch_cap(request), count: None };
+    let mut reading = Reading {
+        values: &keys.values,
+        request,
+        revision,
+        budget,
+        cap: fetch_cap(request),
+        count: None,
+    };
     if request.revision <= 0 || request.revision == revision {
         let present = keys.iter_latest(&interval);
         reading.count = Some(present.len());
@@ -57,7 +63,8 @@ pub(crate) fn select(
         }
         let Some(order) = creation_order(request) else { return Ok(reading.select(present)?) };
         reading.cap = limit(request).saturating_add(1);
-        let max = if request.max_create_revision == 0 { i64::MAX } else { request.max_create_revision };
+        let max =
+            if request.max_create_revision == 0 { i64::MAX } else { request.max_create_revision };
         let created = request.min_create_revision..=max;
         return Ok(reading.select(keys.iter_by_creation(&interval, order, created))?);
     }
@@ -101,7 +108,9 @@ pub(crate) fn select_before(
         cap: fetch_cap(request),
         count: None,
     };
-    Ok(reading.select(keys.iter_before(&interval, change))?.expect("without a limit nothing is given up"))
+    Ok(reading
+        .select(keys.iter_before(&interval, change))?
+        .expect("without a limit nothing is given up"))
 }
 
 /// Whether the response consists of the first keys of the range, in their order.
@@ -161,19 +170,25 @@ impl Reading<'_> {
     }
 
     /// None if it takes more than the budget.
-    fn select<'a>(&self, present: impl Iterator<Item = &'a Record>) -> Result<Option<Selection>, ValueError> {
+    fn select<'a>(
+        &self,
+        present: impl Iterator<Item = &'a Record>,
+    ) -> Result<Option<Selection>, ValueError> {
         let Self { values, request, revision, budget, cap, .. } = *self;
         if request.count_only {
             let count = || present.take(budget.keys.saturating_add(1)).count();
             let count = self.count.or_else(|| Some(count()).filter(|count| *count <= budget.keys));
-            return Ok(count.map(|count| Selection::new(revision, count as i64, false, Pairs::default())));
+            return Ok(
+                count.map(|count| Selection::new(revision, count as i64, false, Pairs::default()))
+            );
         }
         let (mut keys, mut bytes) = (0, 0);
         let mut records: Vec<Record> = Vec::new();
         for record in present {
             keys += 1;
             if records.len() < cap && passes_filters(record, request) {
-                bytes += record.pair_bytes(request.keys_only && request.sort_target != SortTarget::Value);
+                bytes += record
+                    .pair_bytes(request.keys_only && request.sort_target != SortTarget::Value);
                 records.push(record.clone());
             }
             if keys > budget.keys || bytes > budget.bytes {
@@ -189,7 +204,12 @@ impl Reading<'_> {
             records.truncate(limit(request));
         }
         let count = self.count.unwrap_or(keys);
-        Ok(Some(Selection::new(revision, count as i64, more, Pairs::new(records, request.keys_only, values))))
+        Ok(Some(Selection::new(
+            revision,
+            count as i64,
+            more,
+            Pairs::new(records, request.keys_only, values),
+        )))
     }
 }
 
@@ -212,8 +232,13 @@ fn fetch_cap(request: &RangeRequest) -> usize {
 }
 
 fn has_filters(request: &RangeRequest) -> bool {
-    let RangeRequest { min_mod_revision, max_mod_revision, min_create_revision, max_create_revision, .. } =
-        request;
+    let RangeRequest {
+        min_mod_revision,
+        max_mod_revision,
+        min_create_revision,
+        max_create_revision,
+        ..
+    } = request;
     [min_mod_revision, max_mod_revision, min_create_revision, max_create_revision]
         .iter()
         .any(|&&filter| filter != 0)
@@ -236,13 +261,18 @@ impl Put {
 
 fn passes_filters(record: &Record, request: &RangeRequest) -> bool {
     let put = Put::of(record);
-    let within = |revision, min, max| (min == 0 || revision >= min) && (max == 0 || revision <= max);
+    let within =
+        |revision, min, max| (min == 0 || revision >= min) && (max == 0 || revision <= max);
     within(record.revision().main, request.min_mod_revision, request.max_mod_revision)
         && within(put.create_revision, request.min_create_revision, request.max_create_revision)
 }
 
 /// Pairs with equal targets stay in the order of their keys (etcd does not define an order).
-fn sort(records: &mut Vec<Record>, request: &RangeRequest, values: &Values) -> Result<(), ValueError> {
+fn sort(
+    records: &mut Vec<Record>,
+    request: &RangeRequest,
+    values: &Values,
+) -> Result<(), ValueError> {
     if request.sort_target == SortTarget::Value {
         *records = by_value(records, request.sort_order == SortOrder::Descend, values)?;
         return Ok(());
@@ -286,7 +316,8 @@ mod tests {
 
     fn looked_at(store: &Store, request: &RangeRequest) -> usize {
         let enough = |keys: &usize| {
-            let selected = store.snapshot().select_within(request, Budget { keys: *keys, bytes: usize::MAX });
+            let selected =
+                store.snapshot().select_within(request, Budget { keys: *keys, bytes: usize::MAX });
             selected.expect("the revision is there").is_some()
         };
         (0..=1000).find(enough).expect("no more than the keys")
@@ -295,7 +326,8 @@ mod tests {
     #[test]
     fn no_more_keys_are_looked_at_than_needed() {
         let store = contenders(1000);
-        let all = RangeRequest { key: "0".into(), range_end: "\0".into(), ..RangeRequest::default() };
+        let all =
+            RangeRequest { key: "0".into(), range_end: "\0".into(), ..RangeRequest::default() };
         let page = RangeRequest { limit: 10, ..all.clone() };
         assert_eq!(looked_at(&store, &page), 11, "one more says that there are more");
         assert_eq!(looked_at(&store, &RangeRequest { count_only: true, ..all.clone() }), 0);
@@ -308,7 +340,10 @@ mod tests {
             assert_eq!(looked_at(&store, &before), 2);
             let found = store.snapshot().range(&before).expect("the latest revision");
             let expected = if sort_order == SortOrder::Ascend { 2 } else { 499 };
-            assert_eq!((found.kvs[0].create_revision, found.more, found.count), (expected, true, 1000));
+            assert_eq!(
+                (found.kvs[0].create_revision, found.more, found.count),
+                (expected, true, 1000)
+            );
         }
         assert_eq!(looked_at(&store, &all), 1000);
     }
@@ -318,14 +353,17 @@ mod tests {
         let mut store = Store::new();
         for number in 1..=100 {
             let key = format!("{number:03}").into();
-            let put = Command::put(PutRequest { key, value: vec![7; 7].into(), ..PutRequest::default() });
+            let put =
+                Command::put(PutRequest { key, value: vec![7; 7].into(), ..PutRequest::default() });
             assert!(store.apply(number, &put).result.is_ok());
         }
-        let all = RangeRequest { key: "0".into(), range_end: "2".into(), ..RangeRequest::default() };
+        let all =
+            RangeRequest { key: "0".into(), range_end: "2".into(), ..RangeRequest::default() };
         let snapshot = store.snapshot();
         let found = |request: &RangeRequest, keys, bytes| {
-            let selected =
-                snapshot.select_within(request, Budget { keys, bytes }).expect("the revision is there");
+            let selected = snapshot
+                .select_within(request, Budget { keys, bytes })
+                .expect("the revision is there");
             selected.map(|selection| (selection.pairs.len(), selection.count))
         };
         assert_eq!(found(&all, 100, 1_000), Some((100, 100)));

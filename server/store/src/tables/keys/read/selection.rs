@@ -71,7 +71,8 @@ enum Source {
 impl Pairs {
     /// `records` must contain no tombstones.
     pub(crate) fn new(records: Vec<Record>, keys_only: bool, values: &Values) -> Self {
-        let values = records.iter().any(|record| record.reference().is_some()).then(|| values.clone());
+        let values =
+            records.iter().any(|record| record.reference().is_some()).then(|| values.clone());
         Self { source: Source::Listed(records.into_iter()), keys_only, values }
     }
 
@@ -84,7 +85,10 @@ impl Pairs {
     pub fn visit(&self, mut look: impl FnMut(KeyValueRef<'_>)) {
         match &self.source {
             Source::Listed(records) => {
-                records.as_slice().iter().for_each(|record| look(KeyValueRef::of(record, self.keys_only)));
+                records
+                    .as_slice()
+                    .iter()
+                    .for_each(|record| look(KeyValueRef::of(record, self.keys_only)));
             }
             Source::InPlace(records) => {
                 let mut records = records.clone();
@@ -103,7 +107,9 @@ impl Pairs {
             Source::Listed(records) => {
                 records.as_slice().first().map(|record| KeyValueRef::of(record, self.keys_only))
             }
-            Source::InPlace(records) => records.peek().map(|record| KeyValueRef::of(record, self.keys_only)),
+            Source::InPlace(records) => {
+                records.peek().map(|record| KeyValueRef::of(record, self.keys_only))
+            }
             Source::Created(pairs) => pairs.as_slice().first().map(KeyValueRef::from),
         }
     }
@@ -160,8 +166,9 @@ impl Iterator for Pairs {
 impl ExactSizeIterator for Pairs {}
 
 fn pair(record: &Record, keys_only: bool, values: Option<&Values>) -> KeyValue {
-    let find =
-        |reference| values.filter(|_| !keys_only).map(|values| values.get(reference)).unwrap_or_default();
+    let find = |reference| {
+        values.filter(|_| !keys_only).map(|values| values.get(reference)).unwrap_or_default()
+    };
     let pair = record.key_value_with(find).expect("only puts are selected");
     if keys_only { KeyValue { value: Value::default(), ..pair } } else { pair }
 }

@@ -26,12 +26,15 @@ fn sort(records: &[Record], entries: &mut [Entry], passes: u32) {
     let key = |place: u32| records[place as usize].key();
     let Some(&(_, first)) = entries.first() else { return };
     if entries.len() <= FEW || passes == 0 {
-        entries.sort_unstable_by(|&(_, one), &(_, other)| key(one).cmp(key(other)).then(one.cmp(&other)));
+        entries.sort_unstable_by(|&(_, one), &(_, other)| {
+            key(one).cmp(key(other)).then(one.cmp(&other))
+        });
         return;
     }
     let first = key(first);
-    let shared =
-        entries.iter().fold(first.len(), |shared, &(_, place)| common_bytes(&first[..shared], key(place)));
+    let shared = entries
+        .iter()
+        .fold(first.len(), |shared, &(_, place)| common_bytes(&first[..shared], key(place)));
     if shared == first.len() && entries.iter().all(|&(_, place)| key(place).len() == shared) {
         // They are all of one key, and in the order of their places.
         return;
@@ -57,8 +60,8 @@ mod tests {
 
     fn keys() -> impl Strategy<Value = Vec<Vec<u8>>> {
         let short = proptest::collection::vec(0..3_u8, 1..30);
-        let alike =
-            (0..40_usize, any::<u8>()).prop_map(|(zeros, last)| [&vec![0; zeros][..], &[last]].concat());
+        let alike = (0..40_usize, any::<u8>())
+            .prop_map(|(zeros, last)| [&vec![0; zeros][..], &[last]].concat());
         proptest::collection::vec(prop_oneof![short, alike], 0..300)
     }
 

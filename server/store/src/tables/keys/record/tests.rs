@@ -7,7 +7,8 @@ use super::*;
 const FIRST: Revision = Revision { main: 2, sub: 0 };
 
 fn put(revision: Revision, version: i64, previous: Option<Previous>) -> Record {
-    let change = Change::Put { create_revision: 2, version, lease: 7, value: ValueView::Loaded(b"value") };
+    let change =
+        Change::Put { create_revision: 2, version, lease: 7, value: ValueView::Loaded(b"value") };
     Record::new(revision, b"key", change, previous)
 }
 
@@ -32,9 +33,16 @@ fn record_fields_round_trip() {
     let pair = second.key_value(&Values::default()).expect("a put has a pair");
     assert_eq!((&pair.key[..], &pair.value.clone().into_bytes()[..]), (&b"key"[..], &b"value"[..]));
     assert_eq!((pair.create_revision, pair.mod_revision, pair.version, pair.lease), (2, 3, 2, 7));
-    let tombstone =
-        Record::new(Revision { main: 4, sub: 0 }, b"key", Change::Delete, Some(second.as_previous()));
-    assert_eq!((tombstone.change(), tombstone.key_value(&Values::default())), (Change::Delete, None));
+    let tombstone = Record::new(
+        Revision { main: 4, sub: 0 },
+        b"key",
+        Change::Delete,
+        Some(second.as_previous()),
+    );
+    assert_eq!(
+        (tombstone.change(), tombstone.key_value(&Values::default())),
+        (Change::Delete, None)
+    );
     assert_eq!(tombstone.as_previous().superseded_bytes(), 0);
 }
 
@@ -68,8 +76,12 @@ proptest! {
 fn first_put_is_compact_and_can_be_linked_to_a_previous_record() {
     let before = Record::new(Revision { main: 1, sub: u32::MAX }, b"key", Change::Delete, None);
     for (lease, bytes) in [(0, 11), (7, 21)] {
-        let change =
-            Change::Put { create_revision: 2, version: 1, lease, value: ValueView::Loaded(b"value") };
+        let change = Change::Put {
+            create_revision: 2,
+            version: 1,
+            lease,
+            value: ValueView::Loaded(b"value"),
+        };
         let mut record = Record::new(FIRST, b"key", change, None);
         assert_eq!(size_of::<Head>() + record.0.slice.len() - record.data().len(), bytes);
         assert_eq!((record.change(), record.previous()), (change, None));

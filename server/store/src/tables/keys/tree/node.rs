@@ -56,7 +56,9 @@ impl Child {
         for records in Sorted::cut(records) {
             let leaf = match level.last().map(|left| &*left.node) {
                 Some(Node::Leaf(left)) => after(left, records),
-                Some(Node::Inner(_)) | None => Self::new(records[0].key().into(), Node::Leaf(records)),
+                Some(Node::Inner(_)) | None => {
+                    Self::new(records[0].key().into(), Node::Leaf(records))
+                }
             };
             level.push(leaf);
         }
@@ -85,7 +87,8 @@ impl Child {
                 Node::Leaf(records) => return before + records.search(key).unwrap_or_else(|at| at),
                 Node::Inner(children) => {
                     let at = position(children, key);
-                    before += children.iter().take(at).map(|child| child.sum.records).sum::<usize>();
+                    before +=
+                        children.iter().take(at).map(|child| child.sum.records).sum::<usize>();
                     node = &children[at].node;
                 }
             }
@@ -114,7 +117,9 @@ impl Child {
     fn join(&mut self, next: Child) -> Option<Child> {
         let next = Arc::unwrap_or_clone(next.node);
         let split = match (Arc::make_mut(&mut self.node), next) {
-            (Node::Leaf(records), Node::Leaf(next)) => records.join(next).map(|right| after(records, right)),
+            (Node::Leaf(records), Node::Leaf(next)) => {
+                records.join(next).map(|right| after(records, right))
+            }
             (Node::Inner(children), Node::Inner(next)) => children.join(next).map(above),
             (Node::Leaf(_), Node::Inner(_)) | (Node::Inner(_), Node::Leaf(_)) => {
                 unreachable!("all leaves are at the same depth")

@@ -67,7 +67,11 @@ impl<T: Keyed> Sorted<T> {
     /// The common beginning of the keys, if there are any.
     fn shared(&self) -> Option<&[u8]> {
         let first = self.entries.first()?;
-        Some(self.prefix.get(..self.shared_bytes).unwrap_or_else(|| &first.key()[..self.shared_bytes]))
+        Some(
+            self.prefix
+                .get(..self.shared_bytes)
+                .unwrap_or_else(|| &first.key()[..self.shared_bytes]),
+        )
     }
 
     /// Where the key is, or where it would be. Reads only keys that four bytes do not tell from it.
@@ -149,7 +153,10 @@ impl<T: Keyed> Sorted<T> {
     /// Panics if an invariant is violated.
     pub(super) fn check_invariants(&self) {
         let keys = || self.entries.iter().map(T::key);
-        assert!(keys().zip(keys().skip(1)).all(|(key, next)| key < next), "the keys of a node ascend");
+        assert!(
+            keys().zip(keys().skip(1)).all(|(key, next)| key < next),
+            "the keys of a node ascend"
+        );
         for (key, &number) in keys().zip(&self.heads) {
             let shared = self.shared().expect("there is a key");
             assert!(

@@ -23,8 +23,12 @@ fn key(number: u16) -> Bytes {
 }
 
 fn record(number: u16, created: i64) -> Record {
-    let change =
-        Change::Put { create_revision: created, version: 1, lease: 0, value: crate::ValueView::Loaded(b"") };
+    let change = Change::Put {
+        create_revision: created,
+        version: 1,
+        lease: 0,
+        value: crate::ValueView::Loaded(b""),
+    };
     Record::new(Revision { main: created, sub: 0 }, &key(number), change, None)
 }
 
@@ -44,7 +48,8 @@ enum Step {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let keys = || (any::<u16>(), 1..1500_u16, prop_oneof![Just(1), Just(4), Just(7919), any::<u16>()]);
+    let keys =
+        || (any::<u16>(), 1..1500_u16, prop_oneof![Just(1), Just(4), Just(7919), any::<u16>()]);
     prop_oneof![
         3 => keys().prop_map(|(from, count, step)| Step::Insert { from, count, step }),
         2 => keys().prop_map(|(from, count, step)| Step::Remove { from, count, step }),
@@ -62,7 +67,8 @@ fn check_reads(tree: &Tree, list: &BTreeMap<Bytes, Record>, start: &[u8], end: &
             Interval::Span(start, end) => start <= key && key < end,
             Interval::From(start) => start <= key,
         };
-        let expected: Vec<_> = list.values().filter(|record| is_inside(record.key())).cloned().collect();
+        let expected: Vec<_> =
+            list.values().filter(|record| is_inside(record.key())).cloned().collect();
         let found = tree.range(&interval);
         assert_eq!(found.len(), expected.len());
         assert!(found.eq(expected.iter()), "the records of an interval, in order");

@@ -69,7 +69,9 @@ impl Walk {
     fn enter_next_leaf(&mut self) {
         let mut node = loop {
             let (node, next) = self.above.last_mut().expect("there are more records");
-            let Node::Inner(children) = &**node else { unreachable!("a leaf is below all other nodes") };
+            let Node::Inner(children) = &**node else {
+                unreachable!("a leaf is below all other nodes")
+            };
             if *next < children.len() {
                 *next += 1;
                 break Arc::clone(&children[*next - 1].node);

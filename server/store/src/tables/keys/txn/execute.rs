@@ -11,8 +11,8 @@ use crate::tables::keys::state::Keys;
 use crate::tables::keys::write::{Writer, check_put, copied_bytes};
 use crate::tables::leases::Leases;
 use crate::{
-    Compare, DeleteRangeRequest, LARGE_VALUE_BYTES, Operand, PutRequest, RangeRequest, Rejection, Relation,
-    RequestOp, ResponseOp, TxnRequest, TxnResponse, ValueError, ValueRef, ValueView,
+    Compare, DeleteRangeRequest, LARGE_VALUE_BYTES, Operand, PutRequest, RangeRequest, Rejection,
+    Relation, RequestOp, ResponseOp, TxnRequest, TxnResponse, ValueError, ValueRef, ValueView,
 };
 
 /// The maximum number of keys that all comparisons of a writing transaction together may look at. All members execute
@@ -150,7 +150,9 @@ fn holds_for(keys: &Keys, record: &Record, compare: &Compare) -> Result<bool, Va
                 std::cmp::Ordering::Less
             }
             ValueView::Loaded(value) => value.cmp(given),
-            ValueView::Stored { .. } => keys.values.read(&record.find_value(&keys.values))?.cmp(given),
+            ValueView::Stored { .. } => {
+                keys.values.read(&record.find_value(&keys.values))?.cmp(given)
+            }
         },
         Operand::Lease(given) => lease.cmp(given),
         Operand::Unknown => std::cmp::Ordering::Equal,

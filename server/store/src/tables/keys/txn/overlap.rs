@@ -92,7 +92,9 @@ impl Spans {
         match interval {
             // There is no key between a key and the same key with a zero byte appended.
             Interval::Point(only) => self.insert_span(only.to_vec(), [only, &[0_u8][..]].concat()),
-            Interval::Span(start, end) if start < end => self.insert_span(start.to_vec(), end.to_vec()),
+            Interval::Span(start, end) if start < end => {
+                self.insert_span(start.to_vec(), end.to_vec())
+            }
             // Here etcd treats the zero byte, which means "no end", as an end before all keys.
             Interval::Span(..) | Interval::From(_) => {}
         }
@@ -156,12 +158,14 @@ mod tests {
     #[test]
     fn overlapping_spans_are_merged() {
         let mut spans = Spans::default();
-        for (key, end) in [("d", "f"), ("a", "c"), ("h", ""), ("b", "e"), ("x", "w"), ("q", "\0"), ("r", "s")]
+        for (key, end) in
+            [("d", "f"), ("a", "c"), ("h", ""), ("b", "e"), ("x", "w"), ("q", "\0"), ("r", "s")]
         {
             spans.insert(&Interval::parse(key.as_bytes(), end.as_bytes()));
         }
         let expected: [(&[u8], &[u8]); 3] = [(b"a", b"f"), (b"h", b"h\0"), (b"r", b"s")];
-        let spans: Vec<_> = spans.0.iter().map(|(start, end)| (start.as_slice(), end.as_slice())).collect();
+        let spans: Vec<_> =
+            spans.0.iter().map(|(start, end)| (start.as_slice(), end.as_slice())).collect();
         assert_eq!(spans, expected);
     }
 
@@ -174,8 +178,11 @@ mod tests {
             inner(vec![RequestOp::Put(request)], vec![])
         });
         let deletes = (0..10_000).map(|n| {
-            let request =
-                DeleteRangeRequest { key: key(2 * n + 1), range_end: key(2 * n + 2), prev_kv: false };
+            let request = DeleteRangeRequest {
+                key: key(2 * n + 1),
+                range_end: key(2 * n + 2),
+                prev_kv: false,
+            };
             inner(vec![], vec![RequestOp::DeleteRange(request)])
         });
         let mut ops: Vec<RequestOp> = puts.chain(deletes).collect();

@@ -33,7 +33,8 @@ pub enum ResponseOp {
 impl TxnResponse {
     /// The response with all deferred reads done.
     pub fn settled(mut self) -> Result<TxnResponse, ValueError> {
-        self.responses = self.responses.into_iter().map(ResponseOp::settled).collect::<Result<_, _>>()?;
+        self.responses =
+            self.responses.into_iter().map(ResponseOp::settled).collect::<Result<_, _>>()?;
         Ok(self)
     }
 
