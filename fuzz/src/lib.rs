@@ -26,7 +26,8 @@ pub fn edited(file: &[u8], mut edits: &[u8]) -> Vec<u8> {
 /// A store with something in each table that clients can fill.
 pub fn store() -> Store {
     let put = |key: &str, lease| {
-        let (key, value) = (Bytes::copy_from_slice(key.as_bytes()), Bytes::from_static(b"value"));
+        let key = Bytes::copy_from_slice(key.as_bytes());
+        let value = Bytes::from_static(b"value");
         Command::put(PutRequest { key, value, lease, ..PutRequest::default() })
     };
     let name = || "root".to_owned();

@@ -51,10 +51,8 @@ fn parameters(depth: u8) -> CertificateParams {
 }
 
 static PKI: LazyLock<Pki> = LazyLock::new(|| {
-    let (root, file) = (
-        parameters(0).self_signed(&key(0)).expect("a root"),
-        tempfile::NamedTempFile::new().expect("a file"),
-    );
+    let root = parameters(0).self_signed(&key(0)).expect("a root");
+    let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(&file, tenure_tls::to_pem("CERTIFICATE", root.der())).expect("it is written");
     let verifier = |is_strict| Verifier::of_file(file.path()).expect("a CA").strict(is_strict);
     let template = |depth| {

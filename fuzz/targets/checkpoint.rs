@@ -21,7 +21,8 @@ static VALID: LazyLock<Vec<u8>> = LazyLock::new(|| {
 
 /// The checkpoint with the right checksums.
 fn sealed(mut bytes: &[u8]) -> Vec<u8> {
-    let (mut checkpoint, mut number) = (Vec::new(), 0_u64);
+    let mut checkpoint = Vec::new();
+    let mut number = 0_u64;
     while let [kind, low, high, rest @ ..] = bytes {
         let length = rest.len().min(usize::from(u16::from_le_bytes([*low, *high])));
         let (payload, rest) = rest.split_at(length);

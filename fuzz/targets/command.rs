@@ -12,7 +12,8 @@ fuzz_target!(|bytes: &[u8]| {
     command.encode(&mut again);
     assert_eq!(Command::decode(&Bytes::from(again)).as_ref(), Ok(&command));
     // What no member would send is applied too, and in the same way everywhere.
-    let (mut one, mut other) = (store(), store());
+    let mut one = store();
+    let mut other = store();
     let index = one.applied_index() + 1;
     let _ = one.apply(index, &command);
     let _ = other.apply(index, &command);

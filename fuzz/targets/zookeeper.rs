@@ -12,7 +12,8 @@ use tenure_store::znodes::{Connect, TreeCommand};
 use tenure_store::{Command, Store};
 
 fn apply(store: &mut Store, processor: &mut Processor<()>, command: TreeCommand) {
-    let (command, mut bytes) = (Command::Znodes(command), Vec::new());
+    let command = Command::Znodes(command);
+    let mut bytes = Vec::new();
     command.encode(&mut bytes);
     assert_eq!(Command::decode(&bytes.into()).as_ref(), Ok(&command));
     assert!(store.apply(store.applied_index() + 1, &command).result.is_ok());
@@ -20,7 +21,8 @@ fn apply(store: &mut Store, processor: &mut Processor<()>, command: TreeCommand)
 }
 
 fuzz_target!(|bytes: &[u8]| {
-    let (mut store, mut rest) = (Store::new(), bytes);
+    let mut store = Store::new();
+    let mut rest = bytes;
     let mut processor = Processor::new(store.tree().clone(), false);
     let connect =
         Connect { connection: 1, last_zxid: 0, timeout_ms: 4_000, session: 0, password: [1; 16] };

@@ -154,7 +154,8 @@ fn try_parse(mut words: Vec<OsString>) -> Result<Parsed, clap::Error> {
 
 /// etcd's lines, which programs parse, and ours.
 fn version_lines() -> String {
-    let (os, architecture) = (std::env::consts::OS, std::env::consts::ARCH);
+    let os = std::env::consts::OS;
+    let architecture = std::env::consts::ARCH;
     // The names that Go uses.
     let architecture = match architecture {
         "x86_64" => "amd64",

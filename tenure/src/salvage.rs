@@ -46,7 +46,9 @@ pub(crate) fn main(SalvageArguments { data_dir, wal_dir, output }: &SalvageArgum
     if !lost.is_empty() {
         let _ = writeln!(text, "compacted the history at revision {}", state.compact_revision());
     }
-    let (keys, revision, index) = (state.key_count(), state.revision(), state.applied_index());
+    let keys = state.key_count();
+    let revision = state.revision();
+    let index = state.applied_index();
     let _ = writeln!(
         text,
         "saved {keys} keys at revision {revision} and log index {index} to {}",

@@ -168,7 +168,8 @@ fn search_all(name: &str) -> ExitCode {
         return ExitCode::from(2);
     }
     for scenario in chosen {
-        let (name, began) = (scenario.name, Instant::now());
+        let name = scenario.name;
+        let began = Instant::now();
         match search(&scenario) {
             Ok(Explored { states, transitions, most_committed }) => tell(&format!(
                 "{name}: {states} states, {transitions} transitions, commit index up to {most_committed}, {:.1} s",
@@ -217,7 +218,8 @@ fn play_one(arguments: &SimArguments, seed: u64) -> ExitCode {
 /// Looks for a smaller run that fails in the same way, and prints how to play it.
 fn shrink_failure(arguments: &SimArguments, failure: Failure) {
     std::panic::set_hook(Box::new(|_| {}));
-    let (seed, mut changes) = (failure.seed, arguments.changes.clone());
+    let seed = failure.seed;
+    let mut changes = arguments.changes.clone();
     let Shrunk { settings, failure, runs } = shrink(&changes.plan(seed), failure);
     tell(&format!("shrunk in {runs} runs, with {} settings: {failure}", settings.len()));
     changes.settings.extend(settings);
@@ -312,13 +314,15 @@ fn play_on_threads(
     jobs: u64,
     began: Instant,
 ) -> Totals {
-    let (next, stop) = (AtomicU64::new(0), AtomicBool::new(false));
+    let next = AtomicU64::new(0);
+    let stop = AtomicBool::new(false);
     let (outcomes, received) = channel();
     let mut totals = Totals::default();
     std::thread::scope(|scope| {
         for _ in 0..jobs {
-            let (outcomes, changes, shared) =
-                (outcomes.clone(), &arguments.changes, (&next, &stop));
+            let outcomes = outcomes.clone();
+            let changes = &arguments.changes;
+            let shared = (&next, &stop);
             scope.spawn(move || play_seeds(changes, first, count, shared, &outcomes));
         }
         drop(outcomes);

@@ -177,8 +177,9 @@ fn run(arguments: &ZkArguments) -> anyhow::Result<Vec<u8>> {
             return Ok(Vec::new());
         }
     }
-    let (trusted_ca_file, cert_file, key_file) =
-        (ca_file.clone(), cert_file.clone(), key_file.clone());
+    let trusted_ca_file = ca_file.clone();
+    let cert_file = cert_file.clone();
+    let key_file = key_file.clone();
     let mut settings = TlsSettings::default();
     (settings.cert_file, settings.key_file, settings.trusted_ca_file) =
         (cert_file, key_file, trusted_ca_file);
@@ -252,9 +253,11 @@ pub(crate) fn for_console(servers: Vec<Address>) -> ReadZnode {
         );
         let tls = Tls::for_urls(&TlsSettings::default(), &TlsProtocol::default(), &[])?;
         let mut client = Client::connect(&servers, &tls).await?;
-        let (node, children) = (client.get(&path).await, client.children(&path).await);
+        let node = client.get(&path).await;
+        let children = client.children(&path).await;
         client.close().await;
-        let ((data, stat), mut children) = (node?, children?);
+        let (data, stat) = node?;
+        let mut children = children?;
         let more = children.drain(MAX_CHILDREN.min(children.len())..).count();
         Ok(
             json!({ "data": String::from_utf8_lossy(&data), "stat": describe(&stat), "children": children, "more": more }),

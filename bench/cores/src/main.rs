@@ -26,8 +26,8 @@ fn main() {
     let [core, in_flight, entries] = arguments.as_slice() else {
         panic!("cores CORE IN_FLIGHT ENTRIES");
     };
-    let (in_flight, entries): (usize, usize) =
-        (in_flight.parse().expect("a number"), entries.parse().expect("a number"));
+    let in_flight: usize = in_flight.parse().expect("a number");
+    let entries: usize = entries.parse().expect("a number");
     let mut cluster: Box<dyn Cluster> = match core.as_str() {
         "tenure" => Box::new(tenure::Tenure::new()),
         "raft-rs" => Box::new(raft_rs::RaftRs::new()),

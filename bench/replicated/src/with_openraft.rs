@@ -302,8 +302,8 @@ pub async fn start(id: Id, base_port: u64) -> Raft {
         .await
         .expect("an empty log");
     let address = |id| format!("127.0.0.1:{}", base_port + id);
-    let (listener, served) =
-        (TcpListener::bind(address(id)).await.expect("the port is free"), raft.clone());
+    let listener = TcpListener::bind(address(id)).await.expect("the port is free");
+    let served = raft.clone();
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             tokio::spawn(serve(served.clone(), stream));

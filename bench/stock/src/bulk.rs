@@ -40,7 +40,10 @@ pub async fn put_all(clients: &[Client], pairs: impl Iterator<Item = Pair>) -> R
 /// Reads all keys at one revision, with a pause after each page. Returns their number, and the size of their values.
 pub async fn list(client: &Client, pause: Option<Duration>) -> Result<(usize, usize)> {
     let mut kv = client.kv_client().max_decoding_message_size(usize::MAX);
-    let (mut start, mut revision, mut keys, mut bytes) = (Vec::from(PREFIX), 0, 0, 0);
+    let mut start = Vec::from(PREFIX);
+    let mut revision = 0;
+    let mut keys = 0;
+    let mut bytes = 0;
     loop {
         let options = GetOptions::new().with_range(format!("{PREFIX}~")).with_limit(PAGE_KEYS);
         let page = kv.get(start, Some(options.with_revision(revision))).await?;
@@ -116,7 +119,8 @@ pub fn variants(path: &str) -> Result<impl FnMut() -> Vec<u8>> {
 /// Digests of images are the same in all pods of a workload.
 fn id_positions(value: &[u8]) -> Vec<usize> {
     let is_part = |byte: &u8| byte.is_ascii_hexdigit() || *byte == b'-';
-    let (mut positions, mut start) = (Vec::new(), 0);
+    let mut positions = Vec::new();
+    let mut start = 0;
     for run in value.split(|byte| !is_part(byte)) {
         if run.len() >= 32 && !value[..start].ends_with(b"sha256:") {
             positions.extend((start..start + run.len()).filter(|&at| value[at] != b'-'));

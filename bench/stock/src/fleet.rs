@@ -35,7 +35,8 @@ pub async fn run(
     lists.join_all().await.into_iter().collect::<Result<()>>()?;
     let list_s = (cpu_us(pids)? - before) / 1e6;
 
-    let (start, puts) = (Instant::now(), (WATCH_SECONDS * rate) as usize);
+    let start = Instant::now();
+    let puts = (WATCH_SECONDS * rate) as usize;
     let mut watchers = JoinSet::new();
     for client in &mut clients {
         let mut stream = client.watch(PREFIX, Some(WatchOptions::new().with_prefix())).await?;
@@ -43,7 +44,8 @@ pub async fn run(
         watchers.spawn(watch(stream, start, puts));
     }
     let before = cpu_us(pids)?;
-    let (mut ticks, mut writes) = (interval(Duration::from_secs(1) / rate), JoinSet::new());
+    let mut ticks = interval(Duration::from_secs(1) / rate);
+    let mut writes = JoinSet::new();
     for writer in writers.iter().cycle().take(puts) {
         // An open loop: the delay counts from when a put was due.
         let due = ticks.tick().await.into_std();

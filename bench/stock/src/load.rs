@@ -59,7 +59,8 @@ impl Load {
         }
         let start = Instant::now() + WARM_UP;
         let end = start + Duration::from_secs(self.seconds);
-        let (mut loops, mut readers) = (JoinSet::new(), JoinSet::new());
+        let mut loops = JoinSet::new();
+        let mut readers = JoinSet::new();
         for number in 0..self.clients {
             // A single client uses the members in turn.
             let kvs = clients.iter().map(Client::kv_client);
@@ -87,9 +88,11 @@ impl Load {
             loops.join_all().await.into_iter().collect::<Result<Vec<_>>>()?.concat();
         readers.try_join_next().transpose()?.transpose()?;
         latencies.sort();
-        let (count, percentile) =
-            (latencies.len() as f64, |it: usize| latencies[latencies.len() * it / 100].as_micros());
-        let (rate, p50, p99) = (count / self.seconds as f64, percentile(50), percentile(99));
+        let count = latencies.len() as f64;
+        let percentile = |it: usize| latencies[latencies.len() * it / 100].as_micros();
+        let rate = count / self.seconds as f64;
+        let p50 = percentile(50);
+        let p99 = percentile(99);
         println!("{rate:.0} {p50} {p99} {:.1} {:.1}", cpu_us / count, event_loop_us / count);
         Ok(())
     }
@@ -102,7 +105,8 @@ impl Load {
         start: Instant,
         end: Instant,
     ) -> Result<Vec<Duration>> {
-        let (mut latencies, own_keys) = (Vec::new(), KEYS / self.clients);
+        let mut latencies = Vec::new();
+        let own_keys = KEYS / self.clients;
         let first = number * own_keys;
         let mut revisions = vec![0; own_keys];
         if matches!(self.kind, Kind::CompareAndPut | Kind::Kubernetes) {
@@ -116,11 +120,14 @@ impl Load {
                 .collect();
         }
         for turn in (0..kvs.len()).cycle() {
-            let (kv, at, sent) = (&mut kvs[turn], fastrand::usize(..own_keys), Instant::now());
+            let kv = &mut kvs[turn];
+            let at = fastrand::usize(..own_keys);
+            let sent = Instant::now();
             if sent >= end {
                 break;
             }
-            let (key, value) = (key(first + at), || random_value(self.value_bytes));
+            let key = key(first + at);
+            let value = || random_value(self.value_bytes);
             match self.kind {
                 Kind::Put => drop(kv.put(key, value(), None).await?),
                 Kind::Mixed if fastrand::u8(..5) == 0 => drop(kv.put(key, value(), None).await?),
@@ -143,7 +150,8 @@ impl Load {
 
 /// Linearizable gets of random keys that are there already, by 64 clients.
 pub async fn gets(clients: &[Client], keys: usize, seconds: u64, pids: &str) -> Result<()> {
-    let (before, end) = (cpu_us(pids)?, Instant::now() + Duration::from_secs(seconds));
+    let before = cpu_us(pids)?;
+    let end = Instant::now() + Duration::from_secs(seconds);
     let repeat = |mut kv: KvClient| async move {
         let mut count = 0;
         while Instant::now() < end {

@@ -45,7 +45,8 @@ pub async fn run(clients: &[Client], endpoints: &str, keys: usize) -> Result<()>
 /// Writes at the members in turn. Returns the longest put that has ended in each step.
 #[tokio::main(flavor = "current_thread")]
 async fn put_until_closed(endpoints: &str, steps: watch::Receiver<usize>) -> Result<[Duration; 3]> {
-    let (mut longest, mut clients) = ([Duration::ZERO; 3], Vec::new());
+    let mut longest = [Duration::ZERO; 3];
+    let mut clients = Vec::new();
     for endpoint in endpoints.split(',') {
         clients.push(connect(endpoint).await?);
     }

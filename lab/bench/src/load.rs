@@ -72,7 +72,8 @@ async fn client(
 ) {
     for connection in connections.iter().cycle() {
         let Some(due) = pace.turn().await else { return };
-        let (request, sent) = (requests.next(), Instant::now());
+        let request = requests.next();
+        let sent = Instant::now();
         match connection.skim(request.rpc, request.frame.clone()).await {
             Ok(response) => match request.complaint(&response) {
                 None => tally.on_done(due),
@@ -92,7 +93,8 @@ async fn client(
 pub(crate) async fn fill(load: &Load, puts: Option<u64>) -> Result<Measurement, String> {
     let connections = load.target.connect().await?;
     let tally = Rc::new(Tally::new());
-    let (key_space, values) = (load.key_space, Values::new(load.value_bytes));
+    let key_space = load.key_space;
+    let values = Values::new(load.value_bytes);
     let puts = puts.unwrap_or(key_space.into());
     let mut clients = JoinSet::new();
     for first in 0..FILL_CLIENTS {

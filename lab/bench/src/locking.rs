@@ -30,7 +30,8 @@ pub(crate) async fn run(load: &Locking) -> Result<Reported, String> {
     for number in 0..load.clients {
         let connection = connections[number % connections.len()].clone();
         let lease = grant(&connection, &load.target).await?;
-        let (pace, tally) = (pace.clone(), tally.clone());
+        let pace = pace.clone();
+        let tally = tally.clone();
         clients.spawn_local(async move {
             if let Err(error) = contend(&connection, lease, &pace, &tally).await {
                 tally.on_error(error);

@@ -10,7 +10,8 @@ const STEP: Duration = Duration::from_millis(250);
 
 /// Waits, and shows meanwhile what is done.
 pub(crate) async fn wait(what: &str, duration: Duration, tally: &Tally) {
-    let (began, before) = (Instant::now(), tally.done());
+    let began = Instant::now();
+    let before = tally.done();
     while std::io::stderr().is_terminal() && began.elapsed() + STEP < duration {
         tokio::time::sleep(STEP).await;
         show(&line(what, began.elapsed(), duration, tally.done() - before));
@@ -23,7 +24,8 @@ fn line(what: &str, elapsed: Duration, duration: Duration, done: u64) -> String 
     const WIDTH: usize = 20;
     let share = elapsed.as_secs_f64() / duration.as_secs_f64();
     let filled = ((share * WIDTH as f64) as usize).min(WIDTH);
-    let (bar, rest) = ("█".repeat(filled), "░".repeat(WIDTH - filled));
+    let bar = "█".repeat(filled);
+    let rest = "░".repeat(WIDTH - filled);
     let rate = done as f64 / elapsed.as_secs_f64();
     format!(
         "{what} {bar}{rest} {:.0} of {:.0} s, {rate:.0} /s",

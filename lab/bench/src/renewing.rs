@@ -35,7 +35,8 @@ pub(crate) async fn run(load: &Renewing) -> Result<Reported, String> {
     let pace = Rc::new(Pace::start(load.rate)?);
     let mut clients = JoinSet::new();
     for (connection, lease) in leases {
-        let (pace, tally) = (pace.clone(), tally.clone());
+        let pace = pace.clone();
+        let tally = tally.clone();
         clients.spawn_local(async move {
             if let Err(error) = renew(&connection, lease, &pace, &tally).await {
                 tally.on_error(error);

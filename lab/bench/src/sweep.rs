@@ -18,7 +18,8 @@ const QUANTILES: [(&str, f64); 4] =
 pub(crate) async fn run(load: &Load, rates: &[u32], path: &Path) -> Result<Vec<Reported>, String> {
     // Fail now, and not after minutes.
     fs::write(path, "").map_err(|error| format!("cannot write to {}: {error}", path.display()))?;
-    let (mut results, mut rates) = (Vec::new(), rates.to_vec());
+    let mut results = Vec::new();
+    let mut rates = rates.to_vec();
     if rates.is_empty() {
         let closed = load::run(load).await?;
         let most = closed.measurement.throughput() as u64;

@@ -162,7 +162,8 @@ mod tests {
 
     #[test]
     fn a_latency_counts_if_its_request_was_due_in_the_window() {
-        let (clock, tally) = (Clock(Instant::now()), Tally::new());
+        let clock = Clock(Instant::now());
+        let tally = Tally::new();
         tally.on_done_at(clock.at(1), clock.at(2));
         tally.open(clock.at(10));
         tally.on_done_at(clock.at(8), clock.at(11));
@@ -186,7 +187,8 @@ mod tests {
 
     #[test]
     fn percentiles_are_those_of_the_recorded_latencies() {
-        let (start, tally) = (Instant::now(), Tally::new());
+        let start = Instant::now();
+        let tally = Tally::new();
         tally.open(start);
         for us in 1..=100_000 {
             tally.on_done_at(start, start + Duration::from_micros(us));

@@ -180,7 +180,8 @@ async fn put(load: Watching, number: usize, connection: Rc<Connection>, shared: 
 
 /// How many watches there are of a key.
 fn watches_of(key: u32, load: &Watching) -> i64 {
-    let (watches, keys) = (load.watches as i64, i64::from(load.key_space));
+    let watches = load.watches as i64;
+    let keys = i64::from(load.key_space);
     watches / keys + i64::from(i64::from(key) < watches % keys)
 }
 

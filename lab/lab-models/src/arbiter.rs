@@ -92,7 +92,8 @@ impl Server for Machine {
 
     fn start(disk: Disk, io: &mut Io<Machine>) -> Machine {
         io.wait_us(io.times().heartbeat_us);
-        let (me, now_us) = (io.me(), io.now_us());
+        let me = io.me();
+        let now_us = io.now_us();
         let roles = disk.roles.unwrap_or(FIRST);
         if me == ARBITER {
             // Everybody gets the time to report.
@@ -103,7 +104,8 @@ impl Server for Machine {
         let lease_us = if now_us == 0 { io.times().timeout_us } else { 0 };
         let roles =
             if now_us == 0 { roles } else { Roles { number: 0, primary: ARBITER, backup: None } };
-        let (log, heard_us) = (disk.log, now_us);
+        let log = disk.log;
+        let heard_us = now_us;
         Machine::Replica(Replica {
             me,
             roles,
@@ -279,7 +281,8 @@ impl Replica {
                 (Part::Follows, if self.roles.backup == Some(self.me) { "backup" } else { "spare" })
             }
         };
-        let (term, log) = (self.roles.number, entries(&self.log));
+        let term = self.roles.number;
+        let log = entries(&self.log);
         View { part, does, term, epoch: term, log, settled: self.settled, ..View::default() }
     }
 

@@ -200,7 +200,8 @@ impl Bully {
 
     /// Begins or ceases to lead. Returns until when it is sure that a majority follows.
     fn count(&mut self, io: &mut Io<Bully>) -> u64 {
-        let (now_us, timeout_us) = (io.now_us(), io.times().timeout_us);
+        let now_us = io.now_us();
+        let timeout_us = io.times().timeout_us;
         let mut answered: Vec<u64> = self.followers.values().copied().collect();
         answered.sort_unstable_by(|one, other| other.cmp(one));
         // A majority has answered what was sent then, or later. They follow for some time from when they got it.

@@ -145,7 +145,8 @@ impl<const CRAQ: bool> Server for Link<CRAQ> {
     }
 
     fn on_request(&mut self, request: Request, io: &mut Io<Link<CRAQ>>) {
-        let (head, tail) = (self.chain.order.first().copied(), self.chain.order.last().copied());
+        let head = self.chain.order.first().copied();
+        let tail = self.chain.order.last().copied();
         let responsible = if request.value.is_some() { head } else { tail };
         let may_respond = io.now_us() < self.lease_us || io.makes(NO_MANAGER);
         if request.value.is_none() && io.makes(READ_ANYWHERE) && self.me != MANAGER {
@@ -170,7 +171,8 @@ impl<const CRAQ: bool> Server for Link<CRAQ> {
 
     fn view(&self) -> View {
         let order = &self.chain.order;
-        let (is_head, is_tail) = (order.first() == Some(&self.me), order.last() == Some(&self.me));
+        let is_head = order.first() == Some(&self.me);
+        let is_tail = order.last() == Some(&self.me);
         let does = match (is_head, is_tail) {
             _ if self.me == MANAGER => "manager",
             (true, true) => "alone",
@@ -248,7 +250,9 @@ impl<const CRAQ: bool> Link<CRAQ> {
     }
 
     fn drop_silent(&mut self, io: &mut Io<Link<CRAQ>>) {
-        let (me, now_us, timeout_us) = (self.me, io.now_us(), io.times().timeout_us);
+        let me = self.me;
+        let now_us = io.now_us();
+        let timeout_us = io.times().timeout_us;
         let heard_us = &self.heard_us;
         let is_alive = |id: &Id| *id == me || now_us <= heard_us[id] + timeout_us;
         let alive: Vec<Id> = self.chain.order.iter().copied().filter(is_alive).collect();

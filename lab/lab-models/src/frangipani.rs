@@ -327,7 +327,8 @@ impl Cache {
 
     /// Says that it lives, and what it waits for.
     fn renew(&mut self, io: &mut Io<Machine>) {
-        let (now_us, wants) = (io.now_us(), self.lock.is_none() && !self.waiting.is_empty());
+        let now_us = io.now_us();
+        let wants = self.lock.is_none() && !self.waiting.is_empty();
         // Perhaps n1 has ended a session that never got a lease.
         if self.lease_us == 0 && now_us >= self.session + io.times().timeout_us {
             self.session = now_us;

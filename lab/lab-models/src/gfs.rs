@@ -101,7 +101,8 @@ impl Server for Machine {
         // Without others, its records are done when they are on its disk.
         self.settle(io);
         self.write_all(io);
-        let (now_us, timeout_us) = (io.now_us(), io.times().timeout_us);
+        let now_us = io.now_us();
+        let timeout_us = io.times().timeout_us;
         let late: Vec<Request> = self
             .wanted
             .iter()
@@ -226,7 +227,8 @@ impl Machine {
         // The last replica is never dropped: nobody else has everything.
         if !alive.is_empty() && alive.len() < self.chunk.replicas.len() {
             self.chunk = Chunk { version: self.chunk.version + 1, replicas: alive };
-            let (version, primary) = (self.chunk.version, self.chunk.replicas[0]);
+            let version = self.chunk.version;
+            let primary = self.chunk.replicas[0];
             io.tell(
                 "members",
                 format!("n1 drops silent replicas: {primary} is the primary of version {version}"),

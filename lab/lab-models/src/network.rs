@@ -46,7 +46,8 @@ impl Plan {
             spread_us: 150_000,
             heartbeat_us: 50_000,
         };
-        let (mistakes, acts) = (Vec::new(), Vec::new());
+        let mistakes = Vec::new();
+        let acts = Vec::new();
         Plan { servers, length_us: length_ms * 1_000, seed: 1, times, loss: 0, mistakes, acts }
     }
 }
@@ -369,7 +370,8 @@ impl<S: Server> Network<S> {
             machine.disk_ready_us = machine.disk_ready_us.max(now_us) + self.plan.times.sync_us;
         }
         if machine.disk_ready_us > now_us {
-            let (at_us, written) = (machine.disk_ready_us, machine.written.clone());
+            let at_us = machine.disk_ready_us;
+            let written = machine.written.clone();
             self.plan(
                 at_us,
                 Event::Written { of: id, life, disk: is_written.then_some(written), done },
@@ -434,7 +436,8 @@ impl<S: Server> Network<S> {
 
     /// Records the servers that have changed, and lets the checker look at all that run.
     fn look(&mut self) {
-        let (now_us, is_first) = (self.now_us, self.trace.seen.len() < self.plan.servers);
+        let now_us = self.now_us;
+        let is_first = self.trace.seen.len() < self.plan.servers;
         for machine in self.machines.iter_mut().filter(|machine| machine.is_touched || is_first) {
             machine.is_touched = false;
             let mut seen = machine.seen.clone();

@@ -84,7 +84,9 @@ impl Server for Replica {
         let state = State { latest: 1, log: Vec::new(), settled: 0 };
         let is_first = io.now_us() == 0 || io.makes(NO_RECOVERY);
         let status = if is_first { Status::Works } else { Status::Recovers(io.now_us()) };
-        let (have, agree, told) = (BTreeMap::new(), BTreeSet::new(), BTreeMap::new());
+        let have = BTreeMap::new();
+        let agree = BTreeSet::new();
+        let told = BTreeMap::new();
         let mut replica =
             Replica { me: io.me(), status, view: view.max(1), state, have, agree, told };
         if is_first {

@@ -66,7 +66,8 @@ impl Server for Zab {
 
     fn start(disk: Disk, io: &mut Io<Zab>) -> Zab {
         io.set_election_timer();
-        let (votes, lengths) = (BTreeSet::new(), BTreeMap::new());
+        let votes = BTreeSet::new();
+        let lengths = BTreeMap::new();
         Zab { me: io.me(), disk, part: Part::Follows, leader: None, votes, lengths, settled: 0 }
     }
 
@@ -120,7 +121,8 @@ impl Server for Zab {
             (Part::Follows, Some(_)) => "follows",
             (Part::Follows, None) => "waits",
         };
-        let (term, log) = (self.disk.promised, entries(&self.disk.log));
+        let term = self.disk.promised;
+        let log = entries(&self.disk.log);
         View {
             part: self.part,
             does,

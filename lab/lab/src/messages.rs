@@ -109,7 +109,8 @@ fn of_raft(message: &Message, names: &Names) -> (&'static str, String) {
 }
 
 fn of_slice(slice: &LogSlice, names: &Names) -> String {
-    let (prev, entries) = (slice.prev(), slice.entries());
+    let prev = slice.prev();
+    let entries = slice.entries();
     let shown = match entries {
         [first, .., last] if entries.len() > MAX_SHOWN_ENTRIES => {
             format!("{}…{}", first.id.index, last.id.index)

@@ -58,7 +58,9 @@ impl Order {
     pub fn parse<'a>(
         fields: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Order, OrderError> {
-        let (mut source, mut set, mut added) = (None, "", "");
+        let mut source = None;
+        let mut set = "";
+        let mut added = "";
         for (name, value) in fields {
             match name {
                 "scene" => {

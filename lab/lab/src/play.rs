@@ -52,7 +52,8 @@ pub fn play(order: &Order) -> Recording {
     while run.now_us() < length_us && !recorder.borrow().is_full() {
         let before_us = run.now_us();
         if let Err(failure) = run.play_until((before_us + LOOK_US).min(length_us)) {
-            let (at_us, violation) = (failure.at_us, failure.violation);
+            let at_us = failure.at_us;
+            let violation = failure.violation;
             verdict = Some(Verdict { at_us, checker: violation.checker, cause: violation.cause });
             break;
         }
@@ -60,7 +61,8 @@ pub fn play(order: &Order) -> Recording {
             break;
         }
     }
-    let (end_us, hash) = (run.now_us().min(length_us), run.report().trace_hash);
+    let end_us = run.now_us().min(length_us);
+    let hash = run.report().trace_hash;
     drop(run);
     let mut recording = recorder.take().finish(end_us);
     recording.hash = format!("{hash:016x}");

@@ -266,7 +266,8 @@ impl Recorder {
         message: &PeerMessage,
     ) {
         let Some((kind, term, text)) = messages::of(message, &self.names) else { return };
-        let (from, to) = (machine_of(from), machine_of(to));
+        let from = machine_of(from);
+        let to = machine_of(to);
         self.recording.flights.push(Flight { left_us, arrives_us, from, to, kind, term, text });
     }
 
@@ -366,8 +367,8 @@ impl Recorder {
         member: NodeId,
         traffic: Traffic<'_>,
     ) {
-        let (waiting, requests) =
-            (self.znode_requests.entry(connection).or_default(), &mut self.recording.requests);
+        let waiting = self.znode_requests.entry(connection).or_default();
+        let requests = &mut self.recording.requests;
         let text = match traffic {
             Traffic::Sent(frame) => {
                 let text = znodes::request(frame).map(|text| format!("client {client}: {text}"));

@@ -221,7 +221,8 @@ impl Words<'_> {
             }
             "send" => {
                 self.expect(3)?;
-                let (client, action) = (self.number(1)? as u16, Action::Put { key: self.key(2)? });
+                let client = self.number(1)? as u16;
+                let action = Action::Put { key: self.key(2)? };
                 Intervention::Send { machine: self.machine(0)?, client, action }
             }
             "again" => {
@@ -336,7 +337,8 @@ impl Words<'_> {
                 None => Ok(self.between(&[self.machine_of(link)?])),
             },
             [_, _] => {
-                let (one, other) = (self.machine(0)?, self.machine(1)?);
+                let one = self.machine(0)?;
+                let other = self.machine(1)?;
                 Ok(vec![(one, other), (other, one)])
             }
             _ => Err("which link?".to_owned()),
@@ -422,7 +424,8 @@ impl Words<'_> {
     ) -> Result<Intervention, String> {
         self.expect(words)?;
         let number = |at: usize| if at < words { self.number(at) } else { Ok(1) };
-        let (client, other) = (number(1)?, number(2)?);
+        let client = number(1)?;
+        let other = number(2)?;
         if client.min(other) < 1 {
             return Err("clients, seconds and tokens count from 1".to_owned());
         }

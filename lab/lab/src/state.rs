@@ -77,7 +77,8 @@ impl State {
     /// The state of a running member, if this was its last one.
     pub(crate) fn of(member: &MemberView<'_>, before: &State) -> State {
         let node = member.node();
-        let (status, log) = (node.status(), node.log());
+        let status = node.status();
+        let log = node.log();
         let number = |id: Option<tenure_raft::NodeId>| id.map_or(0, tenure_raft::NodeId::as_u64);
         let members = labels::members(member.in_force);
         State {
@@ -120,7 +121,8 @@ impl State {
 /// The runs of equal terms. Logs with one equal entry are equal up to there (the Log Matching Property), so only what is new is
 /// looked at.
 fn terms_of(log: &RaftLog, before: &State) -> Rc<Vec<(u64, u64)>> {
-    let (start, last) = (log.start().index.0, log.last_index().0);
+    let start = log.start().index.0;
+    let last = log.last_index().0;
     let agrees = |index: u64| before.term_at(index) == log.term_at(Index(index)).map(|term| term.0);
     if before.start == start && before.last == last && (start == last || agrees(last)) {
         return Rc::clone(&before.terms);

@@ -101,7 +101,8 @@ impl FaultyBucket {
 
     /// A healthy copy of what exists now, for a checker.
     pub(crate) fn frozen(&self) -> FaultyBucket {
-        let (copy, now) = (FaultyBucket::new(self.random().below(u64::MAX)), Instant::now());
+        let copy = FaultyBucket::new(self.random().below(u64::MAX));
+        let now = Instant::now();
         let objects = self
             .state()
             .objects
@@ -136,7 +137,8 @@ impl FaultyBucket {
 
     /// Deletes an object, cuts it short, changes a bit of it, or replaces it by another one.
     pub(crate) fn damage(&self) {
-        let (mut random, names) = (self.random(), self.names());
+        let mut random = self.random();
+        let names = self.names();
         let Some(count) = Some(names.len() as u64).filter(|&count| count > 0) else { return };
         let [name, other] = [(); 2].map(|()| &names[random.below(count) as usize]);
         let objects = &mut self.state().objects;
@@ -223,7 +225,8 @@ impl Bucket for FaultyBucket {
     fn list<'a>(&'a self, directory: Option<&'a str>) -> Pending<'a, Vec<(String, u64)>> {
         Box::pin(async move {
             self.arrive(Request::List).await?;
-            let (state, now) = (self.state(), Instant::now());
+            let state = self.state();
+            let now = Instant::now();
             let listed = state.objects.iter().filter(|(name, stored)| {
                 stored.listed_from <= now && name.starts_with(directory.unwrap_or(""))
             });

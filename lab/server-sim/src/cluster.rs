@@ -99,7 +99,8 @@ impl Dialer {
         if !self.has_auth {
             return Some(client);
         }
-        let (latest, now) = (self.token.lock().ok()?.clone(), Instant::now());
+        let latest = self.token.lock().ok()?.clone();
+        let now = Instant::now();
         if let Some((token, _)) = latest.filter(|&(_, at)| now - at < TOKEN_REUSE) {
             return Some(client.with_token(Some(&token)));
         }
@@ -145,7 +146,8 @@ impl Cluster {
         let (plan, mut random) = (Rc::new(plan.clone()), Random::new(plan.seed));
         let simulation = Simulation::new(random.below(u64::MAX));
         let mut server = |index| Server::new(index, &simulation, &plan, random.split(), &report);
-        let (servers, spare) = ((0..plan.members).map(&mut server).collect(), server(plan.members));
+        let servers = (0..plan.members).map(&mut server).collect();
+        let spare = server(plan.members);
         let neighbour = server(plan.members + 1);
         let client_machine = simulation.machine([10, 0, 1, 1]);
         let dialer = Dialer::new(&client_machine, &plan);

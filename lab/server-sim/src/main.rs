@@ -53,8 +53,8 @@ fn main() -> ExitCode {
     }
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let jobs = if arguments.log { 1 } else { arguments.jobs.unwrap_or(cores) };
-    let (began, [taken, played, failed, simulated_ms]) =
-        (Instant::now(), [0; 4].map(AtomicU64::new));
+    let began = Instant::now();
+    let [taken, played, failed, simulated_ms] = [0; 4].map(AtomicU64::new);
     let coverage = Mutex::new(Coverage::default());
     let work = || {
         while arguments.keep_going || failed.load(Relaxed) == 0 {
@@ -74,7 +74,8 @@ fn main() -> ExitCode {
         }
     };
     std::thread::scope(|scope| (0..jobs).for_each(|_| drop(scope.spawn(work))));
-    let (played, failed) = (played.into_inner(), failed.into_inner());
+    let played = played.into_inner();
+    let failed = failed.into_inner();
     println!(
         "{} of {played} seeds pass: {} s simulated in {:.1} s",
         played - failed,

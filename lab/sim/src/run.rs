@@ -69,7 +69,8 @@ pub struct Failure {
 
 impl std::fmt::Display for Failure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (seconds, micros) = (self.at_us / 1_000_000, self.at_us % 1_000_000);
+        let seconds = self.at_us / 1_000_000;
+        let micros = self.at_us % 1_000_000;
         write!(f, "seed {} fails after {seconds}.{micros:06} s: {}", self.seed, self.violation)
     }
 }
@@ -84,7 +85,8 @@ pub fn run_traced(plan: Plan, detail: Detail, mut sink: Sink) -> Result<Report, 
     let mut run = Run::new(plan);
     run.listen(Box::new(move |at_us, observation| {
         if observation.detail() <= detail {
-            let (seconds, micros) = (at_us / 1_000_000, at_us % 1_000_000);
+            let seconds = at_us / 1_000_000;
+            let micros = at_us % 1_000_000;
             sink(&format!("{seconds:>5}.{micros:06} {observation}"));
         }
     }));
@@ -223,7 +225,8 @@ impl Run {
 
     /// The result so far.
     pub fn report(&self) -> Report {
-        let (clients, observers) = (self.world.clients(), self.world.observers());
+        let clients = self.world.clients();
+        let observers = self.world.observers();
         Report {
             simulated_us: self.now_us(),
             events: self.world.events(),
@@ -366,7 +369,8 @@ impl Run {
     /// Whether there was no progress for too long. If so, that is reported, and the run continues as if the goal had
     /// been reached.
     fn has_timed_out(&mut self) -> bool {
-        let (now_us, reached) = (self.now_us(), self.world.reached(&self.time_limit.machines));
+        let now_us = self.now_us();
+        let reached = self.world.reached(&self.time_limit.machines);
         let events = self.world.events();
         let time_limit = &mut self.time_limit;
         if reached > time_limit.reached {

@@ -274,8 +274,8 @@ fn quiet_network() -> NetworkPlan {
 fn draw_apart(plan: &mut Plan) {
     fill_disks(plan);
     values_on_disk(plan);
-    let (mut random, timeout_us) =
-        (Random::new(plan.seed.rotate_left(52)).split(), plan.replica.raft.election_timeout_us);
+    let mut random = Random::new(plan.seed.rotate_left(52)).split();
+    let timeout_us = plan.replica.raft.election_timeout_us;
     plan.faults.replay_us = rate(&mut random, 600_000, timeout_us / 4, 8 * timeout_us);
     plan.disks.checkpoint_bytes_per_s = slow_checkpoints(plan.seed);
     let has_slow_links = plan.network.bandwidth_bytes_per_s <= SLOW_BYTES_PER_S;

@@ -316,7 +316,8 @@ fn range(group: u32, scope: Scope) -> RangeRequest {
 }
 
 fn put(group: u32, key: u8, id: u64) -> PutRequest {
-    let (key, value) = (name(group, key).into(), value(id).into());
+    let key = name(group, key).into();
+    let value = value(id).into();
     PutRequest { key, value, prev_kv: true, ..PutRequest::default() }
 }
 

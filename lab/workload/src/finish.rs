@@ -24,7 +24,8 @@ pub async fn read_everything(recorder: &Arc<Recorder>, members: &Members) -> Res
     let mut readers = JoinSet::new();
     for member in 0..members.count {
         let connecting = (members.connect)(member, TIMEOUT);
-        let (recorder, groups) = (recorder.clone(), groups.clone());
+        let recorder = recorder.clone();
+        let groups = groups.clone();
         readers.spawn(async move {
             let client = connecting.await.ok_or("it does not listen".to_owned())?;
             // Different from those of the clients.
@@ -81,7 +82,8 @@ pub async fn compare(members: &Members) -> Result<(), Violation> {
 async fn state(members: &Members, member: usize) -> Option<State> {
     let client = (members.connect)(member, TIMEOUT).await?;
     let before = client.status().await.ok()?.raft_applied_index;
-    let (keys, all) = (client.hash_kv(0).await.ok()?, client.hash().await.ok()?);
+    let keys = client.hash_kv(0).await.ok()?;
+    let all = client.hash().await.ok()?;
     let status = client.status().await.ok()?;
     (status.raft_applied_index == before && status.raft_index == before)
         .then_some((before, keys, all))

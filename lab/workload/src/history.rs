@@ -237,7 +237,8 @@ impl Recorder {
     pub(crate) fn invoke(&self, asker: Asker, group: u32, ask: Ask, is_linearizable: bool) -> u64 {
         let mut operations = self.operations.lock().expect("no client panics with the books open");
         let id = operations.len() as u64;
-        let (called_us, floor) = (self.now_us(), self.floor());
+        let called_us = self.now_us();
+        let floor = self.floor();
         let outcome = Outcome::Unknown;
         operations.push(Operation {
             id,

@@ -73,13 +73,15 @@ impl Load {
         violations: &mpsc::UnboundedSender<Violation>,
     ) -> Load {
         let (stop, is_over) = watch::channel(false);
-        let (recorder, violations) = (recorder.clone(), violations.clone());
+        let recorder = recorder.clone();
+        let violations = violations.clone();
         let common = Common { recorder, members: members.clone(), intensity, is_over, violations };
         let mut clients = JoinSet::new();
         for number in 0..intensity.clients {
             let timeout = TIMEOUTS[number as usize / members.count % TIMEOUTS.len()];
             let member = number as usize % members.count;
-            let (common, random) = (common.clone(), random.split());
+            let common = common.clone();
+            let random = random.split();
             let worker = Worker {
                 common,
                 random,

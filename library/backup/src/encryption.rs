@@ -90,7 +90,8 @@ impl Encryption {
         let (&version, rest) =
             header.strip_prefix(MAGIC).and_then(<[u8]>::split_first).ok_or(ObjectError::Damaged)?;
         let (id, salt) = rest.split_first_chunk().ok_or(ObjectError::Damaged)?;
-        let (id, associated) = (u64::from_le_bytes(*id), [&header, name.as_bytes()].concat());
+        let id = u64::from_le_bytes(*id);
+        let associated = [&header, name.as_bytes()].concat();
         if version != VERSION {
             return Err(if version > VERSION {
                 ObjectError::NewerFormat

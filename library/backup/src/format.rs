@@ -102,8 +102,8 @@ impl Manifest {
         let time = Some(ClusterTime(input.try_get_u64_le().ok()?))
             .filter(|&time| time <= ClusterTime::LIMIT)?;
         let state_machine = String::from_utf8(take_bytes(&mut input)?.into()).ok()?;
-        let (last_included, configuration) =
-            (EntryId::new(Index(name.index), term), decode_configuration(&input).ok()?);
+        let last_included = EntryId::new(Index(name.index), term);
+        let configuration = decode_configuration(&input).ok()?;
         Some(Manifest {
             snapshot: Snapshot { last_included, time, configuration },
             state_hash,

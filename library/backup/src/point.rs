@@ -171,7 +171,8 @@ mod tests {
 
     #[test]
     fn printed_points_parse_as_targets() {
-        let (time, point) = (Timestamp(1_798_466_700_000_120), Point::new(Timeline(0xab), 7, 9));
+        let time = Timestamp(1_798_466_700_000_120);
+        let point = Point::new(Timeline(0xab), 7, 9);
         assert_eq!(time.to_string(), "2026-12-28T14:05:00.000120Z");
         assert_eq!("2026-12-28T15:05:00.00012+01:00".parse(), Ok(time));
         assert_eq!(time.to_string().parse(), Ok(Target::Time(time)));

@@ -198,7 +198,8 @@ impl SharedFile for ReadOnlyFile {
 
     #[cfg(target_os = "linux")]
     fn try_read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> bool {
-        let (len, flags) = (buffer.len(), rustix::io::ReadWriteFlags::NOWAIT);
+        let len = buffer.len();
+        let flags = rustix::io::ReadWriteFlags::NOWAIT;
         rustix::io::preadv2(&self.file, &mut [io::IoSliceMut::new(buffer)], offset, flags)
             == Ok(len)
     }

@@ -73,7 +73,8 @@ impl Violation {
         let Operation { client, called, input, response } = history.operation(self.stuck);
         let what = model.describe(input, response.as_ref().map(|response| &response.output));
         let returned = response.as_ref().map(|response| response.at).unwrap_or_default();
-        let (placed, all) = (self.longest.len(), self.operations.len());
+        let placed = self.longest.len();
+        let all = self.operations.len();
         format!(
             "{what} of client {client}, called at {called} and completed at {returned}, cannot be linearized: \
              at best {placed} operations of {all} can be ordered, and then the state is {state}"

@@ -131,7 +131,8 @@ impl<'h, M: Model> Search<'h, M> {
         completed: BitSet,
         choice: Choice<M::State>,
     ) -> Frame<M::State> {
-        let (cursor, deadline) = (completed.first_absent(), self.deadline(&completed));
+        let cursor = completed.first_absent();
+        let deadline = self.deadline(&completed);
         Frame { placed, completed, deadline, choices: VecDeque::from([choice]), cursor }
     }
 
@@ -162,7 +163,8 @@ impl<'h, M: Model> Search<'h, M> {
     /// The next candidate for the next place in the order.
     fn next_candidate(&self, frame: &mut Frame<M::State>) -> Option<usize> {
         let (deadline, _) = frame.deadline?;
-        let (completed, pending) = (&frame.completed, &frame.choices.front()?.pending);
+        let completed = &frame.completed;
+        let pending = &frame.choices.front()?.pending;
         while let Some(entry) = self.entries.get(frame.cursor) {
             let position = frame.cursor;
             frame.cursor += 1;
@@ -190,10 +192,11 @@ impl<'h, M: Model> Search<'h, M> {
     fn place(&mut self, frame: &mut Frame<M::State>, position: usize) -> Option<Frame<M::State>> {
         let Choice { pending, run, state } = frame.choices.front()?;
         let operation = self.entries[position].operation;
-        let (input, output) = (&operation.input, operation.output());
+        let input = &operation.input;
+        let output = operation.output();
         let next_state = self.model.step(state, input, output)?;
-        let (is_read, changes_nothing) =
-            (self.model.is_read_only(input, output), next_state == **state);
+        let is_read = self.model.is_read_only(input, output);
+        let changes_nothing = next_state == **state;
         assert!(changes_nothing || !is_read, "what the model calls read-only changes no state");
         let state = if changes_nothing { Rc::clone(state) } else { Rc::new(next_state) };
         let mut pending = pending.clone();

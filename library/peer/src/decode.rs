@@ -254,7 +254,8 @@ fn parse_install_snapshot(message: pb::InstallSnapshot) -> Result<Message, Decod
     let configuration = record::decode_configuration(&message.configuration)?;
     let last_included = entry_id(message.last_included)?;
     let snapshot = Snapshot { last_included, time: cluster_time(message.time)?, configuration };
-    let (above, offset) = (index(message.above)?, offset(message.offset)?);
+    let above = index(message.above)?;
+    let offset = offset(message.offset)?;
     let chunk = SnapshotChunk { above, offset, data: message.data, done: message.done };
     Ok(Message::InstallSnapshot { snapshot: Box::new(snapshot), chunk })
 }
@@ -264,11 +265,13 @@ fn parse_install_snapshot_reply(message: pb::InstallSnapshotReply) -> Result<Mes
     let reply =
         match message.outcome.ok_or(DecodeError::Missing("the outcome of a snapshot's chunk"))? {
             Outcome::Received(received) => {
-                let (next_offset, above) = (offset(received.next_offset)?, index(received.above)?);
+                let next_offset = offset(received.next_offset)?;
+                let above = index(received.above)?;
                 SnapshotReply::Received { next_offset, above }
             }
             Outcome::Missing(missing) => {
-                let (next_offset, above) = (offset(missing.next_offset)?, index(missing.above)?);
+                let next_offset = offset(missing.next_offset)?;
+                let above = index(missing.above)?;
                 SnapshotReply::Missing { next_offset, above }
             }
             Outcome::Installed(installed) => {

@@ -60,7 +60,8 @@ pub fn encode_frame(message: &PeerMessage, out: &mut BytesMut) -> Result<(), Fra
             rank,
         }),
         &PeerMessage::StateQuery(StateQuery { term, last, data_hash }) => {
-            let (last_term, last_index) = (last.term.0, last.index.0);
+            let last_term = last.term.0;
+            let last_index = last.index.0;
             pb::frame::Body::StateQuery(pb::StateQuery {
                 term: term.0,
                 last_term,

@@ -254,7 +254,9 @@ fn any_message() -> impl Strategy<Value = PeerMessage> {
         })
     });
     let extended = any::<[u64; 5]>().prop_map(|[boot, number, voted, led, time]| {
-        let (number, voted_term, led_term) = (RequestId(number), Term(voted), Term(led));
+        let number = RequestId(number);
+        let voted_term = Term(voted);
+        let led_term = Term(led);
         PeerMessage::ExtendTimersReply(ExtendTimersReply {
             boot,
             number,
@@ -465,7 +467,8 @@ proptest! {
         cuts.push(out.len());
         let mut decoder = FrameDecoder::new();
         decoder.accept_messages();
-        let (mut start, mut received) = (0, Vec::new());
+        let mut start = 0;
+        let mut received = Vec::new();
         for end in cuts {
             decoder.push(&out[start..end]);
             start = end;
@@ -566,7 +569,8 @@ fn a_message_that_is_too_long_is_not_sent() {
 proptest! {
     #[test]
     fn oversized_handshake_fields_are_truncated(handshake in any_handshake()) {
-        let (short, long) = ("http://h:1".to_owned(), "é".repeat(MAX_HANDSHAKE_BYTES));
+        let short = "http://h:1".to_owned();
+        let long = "é".repeat(MAX_HANDSHAKE_BYTES);
         let mut out = BytesMut::new();
         encode_handshake(&Handshake { peer_urls: vec![short.clone(), long.clone(), short.clone()], ..handshake.clone() }, &mut out);
         encode_handshake_reply(&HandshakeReply { versions: VERSIONS, hello: Some(handshake.hello.clone()), refusal: Some(long) }, &mut out);

@@ -77,7 +77,8 @@ impl Voters {
     #[must_use]
     pub fn without_voter(&self, id: NodeId) -> Voters {
         let rest = Voters::weighted(self.iter().filter(|&(voter, _)| voter != id));
-        let (total_votes, gone) = (rest.total_votes(), self.total_votes() - rest.total_votes());
+        let total_votes = rest.total_votes();
+        let gone = self.total_votes() - rest.total_votes();
         let quorums = self.quorums.map(|Quorums { election_votes, commit_votes }| Quorums {
             election_votes: election_votes.saturating_sub(gone).max(total_votes / 2 + 1),
             commit_votes: commit_votes.min(total_votes),

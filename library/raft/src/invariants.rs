@@ -137,7 +137,8 @@ fn check_bounds(node: &Node) {
 
 /// Panics if a value decreased that must only grow.
 pub fn check_step(before: &Summary, node: &Node) {
-    let (old, new) = (before.hard_state, node.outbox.hard_state());
+    let old = before.hard_state;
+    let new = node.outbox.hard_state();
     assert!(new.current_term >= old.current_term, "terms only grow (paper §5.1)");
     if new.current_term == old.current_term && old.voted_for.is_some() {
         assert_eq!(new.voted_for, old.voted_for, "one vote a term (paper §5.2)");
@@ -163,7 +164,8 @@ fn check_taken(before: &Summary, node: &Node) {
     let limit = node.options.max_uncommitted_bytes.max(before.uncommitted_bytes);
     let now = uncommitted_bytes(node);
     if now > limit + OWN_BYTES {
-        let (first, last) = (node.log.commit_index.next(), node.log.last_index());
+        let first = node.log.commit_index.next();
+        let last = node.log.last_index();
         let sizes =
             (first.0..=last.0).map(|index| node.log.bytes_between(Index(index), Index(index)));
         let largest = sizes.max().unwrap_or(0);

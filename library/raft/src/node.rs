@@ -390,7 +390,9 @@ impl Node {
     pub(crate) fn leading(&mut self) -> Option<Leading<'_>> {
         let time = self.cluster_time();
         let Role::Leader(leader) = &mut self.role else { return None };
-        let (id, now, options) = (self.id, self.now, &self.options);
+        let id = self.id;
+        let now = self.now;
+        let options = &self.options;
         Some(Leading {
             id,
             now,
@@ -427,8 +429,10 @@ impl Node {
         self.leader_seen_at = self.now;
         let is_installing = self.is_installing();
         let Role::Follower(follower) = &mut self.role else { return None };
-        let (options, clock) = (&self.options, &mut self.clock);
-        let (log, outbox) = (&mut self.log, &mut self.outbox);
+        let options = &self.options;
+        let clock = &mut self.clock;
+        let log = &mut self.log;
+        let outbox = &mut self.outbox;
         Some(Following { leader_id, options, clock, log, outbox, follower, is_installing })
     }
 

@@ -120,13 +120,16 @@ impl<M: StateMachine> State<M> {
         apply: impl FnOnce(&mut M, &mut Context<'_>, &M::Command) -> Result<M::Output, E>,
     ) -> Result<Outcome<M::Output>, E> {
         let &Committed { ref entry, ref removed, is_awaited, is_replay } = committed;
-        let (id, index) = (entry.id, entry.id.index);
+        let id = entry.id;
+        let index = entry.id.index;
         assert_eq!(index, self.applied_index.next(), "entries are applied in order");
         let (proposal, body) = decoded.unzip();
         let changes_cluster = matches!(entry.payload, Payload::Configuration(_))
             || matches!(body, Some(Body::Cluster(_)));
         let before_bytes = self.size_bytes();
-        let (term, time, feature_level) = (id.term, entry.time, self.feature_level());
+        let term = id.term;
+        let time = entry.time;
+        let feature_level = self.feature_level();
         let mut context =
             Context { index, term, time, feature_level, is_awaited, is_replay, effects };
         let output = catch_unwind(AssertUnwindSafe(|| match body {

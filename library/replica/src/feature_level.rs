@@ -74,7 +74,8 @@ pub(crate) struct Release {
 
 impl Release {
     pub(crate) fn of<M: StateMachine>(level: FeatureLevel) -> Release {
-        let (command, state) = (M::Command::shape().into(), M::state_shape().into());
+        let command = M::Command::shape().into();
+        let state = M::state_shape().into();
         let schema = Schema { command, state, has_sessions: M::CAPABILITIES.has_sessions() };
         Release { level, machine_level: M::FEATURE_LEVEL, schema }
     }

@@ -80,7 +80,8 @@ pub fn write_log<D: Disk>(
         tenure_wal::HardState { current_term: current_term.0, voted_for: voted_for.map(|id| id.0) };
     wal.append(Some(hard_state), &[])?;
     wal.reset(position(start))?;
-    let (mut batch, mut batch_bytes) = (Vec::new(), 0);
+    let mut batch = Vec::new();
+    let mut batch_bytes = 0;
     for entry in &log.entries {
         if batch_bytes + entry.size_bytes() > BATCH_BYTES {
             wal.append(None, &std::mem::take(&mut batch))?;

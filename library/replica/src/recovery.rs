@@ -290,7 +290,8 @@ pub fn recover<M: StateMachine, D: Disk>(
     let contains_checkpoint = wal.term_at(last_included.index.0) == Some(last_included.term.0)
         || position(last_included) == recovered.start;
     let mut log_start = entry_id(recovered.start);
-    let (mut unread, mut entries) = (Vec::new(), Vec::new());
+    let mut unread = Vec::new();
+    let mut entries = Vec::new();
     if contains_checkpoint {
         unread = terms_through(&wal, last_included);
         for record in recovered.entries {

@@ -95,7 +95,8 @@ impl<M: StateMachine, D: Disk> Replay<M, D> {
     /// Applies the next entry.
     pub fn apply(&mut self, entry: Entry) -> Result<(), RecoveryError> {
         check_understood(&entry, &self.release, FeatureLevel(M::FEATURE_LEVEL))?;
-        let (id, time) = (entry.id, entry.time);
+        let id = entry.id;
+        let time = entry.time;
         let next = if let Payload::Configuration(next) = &entry.payload {
             Some((**next).clone())
         } else {

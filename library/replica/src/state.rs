@@ -162,7 +162,8 @@ impl<M: StateMachine> Slot<M> {
     /// The state for a worker: a fork if the machine has one, else the state itself. None if it is lent already.
     pub(crate) fn lend(&mut self) -> Option<Box<State<M>>> {
         let state = self.state()?;
-        let (cluster, applied_index) = (state.cluster.clone(), state.applied_index);
+        let cluster = state.cluster.clone();
+        let applied_index = state.applied_index;
         if let Some(machine) = state.machine.fork() {
             return Some(Box::new(State {
                 machine,

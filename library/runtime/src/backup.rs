@@ -83,8 +83,9 @@ impl<M: StateMachine> Member<M> {
         &self,
         mut out: impl AsyncWrite + Unpin,
     ) -> Result<BackupInfo, BackupError> {
-        let (mut checkpoint, id, mut frames) =
-            (self.read_checkpoint().await?, self.host().random(), Frames::default());
+        let mut checkpoint = self.read_checkpoint().await?;
+        let id = self.host().random();
+        let mut frames = Frames::default();
         let CheckpointChunk { snapshot, mut chunk, .. } = checkpoint.next().await?;
         let EntryId { index, term } = snapshot.last_included;
         let info =
@@ -137,7 +138,9 @@ pub struct CheckpointReader<'a, M: StateMachine> {
 impl<M: StateMachine> CheckpointReader<'_, M> {
     /// Reads the next chunk.
     pub async fn next(&mut self) -> Result<CheckpointChunk, BackupError> {
-        let (min_index, offset, hold) = (self.min_index, self.offset, Arc::downgrade(&self.hold));
+        let min_index = self.min_index;
+        let offset = self.offset;
+        let hold = Arc::downgrade(&self.hold);
         let request =
             |reply| Request::Chunk(Box::new(ChunkRequest { min_index, offset, hold, reply }));
         let next = self.member.request(request).await?.ok_or(BackupError::Unreadable)?;
@@ -235,7 +238,9 @@ impl BackupInfo {
         let id = input.try_get_u64_le().ok()?;
         // The new cluster counts on from these.
         let mut number = || input.try_get_u64_le().ok().filter(|&number| number < 1 << 62);
-        let (index, term, time) = (Index(number()?), number()?, ClusterTime(number()?));
+        let index = Index(number()?);
+        let term = number()?;
+        let time = ClusterTime(number()?);
         Some(BackupInfo {
             id,
             index,

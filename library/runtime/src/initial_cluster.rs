@@ -62,7 +62,8 @@ impl InitialCluster {
     /// Whether this member advertises the peer URLs that the cluster has for it. A name matches the addresses that it
     /// resolves to. Resolution is retried for a while, since names may not exist yet when members are started together.
     pub(crate) async fn check_advertised(&self, advertised: &[Url]) -> Result<(), OptionsError> {
-        let (own, advertised) = (self.own_urls(), sorted(advertised));
+        let own = self.own_urls();
+        let advertised = sorted(advertised);
         let give_up = Instant::now() + RESOLVE_TIMEOUT;
         while own.len() == advertised.len() && own != advertised {
             match (resolve(own).await, resolve(&advertised).await) {
@@ -81,8 +82,9 @@ impl InitialCluster {
             return Ok(());
         }
         let texts = |urls: &[Url]| urls.iter().map(Url::to_string).collect::<Vec<_>>().join(",");
-        let (name, in_cluster, advertised) =
-            (self.own_name.clone(), texts(own), texts(&advertised));
+        let name = self.own_name.clone();
+        let in_cluster = texts(own);
+        let advertised = texts(&advertised);
         Err(OptionsError::PeerUrlsDiffer { name, in_cluster, advertised })
     }
 

@@ -35,7 +35,8 @@ impl<M: StateMachine> Member<M> {
     /// # }
     /// ```
     pub async fn while_leader<F: Future<Output = ()>>(&self, mut task: impl FnMut(Leader<M>) -> F) {
-        let (mut led_term, mut last) = (self.shared.led_term.clone(), None);
+        let mut led_term = self.shared.led_term.clone();
+        let mut last = None;
         loop {
             let Ok(Some(term)) =
                 led_term.wait_for(|now| now.is_some() && *now != last).await.map(|now| *now)

@@ -205,7 +205,8 @@ impl Options {
     /// about 4 MiB of disk: raise them afterwards for a busy one.
     #[must_use]
     pub fn in_group(self, groups: &Groups, name: &str) -> Options {
-        let (host, initial_cluster_token) = (groups.host_of(name), Some(name.to_owned()));
+        let host = groups.host_of(name);
+        let initial_cluster_token = Some(name.to_owned());
         Options {
             host,
             initial_cluster_token,

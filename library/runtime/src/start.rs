@@ -153,10 +153,8 @@ impl<M: StateMachine> Recovered<M> {
         let (inputs, queue) = mpsc::channel(MAX_WAITING);
         let (ends, ended) = mpsc::unbounded_channel();
         // A thread of its own, whatever the number of cores: the application must never delay a heartbeat.
-        let (runtime, bulk) = (
-            host.executor(Work::EventLoop, EVENT_LOOP_THREAD)?,
-            host.executor(Work::Bulk, BULK_THREAD)?,
-        );
+        let runtime = host.executor(Work::EventLoop, EVENT_LOOP_THREAD)?;
+        let bulk = host.executor(Work::Bulk, BULK_THREAD)?;
         let (publish_leadership, leadership) = watch::channel(Leadership::default());
         let (publish_member_list, member_list) = watch::channel(MemberList::of(&replica));
         let transport = Arc::new(Transport {

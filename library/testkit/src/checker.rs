@@ -38,7 +38,8 @@ impl<'a, Old: Testable, New: Testable> Checker<'a, Old, New> {
         configuration: Configuration,
     ) -> Self {
         let (entries, commands, returned, credit) = Default::default();
-        let (old, new) = (old.map(Reference::new), Reference::new(new));
+        let old = old.map(Reference::new);
+        let new = Reference::new(new);
         Checker {
             old,
             new,
@@ -104,8 +105,9 @@ impl<'a, Old: Testable, New: Testable> Checker<'a, Old, New> {
 
     /// Until the level rises, a member may get the state from either release.
     fn follow_with_old(&mut self, entry: Entry) -> Result<(), Violation> {
-        let (old, new, index) =
-            (self.old.as_mut().expect("it is current"), &self.new, entry.id.index);
+        let old = self.old.as_mut().expect("it is current");
+        let new = &self.new;
+        let index = entry.id.index;
         let broken = |rule: &str, detail: String| {
             Violation::Upgrade(format!("after {}, {rule}\n{detail}", new.describe(index)))
         };

@@ -98,7 +98,8 @@ impl<'a, M: Testable> Reference<'a, M> {
 
     /// Applies the next entry. `before` is the configuration in force.
     pub(crate) fn apply(&mut self, entry: Entry, before: &Configuration) -> Result<(), Violation> {
-        let (index, time) = (entry.id.index, entry.time);
+        let index = entry.id.index;
+        let time = entry.time;
         let command =
             if let Payload::Command(bytes) = &entry.payload { command_bytes(bytes) } else { None };
         let output = self
@@ -131,14 +132,16 @@ impl<'a, M: Testable> Reference<'a, M> {
         &self,
         writer: &Reference<'_, W>,
     ) -> Result<(), String> {
-        let (mut bytes, mut copy) = (Vec::new(), (self.subject.new)());
+        let mut bytes = Vec::new();
+        let mut copy = (self.subject.new)();
         writer
             .state
             .save_machine(None, &mut bytes)
             .map_err(|error| format!("`save` fails: {error}"))?;
         let loaded = copy.load(&mut SnapshotReader::new(&mut &bytes[..], writer.feature_level()));
         loaded.map_err(|error| format!("`load` fails: {error}"))?;
-        let (expected, loaded) = (self.view(self.last_index()), (self.subject.view)(&copy));
+        let expected = self.view(self.last_index());
+        let loaded = (self.subject.view)(&copy);
         if expected.equals(&*loaded) {
             Ok(())
         } else {
@@ -157,7 +160,8 @@ impl<'a, M: Testable> Reference<'a, M> {
         if index > self.last_index() {
             return Ok(());
         }
-        let (expected, found) = (self.view(index), (self.subject.view)(machine));
+        let expected = self.view(index);
+        let found = (self.subject.view)(machine);
         if expected.equals(&*found) {
             Ok(())
         } else {
@@ -172,7 +176,8 @@ impl<'a, M: Testable> Reference<'a, M> {
         index: Index,
         output: M::Output,
     ) -> Result<(), Violation> {
-        let (expected, found) = (&self.steps[index.0 as usize].output, Some(output));
+        let expected = &self.steps[index.0 as usize].output;
+        let found = Some(output);
         if *expected == found {
             Ok(())
         } else {

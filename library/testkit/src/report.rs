@@ -109,7 +109,8 @@ pub(crate) fn diff(
     (first_name, first): (&str, &dyn Debug),
     (second_name, second): (&str, &dyn Debug),
 ) -> String {
-    let (first, second) = (format!("{first:#?}\n"), format!("{second:#?}\n"));
+    let first = format!("{first:#?}\n");
+    let second = format!("{second:#?}\n");
     similar::TextDiff::from_lines(&first, &second)
         .unified_diff()
         .header(first_name, second_name)

@@ -79,7 +79,8 @@ impl<M: Testable, Old: Testable> Simulation<M, Old> {
 
     /// Runs these seeds. Returns the sum of their reports, or the first violation and its seed.
     pub fn check(&self, seeds: Range<u64>) -> Result<Report, (u64, Violation)> {
-        let (mut sum, mut first) = (Report::default(), None);
+        let mut sum = Report::default();
+        let mut first = None;
         for seed in seeds {
             let (report, last_state) = self.run_seed(seed)?;
             sum.add(&report);

@@ -179,7 +179,8 @@ fn text(value: &Any<'_>) -> Result<String, String> {
 
 impl Extensions {
     fn parse(all: &[X509Extension<'_>]) -> Result<Extensions, String> {
-        let (mut found, mut seen) = (Extensions::default(), BTreeSet::new());
+        let mut found = Extensions::default();
+        let mut seen = BTreeSet::new();
         for extension in all {
             let id = extension.oid.to_id_string();
             let is_understood = found.take(&id, extension.parsed_extension());

@@ -115,10 +115,8 @@ impl<'a> Search<'a> {
             Purpose::Server => KeyUsage::server_auth(),
             Purpose::Client => KeyUsage::client_auth(),
         };
-        let (der, now) = (
-            leaf.der[..].into(),
-            UnixTime::since_unix_epoch(Duration::from_secs(self.now_s as u64)),
-        );
+        let der = leaf.der[..].into();
+        let now = UnixTime::since_unix_epoch(Duration::from_secs(self.now_s as u64));
         let parsed = EndEntityCert::try_from(&der).map_err(refused)?;
         let path = parsed.verify_for_usage(
             ALL_VERIFICATION_ALGS,
@@ -167,7 +165,8 @@ impl<'a> Search<'a> {
         path: &mut Vec<usize>,
         work: &mut Work,
     ) -> Result<bool, String> {
-        let (at, leaf) = (*path.last().expect("a path begins with its root"), self.trusted.len());
+        let at = *path.last().expect("a path begins with its root");
+        let leaf = self.trusted.len();
         if at == leaf {
             let chain: Vec<&Certificate> = path.iter().rev().map(|&at| all[at]).collect();
             let result = self.validate(&chain, work);

@@ -5,7 +5,8 @@ use x509_parser::asn1_rs::{FromDer, Integer, Sequence};
 /// Converts a DER signature to `r` followed by `s`, each of `width` bytes. None if it is malformed.
 pub fn to_fixed(der: &[u8], width: usize) -> Option<Vec<u8>> {
     let ([], sequence) = Sequence::from_der(der).ok()? else { return None };
-    let (mut rest, mut fixed) = (&sequence.content[..], Vec::with_capacity(2 * width));
+    let mut rest = &sequence.content[..];
+    let mut fixed = Vec::with_capacity(2 * width);
     for _ in 0..2 {
         let (after, number) = Integer::from_der(rest).ok()?;
         let digits = Some(number.as_ref())

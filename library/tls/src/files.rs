@@ -104,7 +104,8 @@ pub fn revoked_serial_numbers(file: &Path) -> Result<BTreeSet<Vec<u8>>, TlsError
     }
     let bytes = read(file)?;
     let invalid = || TlsError::new(file, &"it is not a valid certificate revocation list");
-    let (mut numbers, mut count) = (BTreeSet::new(), 0);
+    let mut numbers = BTreeSet::new();
+    let mut count = 0;
     // Returns the length of the list at the start of `der`.
     let mut add = |der: &[u8]| {
         let (rest, list) = CertificateRevocationList::from_der(der).map_err(|_| invalid())?;
@@ -114,7 +115,8 @@ pub fn revoked_serial_numbers(file: &Path) -> Result<BTreeSet<Vec<u8>>, TlsError
         Ok::<_, TlsError>(der.len() - rest.len())
     };
     // A list that is overlooked would admit revoked certificates, so files may be concatenated in any format.
-    let (mut text, mut rest) = (Vec::new(), &bytes[..]);
+    let mut text = Vec::new();
+    let mut rest = &bytes[..];
     while let Some(&byte) = rest.first() {
         let len = if begins_der(rest) { add(rest)? } else { 1 };
         text.push(if len == 1 { byte } else { b'\n' });

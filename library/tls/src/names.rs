@@ -115,7 +115,8 @@ fn is_domain(name: &str) -> bool {
 fn mailbox_of(address: &str) -> Option<(String, String)> {
     let (local, domain) = address.rsplit_once('@').filter(|(_, domain)| is_domain(domain))?;
     let quoted = local.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
-    let (mut characters, mut plain) = (quoted.unwrap_or(local).chars(), String::new());
+    let mut characters = quoted.unwrap_or(local).chars();
+    let mut plain = String::new();
     while let Some(character) = characters.next() {
         let is_special =
             quoted.is_none() && (!character.is_ascii_graphic() || "()<>[]:;@,".contains(character));
@@ -183,8 +184,8 @@ mod tests {
     #[test]
     fn a_constrained_ca_certifies_only_names_that_can_be_compared() {
         let excluded = [Constraint::Email("ann@example.org".to_owned())];
-        let (email, uri) =
-            (|name: &str| Name::Email(name.to_owned()), |name: &str| Name::Uri(name.to_owned()));
+        let email = |name: &str| Name::Email(name.to_owned());
+        let uri = |name: &str| Name::Uri(name.to_owned());
         for name in [
             dns("a..b"),
             dns("a."),
@@ -205,7 +206,8 @@ mod tests {
     #[test]
     fn name_constraints_apply_only_to_names_of_the_same_type() {
         let domain = |domain: &str| Constraint::Dns(domain.to_owned());
-        let (permitted, excluded) = ([domain("example.org")], [domain("secret.example.org")]);
+        let permitted = [domain("example.org")];
+        let excluded = [domain("secret.example.org")];
         for (name, is_allowed) in [
             ("example.org", true),
             ("a.b.EXAMPLE.org", true),

@@ -12,7 +12,8 @@ pub(crate) struct Block {
 
 /// The well-formed blocks of a text. Everything else is skipped, and so are headers.
 pub(crate) fn blocks(text: &str) -> Vec<Block> {
-    let (mut blocks, mut open) = (Vec::new(), None::<(&str, String)>);
+    let mut blocks = Vec::new();
+    let mut open = None::<(&str, String)>;
     for line in text.lines().map(|line| line.trim_end_matches([' ', '\t'])) {
         let label_after = |prefix| line.strip_prefix(prefix)?.strip_suffix("-----");
         if let Some(label) = label_after("-----BEGIN ") {

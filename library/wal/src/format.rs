@@ -108,13 +108,16 @@ impl SegmentHeader {
         if Seed::new(salt).checksum(&block[..SEGMENT_HEADER_BYTES - 4]) != checksum {
             return Err(BadHeader::Damaged("segment header checksum mismatch"));
         }
-        let (sequence, len_bytes) = (rest.get_u64_le(), rest.get_u64_le());
-        let (epoch, previous_end) = (rest.get_u64_le(), rest.get_u64_le());
+        let sequence = rest.get_u64_le();
+        let len_bytes = rest.get_u64_le();
+        let epoch = rest.get_u64_le();
+        let previous_end = rest.get_u64_le();
         let last = Position { index: rest.get_u64_le(), term: rest.get_u64_le() };
         if last.index > MAX_COUNT || epoch > MAX_COUNT {
             return Err(BadHeader::Damaged("a field of the segment header is out of range"));
         }
-        let (current_term, voted_for) = (rest.get_u64_le(), rest.get_u64_le());
+        let current_term = rest.get_u64_le();
+        let voted_for = rest.get_u64_le();
         let has_hard_state = rest.get_u64_le() == u64::from(HAS_HARD_STATE);
         let hard_state = parse_hard_state(has_hard_state, current_term, voted_for);
         Ok((
@@ -256,7 +259,8 @@ impl BatchHeader {
             if body.len() < ENTRY_HEADER_BYTES {
                 return None;
             }
-            let (term, time) = (body.get_u64_le(), body.get_u64_le());
+            let term = body.get_u64_le();
+            let time = body.get_u64_le();
             let length = body.get_u32_le() as usize;
             let kind = body.get_u8();
             body.advance(3);

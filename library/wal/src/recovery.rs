@@ -38,7 +38,8 @@ pub(crate) fn recover<D: Disk>(
     // Every other header is compared with what was read before it; this is the first one.
     check_entry_terms(header.hard_state, header.last, &[])
         .map_err(|why| segments.corrupt(oldest, 0, why))?;
-    let (salt, seed) = (header.salt, Seed::new(header.salt));
+    let salt = header.salt;
+    let seed = Seed::new(header.salt);
     let mut replay = Replay::new(&header, checksum, held_behind);
     for sequence in oldest..newest {
         let segment = segments.segment(sequence);

@@ -264,7 +264,8 @@ impl<D: Disk> Segments<D> {
             (SEGMENT_HEADER_BYTES as u64 + needed_bytes).next_multiple_of(BLOCK_BYTES);
         let (spare, file) = self.next_spare(needed_bytes, u64::MAX)?;
         self.is_prepared = false;
-        let (old_name, name) = (spare.name(), segment_name(header.sequence));
+        let old_name = spare.name();
+        let name = segment_name(header.sequence);
         let len_bytes = file.len_bytes().map_err(|source| self.io("open", &old_name, source))?;
         let mut segment = Segment { file, len_bytes };
         let (block, checksum) = SegmentHeader { len_bytes: segment.len_bytes, ..header }.encode();

@@ -361,7 +361,8 @@ impl<D: Disk> Wal<D> {
     /// damage to them will be noticed when the log is opened.
     pub fn close(mut self) -> Result<(), WalError> {
         self.sync()?;
-        let (last, hard_state) = (self.index.last(), self.hard_state);
+        let last = self.index.last();
+        let hard_state = self.hard_state;
         match self.guarded(|wal| wal.write_record(BatchKind::Append, last, hard_state, &[])) {
             Ok(()) => self.sync(),
             // Everything is durable; the record would only prove it.

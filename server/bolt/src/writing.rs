@@ -117,8 +117,9 @@ impl Gathered {
         if self.count == 0 {
             self.first = key.clone();
         }
-        let (position, key_bytes, value_bytes) =
-            (self.data.len() as u32, key.len() as u32, value.len() as u32);
+        let position = self.data.len() as u32;
+        let key_bytes = key.len() as u32;
+        let value_bytes = value.len() as u32;
         self.elements.push(([flags, position, key_bytes, value_bytes], child));
         self.data.extend_from_slice(key);
         self.data.extend_from_slice(value);
@@ -160,7 +161,8 @@ impl<E, S: FnMut(&[u8]) -> Result<(), E>> Pages<S> {
 
     /// Writes a tree from its leaves to its root, which it returns.
     fn tree(&mut self, pairs: Pairs, flags: u32) -> Result<u64, E> {
-        let (mut level, mut gathered) = (Vec::new(), Gathered::default());
+        let mut level = Vec::new();
+        let mut gathered = Gathered::default();
         for (key, value) in pairs {
             if gathered.is_full(&key, &value) {
                 level.push(self.put(LEAF, std::mem::take(&mut gathered))?);
@@ -169,7 +171,8 @@ impl<E, S: FnMut(&[u8]) -> Result<(), E>> Pages<S> {
         }
         level.push(self.put(LEAF, gathered)?);
         while level.len() > 1 {
-            let (mut above, mut gathered) = (Vec::new(), Gathered::default());
+            let mut above = Vec::new();
+            let mut gathered = Gathered::default();
             for (remaining, (key, child)) in (1..=level.len()).rev().zip(level) {
                 // A branch has two children at least, however long their keys are: otherwise the levels would not shrink, and
                 // bbolt could not rebalance it.

@@ -36,7 +36,8 @@ impl Barrier {
 
     /// Waits until `count` sessions have entered the barrier.
     pub async fn enter(&self, session: &Session) -> Result<(), ClientError> {
-        let (look, enter) = (self.look(session), self.put(session, ENTERED));
+        let look = self.look(session);
+        let enter = self.put(session, ENTERED);
         let entered = self.step(session, look, enter).await?.ok_or(ClientError::SessionEnded)?;
         self.wait(session, |there| {
             let is_inside = |pair: &&KeyValue| pair.value == ENTERED;
@@ -49,7 +50,8 @@ impl Barrier {
 
     /// Waits until all sessions have left. A session that has expired or was revoked counts as having left.
     pub async fn leave(&self, session: &Session) -> Result<(), ClientError> {
-        let (leave, look) = (self.put(session, LEFT), self.look(session));
+        let leave = self.put(session, LEFT);
+        let look = self.look(session);
         let Some(left) = self.step(session, leave, look).await? else { return Ok(()) };
         self.wait(session, |there| {
             // Sessions that have entered since then wait for the next round.
@@ -60,7 +62,8 @@ impl Barrier {
     }
 
     fn put(&self, session: &Session, value: Bytes) -> Operation {
-        let (key, lease) = (self.key(session), session.lease());
+        let key = self.key(session);
+        let lease = session.lease();
         Operation::RequestPut(PutRequest { key, value, lease, ..PutRequest::default() })
     }
 

@@ -37,7 +37,8 @@ impl Claim {
         name: &[u8],
         value: impl Into<Bytes>,
     ) -> Result<Claim, ClientError> {
-        let (prefix, value) = (prefix(name), value.into());
+        let prefix = prefix(name);
+        let value = value.into();
         let key: Bytes = [&prefix[..], format!("{:x}", session.lease()).as_bytes()].concat().into();
         loop {
             let mut attempt =
@@ -208,8 +209,9 @@ impl Drop for Attempt {
     fn drop(&mut self) {
         let Some(claim) = self.claim.take() else { return };
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            let (prefix, written_at, is_unheld) =
-                (self.prefix.clone(), self.written_at, self.is_unheld);
+            let prefix = self.prefix.clone();
+            let written_at = self.written_at;
+            let is_unheld = self.is_unheld;
             runtime.spawn(async move {
                 if is_unheld || claim.waits(prefix).await {
                     let is_unchanged = changed_at(claim.key.clone(), written_at);

@@ -59,7 +59,8 @@ impl Session {
     /// Begins a session. If this process dies, the session expires about `ttl` later (in whole seconds; the server has
     /// a minimum).
     pub async fn begin(client: &Client, ttl: Duration) -> Result<Session, ClientError> {
-        let (asked, ttl_s) = (Instant::now(), ttl.as_secs().max(1));
+        let asked = Instant::now();
+        let ttl_s = ttl.as_secs().max(1);
         // The server chooses the id. With a client-chosen id, a delayed duplicate of the request could recreate the
         // session after it has ended, with no record of its writes. If a response is lost, a lease is left that is
         // never renewed.
@@ -129,7 +130,8 @@ impl Session {
         key: impl Into<Bytes>,
         value: impl Into<Bytes>,
     ) -> Result<Option<i64>, ClientError> {
-        let (key, value) = (key.into(), value.into());
+        let key = key.into();
+        let value = value.into();
         let put =
             PutRequest { key: key.clone(), value, lease: self.lease, ..PutRequest::default() };
         let created = self
@@ -172,7 +174,8 @@ impl Session {
             return Err(ClientError::SessionEnded);
         }
         *last += 1;
-        let (session, serial) = (format!("{:x}", self.lease), last.to_string());
+        let session = format!("{:x}", self.lease);
+        let serial = last.to_string();
         let value = |text: &str| AsciiMetadataValue::try_from(text).expect("digits are plain text");
         let metadata = [(SESSION, value(&session)), (SERIAL, value(&serial))];
         let attempts = AtomicU64::new(0);

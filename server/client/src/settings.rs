@@ -63,7 +63,8 @@ impl Settings {
                 ..DeleteRangeRequest::default()
             })
         };
-        let (all, own) = (self.key(&[VALUES]), self.key(&[VALUES, version.as_bytes(), b"/"]));
+        let all = self.key(&[VALUES]);
+        let own = self.key(&[VALUES, version.as_bytes(), b"/"]);
         let flip = vec![
             delete(all.clone(), own.clone()),
             delete(end_of_prefix(&own), end_of_prefix(&all)),

@@ -80,7 +80,8 @@ impl Changes {
                 Some(open) => open,
                 None => self.stream.insert(self.open().await?),
             };
-            let (at, response) = (open.at, open.responses.message().await);
+            let at = open.at;
+            let response = open.responses.message().await;
             match response {
                 Ok(Some(response)) if response.canceled => {
                     self.stream = None;

@@ -200,7 +200,8 @@ async fn connect(options: &Options, endpoint: &str) -> Result<Channel, String> {
     let (sender, preface) = oneshot::channel();
     let mut sender = Some(sender);
     let dial = move |_: Uri| {
-        let (dialer, sender) = (dialer.clone(), sender.take());
+        let dialer = dialer.clone();
+        let sender = sender.take();
         async move {
             dialer.dial().await.map(|stream| TokioIo::new(preface::Observed { stream, sender }))
         }

@@ -50,7 +50,8 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
 
 /// A duration in Go's notation: `1m30s`, `1.5s`, `2.345ms`, `12µs`.
 pub(crate) fn text(duration: Duration) -> String {
-    let (secs, ns) = (duration.as_secs(), u64::from(duration.subsec_nanos()));
+    let secs = duration.as_secs();
+    let ns = u64::from(duration.subsec_nanos());
     let in_unit = |whole: u64, rest: u64, digits: usize, unit: &str| {
         let fraction = format!("{rest:0digits$}");
         match fraction.trim_end_matches('0') {
@@ -64,7 +65,8 @@ pub(crate) fn text(duration: Duration) -> String {
         (0, ns) if ns < 1_000_000 => in_unit(ns / 1_000, ns % 1_000, 3, "µs"),
         (0, ns) => in_unit(ns / 1_000_000, ns % 1_000_000, 6, "ms"),
         (secs, ns) => {
-            let (hours, minutes) = (secs / 3600, secs / 60 % 60);
+            let hours = secs / 3600;
+            let minutes = secs / 60 % 60;
             let seconds = in_unit(secs % 60, ns, 9, "s");
             match (hours, minutes) {
                 (0, 0) => seconds,

@@ -59,7 +59,8 @@ impl Registration<'_> {
         let options = service.options();
         let prefix = format!("/_etcd/registry/{}", self.token.trim_matches('/'));
         let own_key = format!("{prefix}/members/{:x}", self.member_id);
-        let (mut backoff, mut reported) = (POLL_INTERVAL, None);
+        let mut backoff = POLL_INTERVAL;
+        let mut reported = None;
         loop {
             let (size, members) = match read(&options, &prefix).await {
                 Ok(registry) => registry,

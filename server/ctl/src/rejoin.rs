@@ -32,8 +32,9 @@ impl Applicant<'_> {
     /// `--initial-cluster`; none if it is to bootstrap a cluster. Failed requests are retried indefinitely; `report` is notified of
     /// them, and of each change.
     pub async fn join(&self, service: Service, report: &dyn Fn(String)) -> Option<String> {
-        let (options, mut may_bootstrap, mut has_lost_data) =
-            (service.options(), self.may_bootstrap, self.has_lost_data);
+        let options = service.options();
+        let mut may_bootstrap = self.may_bootstrap;
+        let mut has_lost_data = self.has_lost_data;
         loop {
             let step = match list(&options).await {
                 Ok(members) => {

@@ -37,7 +37,8 @@ impl Domain<'_> {
         resolver: &Resolver,
         of: &str,
     ) -> Result<Vec<(&'static str, Record)>, String> {
-        let (mut found, mut failures) = (Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut failures = Vec::new();
         for (kind, scheme) in KINDS {
             match resolver.look_up(&self.record(of, kind)) {
                 Ok(records) => found.extend(records.into_iter().map(|record| (scheme, record))),

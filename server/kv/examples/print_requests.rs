@@ -104,7 +104,8 @@ fn operation(operation: &RequestOp) -> Vec<u8> {
 
 /// A field of protobuf with an integer.
 fn number(field: u8, value: i64) -> Vec<u8> {
-    let (mut encoded, mut rest) = (vec![field << 3], value as u64);
+    let mut encoded = vec![field << 3];
+    let mut rest = value as u64;
     while rest > 0x7f {
         encoded.push(rest as u8 | 0x80);
         rest >>= 7;

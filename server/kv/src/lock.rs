@@ -40,7 +40,8 @@ pub fn enqueue(name: &[u8], lease: i64, value: Bytes) -> TxnRequest {
 /// Reads the claim of the holder.
 pub fn holder(name: &[u8]) -> RangeRequest {
     let (key, range_end) = interval(name);
-    let (sort_target, sort_order) = (SortTarget::Create, SortOrder::Ascend);
+    let sort_target = SortTarget::Create;
+    let sort_order = SortOrder::Ascend;
     RangeRequest { key, range_end, sort_target, sort_order, limit: 1, ..RangeRequest::default() }
 }
 
@@ -230,7 +231,8 @@ mod tests {
             return false;
         }
         let by_call = |(at, is_cancelled): (usize, bool)| {
-            let (mut store, mut calls) = (store.clone(), calls.clone());
+            let mut store = store.clone();
+            let mut calls = calls.clone();
             let Some(next) = step(&mut store, calls[at].clone(), is_cancelled, rewrites) else {
                 return true;
             };

@@ -449,7 +449,8 @@ impl ClusterHooks for Kv {
 
     /// Keys are the data. Of two sets of users, the one with the higher auth revision has seen more changes.
     fn digest(&self) -> Digest {
-        let (hash, data_hash) = (self.store.state_hash().0, self.store.keys_hash());
+        let hash = self.store.state_hash().0;
+        let data_hash = self.store.keys_hash();
         Digest { hash, data_hash, rank: self.store.users().revision() }
     }
 

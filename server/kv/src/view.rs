@@ -101,7 +101,8 @@ impl KvReplica for Replica {
     }
 
     fn kv_status(&self) -> Status {
-        let (replica, store) = (self.status(), self.store());
+        let replica = self.status();
+        let store = self.store();
         Status {
             revision: if self.has_caught_up() { store.revision() } else { 0 },
             compact_revision: store.compact_revision(),

@@ -267,7 +267,8 @@ impl Config {
             });
         }
         if self.max_request_bytes > MAX_REQUEST_BYTES {
-            let (found_bytes, limit_bytes) = (self.max_request_bytes, MAX_REQUEST_BYTES);
+            let found_bytes = self.max_request_bytes;
+            let limit_bytes = MAX_REQUEST_BYTES;
             return Err(ConfigError::RequestTooLarge { found_bytes, limit_bytes });
         }
         if election_timeout_ms > MAX_ELECTION_TIMEOUT_MS {
@@ -451,7 +452,8 @@ impl Config {
         // A flag that is not given is no difference to the first start.
         let default_urls = || (!self.has_begun()).then(|| self.advertised_peer_urls());
         let defaults = Options::new(&self.name, &self.data_dir, "");
-        let (unsaved_bytes, scrub_interval) = (defaults.max_unsaved_bytes, defaults.scrub_interval);
+        let unsaved_bytes = defaults.max_unsaved_bytes;
+        let scrub_interval = defaults.scrub_interval;
         defaults
             .max_unsaved_bytes(unsaved_bytes.min(self.memory_budget_bytes.unwrap_or(u64::MAX) / 32))
             .scrub_interval(

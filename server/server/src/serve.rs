@@ -145,7 +145,8 @@ async fn run_once(
         ..config.service_options(jwt, descriptors.clients)
     };
     let mut running = Running::start(service_options, recovered)?;
-    let (service, mut shutdown) = (running.service().clone(), pin!(shutdown));
+    let service = running.service().clone();
+    let mut shutdown = pin!(shutdown);
     running.spawn(migration.verifier(&service));
     // Until then, connections wait in the listeners' backlog.
     if let Err(cause) =
@@ -225,7 +226,8 @@ async fn stop(
     backup: Option<&BackupConfig>,
     on_phase: &OnPhase,
 ) -> Result<Then, ServeError> {
-    let (member, is_graceful) = (running.service().member(), matches!(cause, Cause::Shutdown));
+    let member = running.service().member();
+    let is_graceful = matches!(cause, Cause::Shutdown);
     let then = if matches!(cause, Cause::Restart) { Then::Restart } else { Then::Exit };
     let error = if let Cause::Fault(why) = cause { Some(why) } else { None };
     if then == Then::Exit {

@@ -114,9 +114,11 @@ impl Running {
         let store = recovered.replica().store().clone();
         let host = recovered.host().clone();
         let (report_fault, faults) = mpsc::unbounded_channel();
-        let (stopping, metrics, mut tasks) =
-            (watch::Sender::new(false), Metrics::default(), JoinSet::new());
-        let (interval, gauges) = (options.watch_progress_notify_interval, metrics.watches.clone());
+        let stopping = watch::Sender::new(false);
+        let metrics = Metrics::default();
+        let mut tasks = JoinSet::new();
+        let interval = options.watch_progress_notify_interval;
+        let gauges = metrics.watches.clone();
         let (dispatcher, watches, slot) =
             Dispatcher::new(store.changes(), interval, stopping.subscribe(), gauges);
         let pool = BlockingPool::on(&host).map_err(thread_error)?;

@@ -128,7 +128,8 @@ fn a_token_expires_only_when_it_is_idle() {
 #[test]
 fn an_idle_watch_gets_progress_notifications_and_then_its_event() {
     run(Options::default(), async |service| {
-        let ((mut requests, mut responses), started) = (service.watches().open(), Instant::now());
+        let (mut requests, mut responses) = service.watches().open();
+        let started = Instant::now();
         requests.ready().await.unwrap();
         requests.create(WatchRequest {
             key: "k".into(),

@@ -86,7 +86,8 @@ fn range_of_1000_keys(bencher: Bencher<'_, '_>, keys: u64) {
     let mut position = 0;
     bencher.bench_local(|| {
         position += 1;
-        let (key, range_end) = (key(position, keys), Bytes::from_static(b"\0"));
+        let key = key(position, keys);
+        let range_end = Bytes::from_static(b"\0");
         let request = RangeRequest { key, range_end, limit: 1000, ..RangeRequest::default() };
         snapshot.range(&request).expect("nothing was compacted")
     });

@@ -8,7 +8,8 @@ const POLYNOMIAL: u32 = 0x82f6_3b78;
 
 /// At position k, x^(8 · 2^k).
 const POWERS: [u32; 32] = {
-    let (mut powers, mut k) = ([1 << (31 - 8); 32], 1);
+    let mut powers = [1 << (31 - 8); 32];
+    let mut k = 1;
     while k < powers.len() {
         powers[k] = multiply(powers[k - 1], powers[k - 1]);
         k += 1;

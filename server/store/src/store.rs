@@ -95,7 +95,8 @@ impl Store {
         let jump = |number: i64, clock: i64| {
             if number < clock { clock } else { (number + clock).min(MAX_NUMBER).max(number + 1) }
         };
-        let (tables, clock) = (&mut self.state.tables, term.clamp(MIN_JUMP, 1 << 48) as i64);
+        let tables = &mut self.state.tables;
+        let clock = term.clamp(MIN_JUMP, 1 << 48) as i64;
         tables.cluster.awaits_timeline = false;
         tables.keys.skip_to(jump(tables.keys.revision(), clock));
         tables.tree.skip_to(jump(tables.tree.zxid(), clock * ZXIDS_PER_REVISION));
@@ -140,7 +141,8 @@ impl Store {
         command: &Command,
         is_awaited: bool,
     ) -> Result<Applied, ValueError> {
-        let (before, operations) = (self.state.clone(), self.operations);
+        let before = self.state.clone();
+        let operations = self.operations;
         let applied = self.execute(
             index,
             command,

@@ -161,7 +161,8 @@ fn tokens(mut text: &str) -> Result<Vec<Token>, String> {
             tokens.push(Token::Sign(first));
             &text[1..]
         } else if "\"'".contains(first) {
-            let (mut word, mut rest) = (String::new(), text[1..].chars());
+            let mut word = String::new();
+            let mut rest = text[1..].chars();
             loop {
                 match rest.next().ok_or("unterminated string")? {
                     '\\' => word.extend(rest.next()),

@@ -55,8 +55,8 @@ impl Observer<Kv> for ChangeLog<'_> {
             .peekable();
         let Some(author) = events.peek().map(|_| author(entry)) else { return };
         for event in events.by_ref().take(MAX_LINES) {
-            let (kind, pair) =
-                (if event.kind == EventKind::Put { "put   " } else { "delete" }, event.kv);
+            let kind = if event.kind == EventKind::Put { "put   " } else { "delete" };
+            let pair = event.kv;
             let _ = writeln!(
                 self.text,
                 "{time}  revision {}  {author}  {kind}  {}",

@@ -72,7 +72,8 @@ pub(super) async fn restore(arguments: RestoreArguments) -> Result<(), String> {
     let recovered = Recovered::replay(&archive, plan, &work_dir, &mut Progress::new())
         .await
         .map_err(explain)?;
-    let (moment, state) = (recovered.moment, recovered.state());
+    let moment = recovered.moment;
+    let state = recovered.state();
     print(&format!(
         "replayed to {moment}: revision {}, {} keys\n",
         state.revision(),

@@ -123,7 +123,8 @@ fn interrupted() -> io::Result<impl Future<Output = ()>> {
 /// The commands to paste into a shell.
 fn greeting(plan: &Plan, members: &str, console: &str, restarts: bool) -> String {
     let tenure = program();
-    let (endpoints, zookeeper) = (plan.endpoints(), plan.connect_string());
+    let endpoints = plan.endpoints();
+    let zookeeper = plan.connect_string();
     let data = plan.data.display();
     let deaths = if restarts { "is restarted" } else { "stays down (see --restart)" };
     format!(

@@ -58,7 +58,8 @@ impl Plan {
     /// The members use the peer addresses with which their data was created, whatever the flags
     /// say.
     pub(crate) fn check_base_port(&self) -> anyhow::Result<()> {
-        let (data, base_port) = (self.data.display(), self.base_port);
+        let data = self.data.display();
+        let base_port = self.base_port;
         let file = self.data.join("base-port");
         match fs::read_to_string(&file) {
             Ok(kept) if kept.trim() == base_port.to_string() => Ok(()),

@@ -81,8 +81,8 @@ fn timeout(text: &str) -> Result<Duration, String> {
 impl DiscoveryArguments {
     /// Whether discovery is asked for, in place of `--initial-cluster`.
     pub(super) fn is_used(&self, has_initial_cluster: bool) -> Result<bool, ConfigError> {
-        let (has_domain, has_service) =
-            (!self.discovery_srv.is_empty(), self.discovery_endpoints.is_some());
+        let has_domain = !self.discovery_srv.is_empty();
+        let has_service = self.discovery_endpoints.is_some();
         if u8::from(has_domain) + u8::from(has_service) + u8::from(has_initial_cluster) > 1 {
             return Err(ConfigError::TwoClusters);
         }

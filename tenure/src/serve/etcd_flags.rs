@@ -332,7 +332,8 @@ fn features(text: &str) -> Result<Vec<(&str, bool)>, String> {
         let (name, value) = part
             .split_once('=')
             .ok_or_else(|| format!("missing bool value for {}", part.trim()))?;
-        let (name, value) = (name.trim(), value.trim());
+        let name = name.trim();
+        let value = value.trim();
         let value = go::boolean(value).ok_or_else(|| format!("invalid value of {name}={value}"))?;
         if !FEATURES.contains(&name) {
             return Err(format!("unrecognized feature gate: {name}"));
@@ -359,10 +360,8 @@ pub(crate) fn contradiction<'a>(value_of: impl Fn(&str) -> Option<&'a str>) -> O
     if let Some(value) = value_of("compact-hash-check-time").filter(|value| !is_positive(value)) {
         return Some(format!("--compact-hash-check-time must be >0 (set to {value})"));
     }
-    let (min, max) = (
-        value_of("tls-min-version").unwrap_or("TLS1.2"),
-        value_of("tls-max-version").unwrap_or(""),
-    );
+    let min = value_of("tls-min-version").unwrap_or("TLS1.2");
+    let max = value_of("tls-max-version").unwrap_or("");
     if !max.is_empty() && min > max {
         return Some(format!("min version ({min}) is greater than max version ({max})"));
     }

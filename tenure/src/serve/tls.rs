@@ -144,7 +144,8 @@ impl TlsArguments {
 
     /// For both.
     pub(crate) fn protocol(&self) -> TlsProtocol {
-        let (oldest, newest) = (self.tls_min_version.as_str(), self.tls_max_version.as_str());
+        let oldest = self.tls_min_version.as_str();
+        let newest = self.tls_max_version.as_str();
         let mut protocol = TlsProtocol::default();
         protocol.speaks_tls12 = oldest != "TLS1.3";
         protocol.speaks_tls13 = newest != "TLS1.2";

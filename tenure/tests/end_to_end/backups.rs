@@ -30,7 +30,8 @@ pub(crate) async fn restore_with(cluster: &Cluster, files: &[&str], flags: &[&st
     let all = cluster.members.iter().map(|member| format!("{}={}", member.name, member.peer_url()));
     let all = all.collect::<Vec<_>>().join(",");
     for (member, file) in cluster.members.iter().zip(files) {
-        let (data_dir, url) = (member.data_dir.to_str().expect("text"), member.peer_url());
+        let data_dir = member.data_dir.to_str().expect("text");
+        let url = member.peer_url();
         let restore = ["snapshot", "restore", file, "--data-dir", data_dir, "--name", &member.name];
         let cluster = ["--initial-cluster", &all, "--initial-advertise-peer-urls", &url];
         run(&[&restore[..], &cluster, flags].concat()).await.expect("it is restored");
@@ -103,7 +104,8 @@ async fn a_restored_cluster_has_the_snapshots_keys_history_and_users() {
 async fn a_member_restored_from_a_different_snapshot_stops_before_serving() {
     let directory = TempDir::new().expect("a directory");
     let path = |name: &str| directory.path().join(name).to_str().expect("text").to_owned();
-    let (one, other) = (path("one.db"), path("other.db"));
+    let one = path("one.db");
+    let other = path("other.db");
     for file in [&one, &other] {
         let cluster = Cluster::with_flags(1, &[]).await;
         cluster.members[0].client().put("key", file).await.expect("a put");
@@ -157,7 +159,8 @@ async fn a_damaged_snapshot_is_refused_and_nothing_is_created() {
         (&good[..good.len() / 2 / 512 * 512 + 32], "its checksum is wrong"),
         (b"", "snapshot missing hash"),
     ] {
-        let (file, data) = (directory.path().join("bad.db"), directory.path().join("data"));
+        let file = directory.path().join("bad.db");
+        let data = directory.path().join("data");
         fs::write(&file, bytes).expect("a file");
         let paths = [&file, &data].map(|path| path.to_str().expect("text"));
         let error =

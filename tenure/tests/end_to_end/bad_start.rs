@@ -164,7 +164,8 @@ fn an_unreadable_data_directory_is_not_taken_for_an_empty_one() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     // Unlike a missing permission, a symbolic link to itself also stops root.
     std::os::unix::fs::symlink("member", directory.path().join("member")).expect("a link");
-    let (data_dir, port) = (directory.path().to_str().expect("text"), free_ports(3));
+    let data_dir = directory.path().to_str().expect("text");
+    let port = free_ports(3);
     let [client, own, other] =
         [port, port + 1, port + 2].map(|port| format!("http://127.0.0.1:{port}"));
     let flags = [

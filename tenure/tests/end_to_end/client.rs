@@ -94,7 +94,8 @@ impl Client {
 
     /// All pairs between two keys.
     pub(crate) async fn range(&self, start: &str, end: &str) -> Result<Vec<KeyValue>, Status> {
-        let (key, range_end) = (start.to_owned().into(), end.to_owned().into());
+        let key = start.to_owned().into();
+        let range_end = end.to_owned().into();
         let request = RangeRequest { key, range_end, ..RangeRequest::default() };
         Ok(retried(|| async { self.kv.clone().range(request.clone()).await })
             .await?

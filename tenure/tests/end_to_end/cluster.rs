@@ -82,8 +82,8 @@ impl Cluster {
             let (simulated, port) = Simulated::new(number, configure);
             Member { simulated: Some(simulated), ..Member::new(directory.path(), number, port) }
         };
-        let (members, is_in_use) =
-            ((1..=count).map(member).collect(), watch_over(directory.path().to_owned()));
+        let members = (1..=count).map(member).collect();
+        let is_in_use = watch_over(directory.path().to_owned());
         Cluster { members, flags: Vec::new(), directory, _is_in_use: is_in_use }
     }
 
@@ -122,7 +122,8 @@ impl Cluster {
     }
 
     fn launch_as(&mut self, position: usize, joins: bool) {
-        let (all, mut command) = (initial_cluster(&self.members), self.command(position));
+        let all = initial_cluster(&self.members);
+        let mut command = self.command(position);
         let member = &mut self.members[position];
         if let Some(simulated) = &member.simulated {
             member.task = Some(simulated.start(
@@ -347,7 +348,8 @@ impl Member {
     /// Waits until its log contains a text: lines are written in the background.
     pub(crate) async fn await_log(&self, text: &str) {
         eventually(&format!("{} logs {text:?}", self.name), async || {
-            let (has_exited, has_logged) = (self.has_exited(), self.log().contains(text));
+            let has_exited = self.has_exited();
+            let has_logged = self.log().contains(text);
             assert!(
                 has_logged || !has_exited,
                 "{} has exited, and has not logged {text:?}",

@@ -283,8 +283,8 @@ async fn an_interactive_watch_takes_one_line_after_the_other() {
     command.args(["watch", "-i", "--endpoints", &cluster.endpoints()]);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().expect("it starts");
-    let (mut input, output) =
-        (child.stdin.take().expect("a pipe"), child.stdout.take().expect("a pipe"));
+    let mut input = child.stdin.take().expect("a pipe");
+    let output = child.stdout.take().expect("a pipe");
     let mut output = BufReader::new(output).lines().map(|line| line.expect("text"));
     let mut say = |line: &str| writeln!(input, "{line}").expect("it reads");
     say("what?\nwatch 'a b' --rev 2");

@@ -18,7 +18,8 @@ struct Backup {
 impl Backup {
     fn new() -> Backup {
         let directory = TempDir::new().expect("a directory");
-        let (key, bucket) = (directory.path().join("key"), directory.path().join("bucket"));
+        let key = directory.path().join("key");
+        let bucket = directory.path().join("bucket");
         fs::write(&key, "0123456789abcdef".repeat(4)).expect("a file");
         let flags = [
             format!("--backup-url=file://{}", bucket.display()),
@@ -65,8 +66,9 @@ impl Backup {
             .map(|member| format!("{}={}", member.name, member.peer_url()))
             .collect();
         for member in &cluster.members {
-            let (data_dir, url, all) =
-                (member.data_dir.to_str().expect("text"), member.peer_url(), all.join(","));
+            let data_dir = member.data_dir.to_str().expect("text");
+            let url = member.peer_url();
+            let all = all.join(",");
             let flags = [
                 "--data-dir",
                 data_dir,
@@ -129,11 +131,10 @@ async fn restoring_twice_never_reuses_a_revision_or_term() {
     let list = backup.await_revision(client.put("key0", "too late").await.expect("a put")).await;
     assert_eq!(list.lines().count(), 2, "the election has left no gap:\n{list}");
     assert!(cluster.members[(leader + 1) % 3].metric("tenure_backup_age_seconds", "").await < 30);
-    let (keys, status) = (
-        client.range("key1", "kez").await.expect("the keys"),
-        client.status().await.expect("a status"),
-    );
-    let (mut highest, mut target) = ((wanted + 1, status.raft_term), wanted.to_string());
+    let keys = client.range("key1", "kez").await.expect("the keys");
+    let status = client.status().await.expect("a status");
+    let mut highest = (wanted + 1, status.raft_term);
+    let mut target = wanted.to_string();
     for _ in 0..2 {
         drop(cluster);
         (cluster, target) = backup.restore(target).await;
@@ -171,7 +172,8 @@ async fn an_unrestorable_target_reports_the_nearest_point_and_leaves_no_files() 
     let has_secret =
         |path: &PathBuf| fs::read(path).expect("an object").windows(6).any(|it| it == b"secret");
     assert!(!backup.objects("").iter().any(has_secret));
-    let (data_dir, other_key) = (backup.path("data"), backup.path("other"));
+    let data_dir = backup.path("data");
+    let other_key = backup.path("other");
     let fails = async |flags: &[&str], expected: &str| {
         let error = run(&[
             &["backup", "restore", "--data-dir", &data_dir, &backup.flags[0], &backup.flags[1]],
@@ -294,7 +296,8 @@ async fn keys_are_restored_in_transactions_within_the_clusters_limits() {
         &[&backup.flags[0], &backup.flags[1], "--backup-interval=100ms", "--max-txn-ops=4"],
     )
     .await;
-    let (client, endpoints) = (cluster.members[0].client(), cluster.endpoints());
+    let client = cluster.members[0].client();
+    let endpoints = cluster.endpoints();
     backup.await_revision(1).await;
     for number in 0..10 {
         client.put(&format!("a/{number}"), "old").await.expect("a put");

@@ -58,7 +58,8 @@ async fn a_domain_lists_the_members_and_the_endpoints() {
     let first_port = free_ports(6);
     let ports =
         |offset: u16| (0..3).map(|number| first_port + 2 * number + offset).collect::<Vec<_>>();
-    let (client_ports, peer_ports) = (ports(0), ports(1));
+    let client_ports = ports(0);
+    let peer_ports = ports(1);
     let dns = serve_dns(peer_ports.clone(), client_ports.clone());
     let serve = |number: usize, flags: &[&str]| -> Command {
         let client_url = format!("http://127.0.0.1:{}", client_ports[number]);

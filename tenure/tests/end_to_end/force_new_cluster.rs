@@ -44,7 +44,8 @@ async fn assert_turned_away(cluster: &mut Cluster, position: usize) {
 async fn add_again(cluster: &mut Cluster, at: &str, position: usize) {
     let member = &cluster.members[position];
     fs::remove_dir_all(&member.data_dir).expect("its data");
-    let (name, url) = (member.name.clone(), member.peer_url());
+    let name = member.name.clone();
+    let url = member.peer_url();
     ask(at, &["member", "add", &name, "--peer-urls", &url]).await.expect("a new member");
     cluster.launch_joining(position);
     await_voter(cluster, position).await;
@@ -57,9 +58,11 @@ async fn a_survivor_continues_with_everything_and_others_join_it() {
         Cluster::with_flags(3, &["--bcrypt-cost", "4", "--snapshot-count", "100", DEFAULT_TIMEOUT])
             .await;
     let leader = cluster.leader().await;
-    let (survivor, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let survivor = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     let at = endpoint(&cluster, survivor);
-    let (id, lease) = (id_of(&cluster, survivor).await, prepare(&at).await);
+    let id = id_of(&cluster, survivor).await;
+    let lease = prepare(&at).await;
     let load = Load::start(&cluster.clients());
     load.progress(4 * WRITES).await;
     // From here on the survivor has all that is acknowledged: nothing is without it.
@@ -127,8 +130,8 @@ async fn a_lost_member_unknown_to_the_survivor_is_rejected() {
     assert!(cluster.members[2].terminate().await.success());
     let (added, _) = add(&mut cluster, 0, &["--learner"]).await;
     cluster.launch_joining(added);
-    let (at, put) =
-        (endpoint(&cluster, added), cluster.members[0].client().put("key", "value").await);
+    let at = endpoint(&cluster, added);
+    let put = cluster.members[0].client().put("key", "value").await;
     put.expect("a put");
     let read = async || {
         ask(&at, &["get", "key", "--consistency=s"])
@@ -210,8 +213,8 @@ async fn an_empty_cluster_of_wiped_members_stops_when_the_survivor_returns() {
 #[ignore = "slow"]
 async fn a_cluster_forced_from_an_old_copy_rejects_members_added_later() {
     let mut cluster = Cluster::with_flags(1, &[DEFAULT_TIMEOUT]).await;
-    let (directory, copy) =
-        (cluster.members[0].data_dir.clone(), cluster.members[0].data_dir.with_extension("copy"));
+    let directory = cluster.members[0].data_dir.clone();
+    let copy = cluster.members[0].data_dir.with_extension("copy");
     cluster.members[0].kill();
     assert!(
         Command::new("cp").arg("-R").args([&directory, &copy]).status().expect("cp runs").success()

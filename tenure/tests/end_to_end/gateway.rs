@@ -256,7 +256,8 @@ async fn a_range_of_any_size_is_converted_in_bounded_memory() {
         post(member.client_port, "/v3/kv/range", &json!({ "key": "aw==", "range_end": "bA==" }))
             .await;
     assert_eq!((status, &range["count"]), (200, &json!(VALUES.to_string())));
-    let (pairs, value) = (range["kvs"].as_array().expect("pairs"), "dnZ2".repeat(333_333));
+    let pairs = range["kvs"].as_array().expect("pairs");
+    let value = "dnZ2".repeat(333_333);
     assert_eq!(pairs.iter().filter(|pair| pair["value"] == value).count(), VALUES);
     assert!(resident_bytes(member.process().id()) - before_bytes < 40 << 20);
 }

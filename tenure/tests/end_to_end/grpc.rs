@@ -190,7 +190,8 @@ async fn a_slowly_read_response_ends_at_its_deadline() {
     // Of the other one only as much is read as the stream's window allows, until it times out.
     let response = begin(port, "/etcdserverpb.KV/Range", &[("grpc-timeout", "300m")], &RANGE).await;
     tokio::time::sleep(Duration::from_millis(400)).await;
-    let (mut body, mut bytes) = (response.into_body(), 0);
+    let mut body = response.into_body();
+    let mut bytes = 0;
     let error = loop {
         match body.data().await.expect("no trailers in the middle of a message") {
             Ok(data) => {

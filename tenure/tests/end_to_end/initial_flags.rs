@@ -31,10 +31,12 @@ async fn changed_initial_flags_are_ignored_with_a_warning() {
     client.put("k", "v").await.expect("a put");
     let header = client.status().await.expect("a status").header.expect("a header");
     let url = cluster.members[0].peer_url();
-    let (own, more) = (format!("n1={url}"), "n2=http://127.0.0.1:1,n3=http://127.0.0.1:2");
+    let own = format!("n1={url}");
+    let more = "n2=http://127.0.0.1:1,n3=http://127.0.0.1:2";
     let five = format!("{own},{more},n4=http://127.0.0.1:3,n5=http://127.0.0.1:4");
-    let (cluster_flag, token, advertised) =
-        ("initial-cluster", "initial-cluster-token", "initial-advertise-peer-urls");
+    let cluster_flag = "initial-cluster";
+    let token = "initial-cluster-token";
+    let advertised = "initial-advertise-peer-urls";
     let advertise = format!("--{advertised}={url}");
     // The flags, and those that the log reports as different.
     let combinations: [(&[&str], &[&str]); 16] = [

@@ -76,7 +76,8 @@ async fn begin(
 
 /// Begins all calls, and waits until the member has seen their headers.
 async fn begin_all(port: u16, token: &str) -> Vec<Unfinished> {
-    let (connection, mut calls) = (connect(port).await, Vec::new());
+    let connection = connect(port).await;
+    let mut calls = Vec::new();
     for (method, body) in requests() {
         calls.push(begin(&connection, method, body, token).await);
     }

@@ -45,7 +45,8 @@ impl Load {
         let acknowledged = Arc::new(AtomicU64::new(0));
         let mut writers = JoinSet::new();
         for number in 0..WRITERS {
-            let (is_over, acknowledged) = (is_over.clone(), acknowledged.clone());
+            let is_over = is_over.clone();
+            let acknowledged = acknowledged.clone();
             writers.spawn(write(number, clients.to_vec(), is_over, acknowledged));
         }
         Load { is_over, acknowledged, writers }

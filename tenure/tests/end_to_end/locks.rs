@@ -193,8 +193,9 @@ async fn cancelled_lock_requests_do_not_break_mutual_exclusion() {
     let holders = Arc::new(AtomicUsize::new(0));
     let mut clients = JoinSet::new();
     for number in 0..5_usize {
-        let (client, ports, holders) =
-            (cluster.members[0].client(), ports.clone(), holders.clone());
+        let client = cluster.members[0].client();
+        let ports = ports.clone();
+        let holders = holders.clone();
         clients.spawn(async move {
             let lease = grant(&client, 0, LONG_S).await.expect("a lease");
             for attempt in 0..TIMES {

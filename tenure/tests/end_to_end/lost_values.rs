@@ -98,7 +98,8 @@ async fn a_lost_value_raises_an_alarm_and_backups_and_new_members_omit_it() {
     let mut cluster = Cluster::with_flags(1, &[SMALL_BUDGET[0], "--corrupt-check-time=1s"]).await;
     fill(&cluster, 0).await;
     flip_a_bit(&cluster.members[0]);
-    let (client, endpoints) = (cluster.members[0].client(), cluster.endpoints());
+    let client = cluster.members[0].client();
+    let endpoints = cluster.endpoints();
     await_alarms(&client, &[AlarmType::Corrupt]).await;
     let named = "lost the value of key \"k/000\" at revision 2";
     let is_named =

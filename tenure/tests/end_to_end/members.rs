@@ -38,7 +38,8 @@ pub(crate) async fn id_of(cluster: &Cluster, position: usize) -> String {
 pub(crate) async fn add(cluster: &mut Cluster, at: usize, flags: &[&str]) -> (usize, String) {
     let position = cluster.push_member();
     let member = &cluster.members[position];
-    let (name, urls) = (member.name.clone(), format!("--peer-urls={}", member.peer_url()));
+    let name = member.name.clone();
+    let urls = format!("--peer-urls={}", member.peer_url());
     let words = [&["member", "add", &name, &urls][..], flags].concat();
     let said = ask(&endpoint(cluster, at), &words).await.expect("a new member");
     assert!(
@@ -155,7 +156,8 @@ async fn a_wiped_member_is_removed_and_added_again() {
     fs::remove_dir_all(&cluster.members[wiped].data_dir).expect("its data");
     let at = endpoint(&cluster, leader);
     ask(&at, &["member", "remove", &id]).await.expect("it goes");
-    let (name, url) = (cluster.members[wiped].name.clone(), cluster.members[wiped].peer_url());
+    let name = cluster.members[wiped].name.clone();
+    let url = cluster.members[wiped].peer_url();
     ask(&at, &["member", "add", &name, "--peer-urls", &url])
         .await
         .expect("and comes back as another");
@@ -171,7 +173,8 @@ async fn a_replacement_does_not_dial_its_own_address_for_its_predecessor() {
     let mut cluster =
         Cluster::with_flags(3, &["--snapshot-count=50", "--snapshot-catchup-entries=5"]).await;
     let leader = cluster.leader().await;
-    let (wiped, client) = ((leader + 1) % 3, cluster.members[leader].client());
+    let wiped = (leader + 1) % 3;
+    let client = cluster.members[leader].client();
     let id = id_of(&cluster, wiped).await;
     // The leader's snapshot is taken before the removal, so it lists the predecessor.
     for _ in 0..70 {
@@ -181,7 +184,8 @@ async fn a_replacement_does_not_dial_its_own_address_for_its_predecessor() {
     fs::remove_dir_all(&cluster.members[wiped].data_dir).expect("its data");
     let at = endpoint(&cluster, leader);
     ask(&at, &["member", "remove", &id]).await.expect("it is removed");
-    let (name, url) = (cluster.members[wiped].name.clone(), cluster.members[wiped].peer_url());
+    let name = cluster.members[wiped].name.clone();
+    let url = cluster.members[wiped].peer_url();
     ask(&at, &["member", "add", &name, "--peer-urls", &url]).await.expect("it is added");
     cluster.launch_joining(wiped);
     await_voter(&cluster, wiped).await;
@@ -231,7 +235,8 @@ async fn a_learner_waits_to_be_promoted_and_takes_the_place_of_a_voter() {
 async fn a_change_that_would_lose_quorum_is_refused_with_member_counts() {
     let mut cluster = Cluster::with_default_timeout().await;
     let leader = cluster.leader().await;
-    let (dead, alive) = ((leader + 1) % 3, (leader + 2) % 3);
+    let dead = (leader + 1) % 3;
+    let alive = (leader + 2) % 3;
     let ids = [id_of(&cluster, dead).await, id_of(&cluster, alive).await];
     cluster.members[dead].kill();
     let at = endpoint(&cluster, leader);

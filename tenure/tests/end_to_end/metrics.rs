@@ -21,7 +21,8 @@ impl Scrape {
         let request = http::Request::get("http://localhost/metrics").body(()).expect("a request");
         let mut sender = connection.clone().ready().await.expect("the connection is open");
         let (response, _) = sender.send_request(request, true).expect("the connection is open");
-        let (mut body, mut text) = (response.await.expect("a response").into_body(), Vec::new());
+        let mut body = response.await.expect("a response").into_body();
+        let mut text = Vec::new();
         while let Some(data) = body.data().await {
             let data = data.expect("the rest of the response");
             body.flow_control().release_capacity(data.len()).expect("it was received");

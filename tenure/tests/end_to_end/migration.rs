@@ -26,11 +26,13 @@ async fn await_value(client: &Client, key: &str, value: Option<&str>) {
 async fn a_mirror_continues_when_members_on_both_sides_are_killed() {
     let mut from = Cluster::with_default_timeout().await;
     let mut to = Cluster::with_flags(1, &[]).await;
-    let (source, destination) = (from.members[2].client(), to.members[0].client());
+    let source = from.members[2].client();
+    let destination = to.members[0].client();
     source.put("a/1", "early").await.expect("a put");
     source.put("b/1", "other").await.expect("a put");
     let directory = TempDir::new().expect("a directory");
-    let (here, there) = (from.endpoints(), to.endpoints());
+    let here = from.endpoints();
+    let there = to.endpoints();
     let flags = ["--prefix", "a/", "--dest-prefix", "c/"];
     let mirror =
         start(&directory, &[&["make-mirror", "--endpoints", &here, &there][..], &flags].concat());
@@ -57,10 +59,12 @@ async fn a_mirror_continues_when_members_on_both_sides_are_killed() {
 async fn a_mirror_of_a_quiet_prefix_continues_after_a_compaction_and_a_restart() {
     let mut from = Cluster::with_flags(1, &["--watch-progress-notify-interval", "100ms"]).await;
     let to = Cluster::with_flags(1, &[]).await;
-    let (source, destination) = (from.members[0].client(), to.members[0].client());
+    let source = from.members[0].client();
+    let destination = to.members[0].client();
     source.put("a/1", "v").await.expect("a put");
     let directory = TempDir::new().expect("a directory");
-    let (here, there) = (from.endpoints(), to.endpoints());
+    let here = from.endpoints();
+    let there = to.endpoints();
     let mirror =
         start(&directory, &["make-mirror", "--endpoints", &here, &there, "--prefix", "a/"]);
     await_value(&destination, "a/1", Some("v")).await;

@@ -69,7 +69,8 @@ async fn every_etcd_metric_is_exported_or_omitted_with_a_reason() {
 #[tokio::test]
 async fn grpc_metrics_count_a_call_as_handled_only_when_it_ends() {
     let cluster = Cluster::with_flags(1, &[]).await;
-    let (port, client) = (cluster.members[0].client_port, cluster.members[0].client());
+    let port = cluster.members[0].client_port;
+    let client = cluster.members[0].client();
     let mut watcher = Watcher::open(port).await.expect("a stream");
     watcher.create(prefix("a", 0));
     watcher.expect().await;
@@ -100,7 +101,8 @@ async fn a_dead_member_is_seen_in_the_metrics_of_the_leader() {
     let header = cluster.members[dead].client().status().await.expect("a status").header;
     let id = format!("{:x}", header.expect("a header").member_id);
     cluster.members[dead].kill();
-    let (client, value) = (cluster.members[cluster.leader().await].client(), "v".repeat(100_000));
+    let client = cluster.members[cluster.leader().await].client();
+    let value = "v".repeat(100_000);
     for _ in 0..10 {
         eventually("a put", async || client.put("k", &value).await.ok()).await;
     }
@@ -121,7 +123,8 @@ async fn a_dead_member_is_seen_in_the_metrics_of_the_leader() {
 async fn the_log_has_etcds_fields_and_root_changes_its_level() {
     let flags = ["--log-format=json", "--warning-unary-request-duration=1ns", "--bcrypt-cost=4"];
     let cluster = Cluster::with_flags(1, &flags).await;
-    let (member, port) = (&cluster.members[0], cluster.members[0].client_port);
+    let member = &cluster.members[0];
+    let port = cluster.members[0].client_port;
     let logged = async |text: &str| {
         let find = async || {
             serde_json::from_str::<Value>(member.log().lines().find(|it| it.contains(text))?).ok()
@@ -138,8 +141,8 @@ async fn the_log_has_etcds_fields_and_root_changes_its_level() {
     enable(port).await;
     let set = async |user: &str, level: &str| {
         let token = sign_in(port, user, &format!("{user}'s")).await.expect("a token");
-        let (header, body) =
-            (format!("Authorization: {token}\r\n"), format!(r#"{{"Level":"{level}"}}"#));
+        let header = format!("Authorization: {token}\r\n");
+        let body = format!(r#"{{"Level":"{level}"}}"#);
         send(port, "PUT", "/config/local/log", &header, &body).await.0
     };
     assert_eq!(send(port, "PUT", "/config/local/log", "", r#"{"Level":"DEBUG"}"#).await.0, 400);
@@ -176,8 +179,8 @@ async fn debug_vars_show_the_command_line_and_member_status() {
 #[tokio::test]
 async fn every_member_counts_the_operations_that_it_applies() {
     let cluster = Cluster::of_three().await;
-    let (put, delete) =
-        (serde_json::json!({ "key": "aw==" }), serde_json::json!({ "key": "bA==" }));
+    let put = serde_json::json!({ "key": "aw==" });
+    let delete = serde_json::json!({ "key": "bA==" });
     let txn = serde_json::json!({ "success": [{ "request_put": put }, { "request_delete_range": delete }, { "request_range": put }] });
     let counts = async |position: usize| {
         let scrape = Scrape::of(cluster.members[position].client_port).await;

@@ -59,7 +59,8 @@ pub(crate) fn free_ports(count: u16) -> u16 {
 
 #[test]
 fn no_port_is_given_out_twice_also_after_the_last_block() {
-    let (mut allocators, mut taken) = ([Allocator::NEW; 2], std::collections::BTreeSet::new());
+    let mut allocators = [Allocator::NEW; 2];
+    let mut taken = std::collections::BTreeSet::new();
     for (turn, count) in [1, 2, 3, 6, 9, 10].into_iter().cycle().take(120).enumerate() {
         let first = allocators[turn % 2].take(count, BLOCKS - 1);
         assert!(

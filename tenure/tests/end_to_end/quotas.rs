@@ -140,7 +140,8 @@ async fn small_writes_in_flight_do_not_take_the_state_beyond_its_quota() {
     let cluster =
         Cluster::in_process(3, |config| config.quota_bytes = Some(QUOTA_BYTES.unsigned_abs()))
             .await;
-    let (client, keys) = (cluster.members[0].client(), ["a", "b", "c", "d"]);
+    let client = cluster.members[0].client();
+    let keys = ["a", "b", "c", "d"];
     for key in keys {
         client.put(key, &"v".repeat(200_000)).await.expect("a put");
     }
@@ -150,7 +151,8 @@ async fn small_writes_in_flight_do_not_take_the_state_beyond_its_quota() {
     };
     let mut writes = tokio::task::JoinSet::new();
     for _ in 0..100 {
-        let (mut kv, success) = (client.kv.clone(), keys.map(keep).into());
+        let mut kv = client.kv.clone();
+        let success = keys.map(keep).into();
         writes.spawn(async move { kv.txn(TxnRequest { success, ..TxnRequest::default() }).await });
     }
     let refusals: Vec<_> = writes.join_all().await.into_iter().filter_map(Result::err).collect();

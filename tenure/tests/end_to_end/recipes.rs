@@ -74,7 +74,8 @@ async fn z1_exactly_one_concurrent_test_and_set_succeeds() {
     let register = Register::new("first");
     let mut work = JoinSet::new();
     for number in 0..8 {
-        let (session, register) = (session(&cluster).await, register.clone());
+        let session = session(&cluster).await;
+        let register = register.clone();
         work.spawn(async move {
             register.test_and_set(&session, None, number.to_string()).await.expect("a response")
         });
@@ -93,7 +94,8 @@ async fn z3_a1_a3_a_lock_has_one_holder_while_leaders_are_killed() {
     let inside = Arc::new(AtomicUsize::new(0));
     let mut work = JoinSet::new();
     for _ in 0..6 {
-        let (session, inside) = (session(&cluster).await, inside.clone());
+        let session = session(&cluster).await;
+        let inside = inside.clone();
         work.spawn(async move {
             let mut tokens = Vec::new();
             for _ in 0..5 {
@@ -118,10 +120,12 @@ async fn z3_a1_a3_a_lock_has_one_holder_while_leaders_are_killed() {
 async fn z4_a2_a4_a_leader_that_is_gone_is_replaced_and_fenced_off() {
     let cluster = Cluster::of_three().await;
     let election = Election::new("election");
-    let (old, new) = (session(&cluster).await, session(&cluster).await);
+    let old = session(&cluster).await;
+    let new = session(&cluster).await;
     let first = election.campaign(&old, "old").await.expect("nobody else is there");
     let waiting = {
-        let (election, new) = (election.clone(), new.clone());
+        let election = election.clone();
+        let new = new.clone();
         tokio::spawn(async move { election.campaign(&new, "new").await })
     };
     let leader = || election.leader(new.client());
@@ -143,7 +147,8 @@ async fn z4_a2_a4_a_leader_that_is_gone_is_replaced_and_fenced_off() {
 async fn z5_readers_see_all_settings_of_one_publication() {
     const COUNT: usize = 150;
     let cluster = Cluster::of_three().await;
-    let (settings, writer) = (Settings::new("settings"), session(&cluster).await);
+    let settings = Settings::new("settings");
+    let writer = session(&cluster).await;
     let publish = {
         let settings = settings.clone();
         tokio::spawn(async move {
@@ -185,7 +190,8 @@ async fn z6_after_a_sync_a_member_shows_what_was_written_before() {
 #[tokio::test]
 async fn z7_all_agree_on_the_chain_of_replicas() {
     let cluster = Cluster::of_three().await;
-    let (chain, watcher) = (Chain::new("chain"), client(&cluster));
+    let chain = Chain::new("chain");
+    let watcher = client(&cluster);
     let mut sessions = Vec::new();
     let mut known = chain.read(&watcher).await.expect("a read");
     for address in ["a", "b", "c"] {
@@ -213,7 +219,8 @@ async fn each_value_of_a_queue_is_taken_once() {
     let writer = session(&cluster).await;
     let mut work = JoinSet::new();
     for _ in 0..3 {
-        let (queue, session) = (queue.clone(), session(&cluster).await);
+        let queue = queue.clone();
+        let session = session(&cluster).await;
         work.spawn(async move {
             let mut taken = Vec::new();
             while taken.last().is_none_or(|value| value != "end") {
@@ -241,7 +248,8 @@ async fn a_barrier_opens_for_all_at_once() {
     let entered = Arc::new(AtomicUsize::new(0));
     let mut work = JoinSet::new();
     for _ in 0..3 {
-        let (session, entered) = (session(&cluster).await, entered.clone());
+        let session = session(&cluster).await;
+        let entered = entered.clone();
         work.spawn(async move {
             let barrier = Barrier::new("barrier", 3);
             entered.fetch_add(1, Ordering::SeqCst);
@@ -273,8 +281,10 @@ async fn under_compactions<T>(cluster: &Cluster, work: impl Future<Output = T>) 
 #[tokio::test]
 async fn waiting_for_a_value_or_a_chain_survives_a_compaction() {
     let cluster = Cluster::with_flags(1, &[]).await;
-    let (taker, giver) = (session(&cluster).await, session(&cluster).await);
-    let (queue, chain) = (Queue::new("queue"), Chain::new("chain"));
+    let taker = session(&cluster).await;
+    let giver = session(&cluster).await;
+    let queue = Queue::new("queue");
+    let chain = Chain::new("chain");
     let work = async {
         let mut known = chain.read(taker.client()).await.expect("a read");
         let mut replicas = Vec::new();
@@ -303,7 +313,8 @@ async fn a_barrier_opens_and_closes_for_all_though_everything_is_compacted() {
     let mut work = JoinSet::new();
     let rounds = Arc::new([0; 3].map(AtomicUsize::new));
     for number in 0..3 {
-        let (session, rounds) = (session(&cluster).await, rounds.clone());
+        let session = session(&cluster).await;
+        let rounds = rounds.clone();
         work.spawn(async move {
             let barrier = Barrier::new("barrier", 3);
             for round in 1..=40 {
@@ -351,7 +362,8 @@ fn repeatable<T>(message: T, session: &Session, serial: &str) -> Request<T> {
 #[tokio::test]
 async fn an_invalid_session_is_reported_and_nothing_is_executed() {
     let cluster = Cluster::with_flags(1, &[]).await;
-    let (session, client) = (session(&cluster).await, cluster.members[0].client());
+    let session = session(&cluster).await;
+    let client = cluster.members[0].client();
     let put = || PutRequest { key: "k".into(), value: "v".into(), ..PutRequest::default() };
     let refused = |status: tonic::Status| SessionError::of(&status).expect("an error of sessions");
     let first =

@@ -15,7 +15,8 @@ fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("a directory");
     for entry in fs::read_dir(from).expect("a directory") {
         let entry = entry.expect("an entry");
-        let (from, to) = (entry.path(), to.join(entry.file_name()));
+        let from = entry.path();
+        let to = to.join(entry.file_name());
         if entry.file_type().expect("a type").is_dir() {
             copy(&from, &to);
         } else {
@@ -109,7 +110,8 @@ async fn a_copy_stays_refused_however_often_it_is_started() {
     copy(&cluster.members[0].data_dir, &older);
     cluster.start().await;
     // So that the third member has certainly connected to the new process.
-    let (leader, id) = (cluster.leader().await, crate::members::id_of(&cluster, 2).await);
+    let leader = cluster.leader().await;
+    let id = crate::members::id_of(&cluster, 2).await;
     crate::members::ask(&crate::members::endpoint(&cluster, leader), &["move-leader", &id])
         .await
         .expect("it leads");

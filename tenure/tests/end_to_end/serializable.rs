@@ -61,7 +61,8 @@ async fn shared_large_range_responses_are_correct_for_each_request() {
         assert!(list(0).await.expect("a list") == alone);
     }
     let latest = client.put("k0", "new").await.expect("a put");
-    let (old, new) = (list(revision).await.expect("a list"), list(0).await.expect("a list"));
+    let old = list(revision).await.expect("a list");
+    let new = list(0).await.expect("a list");
     assert!(old.kvs == alone.kvs && old.count == 300 && new.kvs[0].value == "new");
     assert_eq!(old.header.expect("a header").revision, latest);
     client.compact(latest).await.expect("a compaction");

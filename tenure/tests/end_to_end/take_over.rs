@@ -85,8 +85,8 @@ async fn a_cluster_keeps_its_ids_and_etcds_files_until_they_are_removed() {
             .expect_err("it is missing")
             .contains("No such file")
     );
-    let (other, aside) =
-        (cluster.members[1].data_dir.join(SEGMENT), data_dir.with_extension("wal"));
+    let other = cluster.members[1].data_dir.join(SEGMENT);
+    let aside = data_dir.with_extension("wal");
     fs::rename(data_dir.join(SEGMENT), &aside)
         .and_then(|()| fs::copy(other, data_dir.join(SEGMENT)))
         .expect("a copy");
@@ -152,8 +152,8 @@ async fn an_unmigratable_directory_is_reported_and_left_unchanged() {
         (DATABASE, Some(|bytes| bytes.fill(7)), "not a bbolt database"),
     ];
     for (name, damage, expected) in cases {
-        let (path, original) =
-            (data_dir.join(name), fs::read(data_dir.join(name)).expect("a file"));
+        let path = data_dir.join(name);
+        let original = fs::read(data_dir.join(name)).expect("a file");
         fs::remove_file(&path).expect("a file");
         if let Some(damage) = damage {
             let mut bytes = original.clone();
@@ -203,7 +203,8 @@ async fn a_separate_wal_dir_is_required_at_every_start() {
 #[tokio::test]
 async fn a_log_of_another_data_directory_or_an_old_copy_is_refused() {
     let scratch = tempfile::TempDir::new().expect("a directory");
-    let (wal_dir, snapshot) = (scratch.path().join("wal"), scratch.path().join("snapshot"));
+    let wal_dir = scratch.path().join("wal");
+    let snapshot = scratch.path().join("snapshot");
     let mut cluster = Cluster::of(1, &[]);
     let data_dir = cluster.members[0].data_dir.clone();
     let launch = |cluster: &mut Cluster| {

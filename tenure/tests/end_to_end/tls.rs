@@ -117,11 +117,9 @@ pub(crate) async fn run(port: u16, words: &[&str], flags: &[String]) -> Result<S
 async fn mutual_tls_requires_trusted_certificates_and_maps_common_names_to_users() {
     let directory = TempDir::new().expect("a directory");
     let directory = directory.path();
-    let (clients, peers, others) = (
-        Authority::new(directory, "clients"),
-        Authority::new(directory, "peers"),
-        Authority::new(directory, "others"),
-    );
+    let clients = Authority::new(directory, "clients");
+    let peers = Authority::new(directory, "peers");
+    let others = Authority::new(directory, "others");
     clients.issue("server", "server", 1);
     clients.issue("root", "root", 2);
     clients.issue("ann", "ann", 3);
@@ -149,7 +147,8 @@ async fn mutual_tls_requires_trusted_certificates_and_maps_common_names_to_users
     }
     let ports: Vec<u16> = cluster.members.iter().map(|member| member.client_port).collect();
     let of = |name: &str| {
-        let (certificate, key) = (format!("{name}.pem"), format!("{name}.key"));
+        let certificate = format!("{name}.pem");
+        let key = format!("{name}.key");
         files(directory, &[("cacert", "clients.pem"), ("cert", &certificate), ("key", &key)])
     };
     for &port in &ports {
@@ -209,7 +208,8 @@ async fn mutual_tls_requires_trusted_certificates_and_maps_common_names_to_users
 async fn certificates_and_revocations_are_read_again_when_their_files_change() {
     let directory = TempDir::new().expect("a directory");
     let directory = directory.path();
-    let (old, new) = (Authority::new(directory, "old"), Authority::new(directory, "new"));
+    let old = Authority::new(directory, "old");
+    let new = Authority::new(directory, "new");
     old.issue("server", "server", 1);
     old.issue("first", "first", 2);
     old.issue("second", "second", 3);
@@ -278,8 +278,8 @@ async fn auto_tls_works_and_plaintext_gets_no_response() {
     assert!(error.contains("--cacert"), "{error}");
     // It stays where etcd keeps it.
     let kept = cluster.members[2].data_dir.join("fixtures/client/cert.pem");
-    let (trusting, before) =
-        (["--cacert".to_owned(), kept.display().to_string()], fs::read(&kept).expect("a file"));
+    let trusting = ["--cacert".to_owned(), kept.display().to_string()];
+    let before = fs::read(&kept).expect("a file");
     cluster.members[2].kill();
     let command = encrypted(&cluster, 2, &flags);
     cluster.members[2].launch(command);
@@ -379,7 +379,8 @@ async fn pair(
         command.env("SSL_CERT_FILE", directory.join(roots)).env_remove("SSL_CERT_DIR");
         cluster.members[position].launch(command);
     }
-    let (member, any) = (&cluster.members[0], ["--insecure-skip-tls-verify".to_owned()]);
+    let member = &cluster.members[0];
+    let any = ["--insecure-skip-tls-verify".to_owned()];
     match line {
         Some(line) => member.await_log(line).await,
         None => drop(
@@ -416,7 +417,8 @@ async fn a_member_whose_certificate_the_others_refuse_cannot_force_a_new_cluster
     Authority::new(directory, "peers").issue("member", "member", 1);
     Authority::new(directory, "others").issue("refused", "member", 2);
     let flags = |name: &str, ca: &str| {
-        let (certificate, key) = (format!("{name}.pem"), format!("{name}.key"));
+        let certificate = format!("{name}.pem");
+        let key = format!("{name}.key");
         let peers = [
             ("peer-cert-file", &*certificate),
             ("peer-key-file", &key),

@@ -94,10 +94,11 @@ async fn a_restart_does_not_revive_an_expired_token() {
 #[ignore = "slow"]
 async fn an_open_stream_takes_no_requests_after_its_token_has_expired() {
     let cluster = with_jwt("5s").await;
-    let (port, mut client) = (cluster.members[0].client_port, cluster.members[0].client());
+    let port = cluster.members[0].client_port;
+    let mut client = cluster.members[0].client();
     let ann = sign_in(port, "ann", "ann's").await.expect("a token");
-    let ((creates, create_stream), (renewals, renewal_stream)) =
-        (mpsc::channel(1), mpsc::channel(1));
+    let (creates, create_stream) = mpsc::channel(1);
+    let (renewals, renewal_stream) = mpsc::channel(1);
     let mut watch = WatchClient::new(stream_channel(port));
     let watching =
         watch.watch(with(&ann, ReceiverStream::new(create_stream))).await.expect("a stream");
@@ -124,7 +125,8 @@ async fn an_open_stream_takes_no_requests_after_its_token_has_expired() {
 #[tokio::test]
 async fn a_change_of_roles_interrupts_neither_the_renewals_of_root_nor_our_own_client() {
     let cluster = with_jwt("5m").await;
-    let (port, mut client) = (cluster.members[0].client_port, cluster.members[0].client());
+    let port = cluster.members[0].client_port;
+    let mut client = cluster.members[0].client();
     let credentials =
         Credentials { user: "ann".into(), password: "ann's".into(), ..Credentials::default() };
     let own = tenure_client::Client::with_credentials([cluster.endpoints()], credentials)
@@ -155,7 +157,8 @@ async fn a_change_of_roles_interrupts_neither_the_renewals_of_root_nor_our_own_c
 #[tokio::test(flavor = "local", start_paused = true)]
 async fn listing_leases_needs_the_right_to_read_their_keys() {
     let cluster = Cluster::in_process(1, |_| ()).await;
-    let (port, mut client) = (cluster.members[0].client_port, cluster.members[0].client());
+    let port = cluster.members[0].client_port;
+    let mut client = cluster.members[0].client();
     enable(port).await;
     let root = sign_in(port, "root", "root's").await.expect("a token");
     let ann = sign_in(port, "ann", "ann's").await.expect("a token");
@@ -180,7 +183,8 @@ async fn listing_leases_needs_the_right_to_read_their_keys() {
 #[tokio::test]
 async fn zero_ttl_means_the_default_and_an_empty_token_type_disables_tokens() {
     let mut cluster = Cluster::with_flags(1, &[&FLAGS[..], &["--auth-token-ttl=0"]].concat()).await;
-    let (port, client) = (cluster.members[0].client_port, cluster.members[0].client());
+    let port = cluster.members[0].client_port;
+    let client = cluster.members[0].client();
     enable(port).await;
     let token = sign_in(port, "ann", "ann's").await.expect("a token");
     sleep(Duration::from_millis(1100)).await;

@@ -108,11 +108,14 @@ async fn an_unknown_peer_cannot_change_the_term_or_write() {
                 Message::TimeoutNow,
             ]
             .map(|message| {
-                let (from, to, term) = (unknown_peer, node(header.member_id), Term(term));
+                let from = unknown_peer;
+                let to = node(header.member_id);
+                let term = Term(term);
                 PeerMessage::Raft(Envelope { from, to, term, message })
             })
         });
-        let (term, boot) = (Term(header.raft_term), 1);
+        let term = Term(header.raft_term);
+        let boot = 1;
         let commands = vec![put(unknown_peer, 1, "hello"), put(unknown_peer, 2, "")];
         let forward = PeerMessage::Forward(Forward { term, boot, oldest_attempt: 1, commands });
         let mut bytes = BytesMut::new();

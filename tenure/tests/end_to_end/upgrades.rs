@@ -105,8 +105,8 @@ async fn assert_recorded_state(files: &Path, data_dir: &str) {
 async fn the_data_directory_and_the_backup_of_every_release_can_be_opened() {
     let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases");
     for release in fs::read_dir(releases).expect("there is a release") {
-        let (release, directory) =
-            (release.expect("a file").path(), tempfile::tempdir().expect("a directory"));
+        let release = release.expect("a file").path();
+        let directory = tempfile::tempdir().expect("a directory");
         let path = |name| directory.path().join(name).to_str().expect("text").to_owned();
         let unpacked =
             Command::new("tar").arg("-xzf").arg(&release).current_dir(&directory).status();

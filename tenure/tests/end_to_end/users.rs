@@ -71,7 +71,8 @@ pub(crate) fn get(
     range_end: &'static str,
     serializable: bool,
 ) -> pb::RangeRequest {
-    let (key, range_end) = (key.into(), range_end.into());
+    let key = key.into();
+    let range_end = range_end.into();
     pb::RangeRequest { key, range_end, serializable, ..pb::RangeRequest::default() }
 }
 
@@ -193,7 +194,8 @@ async fn our_client_authenticates_automatically() {
     let cluster = Cluster::with_flags(3, &[&FLAGS[..], &["--auth-token-ttl", "1"]].concat()).await;
     enable(cluster.members[0].client_port).await;
     let ann = |password: &str| {
-        let (user, password) = ("ann".to_owned(), password.to_owned());
+        let user = "ann".to_owned();
+        let password = password.to_owned();
         let credentials = Credentials { user, password, ..Credentials::default() };
         tenure_client::Client::with_credentials(cluster.endpoints().split(','), credentials)
             .expect("a client")
@@ -228,7 +230,8 @@ async fn no_call_is_answered_without_a_token() {
     });
     let mut tried = 0;
     for file in &files {
-        let (mut package, mut service) = ("", "");
+        let mut package = "";
+        let mut service = "";
         for line in file.lines() {
             let word = |prefix: &str| {
                 let rest = line.trim_start().strip_prefix(prefix)?;

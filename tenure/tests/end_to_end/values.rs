@@ -40,7 +40,8 @@ pub(crate) fn value(seed: u64) -> String {
 
 /// Puts all keys, and waits until each member has most of them in files. Returns the last revision.
 pub(crate) async fn fill(cluster: &Cluster, seed: u64) -> i64 {
-    let (client, mut revision) = (cluster.members[0].client(), 0);
+    let client = cluster.members[0].client();
+    let mut revision = 0;
     for number in 0..KEYS {
         revision = client.put(&key(number), &value(seed + number)).await.expect("a put");
     }
@@ -72,8 +73,8 @@ pub(crate) fn files(member: &Member) -> Vec<PathBuf> {
 /// Damages the first value of the oldest file, which is that of the first key.
 pub(crate) fn flip_a_bit(member: &Member) -> PathBuf {
     let path = files(member).remove(0);
-    let (file, mut byte) =
-        (fs::File::options().read(true).write(true).open(&path).expect("a file"), [0]);
+    let file = fs::File::options().read(true).write(true).open(&path).expect("a file");
+    let mut byte = [0];
     file.read_exact_at(&mut byte, 1000)
         .and_then(|()| file.write_all_at(&[byte[0] ^ 4], 1000))
         .expect("I/O");
@@ -128,13 +129,16 @@ async fn every_kind_of_read_finds_its_values_after_a_crash() {
     cluster.members[0].kill();
     cluster.launch(0);
     cluster.healthy().await;
-    let (member, client) = (&cluster.members[0], cluster.members[0].client());
+    let member = &cluster.members[0];
+    let client = cluster.members[0].client();
     assert!(member.metric("tenure_memory_bytes", "index").await < 100_000);
     assert_filled(&client, 100).await;
     assert_eq!(client.hash_kv(0).await.expect("a hash"), hash);
 
-    let (sort_target, sort_order) = (SortTarget::Value.into(), SortOrder::Descend.into());
-    let (start, range_end) = ("k/".into(), "k0".into());
+    let sort_target = SortTarget::Value.into();
+    let sort_order = SortOrder::Descend.into();
+    let start = "k/".into();
+    let range_end = "k0".into();
     let request = RangeRequest {
         key: start,
         range_end,
@@ -210,7 +214,8 @@ async fn damaged_and_missing_files_are_repaired_from_the_other_members() {
     files(&cluster.members[1]).into_iter().try_for_each(fs::remove_file).expect("they are removed");
     cluster.launch(1);
     cluster.healthy().await;
-    let (member, client) = (&cluster.members[1], cluster.members[1].client());
+    let member = &cluster.members[1];
+    let client = cluster.members[1].client();
     let repaired = async || member.metric("tenure_repaired_values_total", "").await;
     eventually("repairs without a read", async || (repaired().await >= KEYS / 2).then_some(()))
         .await;
@@ -242,7 +247,8 @@ async fn the_scrub_repairs_what_nobody_reads() {
 async fn the_error_for_a_lost_value_names_its_file_and_revision() {
     let cluster = Cluster::with_flags(1, SMALL_BUDGET).await;
     fill(&cluster, 0).await;
-    let (damaged, client) = (flip_a_bit(&cluster.members[0]), cluster.members[0].client());
+    let damaged = flip_a_bit(&cluster.members[0]);
+    let client = cluster.members[0].client();
     let request = RangeRequest { key: key(0).into(), ..RangeRequest::default() };
     let error = client.kv.clone().range(request).await.expect_err("the value is lost");
     let name = damaged.file_name().and_then(|name| name.to_str()).expect("a name");
@@ -288,7 +294,8 @@ async fn the_smallest_memory_budget_limits_the_index_on_all_members() {
     let mut command = cluster.command(2);
     command.args(SMALL_BUDGET);
     cluster.members[2].launch(command);
-    let (member, client) = (&cluster.members[0], cluster.members[0].client());
+    let member = &cluster.members[0];
+    let client = cluster.members[0].client();
     let limit = async || member.metric("tenure_index_limit_bytes", "").await;
     eventually("the budget is published", async || {
         (limit().await == (16 << 20) / 3 * 2).then_some(())
@@ -298,7 +305,8 @@ async fn the_smallest_memory_budget_limits_the_index_on_all_members() {
     for number in 0..10 {
         client.put(&key(number), &"v".repeat(1 << 20)).await.expect("a put");
     }
-    let (long, mut count) = ("k".repeat(1 << 20), 0);
+    let long = "k".repeat(1 << 20);
+    let mut count = 0;
     let error = eventually("a put is refused", async || {
         count += 1;
         client.put(&format!("long/{count}{long}"), "").await.err()
@@ -347,12 +355,14 @@ async fn a_lost_value_fails_a_sort_in_a_transaction_and_apply_continues() {
 #[ignore = "slow"]
 async fn small_entries_that_copy_a_large_value_wait_for_checkpoints() {
     let cluster = Cluster::with_flags(1, SMALL_BUDGET).await;
-    let (member, client) = (&cluster.members[0], cluster.members[0].client());
+    let member = &cluster.members[0];
+    let client = cluster.members[0].client();
     client.put("large", &"v".repeat(1 << 20)).await.expect("a put");
     let touch = PutRequest { key: "large".into(), ignore_value: true, ..PutRequest::default() };
     let mut touches = JoinSet::new();
     for _ in 0..200 {
-        let (mut kv, touch) = (client.kv.clone(), touch.clone());
+        let mut kv = client.kv.clone();
+        let touch = touch.clone();
         // On a slow machine some time out, and are applied all the same.
         touches.spawn(async move { drop(kv.put(touch).await) });
     }
@@ -373,7 +383,8 @@ async fn a_stalled_watcher_is_forced_to_release_deleted_files() {
         fill(&cluster, round * KEYS).await;
     }
     let descriptors = format!("/proc/{}/fd", cluster.members[0].process().id());
-    let (member, client) = (&cluster.members[0], cluster.members[0].client());
+    let member = &cluster.members[0];
+    let client = cluster.members[0].client();
     let mut watcher = Watcher::open(member.client_port).await.expect("a stream");
     watcher.create(prefix("k", 1));
     assert!(watcher.expect().await.created);

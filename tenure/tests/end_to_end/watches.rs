@@ -52,7 +52,8 @@ impl Watcher {
 
 /// All keys under a prefix of one letter and a slash, from a revision on.
 pub(crate) fn prefix(letter: &str, start_revision: i64) -> WatchCreateRequest {
-    let (key, range_end) = (format!("{letter}/").into(), format!("{letter}0").into());
+    let key = format!("{letter}/").into();
+    let range_end = format!("{letter}0").into();
     WatchCreateRequest { key, range_end, start_revision, ..WatchCreateRequest::default() }
 }
 

@@ -93,7 +93,8 @@ async fn start(cluster: &mut Cluster, port: u16) {
 
 #[tokio::test]
 async fn writes_in_flight_complete_once_and_in_order_when_the_leader_is_killed() {
-    let (mut cluster, port) = (Cluster::of(3, &[DEFAULT_TIMEOUT]), free_ports(3));
+    let mut cluster = Cluster::of(3, &[DEFAULT_TIMEOUT]);
+    let port = free_ports(3);
     start(&mut cluster, port).await;
     let leader = cluster.leader().await;
     let mut session = Session::open(port + (leader as u16 + 1) % 3, 40_000, None).await;
@@ -114,7 +115,8 @@ async fn writes_in_flight_complete_once_and_in_order_when_the_leader_is_killed()
 
 #[tokio::test]
 async fn the_operator_is_told_that_snapshots_have_the_znodes_and_exports_do_not() {
-    let (mut cluster, port) = (Cluster::of(1, &[]), free_ports(1));
+    let mut cluster = Cluster::of(1, &[]);
+    let port = free_ports(1);
     start(&mut cluster, port).await;
     cluster.members[0].await_log("any client of the etcd port can save a snapshot").await;
     assert_eq!(Session::open(port, 40_000, None).await.call(&create("/a", b"", 0)).await, 0);
@@ -128,7 +130,8 @@ async fn the_operator_is_told_that_snapshots_have_the_znodes_and_exports_do_not(
 #[tokio::test]
 async fn a_session_survives_a_restart_of_all_members_and_then_expires_with_its_znode() {
     let flags = ["--snapshot-count=8", "--zookeeper-min-session-timeout=100", DEFAULT_TIMEOUT];
-    let (mut cluster, port) = (Cluster::of(3, &flags), free_ports(3));
+    let mut cluster = Cluster::of(3, &flags);
+    let port = free_ports(3);
     start(&mut cluster, port).await;
     let mut first = Session::open(port, 99_000, None).await;
     assert_eq!(first.timeout_ms, 40_000);
@@ -149,7 +152,8 @@ async fn a_session_survives_a_restart_of_all_members_and_then_expires_with_its_z
 
 #[tokio::test]
 async fn bad_frames_get_an_error_or_a_closed_connection_and_the_session_continues() {
-    let (mut cluster, port) = (Cluster::of(1, &[]), free_ports(1));
+    let mut cluster = Cluster::of(1, &[]);
+    let port = free_ports(1);
     start(&mut cluster, port).await;
     let mut session = Session::open(port, 40_000, None).await;
     let largest = vec![7; 1_048_526];
@@ -179,8 +183,8 @@ async fn bad_frames_get_an_error_or_a_closed_connection_and_the_session_continue
         ("srvr", "Mode: standalone"),
         ("mntr", "zk_znode_count\t5\n"),
     ] {
-        let (mut stream, mut text) =
-            (TcpStream::connect(("127.0.0.1", port)).await.expect("it listens"), String::new());
+        let mut stream = TcpStream::connect(("127.0.0.1", port)).await.expect("it listens");
+        let mut text = String::new();
         stream.write_all(word.as_bytes()).await.expect("it is open");
         stream.read_to_string(&mut text).await.expect("text");
         assert!(text.contains(expected), "{text}");
@@ -190,10 +194,11 @@ async fn bad_frames_get_an_error_or_a_closed_connection_and_the_session_continue
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_client_that_reads_nothing_is_closed_or_waits_and_others_are_served() {
-    let (mut cluster, port) = (Cluster::of(1, &["--memory-budget-bytes=268435456"]), free_ports(1));
+    let mut cluster = Cluster::of(1, &["--memory-budget-bytes=268435456"]);
+    let port = free_ports(1);
     start(&mut cluster, port).await;
-    let (mut writer, mut reader) =
-        (Session::open(port, 40_000, None).await, Session::open(port, 40_000, None).await);
+    let mut writer = Session::open(port, 40_000, None).await;
+    let mut reader = Session::open(port, 40_000, None).await;
     assert_eq!(writer.call(&create("/large", &vec![7; 1_000_000], 0)).await, 0);
     reader.send(&read(GET_DATA, "/large").repeat(2_000)).await;
     let mut asker = Session::open(port, 40_000, None).await;
@@ -213,8 +218,8 @@ async fn a_client_that_reads_nothing_is_closed_or_waits_and_others_are_served() 
     for _ in 0..5_000 {
         assert_eq!(asker.response().await.0, 0);
     }
-    let (mut watcher, path) =
-        (Session::open(port, 40_000, None).await, format!("/{}", "p".repeat(4_000)));
+    let mut watcher = Session::open(port, 40_000, None).await;
+    let path = format!("/{}", "p".repeat(4_000));
     assert_eq!(watcher.call(&request(ADD_WATCH, &[&buffer(b"/"), &[0, 0, 0, 1]])).await, 0);
     assert_eq!(writer.call(&create(&path, b"", 0)).await, 0);
     let member = &mut cluster.members[0];

@@ -119,7 +119,9 @@ fn no_source_directory_has_too_many_files() {
 
 /// The paths in a use tree, such as `a::{b, c::d}`.
 fn expand(tree: &str) -> Vec<Path> {
-    let (mut paths, mut prefixes, mut path) = (Vec::new(), Vec::<Path>::new(), Path::new());
+    let mut paths = Vec::new();
+    let mut prefixes = Vec::<Path>::new();
+    let mut path = Path::new();
     for piece in tree.split_inclusive(['{', '}', ',']) {
         let names =
             piece.trim_end_matches(['{', '}', ',']).split_whitespace().next().unwrap_or_default();

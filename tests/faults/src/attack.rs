@@ -117,7 +117,8 @@ impl<'a> Attack<'a> {
             );
             return Err(Violation::new(CHECKER_PROGRESS, what));
         }
-        let (healed, healed_us) = (Instant::now(), self.recorder.now_us());
+        let healed = Instant::now();
+        let healed_us = self.recorder.now_us();
         while !self.recorder.has_written_since(healed_us) {
             if healed.elapsed() > HEAL_BOUND {
                 let what = format!(
@@ -162,7 +163,8 @@ impl<'a> Attack<'a> {
 
     /// A process has ended that was not killed.
     fn on_end(&mut self, at: usize, status: ExitStatus) -> Result<(), Violation> {
-        let (name, tail) = (&self.cluster.members[at].name, self.cluster.members[at].log_tail());
+        let name = &self.cluster.members[at].name;
+        let tail = self.cluster.members[at].log_tail();
         if self.told_to_stop.contains(&at) && status.success() {
             return Ok(());
         }
@@ -200,11 +202,13 @@ impl<'a> Attack<'a> {
                 let ports = members
                     .iter()
                     .flat_map(|member| [member.client_port, member.peer_port, member.proxy_port]);
-                let (ports, random) = (ports.collect(), self.random.split());
+                let ports = ports.collect();
+                let random = self.random.split();
                 self.help(at, garbage::send_for_ever(ports, random));
             }
             Action::MoveLeader => {
-                let (ports, random) = (self.ports(), self.random.split());
+                let ports = self.ports();
+                let random = self.random.split();
                 self.help(at, move_leader(ports, random, self.tally.leaders_moved.clone()));
             }
             Action::Replace(member) => self.remove(*member).await?,

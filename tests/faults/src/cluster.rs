@@ -127,7 +127,8 @@ impl Cluster {
                 return Ok(());
             }
             if Instant::now() >= give_up {
-                let (name, log) = (&member.name, member.log_tail());
+                let name = &member.name;
+                let log = member.log_tail();
                 return Err(format!(
                     "{name} does not answer a linearizable read within {within:?}:\n{log}"
                 ));

@@ -19,7 +19,8 @@ const PAUSE: Duration = Duration::from_millis(5);
 /// Sends garbage to all these ports, until it is dropped.
 pub(crate) async fn send_for_ever(ports: Vec<u16>, mut random: Random) {
     loop {
-        let (port, bytes) = (random.pick(&ports), chunk(&mut random));
+        let port = random.pick(&ports);
+        let bytes = chunk(&mut random);
         let _ = tokio::time::timeout(TIME_LIMIT, send(port, &bytes, random.percent(50))).await;
         tokio::time::sleep(PAUSE).await;
     }

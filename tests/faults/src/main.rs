@@ -68,7 +68,8 @@ fn main() -> ExitCode {
 
 fn parse(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_err(|error| error.to_string())?;
-    let (seed, kinds) = (now.as_micros() as u64, Kind::ALL.to_vec());
+    let seed = now.as_micros() as u64;
+    let kinds = Kind::ALL.to_vec();
     let mut arguments = Arguments { minutes: 15.0, seed, members: 3, kinds, may_mount: false };
     while let Some(option) = words.next() {
         let mut value = || words.next().ok_or_else(|| format!("{option} needs a value"));
@@ -148,7 +149,8 @@ async fn run(arguments: Arguments) -> Result<bool, String> {
     fs::create_dir(&directory).map_err(|error| format!("{}: {error}", directory.display()))?;
     let mut random = Random::new(seed);
     let mut cluster = set_up(&arguments, &directory, &mut random)?;
-    let (recorder, mut tally) = (Arc::new(Recorder::start()), Tally::default());
+    let recorder = Arc::new(Recorder::start());
+    let mut tally = Tally::default();
     let mut interrupted = signal(SignalKind::interrupt()).map_err(|error| error.to_string())?;
     let mut terminated = signal(SignalKind::terminate()).map_err(|error| error.to_string())?;
     let end = tokio::select! {

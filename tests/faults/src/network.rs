@@ -95,7 +95,8 @@ impl Network {
         let mut proxies = JoinSet::new();
         for (to, &(proxy_port, member_port)) in ports.iter().enumerate() {
             let listener = listen(proxy_port)?;
-            let (links, proxy_ports) = (links.clone(), proxy_ports.clone());
+            let links = links.clone();
+            let proxy_ports = proxy_ports.clone();
             proxies.spawn(accept(listener, member_port, move |from: &[u8]| {
                 let from = sender(from, &proxy_ports)?;
                 let (link, wire) = &links[from][to];
@@ -166,7 +167,8 @@ async fn relay(
     let mut to = TcpStream::connect(at(member_port)).await?;
     to.set_nodelay(true)?;
     to.write_all(&hello).await?;
-    let ((from_reader, from_writer), (to_reader, to_writer)) = (from.into_split(), to.into_split());
+    let (from_reader, from_writer) = from.into_split();
+    let (to_reader, to_writer) = to.into_split();
     tokio::select! {
         // The accepting side sends one answer, and after that only the end of the connection.
         () = pump(from_reader, to_writer, link.clone(), wire) => {}

@@ -249,7 +249,8 @@ impl Plan {
             if let Some(action) = self.action(kind, &order) {
                 let begins = if round.faults.is_empty() { 0 } else { self.random.below(2_000) };
                 let lasts = self.lasts_ms(kind);
-                let (begins, lasts) = (Duration::from_millis(begins), Duration::from_millis(lasts));
+                let begins = Duration::from_millis(begins);
+                let lasts = Duration::from_millis(lasts);
                 round.faults.push(Fault { kind, action, begins, ends: begins + lasts });
             } else {
                 break;
@@ -364,7 +365,8 @@ mod tests {
     use super::*;
 
     fn round(actions: &[Action]) -> Round {
-        let (begins, ends) = (Duration::ZERO, Duration::ZERO);
+        let begins = Duration::ZERO;
+        let ends = Duration::ZERO;
         let fault =
             |action: &Action| Fault { kind: Kind::Kill, action: action.clone(), begins, ends };
         Round { faults: actions.iter().map(fault).collect() }

@@ -26,7 +26,8 @@ pub fn search_all(binary: &Path, faults: &[&Fault]) -> Result<bool, String> {
     }
     let of_core =
         faults.iter().filter(|fault| fault.edits.iter().all(|edit| edit.in_crate == "raft"));
-    let (mut tried, mut found) = (0, 0);
+    let mut tried = 0;
+    let mut found = 0;
     for fault in of_core {
         tried += 1;
         if let Some(failure) = search(binary, &fault.name)? {

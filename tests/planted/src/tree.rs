@@ -312,7 +312,8 @@ struct Planted<'a> {
 fn apply(text: &str, mut edits: Vec<Planted<'_>>) -> Result<String, String> {
     edits.sort_by_key(|edit| (edit.place.start, edit.place.end));
     let mut planted = String::with_capacity(2 * text.len());
-    let (mut end, mut before) = (0, "");
+    let mut end = 0;
+    let mut before = "";
     for Planted { name, place, put } in edits {
         if place.start < end {
             return Err(format!("{before} and {name} change the same text"));
@@ -386,7 +387,8 @@ mod tests {
     fn every_fault_applies_to_the_current_source() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         let files = read_tree(&root, Source::WorkingTree).unwrap();
-        let (mut faults, mut misfits) = (Vec::new(), Vec::new());
+        let mut faults = Vec::new();
+        let mut misfits = Vec::new();
         for directory in
             [Simulator::Core, Simulator::Servers].map(|simulator| root.join(simulator.faults()))
         {

@@ -163,7 +163,9 @@ async fn probe(
     loop {
         ticks.tick().await;
         while writes.try_join_next().is_some() {}
-        let (connection, request, record) = (connection.clone(), requests.next(), record.clone());
+        let connection = connection.clone();
+        let request = requests.next();
+        let record = record.clone();
         writes.spawn_local(async move {
             let number = record.on_sent();
             // A refused write, or one with an unknown outcome, was not acknowledged.

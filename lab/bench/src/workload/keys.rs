@@ -89,7 +89,8 @@ mod tests {
     use super::*;
 
     fn drawn(distribution: Distribution, space: u32, count: usize) -> Vec<u32> {
-        let (mut keys, mut random) = (Keys::new(space, distribution, 0, 1), Rng::with_seed(3));
+        let mut keys = Keys::new(space, distribution, 0, 1);
+        let mut random = Rng::with_seed(3);
         let mut drawn = vec![0; space as usize];
         for _ in 0..count {
             drawn[keys.next(&mut random) as usize] += 1;

@@ -29,7 +29,8 @@ impl FromStr for Sizes {
         let (least, most) = text.split_once('-').unwrap_or((text, text));
         let number =
             |text: &str| text.parse::<usize>().map_err(|_| format!("'{text}' is not a valid size"));
-        let (least, most) = (number(least)?, number(most)?);
+        let least = number(least)?;
+        let most = number(most)?;
         if least > most {
             return Err(format!("{least} is more than {most}"));
         }

@@ -63,7 +63,8 @@ struct Administrator {
 }
 
 pub(super) async fn run(cluster: Rc<Cluster>) {
-    let (random, shown) = (cluster.split_random(), vec![0; cluster.servers.len()]);
+    let random = cluster.split_random();
+    let shown = vec![0; cluster.servers.len()];
     let mut this = Administrator { cluster: cluster.clone(), random, denied: vec![None], shown };
     let root = [Change::AddRole(ROOT), Change::AddUser(ROOT, ROOT), Change::GrantRole(ROOT, ROOT)];
     for change in root.into_iter().chain([Change::AddRole(SECRET), Change::GrantPermission]) {
@@ -105,7 +106,8 @@ fn is_denial(status: &Status) -> bool {
 }
 
 async fn send(client: &Client, change: Change<'_>) -> Result<(), Status> {
-    let (mut auth, text) = (AuthClient::new(client.grpc()), str::to_owned);
+    let mut auth = AuthClient::new(client.grpc());
+    let text = str::to_owned;
     let call = async {
         match change {
             Change::AddRole(name) => {
@@ -218,8 +220,8 @@ impl Administrator {
         {
             return None;
         }
-        let (client, asked_at) =
-            (cluster.dialer.anonymous(cluster.any_member(), TIMEOUT).await?, Instant::now());
+        let client = cluster.dialer.anonymous(cluster.any_member(), TIMEOUT).await?;
+        let asked_at = Instant::now();
         let token = log_in(&client, user, PASSWORD).await;
         let is_refused = |status: &Status| {
             is_denial(status) || error_of(status) == Some(ApiError::AuthNotEnabled)
@@ -238,8 +240,8 @@ impl Administrator {
             let Some(client) = cluster.dialer.anonymous(server.index, TIMEOUT / 4).await else {
                 continue;
             };
-            let (client, kind) =
-                (client.with_token(Some(&token)), self.random.pick(&[Probe::Get, Probe::Put]));
+            let client = client.with_token(Some(&token));
+            let kind = self.random.pick(&[Probe::Get, Probe::Put]);
             let result = probe(&client, kind, SECRET).await;
             // After an election, a member with a wrong clock takes a token for an old one.
             let may_be_old =
@@ -285,7 +287,8 @@ impl Administrator {
     /// Sends a request that must be denied.
     async fn probe_denied(&mut self) -> Option<()> {
         let cluster = self.cluster.clone();
-        let (server, count) = (&cluster.servers[cluster.any_member()], self.denied.len());
+        let server = &cluster.servers[cluster.any_member()];
+        let count = self.denied.len();
         if self.shown[server.index] < count && self.random.percent(50) {
             cluster.dialer.root(server.index, TIMEOUT / 4).await?.reads().await.then_some(())?;
             self.shown[server.index] = count;
@@ -325,10 +328,8 @@ impl Administrator {
         let slow_call = async {
             let mut grpc = tonic::client::Grpc::new(client.grpc());
             grpc.ready().await.map_err(|_| Status::new(Code::Unavailable, "not connected"))?;
-            let (path, codec) = (
-                PathAndQuery::from_static("/etcdserverpb.KV/Range"),
-                tonic_prost::ProstCodec::default(),
-            );
+            let path = PathAndQuery::from_static("/etcdserverpb.KV/Range");
+            let codec = tonic_prost::ProstCodec::default();
             grpc.client_streaming::<_, RangeRequest, RangeResponse, _>(
                 Request::new(ReceiverStream::new(messages)),
                 path,

@@ -60,7 +60,9 @@ pub(super) async fn be_greedy(cluster: Rc<Cluster>) {
             .await;
     }
     while !cluster.is_epoch_over.get() {
-        let (member, mut sockets, mut calls) = (cluster.any_member(), Vec::new(), Vec::new());
+        let member = cluster.any_member();
+        let mut sockets = Vec::new();
+        let mut calls = Vec::new();
         if cluster.percent(50) {
             while sockets.len() < IDLE_CONNECTIONS
                 && let Some(socket) = dialer.socket(member, CLIENT_PORT).await
@@ -78,7 +80,8 @@ pub(super) async fn be_greedy(cluster: Rc<Cluster>) {
         }
         cluster.pause(5000).await;
         if let Some(samples) = scrape(&cluster, member).await {
-            let (clients, limit) = (samples["tenure_clients"], samples["tenure_max_clients"]);
+            let clients = samples["tenure_clients"];
+            let limit = samples["tenure_max_clients"];
             cluster.report.require(clients <= limit, CHECKER, || {
                 format!("{clients} clients, with a limit of {limit}")
             });

@@ -29,8 +29,8 @@ pub(super) struct Lease {
 }
 
 pub(super) async fn grant(client: &Client, ttl: Duration) -> Option<Lease> {
-    let (request, promised_until) =
-        (LeaseGrantRequest { ttl: ttl.as_secs() as i64, id: 0 }, Instant::now() + ttl);
+    let request = LeaseGrantRequest { ttl: ttl.as_secs() as i64, id: 0 };
+    let promised_until = Instant::now() + ttl;
     let id = client.in_time(LeaseClient::new(client.grpc()).lease_grant(request)).await.ok()?.id;
     Some(Lease { id, promised_until })
 }
@@ -120,7 +120,8 @@ pub(super) async fn write_once(cluster: Rc<Cluster>) {
         .await
         .id;
     let key = format!("once/{}", cluster.epoch.get());
-    let (mut serial, mut client) = (1, cluster.connect().await);
+    let mut serial = 1;
+    let mut client = cluster.connect().await;
     while !cluster.is_epoch_over.get() {
         let mut request = Request::new(PutRequest { prev_kv: true, ..put(&key, "") });
         for (name, value) in

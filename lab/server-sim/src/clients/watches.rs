@@ -140,7 +140,8 @@ impl Watcher {
             let response = response.ok()??;
             let revision = response.header?.revision;
             if response.canceled {
-                let (compacted, next) = (response.compact_revision, self.next);
+                let compacted = response.compact_revision;
+                let next = self.next;
                 let what = || {
                     format!(
                         "a watch at revision {next} is cancelled by a compaction at {compacted}"
@@ -168,7 +169,8 @@ impl Watcher {
 
     /// Checks and records events, or a progress notification for `revision`.
     fn take(&mut self, revision: i64, response: WatchResponse) {
-        let (report, next) = (&self.cluster.report, self.next);
+        let report = &self.cluster.report;
+        let next = self.next;
         let changes: Vec<KeyValue> =
             response.events.into_iter().filter_map(|event| event.kv).collect();
         let mut revisions: Vec<i64> = changes.iter().map(|pair| pair.mod_revision).collect();

@@ -177,7 +177,8 @@ impl Client {
         let socket = self.cluster.dialer.socket(self.cluster.any_member(), ZOOKEEPER_PORT).await?;
         let mut connection = Connection { socket, next_xid: 1, watched: None, has_written: false };
         let is_impostor = self.session.is_some() && self.cluster.percent(5);
-        let (mut request, promised_until) = (vec![0; 4], Instant::now() + SESSION_TIMEOUT);
+        let mut request = vec![0; 4];
+        let promised_until = Instant::now() + SESSION_TIMEOUT;
         request.put_i64(self.last_zxid);
         request.put_i32(SESSION_TIMEOUT.as_millis() as i32);
         request.put_i64(self.session.as_ref().map_or(0, |session| session.id));
@@ -230,7 +231,8 @@ impl Client {
         .await?;
         let mut random = self.cluster.split_random();
         while !self.cluster.is_epoch_over.get() && !random.percent(4) {
-            let (mut batch, floor) = (Vec::new(), self.shared_version.get());
+            let mut batch = Vec::new();
+            let floor = self.shared_version.get();
             for _ in 0..random.between(1, 5) {
                 self.counter += 1;
                 match random.below(11) {
@@ -270,8 +272,9 @@ impl Client {
 
     /// Sends requests at once, and checks their responses. Returns the error code of the last one.
     async fn exchange(&mut self, connection: &mut Connection, batch: &[Request]) -> Option<i32> {
-        let (own, first_xid, promised_until) =
-            (self.own_node(), connection.next_xid, Instant::now() + SESSION_TIMEOUT);
+        let own = self.own_node();
+        let first_xid = connection.next_xid;
+        let promised_until = Instant::now() + SESSION_TIMEOUT;
         connection.next_xid += batch.len() as i32;
         connection
             .send(batch.iter().zip(first_xid..).map(|(request, xid)| request.encode(xid, &own)))
@@ -283,7 +286,8 @@ impl Client {
                 connection.watched = None;
                 frame = connection.receive().await?;
             }
-            let (xid, zxid) = (frame.get_i32(), frame.get_i64());
+            let xid = frame.get_i32();
+            let zxid = frame.get_i64();
             error = frame.get_i32();
             self.require(
                 xid == expected_xid,

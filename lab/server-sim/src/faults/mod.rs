@@ -19,7 +19,8 @@ const MAX_DOWNTIME_MS: u64 = 4000;
 
 /// Injects the plan's faults for a time, and then ends all of them.
 pub(crate) async fn inject(cluster: &Cluster, duration: Duration) {
-    let (until, mut random) = (Instant::now() + duration, cluster.split_random());
+    let until = Instant::now() + duration;
+    let mut random = cluster.split_random();
     while Instant::now() < until {
         if random.percent(cluster.plan.heal_percent) {
             heal(cluster);
@@ -67,7 +68,8 @@ async fn inject_one(cluster: &Cluster, fault: Fault, random: &mut Random) {
         if fault == Fault::MoveLeader || random.percent(40) { leader(cluster).await } else { None };
     let server = leader.unwrap_or_else(|| others[0].clone());
     others.retain(|other| other.index != server.index);
-    let (simulation, machine) = (&cluster.simulation, &server.machine);
+    let simulation = &cluster.simulation;
+    let machine = &server.machine;
     let kill = Signal::Kill(random.pick(&[Crash::Process, Crash::Power]));
     tracing::info!("fault: {fault:?} at {}", server.name());
     cluster.note(Event::Fault(fault));
@@ -108,10 +110,8 @@ async fn inject_one(cluster: &Cluster, fault: Fault, random: &mut Random) {
         }
         Fault::JumpClock => machine.set_clock_ahead(cluster.time_up_to(1000)),
         Fault::MoveLeader => {
-            let (from, to) = (
-                cluster.dialer.root(server.index, RETRY).await,
-                cluster.dialer.root(others[0].index, RETRY).await,
-            );
+            let from = cluster.dialer.root(server.index, RETRY).await;
+            let to = cluster.dialer.root(others[0].index, RETRY).await;
             if let Some((from, to)) = from.zip(to)
                 && let Some(header) = to.status().await.ok().and_then(|status| status.header)
             {

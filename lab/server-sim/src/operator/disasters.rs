@@ -160,7 +160,8 @@ impl Recovery {
     /// The value of the key, if the server serves it.
     async fn history_at(&self, server: &Server) -> Option<Option<String>> {
         let client = self.cluster.dialer.root(server.index, TIMEOUT).await?;
-        let (floor, directory) = (self.floors.borrow()[server.index], server.directory.get());
+        let floor = self.floors.borrow()[server.index];
+        let directory = server.directory.get();
         let response = client.in_time(client.kv().range(get(KEY))).await.ok()?;
         let header = response.header.unwrap_or_default();
         let shown = (header.revision, header.raft_term);
@@ -243,7 +244,8 @@ impl Recovery {
     }
 
     async fn wipe_majority(&self, servers: &[Rc<Server>]) {
-        let (cluster, (holder, others)) = (&*self.cluster, servers.split_at(1));
+        let cluster = &*self.cluster;
+        let (holder, others) = servers.split_at(1);
         let is_holder_down = cluster.percent(60);
         if is_holder_down {
             // Nobody can tell the others from the founders of a new cluster.
@@ -270,7 +272,8 @@ impl Recovery {
     }
 
     async fn bootstrap_second_cluster(&self, servers: &[Rc<Server>]) {
-        let (cluster, (holder, others)) = (&*self.cluster, servers.split_at(1));
+        let cluster = &*self.cluster;
+        let (holder, others) = servers.split_at(1);
         stop(holder).await;
         wipe(&others[..1]).await;
         start(cluster, others).await;
@@ -326,7 +329,8 @@ impl Recovery {
     }
 
     async fn force_one(&self, servers: &[Rc<Server>]) {
-        let (cluster, (survivor, lost)) = (&*self.cluster, servers.split_at(1));
+        let cluster = &*self.cluster;
+        let (survivor, lost) = servers.split_at(1);
         stop(survivor).await;
         if cluster.percent(50) {
             // The survivor knows neither this write nor the new member.
@@ -431,7 +435,8 @@ impl Recovery {
     }
 
     async fn restore_and_forget_one(&self, servers: &[Rc<Server>]) {
-        let (cluster, (forgotten, others)) = (&*self.cluster, servers.split_at(1));
+        let cluster = &*self.cluster;
+        let (forgotten, others) = servers.split_at(1);
         let backup = self.back_up(&servers[0]).await;
         if cluster.percent(50) {
             stop(servers).await;

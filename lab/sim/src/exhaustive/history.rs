@@ -23,7 +23,8 @@ pub(super) struct History {
 impl History {
     /// Records a step of a server, and checks the properties.
     pub(super) fn record(&mut self, before: &Server, after: &Server, output: &Output) -> Verdict {
-        let (id, term) = (after.node.id(), after.node.current_term());
+        let id = after.node.id();
+        let term = after.node.current_term();
         if let Some(read) = output.begun_read {
             self.reads.insert((id, read), self.committed.len());
         }

@@ -182,7 +182,8 @@ impl Scenario {
 
     /// Whether a message may be delivered.
     pub(super) fn carries(&self, envelope: &Envelope) -> bool {
-        let (from, to) = (envelope.from.as_u64(), envelope.to.as_u64());
+        let from = envelope.from.as_u64();
+        let to = envelope.to.as_u64();
         let is_hint = matches!(
             envelope.message,
             Message::PreVoteReply { granted: false, .. }

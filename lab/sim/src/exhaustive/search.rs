@@ -107,8 +107,10 @@ struct Model<'a> {
 /// # Errors
 /// With the first violation.
 pub fn search(scenario: &Scenario) -> Result<Explored, Counterexample> {
-    let (servers, inputs, networks, histories) =
-        (Interned::new(), Interned::new(), Interned::new(), Interned::new());
+    let servers = Interned::new();
+    let inputs = Interned::new();
+    let networks = Interned::new();
+    let histories = Interned::new();
     let mut model = Model {
         scenario,
         has_begun: false,
@@ -132,7 +134,9 @@ pub fn search(scenario: &Scenario) -> Result<Explored, Counterexample> {
     // Each state, with the state, the server and the input that led to it.
     let mut queue = vec![(first, (0, 0, 0))];
     let mut seen: HashSet<State, BuildHasherDefault<TraceHash>> = [first].into_iter().collect();
-    let (mut at, mut transitions, mut choices) = (0, 0, Vec::new());
+    let mut at = 0;
+    let mut transitions = 0;
+    let mut choices = Vec::new();
     while let Some(&(state, _)) = queue.get(at) {
         choices.clear();
         choices.extend(
@@ -185,14 +189,15 @@ pub fn search(scenario: &Scenario) -> Result<Explored, Counterexample> {
 impl Model<'_> {
     /// The state after the scenario's prologue.
     fn first_state(&mut self) -> Verdict<State> {
-        let (network, history) =
-            (self.networks.id(Vec::new()), self.histories.id(History::default()));
+        let network = self.networks.id(Vec::new());
+        let history = self.histories.id(History::default());
         let mut state = State { servers: [0; MAX_SERVERS], network, history, used: 0 };
         for (slot, server) in state.servers.iter_mut().zip(self.scenario.servers()) {
             *slot = self.servers.id(server);
         }
         let Some(leader) = self.scenario.first_leader else { return Ok(state) };
-        let (timeout, sync) = (self.inputs.id(Input::Timeout), self.inputs.id(Input::Sync));
+        let timeout = self.inputs.id(Input::Timeout);
+        let sync = self.inputs.id(Input::Sync);
         state = self.next(state, leader - 1, timeout)?.unwrap_or(state);
         let mut delivered = Vec::new();
         loop {
@@ -255,7 +260,8 @@ impl Model<'_> {
         if let Some(step) = self.steps.get(&(before, input)) {
             return Ok(step.clone());
         }
-        let (mut server, what) = (Server::clone(&self.servers.get(before)), self.inputs.get(input));
+        let mut server = Server::clone(&self.servers.get(before));
+        let what = self.inputs.get(input);
         let output = catch_unwind(AssertUnwindSafe(|| server.step(&what)))
             .map_err(|panic| Violation::of_panic(&*panic))?;
         let step = output.filter(|output| self.scenario.is_within_bounds(&server, output)).map(

@@ -84,7 +84,8 @@ impl Server {
 
     /// Handles an input; none if it cannot happen now.
     pub(super) fn step(&mut self, input: &Input) -> Option<Output> {
-        let (leads, mut output) = (self.node.role() == RoleKind::Leader, Output::default());
+        let leads = self.node.role() == RoleKind::Leader;
+        let mut output = Output::default();
         match input {
             Input::Deliver(envelope) => self.deliver(envelope),
             Input::Timeout if !leads && self.node.next_deadline() != Time::NEVER => {

@@ -175,7 +175,8 @@ impl Disks {
     /// What a member may find on its disk after a crash, next to a checkpoint that ends at `checkpoint`: its log
     /// without the write in flight, or with it. A write is recovered completely or not at all.
     pub(crate) fn after_crash(&self, member: NodeId, checkpoint: EntryId) -> [DurableLog; 2] {
-        let (mut without, mut with) = (self.of(member).clone(), self.of(member).clone());
+        let mut without = self.of(member).clone();
+        let mut with = self.of(member).clone();
         let in_flight = self.members.get(&member).map_or(&[][..], |(_, in_flight)| in_flight);
         for change in in_flight.iter().flatten() {
             with.apply(change);

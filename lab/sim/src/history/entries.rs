@@ -28,7 +28,9 @@ impl Entries {
             }
             let known = &mut self.by_index[place];
             if known.iter().all(|known| known.term != id.term) {
-                let (term, prev_term, time) = (id.term, prev.term, *time);
+                let term = id.term;
+                let prev_term = prev.term;
+                let time = *time;
                 known.push(Known { term, prev_term, time, payload: payload.clone() });
             }
             prev = *id;

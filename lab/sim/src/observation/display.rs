@@ -138,7 +138,8 @@ fn fmt_process(observation: &Observation<'_>, f: &mut fmt::Formatter<'_>) -> fmt
     match *observation {
         Observation::Started { member, recovered, .. } => {
             let checkpoint = member.node().log().snapshot().last_included;
-            let (hard_state, last) = (recovered.hard_state, recovered.last());
+            let hard_state = recovered.hard_state;
+            let last = recovered.last();
             write!(f, "{member:?} starts: {hard_state}, checkpoint {checkpoint}, last {last}")
         }
         Observation::Stopped { member, error, is_starting: false, .. } => {

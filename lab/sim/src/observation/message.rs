@@ -73,7 +73,9 @@ impl fmt::Display for ShownMessage<'_> {
                 write!(f, "{} → {} ExtendTimers #{}", self.from, self.to, message.number.0)
             }
             PeerMessage::ExtendTimersReply(reply) => {
-                let (number, voted, led) = (reply.number.0, reply.voted_term, reply.led_term);
+                let number = reply.number.0;
+                let voted = reply.voted_term;
+                let led = reply.led_term;
                 write!(
                     f,
                     "{} → {} ExtendTimersReply #{number} voted {voted} led {led}",

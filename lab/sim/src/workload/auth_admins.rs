@@ -88,7 +88,8 @@ impl AuthAdmins {
 
     /// Adds what is missing, and sometimes takes away what there is.
     fn draw_of_user(&mut self, users: &Users) -> UserCommand {
-        let (name, role) = (self.user(), self.role());
+        let name = self.user();
+        let role = self.role();
         let Some(user) = users.user(&name) else {
             return UserCommand::AddUser { name, password: None };
         };

@@ -48,8 +48,8 @@ impl LockStep {
             LockStep::Look => return None,
             LockStep::Claim => lock::enqueue(NAME, lease, Bytes::new()),
             LockStep::Write { token } => {
-                let (key, value) =
-                    (Bytes::from_static(PROTECTED.as_bytes()), token.to_string().into());
+                let key = Bytes::from_static(PROTECTED.as_bytes());
+                let value = token.to_string().into();
                 lock::if_held(
                     claim,
                     token,

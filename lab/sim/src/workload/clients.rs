@@ -116,8 +116,9 @@ impl Clients {
     /// The first ones have a session, and all are users if there are any.
     pub(crate) fn new(plan: &Plan, mut random: Random) -> Clients {
         let Plan { sessions, users, .. } = *plan;
-        let (members, has_users, has_quota) =
-            (plan.machines(), users > 0, plan.replica.quota_bytes.is_some());
+        let members = plan.machines();
+        let has_users = users > 0;
+        let has_quota = plan.replica.quota_bytes.is_some();
         let plan = plan.clients.clone();
         let each = (0..plan.count).map(|number| {
             let lease = FIRST_SESSION + number as i64;

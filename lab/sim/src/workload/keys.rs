@@ -41,7 +41,8 @@ pub struct KeyState {
 
 /// Parses a key-value; `None` if no client wrote it.
 pub(crate) fn pair_of(kv: &KeyValue) -> Option<(u8, KeyState)> {
-    let (key, writer) = (key_of(&kv.key)?, writer_of(kv.value.view().bytes()?)?);
+    let key = key_of(&kv.key)?;
+    let writer = writer_of(kv.value.view().bytes()?)?;
     let KeyValue { create_revision, mod_revision, version, .. } = *kv;
     Some((key, KeyState { writer, create_revision, mod_revision, version }))
 }

@@ -155,7 +155,8 @@ impl LeaseClients {
             *next = if step == LockStep::Claim { LockStep::Look } else { step };
             return Some(LeaseAction::Lock { id, step });
         }
-        let (id, ttl_s) = (self.next_id, self.random.between(1, MAX_TTL_S) as i64);
+        let id = self.next_id;
+        let ttl_s = self.random.between(1, MAX_TTL_S) as i64;
         self.next_id += 1;
         *held = Some(Held { id, next: LockStep::Claim });
         Some(LeaseAction::Grant { id, ttl_s })

@@ -19,7 +19,8 @@ impl Action {
     /// What the user of an operation must be allowed. Both branches of a transaction count, and so does a comparison.
     pub(crate) fn needs(self, id: OperationId) -> Vec<Need> {
         let some = |writes, first, last| Need { writes, key: name_of(first), end: end_of(last) };
-        let (read, write) = (|key| some(false, key, key), |key| some(true, key, key));
+        let read = |key| some(false, key, key);
+        let write = |key| some(true, key, key);
         match self {
             // The response contains the previous key-value.
             Action::Put { key } => vec![write(key), read(key)],
@@ -39,10 +40,8 @@ impl Action {
             }
             Action::Get { key } | Action::GetStale { key } => vec![read(key)],
             Action::GetAll | Action::GetSome { .. } | Action::GetOld { .. } => {
-                let (key, end) = (
-                    Bytes::from_static(FIRST_KEY.as_bytes()),
-                    Bytes::from_static(KEYS_END.as_bytes()),
-                );
+                let key = Bytes::from_static(FIRST_KEY.as_bytes());
+                let end = Bytes::from_static(KEYS_END.as_bytes());
                 vec![Need { writes: false, key, end }]
             }
             // Only `root` may do that.

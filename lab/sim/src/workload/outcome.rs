@@ -218,7 +218,8 @@ pub(crate) fn outcome_of(
             count_fits.then_some(Outcome::Deleted { revision: delete.revision, previous })
         }
         (Action::DeleteSome { .. }, Response::Keys(KeyResponse::DeleteRange(delete))) => {
-            let ((count, mod_revisions), revision) = (sum_of(&delete.prev_kvs)?, delete.revision);
+            let (count, mod_revisions) = sum_of(&delete.prev_kvs)?;
+            let revision = delete.revision;
             (delete.deleted == count).then_some(Outcome::DeletedSome {
                 revision,
                 count,

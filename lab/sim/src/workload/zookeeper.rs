@@ -162,8 +162,8 @@ impl ZooKeeperClient {
     }
 
     fn request(&mut self) -> Request {
-        let (path, watch) =
-            (Bytes::from(self.random.pick(&PATHS)), self.random.chance(CERTAIN_PPM * 2 / 3));
+        let path = Bytes::from(self.random.pick(&PATHS));
+        let watch = self.random.chance(CERTAIN_PPM * 2 / 3);
         Request::Read(match self.random.below(20) {
             0..8 => return Request::Write(Write::One(self.op())),
             8..10 => {
@@ -183,8 +183,8 @@ impl ZooKeeperClient {
     }
 
     fn op(&mut self) -> Op {
-        let (path, version) =
-            (Bytes::from(self.random.pick(&PATHS)), self.random.pick(&[-1, -1, -1, 0, 1]));
+        let path = Bytes::from(self.random.pick(&PATHS));
+        let version = self.random.pick(&[-1, -1, -1, 0, 1]);
         let data = Some(Bytes::from(self.random.below(1000).to_string()));
         let entry = AclEntry {
             perms: if path == READ_ONLY { perms::READ } else { perms::ALL },

@@ -148,7 +148,8 @@ impl World {
             (true, false) => it.troubles.change_retries = CHANGE_RETRIES,
             (false, _) => it.troubles.crashes_left = 2,
         }
-        let (start, crash) = (it.start, self.nemesis.any_crash());
+        let start = it.start;
+        let crash = self.nemesis.any_crash();
         let in_us = self.network.delay_us();
         self.add_in(in_us, Event::Crash { member, start, crash });
     }

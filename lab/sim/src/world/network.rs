@@ -368,7 +368,8 @@ mod tests {
     #[test]
     fn link_cuts_are_cumulative_and_directional() {
         let mut network = network(|_| ());
-        let (muted, split) = (Cut::muted(3, &[0]), Cut::split(3, &[0]));
+        let muted = Cut::muted(3, &[0]);
+        let split = Cut::split(3, &[0]);
         network.cut(&muted);
         network.cut(&split);
         network.mend(&split);

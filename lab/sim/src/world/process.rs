@@ -110,7 +110,8 @@ impl Workers {
             voted_for: state.voted_for.map(NodeId),
         });
         let start = EntryId::new(Index(wal.start().index), Term(wal.start().term));
-        let (first, last) = (wal.first_index(), wal.last().index);
+        let first = wal.first_index();
+        let last = wal.last().index;
         if first > last {
             return Recovered { hard_state, start, entries: Vec::new() };
         }

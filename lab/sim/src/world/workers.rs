@@ -187,7 +187,8 @@ impl World {
         let it = &mut self.members[member];
         let takes_us =
             takes_us.max(it.troubles.checkpoints_stalled_until_us.saturating_sub(self.now_us));
-        let (start, id) = (it.start, it.id);
+        let start = it.start;
+        let id = it.id;
         let Some(view) = it.view(self.now_us) else { return };
         let begun = Observation::CheckpointJobBegun { member: view, job: &job, takes_us };
         self.observers.observe(self.now_us, &begun);
@@ -199,7 +200,8 @@ impl World {
             }
         };
         let is_misread = self.misreads(&mut outcome.done);
-        let (done, installed) = (&outcome.done, outcome.state.as_deref().map(State::machine));
+        let done = &outcome.done;
+        let installed = outcome.state.as_deref().map(State::machine);
         self.observers.observe(
             self.now_us,
             &Observation::CheckpointJobDone { member: id, done, installed, is_misread },

@@ -89,8 +89,8 @@ fn p3_checkpoints_cost_in_proportion_to_what_changed_and_bound_the_log() {
     );
     for report in reports {
         let changed_bytes = 3 * report.committed * VALUE_BYTES as u64;
-        let (written, checkpoints) =
-            (report.checkpoint_bytes, report.coverage.count(Mark::CheckpointTaken));
+        let written = report.checkpoint_bytes;
+        let checkpoints = report.coverage.count(Mark::CheckpointTaken);
         assert!(checkpoints > 100, "only {checkpoints} checkpoints");
         // Each byte is written at most as often as the number of checkpoints has binary digits.
         assert!(written < 4 * changed_bytes, "{written} bytes for {changed_bytes}");

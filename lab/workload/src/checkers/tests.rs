@@ -30,7 +30,9 @@ impl Books {
         self.now_us += 1;
         let id = self.operations.len() as u64;
         let asker = Asker { client: id, member: 0, connection: id };
-        let (called_us, floor, outcome) = (self.now_us, self.floor, Outcome::Unknown);
+        let called_us = self.now_us;
+        let floor = self.floor;
+        let outcome = Outcome::Unknown;
         let operation = Operation {
             id,
             asker,
@@ -154,7 +156,8 @@ fn a_stale_value_under_a_new_revision_is_detected() {
 #[test]
 fn duplicate_revision_is_detected() {
     let mut books = Books::default();
-    let (first, second) = (books.call(Ask::Put(0)), books.call(Ask::Put(1)));
+    let first = books.call(Ask::Put(0));
+    let second = books.call(Ask::Put(1));
     books.told(first, 2, true, one(0, None));
     books.told(second, 2, true, one(1, None));
     books.fails(CHANGES, "revision 2 was made by op 0 and by op 1");
@@ -180,7 +183,8 @@ fn rejected_write_that_was_applied_is_detected() {
 #[test]
 fn diverged_members_are_detected_by_serializable_reads() {
     let mut books = Books::default();
-    let (first, second) = (books.call(Ask::Put(0)), books.call(Ask::Put(0)));
+    let first = books.call(Ask::Put(0));
+    let second = books.call(Ask::Put(0));
     books.get_serializable(0, pair(first, 2), 2);
     books.get_serializable(0, pair(second, 2), 2);
     books.fails(CHANGES, "revision 2 was made by");

@@ -49,8 +49,8 @@ impl Directory {
 impl Bucket for Directory {
     fn put<'a>(&'a self, name: &'a str, object: Bytes) -> Pending<'a, ()> {
         self.run(name, move |path| {
-            let (directory, temporary) =
-                (path.parent().expect("a name has a slash"), path.with_extension("tmp"));
+            let directory = path.parent().expect("a name has a slash");
+            let temporary = path.with_extension("tmp");
             if !directory.exists() {
                 DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
                 File::open(directory.join(".."))?.sync_all()?;
@@ -81,7 +81,8 @@ impl Bucket for Directory {
     fn list<'a>(&'a self, directory: Option<&'a str>) -> Pending<'a, Vec<(String, u64)>> {
         let only = directory.map(str::to_owned);
         self.run("", move |root| {
-            let (mut directories, mut objects) = (Vec::from_iter(only), Vec::new());
+            let mut directories = Vec::from_iter(only);
+            let mut objects = Vec::new();
             if directories.is_empty() {
                 for entry in unless_missing(fs::read_dir(root))?.into_iter().flatten() {
                     directories.extend(entry?.file_name().into_string().ok().filter(|name| {

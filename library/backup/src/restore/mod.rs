@@ -372,7 +372,8 @@ impl<M: StateMachine, D: Disk> Replayer<'_, M, D> {
         log: Log,
         observer: &mut impl Observer<M>,
     ) -> Result<(), ArchiveError> {
-        let (plan, before) = (self.plan, self.moment());
+        let plan = self.plan;
+        let before = self.moment();
         let failure = |why| plan.failure(Object::Log(*name), why, Some(before));
         let known = (self.index() - name.after) as usize;
         if self.replay.log_hash() != Some(log.hash_at(name, self.index())) {

@@ -46,7 +46,8 @@ async fn start_with(
         .catch_up_entries(2)
         .max_unarchived_bytes(1 << 30);
     let member = Member::start(options, Counter::default()).await.unwrap();
-    let (archive, uploading) = (archive.clone(), member.clone());
+    let archive = archive.clone();
+    let uploading = member.clone();
     tokio::spawn(async move { archive.upload(uploading, settings).await });
     member
 }
@@ -61,7 +62,8 @@ async fn count_to_fifty(member: &Member<Counter>) {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_has_installed_a_snapshot_leaves_no_gap() {
-    let (cluster, bucket) = (Cluster::new(1, 3), Arc::new(Memory::default()));
+    let cluster = Cluster::new(1, 3);
+    let bucket = Arc::new(Memory::default());
     let archive = Archive::new(bucket.clone(), Encryption::none());
     let mut members = Vec::new();
     for number in 0..3 {
@@ -85,7 +87,8 @@ async fn a_leader_that_has_installed_a_snapshot_leaves_no_gap() {
     sleep(SETTLED).await;
     assert_eq!(archive.catalog().await.unwrap().ranges().count(), 1);
 
-    let (restored, mut target) = (Cluster::new(2, 3), Target::Latest);
+    let restored = Cluster::new(2, 3);
+    let mut target = Target::Latest;
     for number in 0..3 {
         target = Target::Point(
             archive

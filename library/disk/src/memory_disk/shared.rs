@@ -15,7 +15,8 @@ pub(super) struct Frozen {
 
 impl Frozen {
     pub(super) fn new(mut content: Vec<u8>, seed: u64, bad_sectors_ppm: u32) -> Frozen {
-        let (mut random, mut unreadable_sectors) = (SplitMix64(seed), Vec::new());
+        let mut random = SplitMix64(seed);
+        let mut unreadable_sectors = Vec::new();
         for (number, sector) in content.chunks_mut(SECTOR_BYTES).enumerate() {
             if random.below(1_000_000) >= u64::from(bad_sectors_ppm) {
                 continue;

@@ -66,7 +66,8 @@ impl DirectIo {
     pub(crate) fn write_zeros(&mut self, file: &File, range: Range<u64>) -> io::Result<()> {
         self.is_wanted &= range.end.is_multiple_of(BLOCK_BYTES as u64);
         let buffer = vec![0; BLOCK_BYTES + DIRECT_ZEROS_BYTES as usize];
-        let (zeros, mut offset) = (&buffer[to_alignment(&buffer)..], range.start);
+        let zeros = &buffer[to_alignment(&buffer)..];
+        let mut offset = range.start;
         while offset < range.end {
             let chunk_bytes =
                 if self.is_wanted { DIRECT_ZEROS_BYTES } else { BUFFERED_ZEROS_BYTES };

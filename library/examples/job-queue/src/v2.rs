@@ -48,7 +48,8 @@ impl StateMachine for Queue {
     const CAPABILITIES: Capabilities<Self> = Capabilities::new().with_sessions();
 
     fn apply(&mut self, context: &mut Context, command: &Command) -> Self::Output {
-        let (id, now_us) = (context.index.0, context.time.0);
+        let id = context.index.0;
+        let now_us = context.time.0;
         match command.clone() {
             Command::Enqueue { payload, priority } => {
                 context.notify(());

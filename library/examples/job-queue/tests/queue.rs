@@ -87,7 +87,8 @@ impl Process {
 
     /// The body of the response; an error if its status is not 200.
     fn send(&self, request: &str, body: &str) -> Result<Vec<u8>, String> {
-        let (mut stream, mut response) = (TcpStream::connect(&self.address).unwrap(), Vec::new());
+        let mut stream = TcpStream::connect(&self.address).unwrap();
+        let mut response = Vec::new();
         write!(stream, "{request} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len())
             .unwrap();
         stream.read_to_end(&mut response).unwrap();
@@ -144,10 +145,8 @@ fn enqueue(payload: &str) -> Value {
 fn three_processes_are_upgraded_rolled_back_and_upgraded_for_good() {
     let directory = TempDir::new().unwrap();
     let mut members = start_all(&directory, V1, &[]);
-    let (urgent, claim) = (
-        json!({ "Enqueue": { "payload": "urgent", "priority": 9 } }),
-        json!({ "Claim": { "seconds": 600 } }),
-    );
+    let urgent = json!({ "Enqueue": { "payload": "urgent", "priority": 9 } });
+    let claim = json!({ "Claim": { "seconds": 600 } });
     members[0].once(&enqueue("first"));
     let session = members[0].session();
     let id = members[0].call(&session, &claim).unwrap()[0].clone();
@@ -176,9 +175,11 @@ fn three_processes_are_upgraded_rolled_back_and_upgraded_for_good() {
 
 #[test]
 fn a_backup_of_the_first_release_is_restored_on_the_second() {
-    let (directory, new_directory) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let directory = TempDir::new().unwrap();
+    let new_directory = TempDir::new().unwrap();
     let members = start_all(&directory, V1, &[]);
-    let (session, saved) = (members[0].session(), enqueue("saved"));
+    let session = members[0].session();
+    let saved = enqueue("saved");
     let id = members[0].call(&session, &saved).unwrap()[0].clone();
     members[1].once(&json!({ "Claim": { "seconds": 2 } }));
     std::fs::write(
@@ -199,7 +200,8 @@ fn a_backup_of_the_first_release_is_restored_on_the_second() {
 
 #[test]
 fn the_leader_task_goes_on_after_each_member_was_killed() {
-    let (directory, variables) = (TempDir::new().unwrap(), [("REPORT_SECONDS", "1")]);
+    let directory = TempDir::new().unwrap();
+    let variables = [("REPORT_SECONDS", "1")];
     let mut members = start_all(&directory, V1, &variables);
     for number in 0..3 {
         members[number].kill();

@@ -247,7 +247,8 @@ mod tests {
                 .unwrap_or_default()
         };
         let generate = |random: &mut Random, _: &Database| {
-            let (key, amount) = (random.below(20), random.below(9));
+            let key = random.below(20);
+            let amount = random.below(9);
             format!(
                 "{CREATE}; INSERT INTO t VALUES ({key}, 0) ON CONFLICT DO UPDATE SET v = v + {amount}"
             )

@@ -31,7 +31,8 @@ fn full_words_are_not_stored() {
 proptest! {
     #[test]
     fn behaves_like_a_btree_set(one in filling(), two in filling()) {
-        let (bits, other_bits) = (set(&one), set(&two));
+        let bits = set(&one);
+        let other_bits = set(&two);
         let one: BTreeSet<usize> = one.into_iter().collect();
         let two: BTreeSet<usize> = two.into_iter().collect();
         prop_assert!((0..300).all(|number| bits.contains(number) == one.contains(&number)));

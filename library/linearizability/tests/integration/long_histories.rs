@@ -55,7 +55,8 @@ fn a_stale_read_is_found_among_ten_thousand_operations() {
         };
         assert!(!violation.longest.contains(&spoiled), "seed {seed}");
         // The search is stuck at the read, or shortly after it.
-        let (stuck, read) = (history.operation(violation.stuck), history.operation(spoiled));
+        let stuck = history.operation(violation.stuck);
+        let read = history.operation(spoiled);
         assert!(
             stuck.called <= read.returned().expect("completed") + 100,
             "seed {seed}: {stuck:?}, {read:?}"

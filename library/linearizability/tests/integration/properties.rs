@@ -72,7 +72,8 @@ fn is_allowed(model: &Numbers, operations: &[&Operation<Input, Output>], order: 
 /// Whether `one` was completed before `two` was called; at equal times, the order of recording decides if they have the
 /// same client.
 fn is_before(operations: &[&Operation<Input, Output>], one: usize, two: usize) -> bool {
-    let (first, second) = (operations[one], operations[two]);
+    let first = operations[one];
+    let second = operations[two];
     first.returned().is_some_and(|at| {
         at < second.called || (at == second.called && first.client == second.client && one < two)
     })

@@ -76,7 +76,8 @@ impl Tls {
         protocol: &TlsProtocol,
         hosts: Vec<String>,
     ) -> Result<Tls, TlsError> {
-        let (mut settings, mut protocol) = (settings.clone(), protocol.clone());
+        let mut settings = settings.clone();
+        let mut protocol = protocol.clone();
         // As in etcd, settings that nothing uses need not be valid.
         if settings.is_empty() && settings.trusted_ca_file.is_none() {
             settings = TlsSettings { server_name: settings.server_name, ..TlsSettings::default() };

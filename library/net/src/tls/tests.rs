@@ -94,7 +94,8 @@ fn connect(client: &Arc<ClientConfig>, server: Option<&Arc<ServerConfig>>) -> Ha
 
 #[test]
 fn a_required_certificate_is_presented_on_every_connection() {
-    let (directory, authority) = (TempDir::new().expect("a directory"), Authority::new());
+    let directory = TempDir::new().expect("a directory");
+    let authority = Authority::new();
     let (certificate, key) = authority.issue(1);
     let without_authority = TlsSettings {
         cert_file: Some(file(directory.path(), "own.pem", certificate.pem())),
@@ -129,12 +130,13 @@ fn a_required_certificate_is_presented_on_every_connection() {
 
 #[test]
 fn every_crl_in_a_file_is_applied() {
-    let (directory, authorities) =
-        (TempDir::new().expect("a directory"), [Authority::new(), Authority::new()]);
+    let directory = TempDir::new().expect("a directory");
+    let authorities = [Authority::new(), Authority::new()];
     let lists = [authorities[0].revoke(1), authorities[1].revoke(2)];
     let both = lists.iter().map(|list| list.pem().expect("text")).collect::<String>();
     let pem = lists[0].pem().expect("text");
-    let (pem, der) = (pem.as_bytes(), lists[1].der().as_ref());
+    let pem = pem.as_bytes();
+    let der = lists[1].der().as_ref();
     let mixed = [[pem, der].concat(), [der, pem].concat(), [lists[0].der(), der].concat()];
     let mixed = mixed.iter().map(|contents| (&contents[..], &[1, 2][..]));
     for (contents, revoked) in mixed.chain([(both.as_bytes(), &[1, 2][..]), (der, &[2])]) {
@@ -159,7 +161,8 @@ fn every_crl_in_a_file_is_applied() {
 /// As after a lack of file descriptors: the cause goes away, and the files look the same.
 #[test]
 fn failed_reload_is_retried() {
-    let (directory, authority) = (TempDir::new().expect("a directory"), Authority::new());
+    let directory = TempDir::new().expect("a directory");
+    let authority = Authority::new();
     let (certificate, key) = authority.issue(1);
     let settings = TlsSettings {
         cert_file: Some(file(directory.path(), "own.pem", certificate.pem())),
@@ -178,7 +181,8 @@ fn failed_reload_is_retried() {
 /// The client has no certificate, and trusts the CA of the server, whose certificate is for `localhost`.
 #[tokio::test]
 async fn a_client_without_a_certificate_verifies_the_name_and_the_crl() {
-    let (directory, authority) = (TempDir::new().expect("a directory"), Authority::new());
+    let directory = TempDir::new().expect("a directory");
+    let authority = Authority::new();
     let (certificate, key) = authority.issue(1);
     let tls =
         |settings| Tls::new(&settings, &TlsProtocol::default(), Vec::new()).expect("valid files");
@@ -210,7 +214,8 @@ async fn a_client_without_a_certificate_verifies_the_name_and_the_crl() {
 
 #[test]
 fn revocation_applies_while_another_file_is_invalid() {
-    let (directory, authority) = (TempDir::new().expect("a directory"), Authority::new());
+    let directory = TempDir::new().expect("a directory");
+    let authority = Authority::new();
     let (certificate, key) = authority.issue(1);
     let settings = TlsSettings {
         cert_file: Some(file(directory.path(), "own.pem", certificate.pem())),
@@ -254,8 +259,8 @@ fn file_change_is_detected_despite_same_size_and_mtime() {
         stamps(&settings)
     };
     // The clock of a file system may be as coarse as a second.
-    let (before, deadline) =
-        (write("old"), std::time::Instant::now() + std::time::Duration::from_secs(5));
+    let before = write("old");
+    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(5);
     while write("new") == before {
         assert!(std::time::Instant::now() < deadline, "the change is not noticed");
     }

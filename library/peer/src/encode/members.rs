@@ -42,7 +42,9 @@ pub(crate) fn change_members(asked: &ChangeMembers) -> pb::ChangeMembers {
             Change::Publish(pb::PublishMember { id: id.as_u64(), info: info.encode() })
         }
     };
-    let (boot, number, force) = (asked.boot, asked.number.0, asked.force);
+    let boot = asked.boot;
+    let number = asked.number.0;
+    let force = asked.force;
     let caller = asked.caller.clone().unwrap_or_default();
     pb::ChangeMembers { term: asked.term.0, boot, number, force, caller, change: Some(change) }
 }

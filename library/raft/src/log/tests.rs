@@ -81,7 +81,8 @@ impl Pair {
 
     /// Compares the responses of both to every query.
     fn compare(&self) {
-        let (log, list) = (&self.log, &self.list);
+        let log = &self.log;
+        let list = &self.list;
         assert_eq!(log.last(), list.id_at(list.last_index()));
         assert_eq!(log.start(), list.id_at(log.start().index.0), "what is compacted was there");
         for index in 0..list.last_index() + 2 {
@@ -109,7 +110,8 @@ impl Pair {
 
     /// The entries in memory are the end of the log, and their size is counted.
     fn compare_recent(&self) {
-        let (log, list) = (&self.log, &self.list);
+        let log = &self.log;
+        let list = &self.list;
         let kept: Vec<Entry> = log.recent.iter().cloned().collect();
         assert!(list.entries.ends_with(&kept), "the newest entries");
         assert_eq!(log.recent_bytes(), kept.iter().map(Entry::size_bytes).sum::<usize>());
@@ -240,7 +242,8 @@ impl Pair {
     }
 
     fn repeat(&mut self, first: u64, count: u64) {
-        let (start, last) = (self.log.start().index.0, self.list.last_index());
+        let start = self.log.start().index.0;
+        let last = self.list.last_index();
         let prev = (start + first).min(last);
         let end = (prev + count).min(last);
         let entries = self.list.entries[prev as usize..end as usize].to_vec();

@@ -107,7 +107,8 @@ impl Leading<'_> {
     fn take_confirmed_batch(&mut self) -> Option<Batch> {
         // Before a leader has committed the first entry of its term, it does not know the current commit index (paper
         // §8).
-        let (commit_index, overlap_us) = (self.log.commit_index, self.options.read_overlap_us);
+        let commit_index = self.log.commit_index;
+        let overlap_us = self.options.read_overlap_us;
         if commit_index >= self.leader.first_index_of_term
             && self.leader.reads.begin_round(self.now, commit_index, overlap_us)
         {

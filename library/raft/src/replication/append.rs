@@ -105,7 +105,8 @@ impl Replication<'_> {
             && self.log.has_dropped(first)
             && self.progress.loading.is_none()
         {
-            let (persisted, last) = (self.log.persisted_index, self.log.last_index());
+            let persisted = self.log.persisted_index;
+            let last = self.log.last_index();
             // What only waits for this follower takes no time of the disk; and a long read may count as a stall.
             let written =
                 if persisted == last { last } else { persisted.min(self.log.commit_index) };
@@ -245,7 +246,8 @@ impl Replication<'_> {
     /// meanwhile. Starting the stream again would repeat what is already in flight, and each append of the old stream
     /// would then cause another gap in the new one.
     fn fill_gap(&mut self, have: EntryId, end: Index) {
-        let (first, max_bytes) = (have.index.next(), self.options.max_append_bytes);
+        let first = have.index.next();
+        let max_bytes = self.options.max_append_bytes;
         if let Some(entries) = self.log.recent_slice(first, max_bytes) {
             self.send_into_gap(have, entries, end);
         } else {

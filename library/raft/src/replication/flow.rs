@@ -180,7 +180,9 @@ mod tests {
         const MAX_BYTES: usize = 1 << 30;
         let mut flow = Flow::default();
         let mut in_flight = std::collections::VecDeque::new();
-        let (mut bytes, mut free_at_us, mut now) = (0, 0, Time(1));
+        let mut bytes = 0;
+        let mut free_at_us = 0;
+        let mut now = Time(1);
         for _ in 0..responses {
             while bytes < flow.window_bytes(MAX_BYTES) {
                 let size = flow.append_bytes(MAX_BYTES, 1 << 20);

@@ -89,8 +89,10 @@ impl Leading<'_> {
     /// Sends every follower as much as its window allows.
     pub(crate) fn replicate(&mut self) {
         for (&to, progress) in &mut self.leader.progress {
-            let (now, options, log, outbox) =
-                (self.now, self.options, &*self.log, &mut *self.outbox);
+            let now = self.now;
+            let options = self.options;
+            let log = &*self.log;
+            let outbox = &mut *self.outbox;
             Replication { to, now, options, log, outbox, progress }.replicate();
         }
     }

@@ -77,7 +77,8 @@ mod tests {
 
     #[test]
     fn two_reads_are_buffered_and_split_into_appends() {
-        let (mut ahead, entry_bytes) = (ReadAhead::default(), entries(1..2)[0].size_bytes());
+        let mut ahead = ReadAhead::default();
+        let entry_bytes = entries(1..2)[0].size_bytes();
         for read in [1..4, 9..12, 4..6, 6..9] {
             ahead.extend(Index(1), entries(read));
         }

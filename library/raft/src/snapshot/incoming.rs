@@ -99,7 +99,8 @@ impl IncomingSnapshot {
     pub(crate) fn on_chunk(&mut self, chunk: &SnapshotChunk, options: &Options) -> ChunkVerdict {
         if chunk.above != self.above || chunk.offset > self.received_offset {
             // A chunk before this one was lost: tell the leader where to continue.
-            let (next_offset, above) = (self.received_offset, self.above);
+            let next_offset = self.received_offset;
+            let above = self.above;
             return ChunkVerdict::Reply(SnapshotReply::Missing { next_offset, above });
         }
         let is_known = chunk.is_question() || chunk.offset < self.received_offset || self.is_whole;
@@ -167,7 +168,8 @@ impl IncomingSnapshot {
             return false;
         }
         self.storing.pop_front();
-        let (snapshot, void) = (self.snapshot.clone(), self.storing.len());
+        let snapshot = self.snapshot.clone();
+        let void = self.storing.len();
         // All of it this time: the damage may be in our own snapshot, which the received part builds on.
         *self =
             IncomingSnapshot { void, ..IncomingSnapshot::new(snapshot, self.leader_id, Index(0)) };

@@ -61,8 +61,9 @@ impl Replication<'_> {
             self.ask_after_snapshot();
             return;
         }
-        let (last_included, above, offset) =
-            (stream.snapshot.last_included, stream.above, stream.next_offset);
+        let last_included = stream.snapshot.last_included;
+        let above = stream.above;
+        let offset = stream.next_offset;
         // Only one chunk is requested at a time, however slow the disk is and however often the follower asks.
         let max_bytes = self.progress.next_chunk_bytes(
             max_inflight_messages,
@@ -86,7 +87,8 @@ impl Replication<'_> {
     pub(crate) fn ask_after_snapshot(&mut self) {
         self.progress.asked(self.now);
         if let Some(stream) = self.progress.snapshot_stream() {
-            let (snapshot, chunk) = (stream.snapshot.clone(), stream.question());
+            let snapshot = stream.snapshot.clone();
+            let chunk = stream.question();
             self.send(Message::InstallSnapshot { snapshot: Box::new(snapshot), chunk });
         }
     }

@@ -506,7 +506,8 @@ fn check_snapshot(mib_per_s: u64, round_trip_ms: u64, load_percent: u64) {
     rig.nodes[0].on_unreachable(Time(rig.now_us), n(2));
     rig.drain(0);
     rig.take(MIB);
-    let (now, applied) = (Time(rig.now_us), rig.leader().log().last_applied());
+    let now = Time(rig.now_us);
+    let applied = rig.leader().log().last_applied();
     let snapshot = rig.nodes[0].log().applied_snapshot();
     rig.nodes[0].on_snapshot_taken(now, snapshot);
     rig.nodes[0].compact_log(applied);

@@ -139,7 +139,8 @@ impl Rig {
             Effect::LoadSnapshotChunk { to, last_included, above, offset, .. } => {
                 let snapshot = self.node.log().snapshot().clone();
                 if snapshot.last_included == last_included {
-                    let (data, done) = (Bytes::from_static(b"ab"), offset > 4);
+                    let data = Bytes::from_static(b"ab");
+                    let done = offset > 4;
                     let chunk = SnapshotChunk { above, offset, data, done };
                     self.node.on_snapshot_chunk_loaded(self.now, to, snapshot, chunk);
                 } else {

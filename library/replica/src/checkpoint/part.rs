@@ -200,9 +200,10 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
         self.taken = self.payload.len();
         let mut input = &self.payload[..];
         let mut parse = || {
-            let (applied_index, cursor) =
-                (Index(input.try_get_u64_le().ok()?), input.try_get_u128_le().ok()?);
-            let (is_whole, since) = (input.try_get_u8().ok()? != 0, input.try_get_u128_le().ok()?);
+            let applied_index = Index(input.try_get_u64_le().ok()?);
+            let cursor = input.try_get_u128_le().ok()?;
+            let is_whole = input.try_get_u8().ok()? != 0;
+            let since = input.try_get_u128_le().ok()?;
             let stored_index = Index(input.try_get_u64_le().ok()?);
             let cluster = ClusterState::decode(&mut input)?;
             matches!(input, [] | [1]).then_some(Header {
@@ -231,7 +232,8 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
     fn next_block(&mut self) -> Result<(), PartError> {
         self.read_file(HEAD_BYTES)?;
         let mut head = &self.payload[..];
-        let (length, crc) = (head.get_u32_le() as usize, head.get_u32_le());
+        let length = head.get_u32_le() as usize;
+        let crc = head.get_u32_le();
         if length > MAX_PAYLOAD_BYTES {
             return Err(PartError::Damaged("a block is too long"));
         }

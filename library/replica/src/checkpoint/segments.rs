@@ -59,7 +59,8 @@ pub(crate) fn kept_segments<M: StateMachine>(
         return 0;
     }
     let mut written_bytes = changes_bytes(state, last.cursor);
-    let (mut kept, mut later_bytes) = (segments.len(), written_bytes);
+    let mut kept = segments.len();
+    let mut later_bytes = written_bytes;
     // The first segment holds the complete older state: it is replaced only when everything is written again.
     for at in
         (1..segments.len()).rev().take_while(|&at| can_save_changes(state, segments[at - 1].cursor))

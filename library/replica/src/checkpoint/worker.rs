@@ -289,7 +289,8 @@ impl<D: Disk> CheckpointWorker<D> {
         });
         let new_bytes: u64 =
             files.iter().filter(|file| file.id >= first_id).map(|file| file.len_bytes).sum();
-        let (base_cursor, count) = (segments[0].cursor, segments.len());
+        let base_cursor = segments[0].cursor;
+        let count = segments.len();
         self.publish(
             TEMPORARY_SEGMENT,
             Manifest { snapshot: snapshot.clone(), segments, files: files.clone() },

@@ -313,7 +313,8 @@ impl<'a> Reader<'a> {
     }
 
     fn pin(&mut self) -> Option<(NodeId, Pin)> {
-        let (id, directory_id) = (self.id()?, self.number()?);
+        let id = self.id()?;
+        let directory_id = self.number()?;
         let incarnation =
             Some(Incarnation { boot: self.number()?, id: self.number()? }).filter(|it| it.boot > 0);
         let acknowledged = EntryId { term: Term(self.number()?), index: Index(self.number()?) };

@@ -173,7 +173,8 @@ pub fn judge(own: &Hello, data: OwnData<'_>, peer: &Hello) -> Verdict {
     // A history shows that a quorum has agreed with the peer.
     let is_outvoted = data.is_new && peer.history_id.is_some();
     if peer.state_machine != own.state_machine {
-        let (own, cluster) = (own.state_machine.clone(), peer.state_machine.clone());
+        let own = own.state_machine.clone();
+        let cluster = peer.state_machine.clone();
         return if is_outvoted {
             Verdict::Stop(IdentityFault::OtherStateMachine { by, cluster, own })
         } else {

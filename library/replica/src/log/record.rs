@@ -144,7 +144,8 @@ pub fn decode_configuration(mut bytes: &[u8]) -> Result<Configuration, RecordErr
     }
     let mut context = BTreeMap::new();
     for _ in 0..take_count(input)? {
-        let (id, length) = (take_id(input)?, take_u32(input)? as usize);
+        let id = take_id(input)?;
+        let length = take_u32(input)? as usize;
         let (bytes, rest) = input.split_at_checked(length).ok_or(RecordError::Configuration)?;
         context.insert(id, Bytes::copy_from_slice(bytes));
         *input = rest;

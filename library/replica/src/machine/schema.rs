@@ -192,7 +192,8 @@ impl Shape {
             let length = input.try_get_u8().ok()?;
             String::from_utf8(input.split_off(..length.into())?.to_vec()).ok()
         };
-        let (name, kind) = (text()?, text()?);
+        let name = text()?;
+        let kind = text()?;
         let children = (0..input.try_get_u16_le().ok()?)
             .map(|_| Shape::decode(input, depth + 1))
             .collect::<Option<_>>()?;

@@ -150,8 +150,12 @@ impl Sessions {
         }
         let mut sessions = Sessions { expired_below: number(input)?, ..Sessions::default() };
         for _ in 0..number(input)? {
-            let (random, opened_at, used_at) = (number(input)?, number(input)?, number(input)?);
-            let (sequence, length, mut output) = (number(input)?, number(input)?, Vec::new());
+            let random = number(input)?;
+            let opened_at = number(input)?;
+            let used_at = number(input)?;
+            let sequence = number(input)?;
+            let length = number(input)?;
+            let mut output = Vec::new();
             let output = (length != NO_OUTPUT)
                 .then(|| input.take(length).read_to_end(&mut output).map(|_| output.into()))
                 .transpose()?;
@@ -172,9 +176,10 @@ mod tests {
 
     #[test]
     fn the_least_recently_used_session_expires_and_is_not_taken_for_a_new_one() {
-        let (mut sessions, limit) = (Sessions::default(), MAX_SESSIONS as u64);
-        let (id, output) =
-            (|opened_at| SessionId::new(Index(opened_at), 7), Bytes::from_static(b"output"));
+        let mut sessions = Sessions::default();
+        let limit = MAX_SESSIONS as u64;
+        let id = |opened_at| SessionId::new(Index(opened_at), 7);
+        let output = Bytes::from_static(b"output");
         for (opened_at, index) in
             (1..=limit).map(|at| (at, at + 1)).chain([(1, limit + 2), (limit + 2, limit + 3)])
         {

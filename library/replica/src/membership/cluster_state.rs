@@ -173,9 +173,11 @@ impl ClusterState {
     }
 
     pub(crate) fn decode(input: &mut &[u8]) -> Option<ClusterState> {
-        let (level, flags) = (input.try_get_u8().ok()?, input.try_get_u8().ok()?);
+        let level = input.try_get_u8().ok()?;
+        let flags = input.try_get_u8().ok()?;
         let mut numbers = || {
-            let (number, term) = (input.try_get_u64_le().ok()?, Term(input.try_get_u64_le().ok()?));
+            let number = input.try_get_u64_le().ok()?;
+            let term = Term(input.try_get_u64_le().ok()?);
             Some((number, EntryId::new(Index(input.try_get_u64_le().ok()?), term)))
         };
         let inheritance = match flags & !(DISAGREES | HAS_SCHEMA | HAS_LOG_HASH | HAS_LINEAGE) {

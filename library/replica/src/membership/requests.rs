@@ -61,7 +61,9 @@ impl ChangeRequests {
     pub(crate) fn insert(&mut self, request: RequestId, deadline: Time, task: ChangeTask) -> bool {
         let has_space = self.pending.len() < MAX_CHANGES;
         if has_space {
-            let (is_allowed, last_sent, done_at) = (false, None, None);
+            let is_allowed = false;
+            let last_sent = None;
+            let done_at = None;
             let pending = PendingChange { task, deadline, is_allowed, last_sent, done_at };
             self.pending.insert(request, pending);
         }

@@ -103,7 +103,10 @@ fn every_read_completes_exactly_once() {
             (state >> 33) % bound
         };
         let mut reads = PendingReads::default();
-        let (mut now, mut applied, mut next, mut read) = (Time(0), 0, 1, 0);
+        let mut now = Time(0);
+        let mut applied = 0;
+        let mut next = 1;
+        let mut read = 0;
         let mut waiting = BTreeSet::new();
         for _ in 0..200 {
             now = now.after(below(300));

@@ -234,7 +234,8 @@ pub(crate) fn decode_header(
     level: FeatureLevel,
 ) -> Result<(ProposalId, Conditions), CommandError> {
     let id = decode_id(bytes).ok_or(CommandError::Malformed)?;
-    let (version, needed) = (bytes[0], bytes[1]);
+    let version = bytes[0];
+    let needed = bytes[1];
     if version != HEADER_VERSION {
         return Err(CommandError::HeaderVersion(version));
     }

@@ -215,7 +215,9 @@ impl PendingProposals {
     }
 
     fn begin_attempt(&mut self, request: RequestId, term: Term) -> Attempt {
-        let (member, boot, number) = (self.member, self.boot, self.next_attempt);
+        let member = self.member;
+        let boot = self.boot;
+        let number = self.next_attempt;
         self.next_attempt += 1;
         self.parked -= 1;
         let write = self.writes.get_mut(&request).expect("it is parked");

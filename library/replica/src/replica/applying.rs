@@ -47,7 +47,8 @@ impl<M: StateMachine> Replica<M> {
 
     /// Applies entries until one would take long.
     pub(super) fn apply_fast_entries(&mut self) {
-        let (mut last_applied, mut effects) = (None, Effects::default());
+        let mut last_applied = None;
+        let mut effects = Effects::default();
         while self.halt.is_none()
             && self.applying.slow_at.is_none()
             && !self.applying.is_running
@@ -109,8 +110,8 @@ impl<M: StateMachine> Replica<M> {
         {
             let entries = std::mem::take(&mut self.applying.entries);
             (self.applying.slow_at, self.applying.is_running) = (None, true);
-            let (level, compare_entries) =
-                (self.options.feature_level, self.options.compare_entries);
+            let level = self.options.feature_level;
+            let compare_entries = self.options.compare_entries;
             let max_unsaved_bytes = self.unsaved_limit_bytes();
             self.jobs.push_back(Job::Apply(ApplyJob {
                 state,

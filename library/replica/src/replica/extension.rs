@@ -76,7 +76,8 @@ impl<M: StateMachine> Replica<M> {
         };
         let deadline = self.now.after(self.options.raft.election_timeout_us / 2);
         self.extensions.pending = Some(Pending { request, deadline, replies: BTreeMap::new() });
-        let (own_id, configuration) = (self.node.id(), self.node.configuration());
+        let own_id = self.node.id();
+        let configuration = self.node.configuration();
         let message = ExtendTimers { boot: self.identity.boot, number: request, command };
         for to in configuration.members().filter(|&id| id != own_id && configuration.is_voter(id)) {
             self.jobs
@@ -108,8 +109,8 @@ impl<M: StateMachine> Replica<M> {
         let Extensions { voted_term, led_term, .. } = self.extensions;
         // The leader that wrote the last entry may have been elected under an earlier configuration, without a vote of today's quorum.
         let voted_term = voted_term.max(self.node.log().last().term);
-        let (applied_time, voters_hash) =
-            (self.node.log().applied_time(), voters_hash(self.node.configuration()));
+        let applied_time = self.node.log().applied_time();
+        let voters_hash = voters_hash(self.node.configuration());
         Some(ExtendTimersReply { boot, number, voted_term, led_term, applied_time, voters_hash })
     }
 
@@ -125,10 +126,8 @@ impl<M: StateMachine> Replica<M> {
         replies.insert(from, reply);
         let has_quorum =
             quorum_value(self.node.configuration(), Quorum::Commit, |id| replies.contains_key(&id));
-        let (latest_term, own_voters) = (
-            replies.values().map(|it| it.voted_term).max(),
-            voters_hash(self.node.configuration()),
-        );
+        let latest_term = replies.values().map(|it| it.voted_term).max();
+        let own_voters = voters_hash(self.node.configuration());
         let has_winner = replies
             .values()
             .any(|it| Some(it.led_term) == latest_term && it.voters_hash == own_voters);
@@ -156,7 +155,8 @@ impl<M: StateMachine> Replica<M> {
 
 /// Equal for configurations with the same quorums.
 fn voters_hash(configuration: &Configuration) -> u32 {
-    let (voters, old_voters) = (configuration.voters.clone(), configuration.old_voters.clone());
+    let voters = configuration.voters.clone();
+    let old_voters = configuration.old_voters.clone();
     crc32c::crc32c(&encode_configuration(&Configuration {
         voters,
         old_voters,

@@ -72,12 +72,13 @@ impl<M: StateMachine> Replica<M> {
     /// something to do.
     pub(super) fn raise_level(&mut self) -> bool {
         // A restored cluster has a level, and gets the id of its history from such an entry too.
-        let (current, has_history) =
-            (self.feature_level(), self.slot.cluster().history_id.is_some());
+        let current = self.feature_level();
+        let has_history = self.slot.cluster().history_id.is_some();
         if current >= self.options.feature_level.0 && has_history {
             return false;
         }
-        let (term, log) = (self.node.current_term(), self.node.log());
+        let term = self.node.current_term();
+        let log = self.node.log();
         // Published levels and the current level must be known as of this term.
         let is_settled =
             log.term_at(log.last_applied()) == Some(term) && log.last_applied() >= self.raised_at;

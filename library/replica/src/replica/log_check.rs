@@ -64,9 +64,11 @@ impl LogCheck {
 impl<M: StateMachine> Replica<M> {
     /// What this member has applied. None while a worker has the state, or a snapshot is being installed.
     fn log_hash(&self) -> Option<LogHash> {
-        let (state, log) = (self.slot.state()?, self.node.log());
+        let state = self.slot.state()?;
+        let log = self.node.log();
         let index = Some(state.applied_index).filter(|&index| index == log.last_applied())?;
-        let (applied, hash) = (EntryId::new(index, log.term_at(index)?), state.cluster.log_hash?);
+        let applied = EntryId::new(index, log.term_at(index)?);
+        let hash = state.cluster.log_hash?;
         Some(LogHash { term: self.node.current_term(), applied, hash })
     }
 
@@ -104,7 +106,8 @@ impl<M: StateMachine> Replica<M> {
             return;
         }
         // The leader has every entry that a member of its term knows to be committed (Leader Completeness, paper §5.4).
-        let (log, EntryId { index, term }) = (self.node.log(), report.applied);
+        let log = self.node.log();
+        let EntryId { index, term } = report.applied;
         let is_missing =
             index > log.last_index() || log.term_at(index).is_some_and(|own| own != term);
         let current = self.log_hash().filter(|own| own.applied.index == index).map(|own| own.hash);

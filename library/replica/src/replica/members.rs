@@ -31,8 +31,8 @@ pub(super) struct Publication {
 impl<M: StateMachine> Replica<M> {
     /// Publishes this member's name, its addresses for clients and its data directory.
     pub fn publish(&mut self, info: MemberInfo) {
-        let (feature_level, schema_hash) =
-            (Some(self.options.feature_level), self.release.schema.hash());
+        let feature_level = Some(self.options.feature_level);
+        let schema_hash = self.release.schema.hash();
         self.publication.info = Some(MemberInfo { feature_level, schema_hash, ..info });
     }
 
@@ -126,7 +126,8 @@ impl<M: StateMachine> Replica<M> {
     /// Publishes what the cluster does not know about this member yet.
     pub(super) fn publish_if_needed(&mut self) {
         let Some(info) = &self.publication.info else { return };
-        let (id, configuration) = (self.identity.member_id, self.node.configuration());
+        let id = self.identity.member_id;
+        let configuration = self.node.configuration();
         let Publication { request, began_at, done_in, .. } = self.publication;
         // A request that was refused or lost is repeated later.
         let began_recently =
@@ -167,7 +168,8 @@ impl<M: StateMachine> Replica<M> {
     pub(super) fn send_change_requests(&mut self) {
         let Some(leader_id) = self.node.leader_id() else { return };
         let Identity { member_id, boot, .. } = self.identity;
-        let (term, repeat_us) = (self.node.current_term(), self.options.forward_repeat_us);
+        let term = self.node.current_term();
+        let repeat_us = self.options.forward_repeat_us;
         for (number, ChangeTask { change, force, caller }) in
             self.change_requests.take_due(self.now, term, repeat_us)
         {
@@ -194,7 +196,8 @@ impl<M: StateMachine> Replica<M> {
     pub(super) fn respond_to_done_changes(&mut self) {
         let raft_term = self.node.current_term().0;
         let log = self.node.log();
-        let (applied, own_id) = (log.last_applied(), self.identity.member_id);
+        let applied = log.last_applied();
+        let own_id = self.identity.member_id;
         let is_removed = self.is_removed();
         let is_own_removal = |change: &MemberChange| match *change {
             MemberChange::Remove { id } => is_removed && id == own_id,
@@ -260,7 +263,8 @@ impl<M: StateMachine> Replica<M> {
 
     /// Does the next step of a change. Returns the response if it is finished.
     fn advance(&mut self, task: &ChangeTask) -> Option<ChangeResponse> {
-        let (node, log) = (&self.node, self.node.log());
+        let node = &self.node;
+        let log = self.node.log();
         // Only an applied configuration is certain to stay, and the state knows the members that it removed.
         if log.configuration_index() > log.last_applied() || node.configuration().is_joint() {
             return None;

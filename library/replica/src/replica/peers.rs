@@ -149,7 +149,8 @@ impl<M: StateMachine> Replica<M> {
     }
 
     fn has_committed_own_removal(&self) -> bool {
-        let (id, log) = (self.identity.member_id, self.node.log());
+        let id = self.identity.member_id;
+        let log = self.node.log();
         self.is_removed()
             || self.applied_configuration().is_member(id)
                 && !log.configuration_at(log.commit_index()).is_member(id)

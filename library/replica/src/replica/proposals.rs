@@ -112,7 +112,8 @@ impl<M: StateMachine> Replica<M> {
         self.forward(leader_id, term, attempts);
         let attempts = self.writes.ask(self.now, term, self.options.forward_repeat_us);
         if !attempts.is_empty() {
-            let (boot, oldest_attempt) = (self.identity.boot, self.writes.oldest_attempt());
+            let boot = self.identity.boot;
+            let oldest_attempt = self.writes.oldest_attempt();
             let probe = ForwardProbe { term, boot, oldest_attempt, attempts };
             self.jobs
                 .push_back(Job::Send { to: leader_id, message: PeerMessage::ForwardProbe(probe) });
@@ -259,7 +260,8 @@ impl<M: StateMachine> Replica<M> {
         if !self.forwards.begin(term, from, boot, oldest_attempt) {
             return;
         }
-        let (mut lacked, mut refused) = (Vec::new(), Vec::new());
+        let mut lacked = Vec::new();
+        let mut refused = Vec::new();
         for attempt in attempts {
             match self.forwards.status(from, attempt) {
                 ForwardStatus::New if leads => lacked.push(attempt),

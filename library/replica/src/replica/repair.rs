@@ -53,7 +53,8 @@ impl Repairs {
 impl<M: StateMachine> Replica<M> {
     /// The state machine cannot read what the next entry needs.
     pub(super) fn pause_apply(&mut self) {
-        let (now, index) = (self.now, self.node.log().last_applied().next());
+        let now = self.now;
+        let index = self.node.log().last_applied().next();
         self.node.pause_apply(now);
         let since =
             self.repairs.blocked.filter(|&(at, _)| at == index).map_or(now, |(_, since)| since);
@@ -79,7 +80,8 @@ impl<M: StateMachine> Replica<M> {
     /// The next voter in the order of the ids that is caught up. Two members that cannot apply an entry may each be the other's best
     /// successor; this way the leadership reaches one that can.
     fn next_voter(&self) -> Option<NodeId> {
-        let (own, configuration) = (self.node.id(), self.node.configuration());
+        let own = self.node.id();
+        let configuration = self.node.configuration();
         let others = configuration.members().filter(|&id| id != own && configuration.is_voter(id));
         others.filter(|&id| self.node.is_caught_up(id)).min_by_key(|&id| (id < own, id))
     }

@@ -194,7 +194,8 @@ impl<M: StateMachine> Replica<M> {
             self.settling.next_at = None;
             return false;
         }
-        let (round, log) = ((self.node.current_term(), self.node.leader_id()), self.node.log());
+        let round = (self.node.current_term(), self.node.leader_id());
+        let log = self.node.log();
         if self.settling.round != round {
             let wait_until = self.now.after(WAIT_TIMEOUTS * self.options.raft.election_timeout_us);
             self.settling =
@@ -249,7 +250,8 @@ impl<M: StateMachine> Replica<M> {
             self.settling.reports.remove(&source);
             return self.node.transfer_leadership(self.now, source).is_ok();
         }
-        let (hash, data_hash) = (own.digest.hash, own.digest.data_hash);
+        let hash = own.digest.hash;
+        let data_hash = own.digest.data_hash;
         let is_disputed =
             !is_confirmed && reports.values().any(|it| it.digest.data_hash != data_hash);
         if self

@@ -131,7 +131,8 @@ impl<M: StateMachine> Replica<M> {
         if !is_guarded || !self.is_empty() {
             return false;
         }
-        let (founders, has_history) = (self.node.configuration(), self.history_id().is_some());
+        let founders = self.node.configuration();
+        let has_history = self.history_id().is_some();
         match envelope.message {
             Message::PreVote { last, .. } | Message::RequestVote { last, .. }
                 if last.index > self.node.log().last_index() =>
@@ -157,7 +158,8 @@ impl<M: StateMachine> Replica<M> {
         let is_due =
             |bootstrap: &mut Bootstrap| bootstrap.deadline() <= self.now && self.halt.is_none();
         if let Some(bootstrap) = self.start.bootstrap.take_if(is_due) {
-            let (restored, seed) = (bootstrap.restored, bootstrap.seed);
+            let restored = bootstrap.restored;
+            let seed = bootstrap.seed;
             self.node =
                 Node::new(self.node.id(), self.options.raft.clone(), seed, restored, self.now);
         }

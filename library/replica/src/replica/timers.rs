@@ -89,7 +89,8 @@ impl<M: StateMachine> Replica<M> {
 
     /// As the leader, proposes the state machine's `leader_command`. Returns whether an entry was appended.
     pub(super) fn propose_leader_command(&mut self) -> bool {
-        let (term, log) = (self.node.current_term(), self.node.log());
+        let term = self.node.current_term();
+        let log = self.node.log();
         if self.node.role() != RoleKind::Leader || self.leader_command_in == term {
             return false;
         }

@@ -53,7 +53,8 @@ pub(super) async fn leave_the_others<M: StateMachine>(
     let own_url_count = own
         .map_or(0, |(_, own)| own.peer_urls.len())
         .max(options.initial_advertise_peer_urls.as_ref().map_or(0, Vec::len));
-    let (mut left, mut running) = (Vec::new(), Vec::new());
+    let mut left = Vec::new();
+    let mut running = Vec::new();
     for (id, member) in survivor.members().filter(|(id, _)| *id != member_id) {
         left.push(format!("{:x}", id.as_u64()));
         for url in member.peer_urls.iter().filter_map(|url| url.parse::<Url>().ok()) {
@@ -129,7 +130,8 @@ async fn dialing_members(
     cluster_id: u64,
     listen_time: Duration,
 ) -> Vec<String> {
-    let (mut connections, deadline) = (JoinSet::new(), Instant::now() + listen_time);
+    let mut connections = JoinSet::new();
+    let deadline = Instant::now() + listen_time;
     for Listener { socket, tls, .. } in &endpoint.listeners {
         // After the deadline, those that wait in its backlog are still accepted.
         let max_count = connections.len() + MAX_CONNECTIONS;

@@ -83,11 +83,12 @@ pub fn read_stopped<M: StateMachine>(
     machine: M,
 ) -> Result<Stopped<M>, StartError> {
     let directories = Directories::of(options);
-    let (disk, log_options) = (directories.member_disk()?, log_options(options));
+    let disk = directories.member_disk()?;
+    let log_options = log_options(options);
     let record = MemberRecord::load(&disk)?
         .ok_or(IdentityError::Missing { path: directories.identity_file() })?;
-    let (identity, is_inherited) =
-        (record.identity, record.initial_state == InitialState::Inherited);
+    let identity = record.identity;
+    let is_inherited = record.initial_state == InitialState::Inherited;
     prepare_log(true, directories.log_disk()?, log_options)?;
     log_owner::check(&directories.log_disk()?, identity)?;
     let start =
@@ -95,7 +96,8 @@ pub fn read_stopped<M: StateMachine>(
     let mut state = State::new(machine, Index(0));
     let mut recovery =
         recover(&start, &mut state, directories.log_disk()?, directories.checkpoint_disk()?)?;
-    let (configuration, last) = (recovery.configuration().clone(), recovery.last());
+    let configuration = recovery.configuration().clone();
+    let last = recovery.last();
     let is_unsettled = state.is_unsettled();
     recovery.apply_log(&mut state)?;
     let follows_predecessor =

@@ -41,7 +41,8 @@ pub(crate) async fn find_assignment(
         );
     }
     let mut give_up = Instant::now() + ASK_TIMEOUT;
-    let (mut why, mut objection) = (String::new(), None);
+    let mut why = String::new();
+    let mut objection = None;
     while Instant::now() < give_up {
         for url in &urls {
             match tokio::time::timeout(RESPONSE_TIMEOUT, ask(url, host, tls)).await {

@@ -155,7 +155,8 @@ pub async fn prepare_restore<M: StateMachine>(
 }
 
 pub(super) fn log_options(options: &Options) -> tenure_wal::Options {
-    let (usual, segment_bytes) = (tenure_wal::Options::default(), options.log_segment_bytes);
+    let usual = tenure_wal::Options::default();
+    let segment_bytes = options.log_segment_bytes;
     let first_segment_bytes = usual.first_segment_bytes.min(segment_bytes);
     let defaults = tenure_wal::Options {
         first_segment_bytes,
@@ -182,8 +183,9 @@ pub(crate) async fn open<M: StateMachine>(
         (false, true) => Some(joiner_record::<M>(options, &endpoint.tls).await?),
         (false, false) => Some(founder_record::<M>(options).await?),
     };
-    let (directories, log_options, is_new) =
-        (Directories::of(options), log_options(options), new.is_some());
+    let directories = Directories::of(options);
+    let log_options = log_options(options);
+    let is_new = new.is_some();
     let member_disk = directories.member_disk()?;
     let path = &directories.member;
     let file = |op| move |source| StartError::File { op, path: path.clone(), source };
@@ -223,7 +225,8 @@ pub(crate) async fn open<M: StateMachine>(
         Ok(record.save(&member_disk)?)
     })?;
 
-    let (id, seed) = (record.identity.member_id, options.host.random());
+    let id = record.identity.member_id;
+    let seed = options.host.random();
     let mut start = Start { record, options: options.for_replica(id), log_options, seed };
     let mut state = State::new(machine, Index(0));
     if is_forcing {
@@ -267,7 +270,8 @@ fn check(
         None => {}
     }
     if record.state_machine != state_machine {
-        let (found, own) = (record.state_machine.clone(), state_machine.to_owned());
+        let found = record.state_machine.clone();
+        let own = state_machine.to_owned();
         return Err(StartError::OtherStateMachine { data_dir, found, own });
     }
     if matches!(record.initial_state, InitialState::Restored(_))

@@ -68,7 +68,8 @@ impl Backup {
         replica: &Replica<M>,
         request: EntriesRequest,
     ) -> Option<LogJob> {
-        let (EntriesRequest { first, last, reply }, log) = (request, replica.node().log());
+        let EntriesRequest { first, last, reply } = request;
+        let log = replica.node().log();
         // The followers may have committed an entry before this member has written it.
         let last = last.min(log.last_applied()).min(log.persisted_index());
         if first < log.first_index() || first > last {
@@ -102,8 +103,8 @@ impl Backup {
                 return None;
             }
         }
-        let (&(last_included, _), ChunkRequest { offset, reply, .. }) =
-            (self.held.as_ref()?, *self.request.take()?);
+        let &(last_included, _) = self.held.as_ref()?;
+        let ChunkRequest { offset, reply, .. } = *self.request.take()?;
         self.replies.push_back(reply);
         Some(CheckpointJob::Load {
             to: replica.node().id(),

@@ -357,7 +357,8 @@ impl<M: StateMachine> EventLoop<M> {
     }
 
     fn publish_status(&mut self) {
-        let (node, metrics) = (self.replica.node(), &self.context.metrics);
+        let node = self.replica.node();
+        let metrics = &self.context.metrics;
         let leader_id = node.leader_id();
         let is_leader = leader_id == Some(node.id());
         metrics.has_leader.set(leader_id.is_some().into());
@@ -370,7 +371,8 @@ impl<M: StateMachine> EventLoop<M> {
             &self.context.leadership,
             Leadership { leader_id, raft_term: node.current_term().0, is_leader, is_learner },
         );
-        let (applied, term) = (node.log().last_applied(), node.current_term());
+        let applied = node.log().last_applied();
+        let term = node.current_term();
         publish(&self.context.applied, applied);
         publish(
             &self.context.led_term,
@@ -398,7 +400,8 @@ impl<M: StateMachine> EventLoop<M> {
     }
 
     fn on_time(&mut self, now: Time) {
-        let (suspicions, leader) = (self.replica.suspicions(), self.replica.node().leader_id());
+        let suspicions = self.replica.suspicions();
+        let leader = self.replica.node().leader_id();
         self.replica.on_time(now);
         if self.replica.suspicions() > suspicions {
             tracing::info!(

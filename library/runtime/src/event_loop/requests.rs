@@ -158,8 +158,8 @@ mod tests {
 
     #[tokio::test]
     async fn requests_of_one_scheduler_turn_are_batched() {
-        let ((sender, single), (batches, mut requests)) =
-            (mpsc::channel(MAX_WAITING), mpsc::channel(MAX_BATCHES));
+        let (sender, single) = mpsc::channel(MAX_WAITING);
+        let (batches, mut requests) = mpsc::channel(MAX_BATCHES);
         tokio::spawn(collect(single, batches));
         for number in 0..100 {
             let sender = sender.clone();

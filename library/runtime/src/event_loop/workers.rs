@@ -81,7 +81,8 @@ impl Threads {
         name: &'static str,
         work: impl FnOnce(UnboundedReceiver<J>) -> ThreadWork,
     ) -> io::Result<Worker<J>> {
-        let ((jobs, queue), ends) = (unbounded_channel(), self.ends.clone());
+        let (jobs, queue) = unbounded_channel();
+        let ends = self.ends.clone();
         // A member that has stopped no longer receives reports.
         self.host.spawn_worker(
             kind,
@@ -348,8 +349,8 @@ mod tests {
 
     #[test]
     fn a_process_that_finds_a_later_start_in_its_directory_stops() {
-        let (disk, id) =
-            (tenure_disk::MemoryDisk::new(), tenure_raft::NodeId::new(1).expect("not zero"));
+        let disk = tenure_disk::MemoryDisk::new();
+        let id = tenure_raft::NodeId::new(1).expect("not zero");
         let mut record = MemberRecord::new(7, id, 10, tenure_raft::Configuration::default());
         let starts = [11, 12].map(|start| {
             record.count_start(start);

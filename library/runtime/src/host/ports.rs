@@ -75,8 +75,9 @@ async fn read_preamble(socket: &mut Socket) -> io::Result<Vec<u8>> {
 }
 
 async fn route(listener: SocketListener, routes: Routes) {
-    let (mut unrouted, limiter, mut refusals) =
-        (JoinSet::new(), Arc::new(ConnectionLimiter::default()), LogThrottle::default());
+    let mut unrouted = JoinSet::new();
+    let limiter = Arc::new(ConnectionLimiter::default());
+    let mut refusals = LogThrottle::default();
     loop {
         tokio::select! {
             accepted = listener.accept() => match accepted {
@@ -95,7 +96,8 @@ async fn route(listener: SocketListener, routes: Routes) {
             },
             Some(done) = unrouted.join_next() => if let Ok(Some((group, incoming))) = done {
                 let routes = routes.lock().unwrap_or_else(PoisonError::into_inner);
-                let (address, route) = (incoming.1, group.as_ref().ok().and_then(|group| routes.get(group)));
+                let address = incoming.1;
+                let route = group.as_ref().ok().and_then(|group| routes.get(group));
                 if route.is_none_or(|route| route.send(incoming).is_err()) && let Some(times) = refusals.again() {
                     let group = group.ok().map(|name| String::from_utf8_lossy(&name).into_owned());
                     tracing::info!(%address, ?group, times, "closed a peer connection for an unknown group");

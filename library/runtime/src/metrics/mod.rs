@@ -79,7 +79,8 @@ impl Metrics {
 
     /// Registers all metrics, with the prefix `raft_`.
     pub fn register(&self, registry: &mut Registry) {
-        let (all, raft) = (self.clone(), registry.sub_registry_with_prefix("raft"));
+        let all = self.clone();
+        let raft = registry.sub_registry_with_prefix("raft");
         raft.register("has_leader", "Whether a leader is known", all.has_leader);
         raft.register("is_leader", "Whether this member is the leader", all.is_leader);
         raft.register("commit_index", "The last committed index", all.commit_index);
@@ -140,7 +141,8 @@ impl Metrics {
 
     /// Encodes all metrics in the OpenMetrics text format, for a program without a registry of its own.
     pub fn encode(&self) -> String {
-        let (mut registry, mut text) = (Registry::default(), String::new());
+        let mut registry = Registry::default();
+        let mut text = String::new();
         self.register(&mut registry);
         prometheus_client::encoding::text::encode(&mut text, &registry)
             .expect("writing to a String succeeds");

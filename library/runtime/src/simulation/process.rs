@@ -104,7 +104,8 @@ impl Process {
     }
 
     pub(crate) fn listen(&self, url: &Url) -> io::Result<SocketListener> {
-        let (address, mut state) = (self.resolve(url)?, self.world.lock());
+        let address = self.resolve(url)?;
+        let mut state = self.world.lock();
         if address.ip() != self.address || self.has_crashed(&mut state) {
             return Err(ErrorKind::AddrNotAvailable.into());
         }
@@ -156,7 +157,8 @@ struct Connection {
 
 impl Connection {
     async fn run(self, near: DuplexStream, far: DuplexStream) {
-        let ((from_near, to_near), (from_far, to_far)) = (split(near), split(far));
+        let (from_near, to_near) = split(near);
+        let (from_far, to_far) = split(far);
         tokio::select! {
             biased;
             () = self.broken() => {}

@@ -39,11 +39,13 @@ pub(crate) async fn accept(
     http: Option<HttpHandler>,
     transport: Arc<Transport>,
 ) {
-    let (mut handshakes, mut connections) = (JoinSet::new(), JoinSet::new());
+    let mut handshakes = JoinSet::new();
+    let mut connections = JoinSet::new();
     let [in_handshake, unknown_peers, http_clients] =
         std::array::from_fn(|_| Arc::new(ConnectionLimiter::default()));
     let mut members = BTreeMap::<_, VecDeque<AbortHandle>>::new();
-    let (mut evictions, mut failed) = (LogThrottle::default(), LogThrottle::default());
+    let mut evictions = LogThrottle::default();
+    let mut failed = LogThrottle::default();
     let mut rejections = ReasonThrottle::default();
     loop {
         tokio::select! {
@@ -88,8 +90,10 @@ pub(crate) async fn accept(
                         continue;
                     }
                 };
-                let (RemotePeer { from, lane, .. }, host) = (&connection.peer, connection.remote.host());
-                let (from, lane) = (*from, *lane);
+                let RemotePeer { from, lane, .. } = &connection.peer;
+                let host = connection.remote.host();
+                let from = *from;
+                let lane = *lane;
                 let receive = connection.receive(transport.clone());
                 if transport.is_member(from) {
                     members.retain(|_, open| open.iter().any(|connection| !connection.is_finished()));
@@ -229,7 +233,8 @@ async fn read_messages(
             is_trusted = true;
             decoder.accept_messages();
         }
-        let (mut messages, read_bytes) = (Vec::new(), decoder.buffer().len());
+        let mut messages = Vec::new();
+        let read_bytes = decoder.buffer().len();
         while let Some(frame) = decoder.next_frame().map_err(invalid)? {
             match decode_frame(frame).map_err(invalid)? {
                 Frame::Message(message) => messages.push(message),
@@ -240,8 +245,9 @@ async fn read_messages(
             }
         }
         if !messages.is_empty() {
-            let (from, urls, bytes) =
-                (peer.from, peer.urls.clone(), read_bytes - decoder.buffer().len());
+            let from = peer.from;
+            let urls = peer.urls.clone();
+            let bytes = read_bytes - decoder.buffer().len();
             if transport.inputs.send(Input::Peer { from, urls, messages, bytes }).await.is_err() {
                 return Ok(());
             }

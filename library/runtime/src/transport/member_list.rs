@@ -35,7 +35,8 @@ pub(crate) struct MemberList {
 impl MemberList {
     /// The members in the log. A server that joins uses its contacts until its log contains a configuration.
     pub(crate) fn of<M: StateMachine>(replica: &Replica<M>) -> MemberList {
-        let (record, applied) = (replica.record(), replica.applied_configuration());
+        let record = replica.record();
+        let applied = replica.applied_configuration();
         let mut members = BTreeMap::new();
         for configuration in [applied, replica.node().configuration()] {
             members

@@ -189,8 +189,9 @@ impl Peers {
                 Lane::Urgent => LaneBounds::URGENT,
                 Lane::Bulk => LaneBounds::BULK,
             });
-            let (transport, urls, link) =
-                (self.transport.clone(), known_urls.clone(), link.clone());
+            let transport = self.transport.clone();
+            let urls = known_urls.clone();
+            let link = link.clone();
             let sending = Sender { peer, lane, urls, transport, messages, link }.run();
             match lane {
                 Lane::Urgent => self.tasks.spawn(sending),

@@ -92,7 +92,8 @@ async fn a_member_from_another_backup_serves_nothing() {
 async fn corrupt_backup_is_detected_and_the_restore_can_be_retried() {
     let old = Cluster::new(1, 1).start(0, Counter::default()).await.unwrap();
     propose(&old, 5).await;
-    let (backup, cluster) = (backup_of(&old).await, Cluster::new(2, 1));
+    let backup = backup_of(&old).await;
+    let cluster = Cluster::new(2, 1);
     for at in 0..backup.len() {
         let mut flipped = backup.clone();
         flipped[at] ^= 1;

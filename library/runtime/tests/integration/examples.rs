@@ -30,7 +30,8 @@ impl Process {
                 .kill_on_drop(true)
                 .spawn()
                 .expect("`cargo test` builds the examples, unless it is given --test");
-        let (input, output) = (child.stdin.take().unwrap(), child.stdout.take().unwrap());
+        let input = child.stdin.take().unwrap();
+        let output = child.stdout.take().unwrap();
         Process { child, input, output: BufReader::new(output).lines() }
     }
 

@@ -213,7 +213,8 @@ fn another_version_decodes_a_command_correctly_or_rejects_it() {
 
 #[test]
 fn commands_and_snapshots_may_have_compound_map_keys() {
-    let (seats, mut bytes) = (BTreeMap::from([((1_u8, Some(2_u8)), 3_u8)]), Vec::new());
+    let seats = BTreeMap::from([((1_u8, Some(2_u8)), 3_u8)]);
+    let mut bytes = Vec::new();
     tenure_runtime::save_with_serde::<BTreeMap<(u8, Option<u8>), u8>>(&seats, &mut bytes).unwrap();
     assert_eq!(Codec::decode(&bytes.clone().into()).ok().as_ref(), Some(&seats));
     assert_eq!(tenure_runtime::load_with_serde(&mut &bytes[..]).ok(), Some(seats));

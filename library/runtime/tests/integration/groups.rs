@@ -34,7 +34,8 @@ impl Transport for Channels {
 #[tokio::test]
 async fn members_use_the_transport_of_the_application_alone_and_in_groups() {
     for names in [&[None][..], &[Some("one"), Some("two")]] {
-        let (directory, mut members) = (tempfile::tempdir().unwrap(), Vec::new());
+        let directory = tempfile::tempdir().unwrap();
+        let mut members = Vec::new();
         let (senders, receivers): (BTreeMap<_, _>, Vec<_>) = (0..3)
             .map(|number| (format!("m{number}.invalid"), mpsc::channel(8)))
             .map(|(host, (sender, receiver))| ((host, sender), receiver))
@@ -76,7 +77,8 @@ fn in_group(cluster: &Cluster, number: usize, groups: &Groups, name: &str) -> Op
 
 #[tokio::test]
 async fn group_restarts_independently_and_only_on_its_own_directory() {
-    let (cluster, mut members) = (Cluster::new(3), Vec::new());
+    let cluster = Cluster::new(3);
+    let mut members = Vec::new();
     let processes = [(); 3].map(|()| Groups::new(Host::default()).unwrap());
     let start = async |number: usize, name| {
         Member::start(in_group(&cluster, number, &processes[number], name), Counter::default())
@@ -120,8 +122,9 @@ async fn fifty_groups_take_one_port_sixteen_threads_and_250_mebibytes() {
         let text = String::from_utf8_lossy(&output.stdout);
         return assert!(text.contains("ok. 1 passed"), "{text}");
     }
-    let (cluster, groups, mut members) =
-        (Cluster::new(1), Groups::new(Host::default()).unwrap(), Vec::new());
+    let cluster = Cluster::new(1);
+    let groups = Groups::new(Host::default()).unwrap();
+    let mut members = Vec::new();
     for number in 0..50 {
         members.push(
             Member::start(in_group(&cluster, 0, &groups, &number.to_string()), Counter::default())
@@ -132,9 +135,7 @@ async fn fifty_groups_take_one_port_sixteen_threads_and_250_mebibytes() {
     for (member, amount) in members.iter().zip(1..) {
         assert_eq!(propose(member, amount).await, amount);
     }
-    let (threads, bytes) = (
-        Path::new("/proc/self/task").read_dir().unwrap().count(),
-        allocated_bytes(cluster.directory.path()),
-    );
+    let threads = Path::new("/proc/self/task").read_dir().unwrap().count();
+    let bytes = allocated_bytes(cluster.directory.path());
     assert!(threads <= 16 && bytes <= 250 << 20, "{threads} threads, {} MiB", bytes >> 20);
 }

@@ -73,7 +73,8 @@ impl OwnStorage for Stored {
 
 #[tokio::test]
 async fn machine_with_own_storage_applies_each_command_once_after_data_loss() {
-    let (cluster, disk) = (Cluster::with_snapshots(1), Arc::new(Disk::default()));
+    let cluster = Cluster::with_snapshots(1);
+    let disk = Arc::new(Disk::default());
     let mut member = cluster.start(0, Stored(disk.clone())).await;
     let mut sum = propose_until_compacted(&member, 1).await;
     for lost in ["nothing", "the last command", "everything"] {
@@ -93,7 +94,8 @@ async fn machine_with_own_storage_applies_each_command_once_after_data_loss() {
 
 #[tokio::test]
 async fn a_command_waits_until_the_machine_can_read_its_disk() {
-    let (cluster, disk) = (Cluster::new(1), Arc::new(Disk::default()));
+    let cluster = Cluster::new(1);
+    let disk = Arc::new(Disk::default());
     let member = cluster.start(0, Stored(disk.clone())).await;
     propose(&member, 1).await;
     disk.is_unreadable.store(true, SeqCst);
@@ -154,7 +156,8 @@ impl Incremental for Journal {
 
 #[tokio::test]
 async fn incremental_snapshots_restore_a_member_and_reach_a_follower() {
-    let (cluster, increments) = (Cluster::with_snapshots(3), Arc::new(AtomicU64::new(0)));
+    let cluster = Cluster::with_snapshots(3);
+    let increments = Arc::new(AtomicU64::new(0));
     let journal = || Journal { lines: Vec::new(), increments: increments.clone() };
     let members = [cluster.start(0, journal()).await, cluster.start(1, journal()).await];
     // New members wait some seconds for a founder that is missing.

@@ -46,8 +46,8 @@ async fn leader_tasks_count_without_gap_or_repeat_through_partitions_and_crashes
     for seed in 0..5 {
         let cluster = Cluster::new(seed, 3);
         let start = async |number| {
-            let (member, running) =
-                (cluster.start(number, Numbers::default()).await.unwrap(), Arc::default());
+            let member = cluster.start(number, Numbers::default()).await.unwrap();
+            let running = Arc::default();
             let own = member.clone();
             (
                 member,
@@ -89,7 +89,8 @@ async fn leader_tasks_count_without_gap_or_repeat_through_partitions_and_crashes
 async fn a_proposal_of_a_deposed_leader_is_not_passed_to_its_successor() {
     let cluster = Cluster::new(1, 3);
     let members = cluster.start_all(Numbers::default).await.unwrap();
-    let (number, kept) = (leader(&members).await, Mutex::new(None));
+    let number = leader(&members).await;
+    let kept = Mutex::new(None);
     let keep =
         members[number].while_leader(|leader| async { *kept.lock().unwrap() = Some(leader) });
     timeout(Duration::from_secs(1), keep).await.expect_err("the member runs");

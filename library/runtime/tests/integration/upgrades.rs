@@ -129,7 +129,8 @@ async fn old_members_execute_the_commands_and_load_the_snapshots_of_a_new_leader
 async fn new_fields_are_equal_on_all_members_once_the_level_has_risen() {
     let cluster = Cluster::new(1, 3);
     let old = found(&cluster).await;
-    let (mut total, mut members) = (propose(&old[0], ONE).await.total, Vec::new());
+    let mut total = propose(&old[0], ONE).await.total;
+    let mut members = Vec::new();
     for number in 0..3 {
         let mut options = options(&cluster, number);
         options.max_feature_level = if number == 2 { 1 } else { 2 };
@@ -245,10 +246,12 @@ async fn the_level_waits_while_members_run_different_builds_of_it() {
 
 #[tokio::test(start_paused = true)]
 async fn a_restored_cluster_that_has_only_run_the_new_release_can_be_rolled_back() {
-    let (mut backup, old) = (Vec::new(), found(&Cluster::new(1, 3)).await);
+    let mut backup = Vec::new();
+    let old = found(&Cluster::new(1, 3)).await;
     propose(&old[0], ONE).await;
     old[0].backup(&mut backup).await.unwrap();
-    let (cluster, mut members) = (Cluster::new(2, 3), Vec::new());
+    let cluster = Cluster::new(2, 3);
+    let mut members = Vec::new();
     for number in 0..3 {
         let options = options(&cluster, number).max_feature_level(1);
         tenure_runtime::restore(&options, v2::Account::default(), &backup[..]).await.unwrap();

@@ -34,7 +34,8 @@ impl<Old: Testable, New: Testable> Cluster<'_, Old, New> {
         while let Some(host) = self.hosts.get_mut(&id)
             && let Some(process) = &mut host.process
         {
-            let (checker, crashes) = (&mut self.checker, host.crashes);
+            let checker = &mut self.checker;
+            let crashes = host.crashes;
             let task = match &mut *process {
                 Either::Old(it) => poll(it, checker, |checker| {
                     checker.old.as_ref().expect("there is an old release")
@@ -81,7 +82,8 @@ impl<Old: Testable, New: Testable> Cluster<'_, Old, New> {
                 ..either!(self.process(from)?, it => it.started.replica.hello(to))
             })
         };
-        let (own, peers) = (hello(from, to)?, hello(to, from)?);
+        let own = hello(from, to)?;
+        let peers = hello(to, from)?;
         let mut judge =
             |id, hello| Some(either!(self.process(id)?, it => it.started.replica.on_hello(hello)));
         let verdicts = [judge(to, &own)?, judge(from, &peers)?];
@@ -116,7 +118,8 @@ fn poll<'a, M: Testable, Old: Testable, New: Testable>(
         checker.on_written(entries);
     }
     let replica = &process.started.replica;
-    let (id, applied) = (replica.node().id(), replica.node().log().last_applied());
+    let id = replica.node().id();
+    let applied = replica.node().log().last_applied();
     checker.follow(replica.node().log())?;
     if let Some(machine) = replica.machine().filter(|_| process.compared != Some(applied)) {
         reference(checker).check_state(id, applied, machine)?;

@@ -182,7 +182,8 @@ impl<'a, Old: Testable, New: Testable> Cluster<'a, Old, New> {
     }
 
     fn boot(&mut self, id: NodeId) -> Result<(), Violation> {
-        let (mut options, seed) = (self.options.clone(), self.random.next_u64());
+        let mut options = self.options.clone();
+        let seed = self.random.next_u64();
         let old = self.checker.old.as_ref().filter(|_| self.now.0 < ROLLBACKS_US);
         if old.is_some() {
             options.feature_level = FeatureLevel(Old::FEATURE_LEVEL);
@@ -220,7 +221,9 @@ impl<'a, Old: Testable, New: Testable> Cluster<'a, Old, New> {
 
     fn fault(&mut self) -> Result<(), Violation> {
         self.schedule(FAULT_US, Event::Fault);
-        let (id, other, now) = (self.any_member(), self.any_member(), self.now);
+        let id = self.any_member();
+        let other = self.any_member();
+        let now = self.now;
         let is_small = self.checker.configuration.members().count() <= 3;
         match self.random.below(8) {
             0 | 1 => self.crash(id, Crash::Process),

@@ -17,7 +17,9 @@ impl<Old: Testable, New: Testable> Cluster<'_, Old, New> {
     /// A client proposes or reads at any member.
     pub(super) fn request(&mut self) -> Result<(), Violation> {
         self.schedule(REQUEST_US, Event::Request);
-        let (id, now, floor) = (self.any_member(), self.now, self.checker.acknowledged);
+        let id = self.any_member();
+        let now = self.now;
+        let floor = self.checker.acknowledged;
         let Some(process) = self.hosts.get_mut(&id).and_then(|host| host.process.as_mut()) else {
             return Ok(());
         };
@@ -27,7 +29,8 @@ impl<Old: Testable, New: Testable> Cluster<'_, Old, New> {
             either!(process, it => it.requests.insert(it.started.replica.read(now), pending));
             return self.drain(id);
         }
-        let (is_at_old, random) = (matches!(process, Either::Old(_)), &mut self.random);
+        let is_at_old = matches!(process, Either::Old(_));
+        let random = &mut self.random;
         let has_sessions = if is_at_old {
             Old::CAPABILITIES.has_sessions()
         } else {
@@ -56,7 +59,8 @@ impl<Old: Testable, New: Testable> Cluster<'_, Old, New> {
         }
         let conditions =
             Conditions { session: pending.is_of_session.then_some((session, 1)), term: None };
-        let (command, is_old) = (pending.command.clone(), pending.is_old);
+        let command = pending.command.clone();
+        let is_old = pending.is_old;
         match either!(process, it => propose(it, now, pending, conditions)) {
             Ok(()) => self.checker.count(&command, 1),
             Err(_) if is_at_old && !is_old => {}

@@ -169,8 +169,8 @@ impl<const LEVEL: u8, const BUG: u8> StateMachine for Sum<LEVEL, BUG> {
     }
 
     fn load(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()> {
-        let (length, mut bytes) =
-            (if BUG == UNGATED_SNAPSHOT { LEVEL } else { input.feature_level() }, [0; 2]);
+        let length = if BUG == UNGATED_SNAPSHOT { LEVEL } else { input.feature_level() };
+        let mut bytes = [0; 2];
         input
             .read_exact(&mut bytes[2 - usize::from(length)..])
             .map(|()| self.0 = u16::from_be_bytes(bytes))

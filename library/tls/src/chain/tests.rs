@@ -50,15 +50,15 @@ fn verify(
 #[test]
 fn strict_verification_has_no_fallback() {
     let is_accepted = |chain: &[Certificate], trusted: usize| {
-        let (trusted, intermediates) = (&chain[trusted..=trusted], &chain[1..2]);
+        let trusted = &chain[trusted..=trusted];
+        let intermediates = &chain[1..2];
         Search { trusted, intermediates, purpose: Purpose::Client, now_s: NOW_S, is_strict: true }
             .verify(&chain[2])
             .is_ok()
     };
-    let (usual, ca_as_leaf) = (
-        chain([|_| (); 3]),
-        chain([|_| (), |_| (), |it| it.is_ca = IsCa::Ca(BasicConstraints::Unconstrained)]),
-    );
+    let usual = chain([|_| (); 3]);
+    let ca_as_leaf =
+        chain([|_| (), |_| (), |it| it.is_ca = IsCa::Ca(BasicConstraints::Unconstrained)]);
     assert_eq!(
         [is_accepted(&usual, 0), is_accepted(&usual, 2), is_accepted(&ca_as_leaf, 0)],
         [true, false, false]

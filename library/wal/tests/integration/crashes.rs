@@ -219,8 +219,9 @@ fn every_subset_of_unsynced_sectors_may_survive() {
         pair.apply(&op).expect("nothing fails yet");
     }
     assert!(disk.unsynced_sector_count() > 4);
-    let (mut choices, mut futures, mut found) =
-        (AllChoices::default(), 0, vec![0; pair.model.states.len()]);
+    let mut choices = AllChoices::default();
+    let mut futures = 0;
+    let mut found = vec![0; pair.model.states.len()];
     loop {
         let future = disk.fork();
         future.crash_choosing(Crash::Power, &mut |bound| choices.choose(bound));
@@ -247,8 +248,9 @@ fn one_sync_makes_an_append_durable() {
     let mut pair = reopen(&disk, Model::default());
     let append = Op::Append { back: 0, count: 3, data_bytes: 50, next_term: true, vote: true };
     pair.apply(&append).expect("nothing fails");
-    let (changes, writes, syncs) =
-        (disk.change_count(), disk.count(Operation::Write), disk.count(Operation::Sync));
+    let changes = disk.change_count();
+    let writes = disk.count(Operation::Write);
+    let syncs = disk.count(Operation::Sync);
     pair.apply(&append).expect("nothing fails");
     assert_eq!(disk.count(Operation::Write), writes + 1, "entries and hard state are one write");
     pair.apply(&Op::Sync).expect("nothing fails");

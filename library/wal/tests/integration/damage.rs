@@ -245,7 +245,9 @@ fn segment_header_with_impossible_fields_is_rejected() {
     let disk = MemoryDisk::new();
     drop(pair(&disk));
     let sound = disk.content(&segment(1)).expect("there")[..HEADER_BYTES].to_vec();
-    let (epoch, last_index, last_term) = (40, 56, 64);
+    let epoch = 40;
+    let last_index = 56;
+    let last_term = 64;
     for (field, value) in [(epoch, u64::MAX), (last_index, u64::MAX), (last_term, 1)] {
         let mut block = sound.clone();
         block[field..field + 8].copy_from_slice(&value.to_le_bytes());
@@ -362,7 +364,8 @@ fn record_from_a_diverged_copy_of_the_log_is_detected() {
         wal.append(None, &[record(2, 1, vec![byte; 300])]).expect("nothing fails");
         disk.content(&segment(1)).expect("there")
     };
-    let (one, other) = (write(&disk.fork(), 1), write(&disk.fork(), 2));
+    let one = write(&disk.fork(), 1);
+    let other = write(&disk.fork(), 2);
     // Two openings, then the first record; only the record after it proves that it was synced.
     let first_record = HEADER_BYTES + 2 * 88..HEADER_BYTES + 2 * 88 + 416;
     let mut mixed = one.clone();
@@ -384,7 +387,8 @@ fn segment_from_a_diverged_copy_of_the_log_is_detected() {
         wal.close().expect("nothing fails");
         disk
     };
-    let (one, other) = (write(1), write(2));
+    let one = write(1);
+    let other = write(2);
     one.place(&segment(2), &other.content(&segment(2)).expect("there"));
     let text = open(&one).expect_err("the second does not follow the first").to_string();
     assert!(text.contains("its header does not continue the segment before it"), "{text}");

@@ -242,7 +242,8 @@ fn release_spares_keeps_the_next_segment() {
     assert_eq!(disk.list().expect("nothing fails").len(), 3);
     pair.wal.release_spares().expect("nothing fails");
     assert_eq!(disk.list().expect("nothing fails").len(), 2);
-    let (creations, allocations) = (disk.count(Operation::Create), disk.count(Operation::Allocate));
+    let creations = disk.count(Operation::Create);
+    let allocations = disk.count(Operation::Allocate);
     pair.apply(&append(3000)).expect("nothing fails");
     assert_eq!(
         (disk.count(Operation::Create), disk.count(Operation::Allocate)),
@@ -355,7 +356,8 @@ fn a_prepared_segment_costs_the_append_no_allocation() {
     let disk = MemoryDisk::new();
     let mut pair = pair(&disk);
     while !pair.wal.prepare(1000).expect("nothing fails") {}
-    let (creations, allocations) = (disk.count(Operation::Create), disk.count(Operation::Allocate));
+    let creations = disk.count(Operation::Create);
+    let allocations = disk.count(Operation::Allocate);
     pair.apply(&append(3000)).expect("nothing fails");
     pair.apply(&append(3000)).expect("nothing fails");
     assert_eq!(disk.count(Operation::Rename), 2, "the second segment has begun");

@@ -57,8 +57,8 @@ fn a_segment_that_was_moved_away_is_read_through_the_link_in_its_place() {
     }
     first.wal.close().expect("nothing fails");
     first.model.sync();
-    let (segment, elsewhere) =
-        (path.join("segment-0000000000000001"), directory.path().join("elsewhere"));
+    let segment = path.join("segment-0000000000000001");
+    let elsewhere = directory.path().join("elsewhere");
     std::fs::rename(&segment, &elsewhere).expect("there");
     std::os::unix::fs::symlink(&elsewhere, &segment).expect("nothing fails");
     std::os::unix::fs::symlink(directory.path(), path.join("segment-0000000000000009"))

@@ -39,7 +39,8 @@ pub(crate) fn client(options: &Options, connection: Connection) -> KvClient<Conn
 /// A request above the size limit is never sent. (The library would break the connection instead, and the
 /// outcome of the request would be unclear.)
 pub(crate) fn check_size(options: &Options, request: &impl Message) -> Result<(), Failure> {
-    let (found, limit) = (request.encoded_len(), options.send_limit_bytes());
+    let found = request.encoded_len();
+    let limit = options.send_limit_bytes();
     if found <= limit {
         return Ok(());
     }
@@ -62,7 +63,8 @@ pub(crate) async fn put(options: &Options, arguments: PutArguments) -> Result<()
 
 /// `tenure get`.
 pub(crate) async fn get(options: &Options, arguments: GetArguments) -> Result<(), Failure> {
-    let (count_only, values_only) = (arguments.count_only, arguments.print_value_only);
+    let count_only = arguments.count_only;
+    let values_only = arguments.print_value_only;
     let in_chunks = arguments.stream;
     let request = arguments.into_request()?;
     check_size(options, &request)?;
@@ -98,7 +100,8 @@ pub(crate) async fn del(options: &Options, arguments: DelArguments) -> Result<()
     let request = arguments.into_request()?;
     check_size(options, &request)?;
     if is_surprising {
-        let (first, end) = (quote::quote(&request.key), quote::quote(&request.range_end));
+        let first = quote::quote(&request.key);
+        let end = quote::quote(&request.range_end);
         eprintln!(
             "Warning: Keys between {first} and {end} will be deleted. Please interrupt the command within \
              next 2 seconds to cancel. You can provide `--range` flag to avoid the delay."

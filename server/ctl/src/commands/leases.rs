@@ -114,7 +114,8 @@ pub(crate) async fn time_to_live(
     options: &Options,
     arguments: &TimeToLiveArguments,
 ) -> Result<(), Failure> {
-    let (id, keys) = (arguments.lease.id("timetolive")?, arguments.keys);
+    let id = arguments.lease.id("timetolive")?;
+    let keys = arguments.keys;
     let printer = LeasePrinter::new(options)?;
     let request = LeaseTimeToLiveRequest { id, keys };
     let call = async |channel| client(options, channel).lease_time_to_live(request).await;

@@ -67,7 +67,8 @@ pub(crate) async fn lock(options: &Options, arguments: LockArguments) -> Result<
     let name = words.next().ok_or_else(|| {
         bad_arguments("lock takes one lock name argument and an optional command to execute")
     })?;
-    let (name, command): (_, Vec<OsString>) = (bytes(name), words.collect());
+    let name: _ = bytes(name);
+    let command: Vec<OsString> = words.collect();
     let session = Session::begin(options, arguments.ttl).await?;
     let lease = session.lease;
     let hold = async {

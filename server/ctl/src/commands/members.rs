@@ -171,7 +171,8 @@ fn environment(name: &str, added: &Member, members: &[Member], peer_urls: &str) 
 /// `tenure member remove`.
 pub(crate) async fn remove(options: &Options, arguments: &RemoveArguments) -> Result<(), Failure> {
     let printer = ChangePrinter::new(options)?;
-    let (id, force) = (parse_id(&arguments.id)?, arguments.force);
+    let id = parse_id(&arguments.id)?;
+    let force = arguments.force;
     let call = async |channel| {
         let request = with_metadata(MemberRemoveRequest { id }, &[forced(force)]);
         ClusterClient::new(channel).member_remove(request).await
@@ -202,7 +203,8 @@ pub(crate) async fn retain(options: &Options, arguments: &RetainArguments) -> Re
 /// `tenure member update`.
 pub(crate) async fn update(options: &Options, arguments: &UpdateArguments) -> Result<(), Failure> {
     let printer = ChangePrinter::new(options)?;
-    let (id, peer_urls) = (parse_id(&arguments.id)?, &arguments.peer_urls);
+    let id = parse_id(&arguments.id)?;
+    let peer_urls = &arguments.peer_urls;
     let call = async |channel| {
         let request = MemberUpdateRequest { id, peer_urls: peer_urls.clone() };
         ClusterClient::new(channel).member_update(request).await
@@ -216,7 +218,8 @@ pub(crate) async fn promote(
     options: &Options,
     arguments: &PromoteArguments,
 ) -> Result<(), Failure> {
-    let (id, force) = (parse_id(&arguments.id)?, arguments.force);
+    let id = parse_id(&arguments.id)?;
+    let force = arguments.force;
     promote_with(options, id, "promoted in", &[forced(force), votes(arguments.votes)]).await
 }
 
@@ -225,7 +228,9 @@ pub(crate) async fn replace(
     options: &Options,
     arguments: &ReplaceArguments,
 ) -> Result<(), Failure> {
-    let (old, new, force) = (parse_id(&arguments.old)?, parse_id(&arguments.new)?, arguments.force);
+    let old = parse_id(&arguments.old)?;
+    let new = parse_id(&arguments.new)?;
+    let force = arguments.force;
     let extras = [forced(force), ("tenure-replaces", Some(format!("{old:x}")))];
     promote_with(options, new, &format!("has taken the place of {old:x} in"), &extras).await
 }

@@ -289,8 +289,8 @@ impl Writer<'_> {
         let op = |request| RequestOp { request: Some(request) };
         let conditional = |(_, present, old): &Change| {
             let key = || present.key.clone();
-            let (target, target_union) =
-                (CompareTarget::Mod.into(), Some(TargetUnion::ModRevision(present.mod_revision)));
+            let target = CompareTarget::Mod.into();
+            let target_union = Some(TargetUnion::ModRevision(present.mod_revision));
             let write = match old {
                 Some(old) => Request::RequestPut(put_request(old)),
                 None => Request::RequestDeleteRange(DeleteRangeRequest {
@@ -307,13 +307,11 @@ impl Writer<'_> {
                 }))],
             }))
         };
-        let (txn, options) = (
-            TxnRequest {
-                success: batch.iter().map(conditional).collect(),
-                ..TxnRequest::default()
-            },
-            self.options,
-        );
+        let txn = TxnRequest {
+            success: batch.iter().map(conditional).collect(),
+            ..TxnRequest::default()
+        };
+        let options = self.options;
         if let Err(status) = check_send_limit(options, &txn) {
             return Ok(Err(status));
         }

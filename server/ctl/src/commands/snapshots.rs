@@ -59,7 +59,9 @@ pub(crate) async fn save(options: &Options, arguments: &SaveArguments) -> Result
 async fn receive(mut chunks: Streaming<SnapshotResponse>, path: &Path) -> io::Result<String> {
     let mut file: File =
         OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
-    let (mut digest, mut last, mut version) = (Context::new(&SHA256), Vec::new(), String::new());
+    let mut digest = Context::new(&SHA256);
+    let mut last = Vec::new();
+    let mut version = String::new();
     let failed = |status: Status| io::Error::other(status.message().to_owned());
     while let Some(chunk) = chunks.message().await.map_err(failed)? {
         file.write_all(&chunk.blob)?;
@@ -94,7 +96,8 @@ pub(crate) fn status(options: &Options, arguments: &StatusArguments) -> Result<(
 fn status_of(file: &dyn tenure_bolt::Source) -> Result<SnapshotStatus, String> {
     let size_bytes = tenure_bolt::len_bytes(file).map_err(|error| error.to_string())?;
     let mut status = SnapshotStatus { size_bytes, ..SnapshotStatus::default() };
-    let (mut keys, mut is_valid) = (BTreeSet::new(), true);
+    let mut keys = BTreeSet::new();
+    let mut is_valid = true;
     tenure_bolt::read_all(file, |bucket, pair| {
         let Some((key, value)) = pair else {
             status.hash = crc32c::crc32c_append(status.hash, bucket);

@@ -254,7 +254,8 @@ pub(crate) async fn grant_role(
     arguments: &GrantArguments,
 ) -> Result<(), Failure> {
     let printer = UserPrinter::new(options)?;
-    let (user, role) = (&arguments.user.name, &arguments.role.role);
+    let user = &arguments.user.name;
+    let role = &arguments.role.role;
     let request = pb::AuthUserGrantRoleRequest { user: user.clone(), role: role.clone() };
     let grant = async |mut auth: AuthClient<_>| auth.user_grant_role(request.clone()).await;
     let response = call(options, Kind::Write, grant).await?;
@@ -269,7 +270,8 @@ pub(crate) async fn revoke_role(
     arguments: &GrantArguments,
 ) -> Result<(), Failure> {
     let printer = UserPrinter::new(options)?;
-    let (name, role) = (&arguments.user.name, &arguments.role.role);
+    let name = &arguments.user.name;
+    let role = &arguments.role.role;
     let request = pb::AuthUserRevokeRoleRequest { name: name.clone(), role: role.clone() };
     let revoke = async |mut auth: AuthClient<_>| auth.user_revoke_role(request.clone()).await;
     let response = call(options, Kind::Write, revoke).await?;

@@ -25,7 +25,8 @@ struct Line {
 
 /// Reads lines until there are no more, which is an error, as in etcdctl.
 pub(crate) async fn watch_lines(options: &Options) -> Result<(), Failure> {
-    let (options, mut lines) = (Rc::new(options.clone()), lines()?);
+    let options = Rc::new(options.clone());
+    let mut lines = lines()?;
     let (progress, asked) = watch::channel(());
     let read = async {
         while let Some(line) = lines.recv().await {

@@ -40,8 +40,8 @@ impl Member {
         let requests = Arc::new(AtomicUsize::new(0));
         let member = Self { behaviour, requests: Arc::clone(&requests) };
         let service = service_fn(move |request: http::Request<Body>| {
-            let (mut grpc, member) =
-                (Grpc::new(tonic_prost::ProstCodec::default()), member.clone());
+            let mut grpc = Grpc::new(tonic_prost::ProstCodec::default());
+            let member = member.clone();
             async move { Ok::<_, std::convert::Infallible>(grpc.unary(member, request).await) }
         });
         tokio::spawn(Server::builder().serve_with_incoming(service, TcpIncoming::from(listener)));

@@ -97,7 +97,8 @@ impl Writer {
 
 /// Healthy endpoints on standard output, unhealthy ones on standard error.
 pub(super) fn health(responses: &[Health]) -> (Vec<u8>, Vec<u8>) {
-    let (mut output, mut errors) = (String::new(), String::new());
+    let mut output = String::new();
+    let mut errors = String::new();
     for Health { endpoint, took, error } in responses {
         let written = match error {
             None => {

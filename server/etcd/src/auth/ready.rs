@@ -17,8 +17,8 @@ pub(super) async fn wait(service: &Service, kind: Kind) -> Result<(), ApiError> 
     if service.knows_users() {
         return Ok(());
     }
-    let (is_local, is_status) =
-        (matches!(kind, Kind::Local | Kind::Status), matches!(kind, Kind::Status | Kind::Members));
+    let is_local = matches!(kind, Kind::Local | Kind::Status);
+    let is_status = matches!(kind, Kind::Status | Kind::Members);
     let mut known = service.auth_readiness().clone();
     let is_decided = |known: &AuthReadiness| match known {
         AuthReadiness::NotYet => false,

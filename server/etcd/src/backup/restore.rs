@@ -168,7 +168,9 @@ fn load(file: File, options: RestoreOptions, rest: Imported) -> Result<Kv, Resto
                 compact_revision.max(revision(&value).map_or(-1, |(revision, _)| revision.main));
         }
     })?;
-    let (mut records, mut pairs, mut is_valid) = (Vec::new(), Vec::new(), true);
+    let mut records = Vec::new();
+    let mut pairs = Vec::new();
+    let mut is_valid = true;
     read_with_offsets(&file, "key", |key, pair, offset| {
         match record(&key, pair.clone(), records.len() < SMALL_STATE_RECORDS) {
             Some((revision, event)) => {
@@ -210,8 +212,9 @@ fn verify_checksum(file: &File) -> Result<(), RestoreError> {
     if len % SECTOR_BYTES != SHA256_OUTPUT_LEN as u64 {
         return Err(RestoreError::NoChecksum);
     }
-    let (end, mut digest, mut buffer) =
-        (len - SHA256_OUTPUT_LEN as u64, Context::new(&SHA256), vec![0; 1 << 20]);
+    let end = len - SHA256_OUTPUT_LEN as u64;
+    let mut digest = Context::new(&SHA256);
+    let mut buffer = vec![0; 1 << 20];
     for offset in (0..end).step_by(buffer.len()) {
         let len = (end - offset).min(buffer.len() as u64) as usize;
         file.read_exact_at(&mut buffer[..len], offset)?;
@@ -244,16 +247,14 @@ fn record(key: &[u8], value: Bytes, is_small_state: bool) -> Option<(Revision, E
     let (create_revision, version) =
         if key.is_empty() { (mod_revision, 1) } else { (create_revision, version) };
     // Copies: as slices they would keep their whole page in memory.
-    let (key, value) = (
-        Bytes::copy_from_slice(&key),
-        if value.len() < LARGE_VALUE_BYTES
-            && (is_small_state || !is_movable(value.len(), lease != 0))
-        {
-            value.to_vec().into()
-        } else {
-            Value::Stored(StoredValue { reference: ValueRef::of(revision, &value), file: None })
-        },
-    );
+    let key = Bytes::copy_from_slice(&key);
+    let value = if value.len() < LARGE_VALUE_BYTES
+        && (is_small_state || !is_movable(value.len(), lease != 0))
+    {
+        value.to_vec().into()
+    } else {
+        Value::Stored(StoredValue { reference: ValueRef::of(revision, &value), file: None })
+    };
     let kv = tenure_store::KeyValue { key, create_revision, mod_revision, version, value, lease };
     Some((revision, Event { kind, kv }))
 }

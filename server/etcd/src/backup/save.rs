@@ -48,11 +48,13 @@ pub(crate) fn stream(
     let permit = pool.backup_permit()?;
     let (chunks, stream) = mpsc::channel(5);
     let final_status = chunks.clone().try_reserve_owned().map_err(|_| Error::STOPPED)?;
-    let (runtime, client) = (Handle::current(), Reservation::for_current_client());
+    let runtime = Handle::current();
+    let client = Reservation::for_current_client();
     let started = run_alone("snapshot", move || {
         let mut timeout = StallTimeout::new(Instant::now(), MAX_STALL).with_min_rate();
         let send = |chunk: SnapshotResponse| {
-            let (bytes, deadline) = (chunk.blob.len(), timeout.deadline());
+            let bytes = chunk.blob.len();
+            let deadline = timeout.deadline();
             // A timer can only be made within the runtime.
             let sent =
                 runtime.block_on(async { timeout_at(deadline, chunks.send(Ok(chunk))).await });
@@ -89,7 +91,8 @@ pub(crate) fn write(
     let file = File::new(buckets(state, raft_term, values.clone()));
     values.is_laid_out.store(true, Ordering::Relaxed);
     let mut remaining_bytes = file.len_bytes();
-    let (mut digest, mut chunk) = (Context::new(&SHA256), BytesMut::new());
+    let mut digest = Context::new(&SHA256);
+    let mut chunk = BytesMut::new();
     let mut send = |blob: Bytes, remaining_bytes| {
         let version = STORAGE_VERSION.to_owned();
         send(SnapshotResponse { header: None, remaining_bytes, blob, version })
@@ -326,8 +329,8 @@ mod tests {
             ..PutRequest::default()
         };
         assert!(store.apply(1, &Command::put(put)).result.is_ok());
-        let (pool, all) =
-            (BlockingPool::start().expect("threads"), Arc::new(MemoryBudget::default()));
+        let pool = BlockingPool::start().expect("threads");
+        let all = Arc::new(MemoryBudget::default());
         let begin = |host: u8| {
             all.client(Some([10, 0, 0, host].into())).serve(|| {
                 stream(&pool, store.snapshot(), 1, Box::new(|_| unreachable!("it is in memory")))

@@ -425,7 +425,8 @@ mod tests {
     }
 
     fn put_together(mut chunks: Chunks, at_most: usize) -> Vec<u8> {
-        let (len, mut whole) = (chunks.len(), Vec::new());
+        let len = chunks.len();
+        let mut whole = Vec::new();
         let read: ReadValue = Box::new(|_| unreachable!("all values are in memory"));
         while let Some(chunk) = chunks.next_chunk(at_most, &read).expect("nothing is read") {
             assert!(chunk.len() <= at_most + LONG_VALUE_BYTES + 64, "{} of {at_most}", chunk.len());

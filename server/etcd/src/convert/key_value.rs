@@ -87,9 +87,11 @@ mod tests {
             field in 1..40_u32,
         ) {
             let [create_revision, mod_revision, version, lease] = numbers;
-            let (key, value) = (key.into(), value.into());
+            let key = key.into();
+            let value = value.into();
             let pair = KeyValue { key, create_revision, mod_revision, version, value, lease };
-            let (mut ours, mut expected) = (Vec::new(), Vec::new());
+            let mut ours = Vec::new();
+            let mut expected = Vec::new();
             encode(field, (&pair).into(), &mut ours);
             prop_assert_eq!(encoded_len(field, (&pair).into()), ours.len());
             prost::encoding::message::encode(field, &key_value(pair), &mut expected);

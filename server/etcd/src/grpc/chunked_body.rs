@@ -192,7 +192,9 @@ mod tests {
     async fn frames_form_one_grpc_message_followed_by_trailers() {
         let pool = BlockingPool::start().expect("threads");
         let mut body = body(&pool, MAX_STALL).await;
-        let (mut data, mut frames, mut trailers) = (Vec::new(), 0, None);
+        let mut data = Vec::new();
+        let mut frames = 0;
+        let mut trailers = None;
         while let Some(next) = frame(&mut body).await {
             match next.expect("no error").into_data() {
                 Ok(chunk) => {

@@ -84,7 +84,8 @@ impl<B> Counted<B> {
             self.alarm = None;
         }
         self.has_begun |= !data.is_empty();
-        let (message_bytes, mut largest_bytes) = (&mut self.message_bytes, self.reserved_bytes);
+        let message_bytes = &mut self.message_bytes;
+        let mut largest_bytes = self.reserved_bytes;
         let Message { prefix, prefix_bytes, missing_bytes } = &mut self.message;
         while !data.is_empty() {
             if *prefix_bytes == PREFIX_BYTES {

@@ -177,7 +177,8 @@ mod tests {
     #[tokio::test]
     async fn unread_responses_apply_backpressure() {
         let all = Arc::new(MemoryBudget::default());
-        let (greedy, honest) = (all.client(None), all.client(Some([10, 0, 0, 2].into())));
+        let greedy = all.client(None);
+        let honest = all.client(Some([10, 0, 0, 2].into()));
         let mut unsent = Vec::new();
         let refusal = loop {
             let reserved = Reservation::begin(&greedy, []).expect("a request is small");

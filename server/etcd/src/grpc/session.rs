@@ -7,7 +7,8 @@ use tonic::Request;
 /// What the metadata say; none if the client has no session.
 pub(crate) fn serial<T>(request: &Request<T>) -> Result<Option<Serial>, SessionError> {
     let metadata = request.metadata();
-    let (session, serial) = (metadata.get(SESSION), metadata.get(SERIAL));
+    let session = metadata.get(SESSION);
+    let serial = metadata.get(SERIAL);
     if session.is_none() && serial.is_none() {
         return Ok(None);
     }

@@ -33,7 +33,8 @@ where
     F: Future<Output = Result<tonic::Response<Out>, Status>> + Send,
 {
     let (head, mut body) = request.into_parts();
-    let (metadata, extensions) = (MetadataMap::from_headers(head.headers), head.extensions);
+    let metadata = MetadataMap::from_headers(head.headers);
+    let extensions = head.extensions;
     Box::pin(async move {
         let message = match read(&mut body, admit).await {
             Ok(message) => message,
@@ -53,7 +54,8 @@ where
     B: HttpBody<Data = Bytes, Error = Status> + Unpin,
     In: Message + Default,
 {
-    let (mut bytes, mut length) = (BytesMut::new(), None);
+    let mut bytes = BytesMut::new();
+    let mut length = None;
     while let Some(frame) = poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await {
         if let Ok(data) = frame?.into_data()
             && length.is_none()

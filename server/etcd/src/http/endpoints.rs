@@ -115,8 +115,9 @@ async fn metrics(State(handle): State<Handle>) -> Response {
         Ok(status) => {
             let service = &handle.service;
             let auth_revision = service.users().borrow().revision();
-            let (writes, clients, refusals) =
-                (service.writes().usage(), service.memory().usage(), service.refusals());
+            let writes = service.writes().usage();
+            let clients = service.memory().usage();
+            let refusals = service.refusals();
             let cached_bytes = service.values().cached_bytes();
             let text = handle.metrics.text(&Moment {
                 cached_bytes,

@@ -99,7 +99,8 @@ impl Check {
 
 /// One line for each check, and whether all passed.
 async fn run(handle: &Handle, checks: impl Iterator<Item = &Check>) -> (String, bool) {
-    let (mut text, mut is_well) = (String::new(), true);
+    let mut text = String::new();
+    let mut is_well = true;
     for check in checks {
         let name = check.name();
         let written = match check.run(handle).await {

@@ -149,7 +149,8 @@ impl Call {
 
 impl Drop for Call {
     fn drop(&mut self) {
-        let (method, took) = (&self.method, self.began.elapsed());
+        let method = &self.method;
+        let took = self.began.elapsed();
         match self.code {
             Code::Ok => method.succeeded.inc(),
             code => method.handled.get_or_create(&with_code(&method.labels, code)).inc(),

@@ -163,7 +163,8 @@ impl Gauges {
     }
 
     fn state(&mut self, Moment { status, auth_revision, .. }: &Moment) {
-        let (bytes, quota) = (status.replica.state_bytes, status.replica.quota_bytes.unwrap_or(0));
+        let bytes = status.replica.state_bytes;
+        let quota = status.replica.quota_bytes.unwrap_or(0);
         self.one(
             "etcd_mvcc_db_total_size_in_bytes",
             bytes,

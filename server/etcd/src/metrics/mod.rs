@@ -117,7 +117,8 @@ impl Metrics {
         ] {
             self.registry.register(name, help, counter.clone());
         }
-        let (fsync, checkpoint) = (&member.fsync_seconds, &member.snapshot_seconds);
+        let fsync = &member.fsync_seconds;
+        let checkpoint = &member.snapshot_seconds;
         for (name, help, histogram) in [
             (
                 "etcd_disk_wal_fsync_duration_seconds",

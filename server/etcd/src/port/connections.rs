@@ -53,7 +53,8 @@ pub fn serve(
     // An `async fn` would be compiled in the crate that polls it, with all that it spawns (ADR 34).
     Box::pin(async move {
         let handle = Handle { metrics: Metrics::new(&service, &options), service };
-        let (services, http) = (Arc::new(Services::new(&handle, &options).await), http(&options));
+        let services = Arc::new(Services::new(&handle, &options).await);
+        let http = http(&options);
         let connections = handle.service.connections();
         let serve = |(scope, listener): (Scope, Listener)| {
             let address = tracing::field::display(&listener.socket);
@@ -84,7 +85,8 @@ impl ClientPort {
                 incoming = acceptor.next() => incoming,
                 _ = stopping.wait_for(|stop| *stop) => break,
             };
-            let (port, watcher) = (self.clone(), graceful.watcher());
+            let port = self.clone();
+            let watcher = graceful.watcher();
             incoming.spawn(|accepted| port.serve_http(accepted, watcher));
         }
         drop(acceptor);

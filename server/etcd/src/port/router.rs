@@ -191,11 +191,13 @@ impl Services {
 
     /// Passes a request to its handler: the most frequent ones directly, the others through the library.
     fn call(&self, service: Service, request: CallRequest) -> Call {
-        let (handlers, max_bytes) = (self.handlers.clone(), self.max_message_bytes);
+        let handlers = self.handlers.clone();
+        let max_bytes = self.max_message_bytes;
         let identified_at = request.extensions().get::<Arc<Caller>>().map(|_| Instant::now());
         let fits = move |length| oversize::check(length, max_bytes);
         let is_admitted = || {
-            let (writes, mut is_first_chunk) = (self.handle.service.writes().clone(), true);
+            let writes = self.handle.service.writes().clone();
+            let mut is_first_chunk = true;
             move |length| {
                 fits(length)?;
                 writes
@@ -343,7 +345,8 @@ impl ConnectionServices {
         if !self.services.cors.admits_websocket(&request, has_ambient_credentials) {
             return websocket::forbidden();
         }
-        let (services, of_call) = (self.services.clone(), reserved.clone());
+        let services = self.services.clone();
+        let of_call = reserved.clone();
         let post: Post = Box::new(|request| {
             Box::pin(async move { services.serve_json(of_call, request).await })
         });

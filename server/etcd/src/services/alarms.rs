@@ -52,7 +52,9 @@ pub(crate) async fn alarm(
     handle: &Handle,
     request: &pb::AlarmRequest,
 ) -> Result<pb::AlarmResponse, Status> {
-    let (action, member, wanted) = (request.action(), request.member_id, request.alarm());
+    let action = request.action();
+    let member = request.member_id;
+    let wanted = request.alarm();
     let kinds: &[AlarmKind] = match wanted {
         pb::AlarmType::None => &[],
         pb::AlarmType::Nospace => &[AlarmKind::NoSpace],

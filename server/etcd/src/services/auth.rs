@@ -77,7 +77,8 @@ impl Auth for AuthService {
     ) -> Result<Response<pb::AuthStatusResponse>, Status> {
         let (state, header) = self.read(&request).await?;
         let users = state.users();
-        let (enabled, auth_revision) = (users.is_enabled(), users.revision());
+        let enabled = users.is_enabled();
+        let auth_revision = users.revision();
         Ok(Response::new(pb::AuthStatusResponse { header, enabled, auth_revision }))
     }
 
@@ -192,7 +193,8 @@ impl Auth for AuthService {
         request: Request<pb::AuthRoleGetRequest>,
     ) -> Result<Response<pb::AuthRoleGetResponse>, Status> {
         let (state, header) = self.read(&request).await?;
-        let (role, handle) = (&request.get_ref().role, self.handle.of(&request));
+        let role = &request.get_ref().role;
+        let handle = self.handle.of(&request);
         let is_own = match handle.service.caller() {
             Some(Caller::User { name, .. }) => {
                 state.users().user(name).is_some_and(|user| user.roles.contains(role))
@@ -201,7 +203,8 @@ impl Auth for AuthService {
         };
         handle.permit(&state, if is_own { Access::AnyUser } else { Access::Root })?;
         let permissions = state.users().role(role).ok_or(ApiError::RoleNotFound)?;
-        let (key, range_end) = (Bytes::new(), Bytes::from_static(b"\0"));
+        let key = Bytes::new();
+        let range_end = Bytes::from_static(b"\0");
         let everything =
             (role == ROOT).then_some(Permission { reads: true, writes: true, key, range_end });
         let perm = permissions.iter().chain(&everything).map(permission).collect();

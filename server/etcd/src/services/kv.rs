@@ -146,7 +146,8 @@ impl Kv for KvService {
         let Admitted { read, response, state, responder } =
             service.admit_large_read(is_serializable, access(&request), state, responder).await?;
         let selection = pool.run(move || {
-            let (_read, state) = (read, state);
+            let _read = read;
+            let state = state;
             state.select(&request)
         });
         let selection =
@@ -160,7 +161,8 @@ impl Kv for KvService {
         request: Request<pb::PutRequest>,
     ) -> Result<Response<pb::PutResponse>, Status> {
         self.handle.admit(&request)?;
-        let (serial, service) = (session::serial(&request)?, self.of(&request));
+        let serial = session::serial(&request)?;
+        let service = self.of(&request);
         let request = request.into_inner();
         let size_bytes = request.encoded_len();
         let Executed { response, responder, .. } =
@@ -173,7 +175,8 @@ impl Kv for KvService {
         request: Request<pb::DeleteRangeRequest>,
     ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
         self.handle.admit(&request)?;
-        let (serial, service) = (session::serial(&request)?, self.of(&request));
+        let serial = session::serial(&request)?;
+        let service = self.of(&request);
         let request = request.into_inner();
         let size_bytes = request.encoded_len();
         let Executed { response, responder, .. } =
@@ -189,7 +192,8 @@ impl Kv for KvService {
         request: Request<pb::TxnRequest>,
     ) -> Result<Response<pb::TxnResponse>, Status> {
         self.handle.admit(&request)?;
-        let (serial, service) = (session::serial(&request)?, self.of(&request));
+        let serial = session::serial(&request)?;
+        let service = self.of(&request);
         let request = request.into_inner();
         let size_bytes = request.encoded_len();
         let request = request.into_store();
@@ -252,7 +256,8 @@ impl KvService {
         let is_readable = request.revision <= 0
             || (state.compact_revision()..=state.revision()).contains(&request.revision);
         let shared = is_readable.then(|| self.ranges.find(&request, state.revision())).flatten();
-        let (this, revision) = (self.clone(), state.revision());
+        let this = self.clone();
+        let revision = state.revision();
         if let Some(Some(body)) = shared.as_ref().and_then(|shared| shared.get()) {
             pool.discard(state);
             let chunks = Chunks::encoded_range(responder, revision, body.clone());
@@ -287,12 +292,10 @@ impl KvService {
             self.admit_large_read(is_serializable, Access::Txn(&request), state, responder).await?;
         let this = self.clone();
         let chunks = pool.run_in_steps(move |is_over| {
-            let (_read, response) = (
-                read,
-                state
-                    .read_txn_lazily(&request, MAX_COMPARED_KEYS)
-                    .map_err(|why| this.rejected(why))?,
-            );
+            let _read = read;
+            let response = state
+                .read_txn_lazily(&request, MAX_COMPARED_KEYS)
+                .map_err(|why| this.rejected(why))?;
             let response = response.ok_or_else(|| rejected(Rejection::TooManyOps))?;
             Chunks::txn(responder, response, is_over).map_err(|why| this.not_encoded(why))
         });
@@ -316,10 +319,8 @@ impl KvService {
             return Ok(Admitted { read, response, state, responder });
         }
         pool.discard(state);
-        let (response, read) = (
-            pool.response_permit().await.map_err(to_status)?,
-            pool.read_permit().await.map_err(to_status)?,
-        );
+        let response = pool.response_permit().await.map_err(to_status)?;
+        let read = pool.read_permit().await.map_err(to_status)?;
         let (state, responder) = self.state(is_serializable, access).await?;
         Ok(Admitted { read, response, state, responder })
     }
@@ -332,7 +333,8 @@ impl KvService {
         let pool = self.handle.service.pool();
         let (read, response) = pool.permits_for_executed().await.map_err(to_status)?;
         let chunks = pool.run_in_steps(move |is_over| {
-            let (_read, chunks) = (read, chunks(is_over));
+            let _read = read;
+            let chunks = chunks(is_over);
             chunks
         });
         let chunks = chunks.await.map_err(|_| ApiError::Stopped)?.map_err(|why| match why {

@@ -42,11 +42,10 @@ pub(crate) async fn respond<T: Message + Default>(
     // What waits holds no state.
     let pool = handle.service.pool();
     pool.discard(latest);
-    let (permit, read) = (
-        pool.response_permit().await.map_err(to_status)?,
-        pool.read_permit().await.map_err(to_status)?,
-    );
-    let (latest, caller) = (handle.read().await?, handle.clone());
+    let permit = pool.response_permit().await.map_err(to_status)?;
+    let read = pool.read_permit().await.map_err(to_status)?;
+    let latest = handle.read().await?;
+    let caller = handle.clone();
     let chunks = pool.run(move || {
         let _read = read;
         // This may take as long as the list.

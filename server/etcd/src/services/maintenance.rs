@@ -104,7 +104,8 @@ impl Maintenance for MaintenanceService {
             return Ok(Response::new(responder.hash_kv(store_revision, hash)));
         }
         let hash = pool.run(move || {
-            let (_permit, state) = (permit, state);
+            let _permit = permit;
+            let state = state;
             state.hash_kv(revision)
         });
         let hash = hash.await.map_err(|_| ApiError::Stopped)?.map_err(rejected)?;

@@ -60,7 +60,8 @@ impl RangeChunks {
             return Ok(None);
         }
         // After many small pairs the count is high, and large values would be loaded by the thousand.
-        let (mut kvs, mut bytes) = (Vec::new(), 0);
+        let mut kvs = Vec::new();
+        let mut bytes = 0;
         while kvs.len() < self.chunk_keys
             && bytes <= 2 * MAX_CHUNK_BYTES
             && let Some(pair) = self.left.pairs.next()

@@ -41,7 +41,8 @@ impl SharedRanges {
         // Copies: as parts of the message they would keep all of it in memory.
         let [key, range_end] =
             [&wanted.key, &wanted.range_end].map(|key| Bytes::copy_from_slice(key));
-        let (this, shared) = (self.clone(), Shared::default());
+        let this = self.clone();
+        let shared = Shared::default();
         let expiring = Arc::downgrade(&shared);
         ranges.push_front((RangeRequest { key, range_end, ..wanted }, shared));
         ranges.truncate(MAX_RANGES);
@@ -63,8 +64,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn identical_ranges_at_one_revision_are_shared_until_they_expire() {
-        let (ranges, latest) =
-            (SharedRanges::default(), RangeRequest { key: "a".into(), ..RangeRequest::default() });
+        let ranges = SharedRanges::default();
+        let latest = RangeRequest { key: "a".into(), ..RangeRequest::default() };
         assert!(
             ranges.find(&latest, 7).is_none(),
             "the first client does not wait for the whole response"

@@ -51,7 +51,8 @@ impl ValueCache {
 
     /// Adds a value, unless it would take more than half of the cache.
     pub fn insert(&mut self, reference: ValueRef, value: Bytes) {
-        let (bytes, max_bytes) = (ENTRY_BYTES + value.len(), self.max_bytes / 2);
+        let bytes = ENTRY_BYTES + value.len();
+        let max_bytes = self.max_bytes / 2;
         if bytes > max_bytes {
             return;
         }

@@ -42,7 +42,9 @@ impl File {
         let mut footer = [0; FOOTER_BYTES];
         reader.read_exact_at(footer_offset, &mut footer)?;
         let mut rest = &footer[..];
-        let (end, table_offset, crc) = (rest.get_u32_le(), rest.get_u32_le(), rest.get_u32_le());
+        let end = rest.get_u32_le();
+        let table_offset = rest.get_u32_le();
+        let crc = rest.get_u32_le();
         if rest != MAGIC || end > table_offset || u64::from(table_offset) > footer_offset {
             return Err(damaged());
         }
@@ -104,8 +106,11 @@ pub(super) fn write(
 ) -> io::Result<usize> {
     let (mut compressor, dictionary) =
         compresses.then(|| compressor_for(values, get)).flatten().unzip();
-    let (mut tail, mut offset, mut count) = (dictionary.unwrap_or_default(), 0_u32, 0);
-    let (dictionary_len, mut previous_main) = (tail.len() as u32, 0);
+    let mut tail = dictionary.unwrap_or_default();
+    let mut offset = 0_u32;
+    let mut count = 0;
+    let dictionary_len = tail.len() as u32;
+    let mut previous_main = 0;
     for &reference in values {
         let Some(value) = get(reference) else { continue };
         let stored =
@@ -147,7 +152,8 @@ fn compressor_for(
         }
     }
     let mut compressor = Compressor::new(&dictionary)?;
-    let (mut plain_bytes, mut compressed_bytes) = (0, 0);
+    let mut plain_bytes = 0;
+    let mut compressed_bytes = 0;
     for number in 0..PROBES.min(values.len()) {
         let probe = get(values[(spread(number) + 1).min(values.len() - 1)]).unwrap_or_default();
         plain_bytes += probe.len();
@@ -170,8 +176,8 @@ mod tests {
     fn encode(values: &[Bytes]) -> Vec<u8> {
         let references: Vec<_> =
             values.iter().enumerate().map(|(at, value)| reference(at, value)).collect();
-        let (mut out, mut get) =
-            (Vec::new(), |it: ValueRef| values.get(it.revision.main as usize - 2).cloned());
+        let mut out = Vec::new();
+        let mut get = |it: ValueRef| values.get(it.revision.main as usize - 2).cloned();
         assert_eq!(
             write(&mut out, &references, true, &mut get).expect("it is memory"),
             values.len()
@@ -193,7 +199,8 @@ mod tests {
 
     /// Values of 1,000 random bytes, of which so many are the same in all.
     fn values(count: usize, common_bytes: usize) -> Vec<Bytes> {
-        let (mut random, mut value) = (fastrand::Rng::with_seed(1), [0; 1000]);
+        let mut random = fastrand::Rng::with_seed(1);
+        let mut value = [0; 1000];
         random.fill(&mut value);
         let next = |_| {
             random.fill(&mut value[common_bytes..]);

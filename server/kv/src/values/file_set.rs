@@ -31,7 +31,8 @@ pub(super) struct Listed {
 
 impl Listed {
     pub(super) fn new(file: File, len_bytes: u64) -> Listed {
-        let (span, plain_bytes) = (file.table.span, file.table.plain_bytes);
+        let span = file.table.span;
+        let plain_bytes = file.table.plain_bytes;
         Listed {
             span,
             file: Arc::new(file),

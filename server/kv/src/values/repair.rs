@@ -46,7 +46,8 @@ fn batch(values: impl Iterator<Item = ValueRef>) -> impl Iterator<Item = ValueRe
 
 /// Requests some of the damaged values, beginning with another one at each attempt.
 pub(crate) fn request(storage: &Storage, attempt: u64) -> Option<Bytes> {
-    let (first, last) = (storage.damaged.get_min()?, storage.damaged.get_max()?);
+    let first = storage.damaged.get_min()?;
+    let last = storage.damaged.get_max()?;
     // The multiples of the golden ratio are spread evenly, however many there are.
     let fraction = u128::from(attempt.wrapping_mul(0x9e37_79b9_7f4a_7c15));
     let offset = (fraction * (last.revision.main - first.revision.main + 1) as u128) >> 64;
@@ -63,7 +64,9 @@ pub(crate) fn request(storage: &Storage, attempt: u64) -> Option<Bytes> {
 
 /// The requested values that this member can read.
 pub(crate) fn serve(store: &Store, request: &Bytes) -> Option<Bytes> {
-    let (mut request, mut out, mut not_found) = (request.clone(), Vec::new(), BTreeMap::new());
+    let mut request = request.clone();
+    let mut out = Vec::new();
+    let mut not_found = BTreeMap::new();
     let mut put = |reference, value: &[u8]| {
         put_reference(reference, &mut out);
         out.extend_from_slice(value);
@@ -89,7 +92,8 @@ pub(crate) fn serve(store: &Store, request: &Bytes) -> Option<Bytes> {
 
 /// Takes the values of a response that are still damaged. They are unsaved until the next checkpoint. Returns whether there were any.
 pub(crate) fn repair(storage: &mut Storage, store: &mut Store, response: &Bytes) -> bool {
-    let (mut response, mut is_repaired) = (response.clone(), false);
+    let mut response = response.clone();
+    let mut is_repaired = false;
     while let Some(reference) =
         take_reference(&mut response).filter(|it| it.len as usize <= response.len())
     {

@@ -223,7 +223,8 @@ impl Storage {
         store: &mut Store,
         files: &mut dyn SnapshotFiles,
     ) -> io::Result<()> {
-        let (listed, has_repairs) = (files.list(), self.repaired > self.saved_repairs);
+        let listed = files.list();
+        let has_repairs = self.repaired > self.saved_repairs;
         // Also if there is nothing to do, or the member would take one checkpoint after another.
         self.saved_repairs = self.repaired;
         // A snapshot may have arrived without its only file, which only a scan reveals.
@@ -300,7 +301,9 @@ impl Storage {
 
     /// Finds out which values are needed, and forgets the others. Returns those that this member lacks.
     fn scan(&mut self, store: &mut Store) -> Vec<ValueRef> {
-        let (mut unsaved, mut damaged, mut missing) = (BTreeSet::new(), OrdSet::new(), Vec::new());
+        let mut unsaved = BTreeSet::new();
+        let mut damaged = OrdSet::new();
+        let mut missing = Vec::new();
         let set = Arc::make_mut(&mut self.files);
         // A repaired value replaces the copy in a file.
         for (at, _) in store
@@ -347,7 +350,8 @@ impl Storage {
             .collect();
         // Then the oldest, so that neighbours end up in one file.
         due.sort_by_key(|(_, it)| (!it.is_damaged, it.file.id));
-        let (mut rewritten, mut bytes) = (Vec::new(), 0);
+        let mut rewritten = Vec::new();
+        let mut bytes = 0;
         for (at, it) in due {
             bytes += it.live_bytes;
             if bytes > self.full_file_bytes() && !rewritten.is_empty() {
@@ -383,7 +387,8 @@ impl Storage {
                 };
                 value.read().map_err(|error| unreadable.insert(reference, error)).ok()
             };
-            let (cursor, mut count) = (Cursor::from(some[some.len() - 1].revision.main).into(), 0);
+            let cursor = Cursor::from(some[some.len() - 1].revision.main).into();
+            let mut count = 0;
             let id = files.create(cursor, &mut |out| {
                 file::write(out, some, self.options.compresses, &mut get)
                     .map(|written| count = written)
@@ -403,7 +408,8 @@ impl Storage {
     /// See [`Files::open_files`](tenure_replica::StateMachine::open_files).
     pub(crate) fn open(&mut self, store: &mut Store, files: &dyn SnapshotFiles) {
         let known: BTreeMap<_, _> = self.files.open.iter().map(|it| (it.file.id, it)).collect();
-        let (mut set, mut new) = (FileSet::default(), BTreeSet::new());
+        let mut set = FileSet::default();
+        let mut new = BTreeSet::new();
         for info in files.list().into_iter().rev() {
             if let Some(&listed) = known.get(&info.id) {
                 set.open.push(listed.clone());
@@ -488,7 +494,8 @@ mod tests {
 
     #[test]
     fn a_repair_needs_one_checkpoint_even_if_a_snapshot_has_replaced_all_files() {
-        let (mut storage, mut store) = (Storage::default(), Store::default());
+        let mut storage = Storage::default();
+        let mut store = Store::default();
         storage.on_repaired();
         storage.on_loaded(&mut store);
         assert!(storage.needs_snapshot(&store));

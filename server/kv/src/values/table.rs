@@ -46,8 +46,11 @@ pub(super) struct Table {
 impl Table {
     /// None unless the entries ascend, and their values take `values_bytes` of the file.
     pub(super) fn parse(bytes: &[u8], values_bytes: u32) -> Option<Table> {
-        let (mut cursor, mut index, mut last) = (Cursor::default(), Vec::new(), None);
-        let (mut len, mut plain_bytes) = (0_usize, 0);
+        let mut cursor = Cursor::default();
+        let mut index = Vec::new();
+        let mut last = None;
+        let mut len = 0_usize;
+        let mut plain_bytes = 0;
         while (cursor.table_offset as usize) < bytes.len() {
             let start = cursor;
             let ValueRef { revision, len: length, .. } = cursor.next(bytes)?.value;
@@ -98,7 +101,9 @@ impl Cursor {
         let mut rest = &table[self.table_offset as usize..];
         let main = self.previous_main.checked_add_unsigned(take_varint(&mut rest)?)?;
         let mut small = || u32::try_from(take_varint(&mut rest)?).ok();
-        let (sub, len, saved_bytes) = (small()?, small()?, small()?);
+        let sub = small()?;
+        let len = small()?;
+        let saved_bytes = small()?;
         let value =
             ValueRef { revision: Revision { main, sub }, len, crc: rest.try_get_u32_le().ok()? };
         let stored =
@@ -150,7 +155,8 @@ mod tests {
             .flat_map(|main| (0..=main as u32 % 3).map(move |sub| Revision { main, sub: 2 * sub }));
         let values: Vec<_> =
             revisions.map(|revision| ValueRef { revision, len: 300, crc: 7 }).collect();
-        let (mut bytes, mut previous_main) = (Vec::new(), 0);
+        let mut bytes = Vec::new();
+        let mut previous_main = 0;
         for &value in &values {
             put_entry(value, 100, previous_main, &mut bytes);
             previous_main = value.revision.main;

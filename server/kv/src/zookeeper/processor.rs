@@ -208,7 +208,8 @@ impl<T> Processor<T> {
         let Some(connection) = self.connections.get_mut(&id).filter(|it| !it.is_closed) else {
             return;
         };
-        let (identities, bytes) = (connection.identities.clone(), QUEUED_BYTES + bytes);
+        let identities = connection.identities.clone();
+        let bytes = QUEUED_BYTES + bytes;
         connection.queued_bytes += bytes;
         connection.queue.push_back(Pending { tag, request, identities, bytes });
     }
@@ -218,8 +219,8 @@ impl<T> Processor<T> {
     pub fn poll(&mut self, id: u64, now: Time, time_ms: i64) -> Option<(TreeCommand, usize)> {
         let connection = self.connections.get_mut(&id).filter(|it| !it.is_closed)?;
         let session = connection.session?;
-        let (age_us, grace_us) =
-            (now.since_us(connection.renewed_at), grace_us(session.timeout_ms));
+        let age_us = now.since_us(connection.renewed_at);
+        let grace_us = grace_us(session.timeout_ms);
         let is_local = |pending: &Pending<T>| {
             age_us < grace_us && pending.request.is_local(self.are_reads_linearizable)
         };
@@ -399,7 +400,8 @@ impl<T> Processor<T> {
     }
 
     fn trigger(&mut self, Change { zxid, event, node }: &Change) {
-        let (mut path, mut readers) = (None, None);
+        let mut path = None;
+        let mut readers = None;
         let share_bytes = MAX_EVENT_BYTES / self.connections.len().max(1);
         for watches in self.watches.trigger(node.path(), *event).chunk_by(u64::eq) {
             let id = watches[0];
@@ -473,7 +475,9 @@ impl<T> Connection<T> {
 
     /// Moves the writes of the oldest requests into a batch. Also returns how many requests it covers, and their size.
     fn next_batch(&mut self, max_bytes: usize) -> (Vec<Write>, usize, usize) {
-        let (mut writes, mut requests, mut bytes) = (Vec::new(), 0, 0);
+        let mut writes = Vec::new();
+        let mut requests = 0;
+        let mut bytes = 0;
         let Some(identities) = self.queue.front().map(|first| first.identities.clone()) else {
             return (writes, 0, 0);
         };

@@ -97,7 +97,8 @@ impl Watches {
 
     /// The connections that get an event for a change, ascending, once for each watched path. Their one-shot watches are used up.
     pub(super) fn trigger(&mut self, path: &[u8], event: EventType) -> Vec<u64> {
-        let (mut connections, triggered) = (Vec::new(), WatchKinds::triggered_by(event));
+        let mut connections = Vec::new();
+        let triggered = WatchKinds::triggered_by(event);
         for (connection, kinds) in
             self.by_path.get(path).cloned().unwrap_or_default().into_iter().rev()
         {

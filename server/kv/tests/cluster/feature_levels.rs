@@ -27,7 +27,8 @@ fn a_member_that_does_not_understand_its_own_log_does_not_start() {
     let disks = cluster.members[&leader].disks.fork();
     let refused = Member::open(leader, 3, &older(), machine(), disks, cluster.now);
     let refused = refused.err().expect("its log is of a newer version").to_string();
-    let (needed, has) = (FeatureLevel(Kv::FEATURE_LEVEL), older().feature_level);
+    let needed = FeatureLevel(Kv::FEATURE_LEVEL);
+    let has = older().feature_level;
     let why = format!(
         "the cluster uses feature level {needed}, this member understands {has}: start it with a newer version"
     );

@@ -124,7 +124,8 @@ fn a_duplicate_forward_is_not_rejected_if_the_original_is_in_a_log() {
 fn a_first_copy_that_comes_too_late_is_refused_or_dropped_but_never_executed() {
     let mut cluster = Cluster::new(Options::default());
     let old = cluster.await_leader();
-    let (origin, third) = (old % 3 + 1, (old + 1) % 3 + 1);
+    let origin = old % 3 + 1;
+    let third = (old + 1) % 3 + 1;
     let captured = capture(&mut cluster, 0);
     let request = cluster.put(origin, "key", "late");
     cluster.tick();

@@ -95,8 +95,11 @@ impl Member {
         keep_space(&disks.member)?;
         let started =
             start(how(record, options), machine, disks.log.clone(), disks.snap.clone(), now)?;
-        let (replica, log, checkpoints) = (started.replica, started.log, started.checkpoints);
-        let (log_jobs, replies) = (VecDeque::new(), BTreeMap::new());
+        let replica = started.replica;
+        let log = started.log;
+        let checkpoints = started.checkpoints;
+        let log_jobs = VecDeque::new();
+        let replies = BTreeMap::new();
         Ok(Member {
             replica,
             log,

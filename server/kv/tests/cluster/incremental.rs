@@ -24,7 +24,8 @@ const KEYS: u64 = 10_000;
 
 impl Machine {
     fn new(max_dead_bytes: u64) -> Machine {
-        let (store, segments) = (Store::new(), Vec::new());
+        let store = Store::new();
+        let segments = Vec::new();
         let mut empty = State::new(Kv::default(), Index(0));
         let (worker, _) =
             CheckpointWorker::open(MemoryDisk::new(), max_dead_bytes, &mut empty).unwrap();
@@ -41,7 +42,8 @@ impl Machine {
     }
 
     fn put(&mut self, key: u64) {
-        let (key, value) = (Bytes::from(format!("key {key:08}")), Bytes::from(vec![7; 50]));
+        let key = Bytes::from(format!("key {key:08}"));
+        let value = Bytes::from(vec![7; 50]);
         self.apply(&Command::put(PutRequest { key, value, ..PutRequest::default() }));
     }
 

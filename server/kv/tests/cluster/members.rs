@@ -174,7 +174,8 @@ fn a_learner_waits_to_be_promoted_and_is_refused_before_it_has_caught_up() {
 #[test]
 fn a_removed_member_is_forgotten_and_its_id_is_never_reused() {
     let (mut cluster, leader) = cluster();
-    let (at, gone) = (leader, follower_of(leader));
+    let at = leader;
+    let gone = follower_of(leader);
     assert_eq!(change(&mut cluster, at, remove(gone), false), Ok(()));
     assert_eq!(cluster.members[&at].replica.removed_members(), [id(gone)]);
     assert_eq!(cluster.info(at, gone), MemberInfo::default());
@@ -239,7 +240,8 @@ fn c4_a_leader_that_is_asked_to_remove_itself_answers_and_another_one_leads() {
 #[test]
 fn one_member_takes_the_place_of_another_in_one_step() {
     let (mut cluster, leader) = cluster();
-    let (at, old) = (follower_of(leader), follower_of(follower_of(leader)));
+    let at = follower_of(leader);
+    let old = follower_of(follower_of(leader));
     assert_eq!(change(&mut cluster, at, add(4, Learner::Waits), false), Ok(()));
     cluster.boot(4, Disks::default()).unwrap();
     cluster.run_until("the learner has caught up", |cluster| {
@@ -280,7 +282,8 @@ fn a_membership_change_survives_a_leader_change() {
 fn a_leader_that_is_cut_off_does_not_extend_timers() {
     let (mut cluster, leader) = cluster();
     cluster.cut_off = Some(leader);
-    let (now, command) = (cluster.now, Proposal(Command::compact(1)));
+    let now = cluster.now;
+    let command = Proposal(Command::compact(1));
     let request = cluster.members.get_mut(&leader).unwrap().replica.extend_timers(now, &command);
     assert!(matches!(cluster.await_reply(leader, request), Reply::Read(Err(_))));
 }
@@ -290,7 +293,8 @@ fn a_quorum_of_an_outdated_configuration_does_not_extend_timers() {
     let (mut cluster, leader) = cluster();
     let stale = follower_of(leader);
     let extend = |cluster: &mut Cluster| {
-        let (now, command) = (cluster.now, Proposal(Command::compact(1)));
+        let now = cluster.now;
+        let command = Proposal(Command::compact(1));
         let request = cluster.members.get_mut(&stale).unwrap().replica.extend_timers(now, &command);
         matches!(cluster.await_reply(stale, request), Reply::Read(Ok(())))
     };
@@ -442,7 +446,8 @@ fn a_learner_dropped_during_a_voter_change_is_recorded_as_removed() {
 #[test]
 fn peer_urls_can_be_updated_but_must_be_unique() {
     let (mut cluster, leader) = cluster();
-    let (at, other) = (follower_of(leader), leader);
+    let at = follower_of(leader);
+    let other = leader;
     let update = |to: u64| MemberChange::Update { id: id(at), peer_urls: url(to) };
     assert_eq!(change(&mut cluster, at, update(9), false), Ok(()));
     assert_eq!(cluster.info(at, at).peer_urls, url(9), "and what is published does not undo it");
@@ -572,8 +577,8 @@ fn the_leader_refuses_a_change_whose_caller_is_not_root() {
         cluster.await_reply(follower, request);
     }
     for name in ["ann", "root"] {
-        let (now, caller) =
-            (cluster.now, Caller::User { name: name.into(), proof: Proof::Certificate });
+        let now = cluster.now;
+        let caller = Caller::User { name: name.into(), proof: Proof::Certificate };
         let replica = &mut cluster.members.get_mut(&follower).unwrap().replica;
         let request =
             replica.change_members(now, add(4, Learner::Waits), false, Some(caller.to_bytes()));

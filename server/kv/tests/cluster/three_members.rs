@@ -346,7 +346,8 @@ type Transfers = (Rc<RefCell<BTreeSet<EntryId>>>, Rc<Cell<bool>>);
 
 fn watch_transfers(cluster: &mut Cluster) -> Transfers {
     let transfers: Transfers = Default::default();
-    let (begun, arrive) = (Rc::clone(&transfers.0), Rc::clone(&transfers.1));
+    let begun = Rc::clone(&transfers.0);
+    let arrive = Rc::clone(&transfers.1);
     cluster.network = Box::new(move |_, _, message| {
         let PeerMessage::Raft(Envelope {
             message: Message::InstallSnapshot { snapshot, chunk },

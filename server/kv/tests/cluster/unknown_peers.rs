@@ -41,8 +41,10 @@ fn raft(to: u64, term: Term, message: Message) -> PeerMessage {
 /// All messages that a non-member could send to `to` and that would do harm if they were accepted.
 fn lies(cluster: &Cluster, to: u64) -> Vec<PeerMessage> {
     let node = cluster.members[&to].replica.node();
-    let (term, log) = (node.current_term(), node.log());
-    let (last, commit_index) = (log.last(), log.commit_index());
+    let term = node.current_term();
+    let log = node.log();
+    let last = log.last();
+    let commit_index = log.commit_index();
     let next = Term(term.0 + 1);
     let payload = Payload::Command(command_of(UNKNOWN_PEER, 1, 1, &put("lie")));
     let entry = Entry { id: EntryId::new(last.index.next(), next), time: ClusterTime(0), payload };
@@ -236,7 +238,8 @@ fn a_forward_that_the_leader_cannot_execute_is_certainly_not_done() {
 fn leadership_is_not_handed_to_a_member_that_has_just_died() {
     let mut cluster = Cluster::new(Options::default());
     let leader = cluster.await_leader();
-    let (dead, behind) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let dead = leader % 3 + 1;
+    let behind = (leader + 1) % 3 + 1;
     // The member that will die has the whole log, the other one almost all of it.
     cluster.network = Box::new(move |from, to, message| {
         let is_append = matches!(

@@ -29,7 +29,8 @@ fn damage_files(cluster: &mut Cluster, number: u64) {
 }
 
 fn lead(cluster: &mut Cluster, number: u64) {
-    let (leader, now) = (cluster.await_leader(), cluster.now);
+    let leader = cluster.await_leader();
+    let now = cluster.now;
     let replica = &mut cluster.members.get_mut(&leader).unwrap().replica;
     replica.transfer_leadership(now, Some(id(number))).unwrap();
     cluster.run_until("the transfer", |cluster| cluster.leader() == Some(number));

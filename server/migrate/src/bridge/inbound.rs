@@ -24,8 +24,8 @@ impl Bridge {
         transport: Transport<'_>,
     ) -> Result<(), UnknownEntry> {
         let Some(from) = self.sender_of(replica, message) else { return Ok(()) };
-        let (mut term, last) =
-            (Term(message.term), EntryId::new(Index(message.index), Term(message.log_term)));
+        let mut term = Term(message.term);
+        let last = EntryId::new(Index(message.index), Term(message.log_term));
         let node = replica.node();
         if matches!(message.kind, kind::PRE_VOTE | kind::VOTE)
             && node
@@ -105,8 +105,8 @@ impl Bridge {
         let (Some(from), Some(metadata)) = (self.sender_of(replica, message), metadata) else {
             return false;
         };
-        let (node, last) =
-            (replica.node(), EntryId::new(Index(metadata.index), Term(metadata.term)));
+        let node = replica.node();
+        let last = EntryId::new(Index(metadata.index), Term(metadata.term));
         let is_believed =
             node.knows(from) || node.configuration().is_empty() || node.leader_id().is_none();
         if message.term < node.current_term().0 || metadata.term > message.term || !is_believed {
@@ -149,7 +149,8 @@ impl Bridge {
         replica: &Replica,
         append: &raftpb::Message,
     ) -> Result<Option<LogSlice>, UnknownEntry> {
-        let (node, log) = (replica.node(), replica.node().log());
+        let node = replica.node();
+        let log = replica.node().log();
         let prev = EntryId::new(Index(append.index), Term(append.log_term));
         if append.term < node.current_term().0
             || prev.index > log.commit_index() && !log.matches(prev)

@@ -240,7 +240,9 @@ impl Bridge {
 
 /// Asks etcd's leader to hand over to a member.
 fn transfer(replica: &Replica, leader: NodeId, successor: NodeId) -> raftpb::Message {
-    let (to, from, term) = (leader.as_u64(), successor.as_u64(), replica.node().current_term().0);
+    let to = leader.as_u64();
+    let from = successor.as_u64();
+    let term = replica.node().current_term().0;
     raftpb::Message { kind: kind::TRANSFER_LEADER, to, from, term, ..Default::default() }
 }
 

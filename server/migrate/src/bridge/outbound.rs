@@ -23,7 +23,8 @@ pub(super) fn proposal(
 ) -> raftpb::Message {
     let entries =
         requests.into_iter().map(|data| raftpb::Entry { data, ..Default::default() }).collect();
-    let (to, from) = (leader.as_u64(), from.as_u64());
+    let to = leader.as_u64();
+    let from = from.as_u64();
     raftpb::Message { kind: kind::PROPOSE, to, from, term: term.0, entries, ..Default::default() }
 }
 
@@ -129,7 +130,8 @@ fn forward_writes(
     mut forward: Forward,
     transport: Transport<'_>,
 ) {
-    let (mut requests, mut attempts) = (Vec::new(), Vec::new());
+    let mut requests = Vec::new();
+    let mut attempts = Vec::new();
     forward.commands.retain(|bytes| {
         let id = ProposalId::of(bytes).expect("the replica has encoded it");
         let command = command_bytes(bytes).and_then(|bytes| Command::decode(&bytes).ok());

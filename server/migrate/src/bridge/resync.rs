@@ -75,8 +75,10 @@ impl Resync {
 
     /// Fills the leader's log, or has the leader campaign.
     pub(super) fn on_time(&mut self, now: Time, replica: &Replica, transport: Transport<'_>) {
-        let (node, log) = (replica.node(), replica.node().log());
-        let (own, term) = (node.id(), node.current_term());
+        let node = replica.node();
+        let log = replica.node().log();
+        let own = node.id();
+        let term = node.current_term();
         let Some(leader) = node.leader_id().filter(|_| term == self.acknowledged_in) else {
             return;
         };
@@ -99,7 +101,9 @@ impl Resync {
         {
             self.not_before = now.after(PAUSE_US);
             // The higher term makes it a follower, which may then take the message.
-            let (to, from, term) = (leader.as_u64(), own.as_u64(), term.0 + 1);
+            let to = leader.as_u64();
+            let from = own.as_u64();
+            let term = term.0 + 1;
             transport(raftpb::Message {
                 kind: kind::TIMEOUT_NOW,
                 to,

@@ -187,8 +187,8 @@ impl fmt::Display for Report {
             applied.index,
             last.index.0 - applied.index.0
         )?;
-        let (disk, memory) =
-            (self.disk_bytes.div_ceil(1 << 20), self.memory_bytes.div_ceil(1 << 20));
+        let disk = self.disk_bytes.div_ceil(1 << 20);
+        let memory = self.memory_bytes.div_ceil(1 << 20);
         writeln!(
             f,
             "needs: at most {disk} MiB of free disk space, and a memory budget of {memory} MiB for these keys"

@@ -89,16 +89,15 @@ pub fn export(
     let store = state.machine().store();
     let term = 2 + u64::from(checksum(store, &members)?) % TERMS;
     // etcd would take an incomplete `member` for that of a new cluster.
-    let (staging, metadata) = (
-        output.join("member.tmp"),
-        Metadata { member_id: member_id.as_u64(), cluster_id: identity.cluster_id },
-    );
+    let staging = output.join("member.tmp");
+    let metadata = Metadata { member_id: member_id.as_u64(), cluster_id: identity.cluster_id };
     fs::create_dir_all(output).map_err(failed("create", output))?;
     write_member(&staging, metadata, store, &members, term)?;
     fs::rename(&staging, output.join("member"))
         .and_then(|()| File::open(output)?.sync_all())
         .map_err(failed("rename", &staging))?;
-    let (output, name) = (output.to_owned(), own.info.name.clone());
+    let output = output.to_owned();
+    let name = own.info.name.clone();
     Ok(Exported {
         output,
         name,
@@ -144,7 +143,8 @@ fn write_member(
     members: &Members,
     term: u64,
 ) -> Result<(), MigrateError> {
-    let (snap_dir, wal_dir) = (directory.join("snap"), directory.join("wal"));
+    let snap_dir = directory.join("snap");
+    let wal_dir = directory.join("wal");
     [directory, &snap_dir, &wal_dir].into_iter().try_for_each(create_directory)?;
     let path = snap_dir.join("db");
     let write = |file: File| {

@@ -53,7 +53,8 @@ impl Recent {
         let is_replaced = |entry: &raftpb::Entry| {
             marks.iter().any(|&(index, term)| index == entry.index && term != entry.term)
         };
-        let (mut start, mut kept) = (last, Vec::new());
+        let mut start = last;
+        let mut kept = Vec::new();
         while let Some(entry) = self.entries.pop_back().filter(|entry| id_of(entry) == start)
             && let Some(before) = self.entries.back().filter(|before| !is_replaced(before))
             && let Ok(meaning) = meaning(&entry, rules)

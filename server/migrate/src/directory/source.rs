@@ -65,13 +65,14 @@ impl Database {
                 .map_err(|why| damaged(path, why))?;
             Ok::<Vec<(Bytes, Bytes)>, MigrateError>(pairs)
         };
-        let (meta, cluster) = (pairs("meta")?, pairs("cluster")?);
+        let meta = pairs("meta")?;
+        let cluster = pairs("cluster")?;
         let get = |name: &str| {
             meta.iter().chain(&cluster).find(|(key, _)| key == name).map(|(_, value)| &value[..])
         };
         let number = |name| Some(u64::from_be_bytes(get(name)?.try_into().ok()?));
-        let (index, term) =
-            (number("consistent_index").unwrap_or(0), number("term").filter(|&term| term > 0));
+        let index = number("consistent_index").unwrap_or(0);
+        let term = number("term").filter(|&term| term > 0);
         let mut minor = None;
         for version in ["clusterVersion", "storageVersion"]
             .into_iter()
@@ -192,7 +193,8 @@ struct Logged {
 impl Source {
     pub(crate) fn read(layout: &Layout, rules: Rules) -> Result<Source, MigrateError> {
         layout.check_access()?;
-        let (log_dir, segments) = (layout.log_dir(), segments(layout)?);
+        let log_dir = layout.log_dir();
+        let segments = segments(layout)?;
         let mut outline = Outline::default();
         let end = read_log(&segments, &mut |record| outline.take(record))?;
         outline.metadata.dedup();
@@ -400,7 +402,8 @@ fn read_log(segments: &[PathBuf], take: &mut dyn FnMut(Record)) -> Result<End, M
 /// The entry from which the members are replayed, the database, and the members at that entry. It is the newest snapshot that has a
 /// file and that the WAL confirms; else the beginning of the log; else the last entry in the database, as in etcd 3.7.
 fn base(layout: &Layout, outline: &Outline) -> Result<(EntryId, Database, V2Store), MigrateError> {
-    let (snap_dir, files) = (layout.snap_dir(), layout.etcd_files(&layout.snap_dir()));
+    let snap_dir = layout.snap_dir();
+    let files = layout.etcd_files(&layout.snap_dir());
     let find = |name: &str| files.iter().find(|(other, _)| other == name).map(|(_, path)| path);
     let mut marks: Vec<_> = outline
         .marks

@@ -65,7 +65,8 @@ pub(crate) fn convert(
     source: Source,
     memory_budget_bytes: Option<u64>,
 ) -> Result<(), MigrateError> {
-    let (layout, started) = (Layout::of(options), Instant::now());
+    let layout = Layout::of(options);
+    let started = Instant::now();
     let (machine, report) = with_progress("reading etcd's database", None, || {
         load(&layout, &source, memory_budget_bytes)
     })?;
@@ -140,7 +141,8 @@ fn with_progress<T>(step: &str, directory: Option<&Path>, work: impl FnOnce() ->
         let entries = fs::read_dir(directory).into_iter().flatten().flatten();
         entries.filter_map(|entry| entry.metadata().ok()).map(|metadata| metadata.len()).sum()
     };
-    let (before_bytes, started) = (directory.map_or(0, size_bytes), Instant::now());
+    let before_bytes = directory.map_or(0, size_bytes);
+    let started = Instant::now();
     let (running, ended) = mpsc::channel::<()>();
     std::thread::scope(|scope| {
         scope.spawn(move || {

@@ -157,15 +157,16 @@ impl V2Store {
     /// Reads it; what cannot be read is empty.
     pub fn decode(bytes: &[u8]) -> V2Store {
         let store: Value = serde_json::from_slice(bytes).unwrap_or_default();
-        let (own, keys) =
-            (&store["Root"]["Children"]["0"]["Children"], &store["Root"]["Children"]["1"]);
+        let own = &store["Root"]["Children"]["0"]["Children"];
+        let keys = &store["Root"]["Children"]["1"];
         let children = |node: &Value| node["Children"].as_object().cloned().unwrap_or_default();
         let member = |(id, node): (String, Value)| {
             let part = |name: &str| {
                 let text = node["Children"][name]["Value"].as_str().unwrap_or_default();
                 Member::from_json(&serde_json::from_str(text).unwrap_or_default())
             };
-            let (raft, published) = (part("raftAttributes"), part("attributes"));
+            let raft = part("raftAttributes");
+            let published = part("attributes");
             Some((
                 parse_id(&id)?,
                 Member {

@@ -125,8 +125,8 @@ impl Reader {
             if header == 0 {
                 return Ok(if has_data(input)? { End::Gap(offset) } else { End::Clean });
             }
-            let (len, padding) =
-                (header & LENGTH_MASK, if header >> 63 == 1 { header >> 56 & 7 } else { 0 });
+            let len = header & LENGTH_MASK;
+            let padding = if header >> 63 == 1 { header >> 56 & 7 } else { 0 };
             if len > MAX_RECORD_BYTES {
                 return Err(WalError::Damaged(offset));
             }
@@ -185,7 +185,8 @@ fn read_up_to(input: &mut dyn Read, len: u64) -> io::Result<Vec<u8>> {
 
 /// Whether anything but zeros is left.
 fn has_data(input: &mut dyn Read) -> io::Result<bool> {
-    let (mut buffer, zeros) = (vec![0; 64 << 10], vec![0; 64 << 10]);
+    let mut buffer = vec![0; 64 << 10];
+    let zeros = vec![0; 64 << 10];
     while let count @ 1.. = input.read(&mut buffer)? {
         if buffer[..count] != zeros[..count] {
             return Ok(true);
@@ -212,11 +213,13 @@ pub fn encode_segment(records: &[Record]) -> Vec<u8> {
         Record::State(state) => (STATE, state.encode_to_vec()),
         Record::Snapshot(mark) => (SNAPSHOT, mark.encode_to_vec()),
     });
-    let (mut out, mut crc) = (Vec::new(), 0);
+    let mut out = Vec::new();
+    let mut crc = 0;
     for (kind, data) in [(CHECKSUM, Vec::new())].into_iter().chain(records) {
         crc = crc32c::crc32c_append(crc, &data);
         let record = RawRecord { kind, crc, data: data.into() }.encode_to_vec();
-        let (len, padding) = (record.len() as u64, record.len().next_multiple_of(8) - record.len());
+        let len = record.len() as u64;
+        let padding = record.len().next_multiple_of(8) - record.len();
         out.extend(
             if padding == 0 { len } else { len | (0x80 | padding as u64) << 56 }.to_le_bytes(),
         );
@@ -270,7 +273,8 @@ mod tests {
 
     #[test]
     fn a_segment_must_continue_the_checksum() {
-        let (segment, mut reader) = (encode_segment(&entries()), Reader::default());
+        let segment = encode_segment(&entries());
+        let mut reader = Reader::default();
         assert!(reader.read_segment(&mut &segment[..], &mut drop).is_ok());
         assert!(matches!(
             reader.read_segment(&mut &segment[..], &mut drop),

@@ -179,8 +179,8 @@ impl Predecessor<Kv> for Driver {
         let now = (replica.membership_version(), node.leader_id());
         let before = self.seen.replace(now);
         if before.is_none() {
-            let (events, mut ticks) =
-                (self.shared.events.clone(), tokio::time::interval(self.tick));
+            let events = self.shared.events.clone();
+            let mut ticks = tokio::time::interval(self.tick);
             ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
             self.tasks.spawn(async move {
                 while events.send(Event::Tick).await.is_ok() {

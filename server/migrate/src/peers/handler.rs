@@ -224,7 +224,8 @@ async fn receive_snapshot(shared: &Arc<Shared>, body: Body) -> io::Result<()> {
     let stored = async {
         let path = database_path.clone();
         store(spawn_blocking(move || File::create(path)).await??, reader).await?;
-        let (path, snapshot) = (database_path.clone(), snapshot.clone());
+        let path = database_path.clone();
+        let snapshot = snapshot.clone();
         // What cannot be installed must not replace the state.
         spawn_blocking(move || Database::open(&path)?.validate(&snapshot))
             .await?

@@ -129,7 +129,8 @@ async fn check_peers(options: &Options, source: &Source) -> Result<(), MigrateEr
 /// was added there for it. Otherwise this does nothing.
 pub async fn join(options: &Options) -> Result<(), MigrateError> {
     let (own, others) = options.initial_peer_urls().map_err(StartError::from)?;
-    let (client, give_up) = (client(options)?, Instant::now() + ASK_TIMEOUT);
+    let client = client(options)?;
+    let give_up = Instant::now() + ASK_TIMEOUT;
     let mut own: Vec<String> = own.iter().map(Url::to_string).collect();
     own.sort();
     loop {

@@ -138,8 +138,10 @@ impl Migration {
         settings: Settings,
     ) -> Migration {
         let replica = recovered.replica();
-        let (identity, is_following) = (*replica.identity(), replica.node().follows_predecessor());
-        let (is_inheriting, revision) = (replica.is_inheriting(), replica.store().revision());
+        let identity = *replica.identity();
+        let is_following = replica.node().follows_predecessor();
+        let is_inheriting = replica.is_inheriting();
+        let revision = replica.store().revision();
         let (events, queue) = mpsc::channel(MAX_EVENTS);
         let shared = Arc::new(Shared {
             cluster_id: identity.cluster_id,

@@ -168,8 +168,8 @@ async fn open(shared: &Shared, peer: NodeId, url: &Url) -> io::Result<Option<Rea
             "cluster ID mismatch: it belongs to cluster {other}, and this member to {cluster_id}; check the data directories"
         )));
     }
-    let (is_tenure, version) =
-        (headers.contains_key(TENURE), text(headers, SERVER_VERSION).unwrap_or_default());
+    let is_tenure = headers.contains_key(TENURE);
+    let version = text(headers, SERVER_VERSION).unwrap_or_default();
     if response.status() == StatusCode::OK && !is_tenure {
         if !minor_version(version)
             .is_some_and(|minor| (OLDEST_FOLLOWED_MINOR..=NEWEST_MINOR).contains(&minor))

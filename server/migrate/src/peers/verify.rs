@@ -96,10 +96,12 @@ impl Verifier {
 
     /// Compares again and again. It is dropped at the switch.
     pub(super) async fn run(mut self) {
-        let (mut logged_at, mut warned_at) = (None::<Instant>, Instant::now());
+        let mut logged_at = None::<Instant>;
+        let mut warned_at = Instant::now();
         let mut leader_errors = LogThrottle::default();
         loop {
-            let (view, started) = (self.shared.view.borrow().clone(), Instant::now());
+            let view = self.shared.view.borrow().clone();
+            let started = Instant::now();
             let verdict = self.judge(&view).await;
             let leader = view.leader_id.map(hex);
             let vouched = view.leader_id.filter(|&id| view.origin != Some(id));
@@ -207,8 +209,8 @@ impl Verifier {
         // A linearizable read has all that etcd had applied. It takes the longest while the member catches up.
         let read = async || self.service.read().await.ok().map(|point| point.state);
         let state = read().await?;
-        let (revision, compact_revision) =
-            (up_to.unwrap_or(state.revision()), state.compact_revision());
+        let revision = up_to.unwrap_or(state.revision());
+        let compact_revision = state.compact_revision();
         if revision <= compact_revision && up_to.is_some() {
             return Some(Comparison::Impossible(COMPACTED));
         }
@@ -303,8 +305,8 @@ impl Verifier {
         }
         // Go leaves out zeros.
         let number = |name: &str| body[name].as_i64().unwrap_or(0);
-        let (revision, hash) =
-            (body["header"]["revision"].as_i64()?, u32::try_from(number("hash")).ok()?);
+        let revision = body["header"]["revision"].as_i64()?;
+        let hash = u32::try_from(number("hash")).ok()?;
         Some(Response::Hash { hash, revision, compact_revision: number("compact_revision") })
     }
 }

@@ -54,10 +54,8 @@ impl MemberEvent {
         let is_taken = |urls: &[String]| {
             others().flat_map(|other| &other.info.peer_urls).any(|url| urls.contains(url))
         };
-        let (voters, learners) = (
-            others().filter(|it| !it.is_learner).count(),
-            others().filter(|it| it.is_learner).count(),
-        );
+        let voters = others().filter(|it| !it.is_learner).count();
+        let learners = others().filter(|it| it.is_learner).count();
         match self {
             MemberEvent::Add(new) if is_taken(&new.info.peer_urls) => {}
             MemberEvent::Add(new)

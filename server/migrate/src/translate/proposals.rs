@@ -65,7 +65,8 @@ pub fn proposal(id: ProposalId, command: Command, users: &Users) -> Option<Bytes
 fn authorize_reads(TxnRequest { compare, success, failure }: &mut TxnRequest) {
     for operation in success.iter().chain(&*failure) {
         if let RequestOp::Range(RangeRequest { key, range_end, .. }) = operation {
-            let (key, range_end) = (key.clone(), range_end.clone());
+            let key = key.clone();
+            let range_end = range_end.clone();
             compare.push(Compare {
                 key,
                 range_end,

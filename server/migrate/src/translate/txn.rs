@@ -39,8 +39,8 @@ pub(super) fn decode(bytes: Bytes) -> Option<TxnRequest> {
 }
 
 fn decode_level(bytes: Bytes, max_depth: usize) -> Option<TxnRequest> {
-    let (Level { compare, success, failure }, max_depth) =
-        (Level::decode(bytes).ok()?, max_depth.checked_sub(1)?);
+    let Level { compare, success, failure } = Level::decode(bytes).ok()?;
+    let max_depth = max_depth.checked_sub(1)?;
     let compare = compare.into_iter().map(IntoStore::into_store).collect();
     let mut request = TxnRequest { compare, success: Vec::new(), failure: Vec::new() };
     // Loops, since iterator adapters would take several stack frames for each level.

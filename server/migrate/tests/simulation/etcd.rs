@@ -175,8 +175,8 @@ impl Etcd {
             (self.term, self.vote) = (term, self.id);
         }
         (self.role, self.leader) = (Role::Candidate(kind, BTreeSet::new()), 0);
-        let (index, context) =
-            (self.last_index(), if is_transfer { CAMPAIGN_TRANSFER } else { b"" });
+        let index = self.last_index();
+        let context = if is_transfer { CAMPAIGN_TRANSFER } else { b"" };
         let request = Message {
             term,
             index,
@@ -193,7 +193,8 @@ impl Etcd {
     fn count(&mut self, kind: i32, voter: u64) {
         let Role::Candidate(asked, granted) = &mut self.role else { return };
         granted.extend((*asked == kind).then_some(voter));
-        let (asked, granted) = (*asked, granted.clone());
+        let asked = *asked;
+        let granted = granted.clone();
         if !self.is_quorum(|id| granted.contains(&id)) {
             return;
         }
@@ -233,7 +234,8 @@ impl Etcd {
         let last_index = self.last_index();
         let index = *self.next.entry(to).or_insert(last_index) - 1;
         if index == 0 && self.applied >= SNAPSHOT_COUNT {
-            let (index, term) = (self.applied, self.log[self.applied as usize - 1].term);
+            let index = self.applied;
+            let term = self.log[self.applied as usize - 1].term;
             let metadata = Some(SnapshotMetadata { conf_state: None, index, term });
             self.next.insert(to, index + 1);
             let snapshot = Some(Snapshot { metadata, ..Snapshot::default() });
@@ -368,8 +370,8 @@ impl Etcd {
     }
 
     fn on_response(&mut self, response: &Message) {
-        let (from, matched) =
-            (response.from, self.matched.get(&response.from).copied().unwrap_or(0));
+        let from = response.from;
+        let matched = self.matched.get(&response.from).copied().unwrap_or(0);
         self.heard.insert(from);
         if response.reject {
             self.next.insert(from, response.index.min(response.reject_hint + 1).max(matched + 1));

@@ -22,8 +22,8 @@ fn play(seed: u64) -> World {
     let mut world = World::new(seed, voters, voters + 2);
     let [crash_ppm, partition_ppm, transfer_ppm, change_ppm] =
         std::array::from_fn(|_| world.random.pick(&[0, 5_000, 30_000]));
-    let (replace_ppm, mid_fence_ppm) =
-        (world.random.pick(&[2_000, 10_000]), world.random.pick(&[0, 300_000]));
+    let replace_ppm = world.random.pick(&[2_000, 10_000]);
+    let mid_fence_ppm = world.random.pick(&[0, 300_000]);
     world.loss_ppm = world.random.pick(&[0, 20_000, 200_000]);
     // The flags of the members differ, and so do their leases.
     world.kept_entries = world.random.pick(&[0, 20]);

@@ -72,8 +72,10 @@ fn import(etcd: &Etcd, applied: u64, founders: &Configuration) -> (InheritedStat
         min_lease_ttl_s: Rules::default().min_lease_ttl_s + extra_ttl_s,
         ..Rules::default()
     };
-    let (mut configuration, mut entries) = (founders.clone(), Vec::new());
-    let (mut state, mut snapshot) = (State::new(Kv::default(), Index(0)), Snapshot::default());
+    let mut configuration = founders.clone();
+    let mut entries = Vec::new();
+    let mut state = State::new(Kv::default(), Index(0));
+    let mut snapshot = Snapshot::default();
     for entry in &etcd.log {
         let before = configuration.clone();
         let mut translated = |entry: &raftpb::Entry, rules| {
@@ -128,8 +130,8 @@ impl Disks {
         let mut record = MemberRecord::new(1, id(etcd.id), etcd.id, Configuration::default());
         record.initial_state = InitialState::Inherited;
         let disks = Disks { record, log: MemoryDisk::new(), checkpoints: MemoryDisk::new() };
-        let (start, log) =
-            (entries[entries.len() - 1].id, InheritedLog { hard_state, entries: tail });
+        let start = entries[entries.len() - 1].id;
+        let log = InheritedLog { hard_state, entries: tail };
         write_log(disks.log.clone(), LOG_OPTIONS, start, &log).expect("a log");
         write_state(disks.checkpoints.clone(), state).expect("a checkpoint");
         disks

@@ -168,7 +168,8 @@ impl World {
     /// Puts a new key at a member, and returns its number.
     pub(crate) fn put(&mut self, number: u64) -> u64 {
         self.next_key += 1;
-        let (now, key_number) = (self.now(), self.next_key);
+        let now = self.now();
+        let key_number = self.next_key;
         let key = key_number.to_string().into();
         if let Some(etcd) = self.etcd(number) {
             let request = Request {
@@ -235,8 +236,9 @@ impl World {
 
     pub(crate) fn step(&mut self) {
         self.tick += 1;
-        let (now, tick, numbers) =
-            (self.now(), self.tick, self.machines.keys().copied().collect::<Vec<_>>());
+        let now = self.now();
+        let tick = self.tick;
+        let numbers = self.machines.keys().copied().collect::<Vec<_>>();
         let arrived: Vec<_> = self.in_flight.extract_if(.., |(at, ..)| *at <= tick).collect();
         for (_, from, to, packet) in arrived {
             match (self.machines.get_mut(&to), packet) {
@@ -361,7 +363,8 @@ impl World {
                     (etcd.term, etcd.role == Role::Leader, etcd.commit, Box::new(term_at))
                 }
                 Machine::Tenure(_, Some(tenure)) => {
-                    let (node, log) = (tenure.replica.node(), tenure.replica.node().log());
+                    let node = tenure.replica.node();
+                    let log = tenure.replica.node().log();
                     let term_at = |index| {
                         if index > log.last_index().0 {
                             Some(0)
@@ -445,7 +448,8 @@ impl World {
             self.replace(number);
         }
         let leads = |tenure: &mut Tenure| {
-            let (node, log) = (tenure.replica.node(), tenure.replica.node().log());
+            let node = tenure.replica.node();
+            let log = tenure.replica.node().log();
             let applied = EntryId::new(log.last_applied(), node.current_term());
             node.role() == RoleKind::Leader
                 && log.last() == applied
@@ -464,7 +468,8 @@ impl World {
         self.run_until("a write", |world| world.acknowledged.contains(&key));
         self.run(600);
         let replica = &self.tenure(leader).expect("it runs").replica;
-        let (store, members) = (replica.store().clone(), replica.node().configuration().clone());
+        let store = replica.store().clone();
+        let members = replica.node().configuration().clone();
         let all = RangeRequest {
             key: vec![0].into(),
             range_end: vec![0].into(),

@@ -274,8 +274,8 @@ mod tests {
     #[cfg(target_os = "linux")]
     #[tokio::test]
     async fn passwords_are_checked_with_the_normal_priority() {
-        let (pool, niceness) =
-            (BlockingPool::start().expect("threads"), || rustix::process::nice(0).ok());
+        let pool = BlockingPool::start().expect("threads");
+        let niceness = || rustix::process::nice(0).ok();
         assert_eq!(pool.run_for_password(niceness).await, Ok(niceness()));
     }
 
@@ -292,7 +292,8 @@ mod tests {
     #[tokio::test]
     async fn a_read_does_not_wait_for_a_hash() {
         let pool = BlockingPool::start().expect("threads");
-        let (read, hash) = (pool.read_permit().await, pool.hash_permit().await);
+        let read = pool.read_permit().await;
+        let hash = pool.hash_permit().await;
         assert!(read.is_ok() && hash.is_ok());
         let barrier = Arc::new(Barrier::new(2));
         let both =

@@ -207,7 +207,8 @@ impl Acceptor {
                 }
             }
         };
-        let (tls, accepts_plain_text) = (listener.tls.clone(), listener.accepts_plain_text);
+        let tls = listener.tls.clone();
+        let accepts_plain_text = listener.accepts_plain_text;
         Incoming {
             connections: connections.clone(),
             socket,

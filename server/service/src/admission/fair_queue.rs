@@ -108,7 +108,8 @@ impl FairQueue {
             return if self.0.waiting.load(SeqCst) == 0 { self.take(cost) } else { None };
         }
         // If capacity is free, those that wait are not eligible.
-        let (client, holders) = (ClientId::current(), &mut self.lock().holders);
+        let client = ClientId::current();
+        let holders = &mut self.lock().holders;
         self.is_eligible(holders, client).then(|| self.take_for(holders, client, cost))?
     }
 

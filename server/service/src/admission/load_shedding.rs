@@ -92,8 +92,9 @@ mod tests {
     #[test]
     fn queueing_delay_under_overload_is_one_period_at_any_throughput() {
         for (per_s, connections) in [(10, 1), (10, u64::MAX), (500, 7), (500, u64::MAX)] {
-            let (start, mut backlog, mut queue) =
-                (Instant::now(), Backlog::default(), VecDeque::new());
+            let start = Instant::now();
+            let mut backlog = Backlog::default();
+            let mut queue = VecDeque::new();
             // Five are offered for each that begins.
             for number in 0..5 * per_s * 30 {
                 let now = start + Duration::from_micros(number * 200_000 / per_s);
@@ -115,7 +116,8 @@ mod tests {
 
     #[test]
     fn neither_a_burst_nor_a_modest_connection_is_refused() {
-        let (start, mut backlog) = (Instant::now(), Backlog::default());
+        let start = Instant::now();
+        let mut backlog = Backlog::default();
         for now in [start, start + 2 * PERIOD] {
             assert!((0..300).all(|connection| backlog.admit(now, connection, LARGE)));
             assert!(!backlog.admit(now + PERIOD, 300, LARGE));

@@ -431,7 +431,8 @@ pub(crate) mod tests {
         let all = Arc::new(MemoryBudget::default());
         let connect = |host: u8| all.connect(Some([10, 0, 0, host].into()));
         // The largest connection is not one of the largest host.
-        let (honest, other) = (connect(1), connect(2));
+        let honest = connect(1);
+        let other = connect(2);
         let greedy: Vec<Connection> = (0..9).map(|_| connect(3)).collect();
         let of_honest = hold(&honest.0, 60);
         let mut held: Vec<_> = greedy.iter().map(|greedy| hold(&greedy.0, 49)).collect();

@@ -187,8 +187,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn old_state_pinned_by_a_response_is_charged_to_its_client() {
-        let (pool, clients) =
-            (BlockingPool::start().expect("threads"), Arc::new(MemoryBudget::default()));
+        let pool = BlockingPool::start().expect("threads");
+        let clients = Arc::new(MemoryBudget::default());
         let client = client(&clients, 1);
         let before = client.reserved();
         let mut chunks = client.serve(|| send(Mebibytes(10), &pool, None, MAX_STALL));
@@ -208,8 +208,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_reader_that_pins_too_much_old_state_is_cancelled() {
-        let (pool, clients) =
-            (BlockingPool::start().expect("threads"), Arc::new(MemoryBudget::default()));
+        let pool = BlockingPool::start().expect("threads");
+        let clients = Arc::new(MemoryBudget::default());
         let client = client(&clients, 1);
         let mut chunks = client.serve(|| send(Mebibytes(1000), &pool, None, MAX_STALL));
         assert!(chunks.recv().await.is_some_and(|chunk| chunk.is_ok()));

@@ -111,8 +111,8 @@ impl<T> Scheduler<T> {
             waiting: BTreeMap::new(),
             backlog: Backlog::default(),
         };
-        let (host, connection) =
-            (self.hosts.entry(client.host).or_insert_with(new), client.connection);
+        let host = self.hosts.entry(client.host).or_insert_with(new);
+        let connection = client.connection;
         if !host.backlog.admit(now, connection, cost) {
             return None;
         }

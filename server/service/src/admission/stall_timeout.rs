@@ -52,7 +52,8 @@ mod tests {
 
     #[test]
     fn slow_progress_times_out_only_with_a_minimum_rate() {
-        let (start, after) = (Instant::now(), GRACE_PERIOD + Duration::from_secs(10));
+        let start = Instant::now();
+        let after = GRACE_PERIOD + Duration::from_secs(10);
         let deadline = |mut timeout: StallTimeout| {
             timeout.on_progress(start + GRACE_PERIOD, 10 * MIN_BYTES_PER_S);
             timeout.deadline() - start

@@ -86,7 +86,8 @@ impl Token {
         let contents = String::from_utf8(contents).ok()?;
         let mut parts = contents.splitn(6, '.');
         let mut number = || u64::from_str_radix(parts.next()?, 16).ok();
-        let (changes, credential) = (number()?, number()?);
+        let changes = number()?;
+        let credential = number()?;
         let issued = Issued { term: number()?, cluster_us: number()?, unix_us: number()? };
         Some(Token { changes, credential, issued, name: parts.next()?.to_owned() })
     }
@@ -230,7 +231,8 @@ mod tests {
 
     #[test]
     fn cached_token_expires_when_idle_or_when_the_secret_changes() {
-        let (secret, other): (Bytes, Bytes) = ("secret".into(), "other".into());
+        let secret: Bytes = "secret".into();
+        let other: Bytes = "other".into();
         let caller = token().caller();
         let tokens = AcceptedTokens::new(Duration::from_mins(1));
         assert_eq!(tokens.recall("text", &secret), None);

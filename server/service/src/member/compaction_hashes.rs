@@ -43,7 +43,8 @@ impl CompactionHashes {
                 known.pop_first();
             }
         }
-        let (turn, pool) = (self.turn.clone(), self.pool.clone());
+        let turn = self.turn.clone();
+        let pool = self.pool.clone();
         tokio::spawn(async move {
             let _permit = turn.lock().await;
             let make = move || {

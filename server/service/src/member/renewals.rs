@@ -47,7 +47,8 @@ async fn run(
     mut queue: mpsc::Receiver<Renewal>,
     renewed: Counter,
 ) {
-    let (mut renewals, started) = (Renewals::default(), Instant::now());
+    let mut renewals = Renewals::default();
+    let started = Instant::now();
     let push = |renewals: &mut Renewals<Renewal>, renewal: Renewal| {
         let lease = renewal.lease;
         renewals.push(renewal, lease);

@@ -38,8 +38,8 @@ struct Shared {
 
 impl ValueReader {
     pub(crate) fn new(member: Member<Kv>, cache_bytes: usize) -> ValueReader {
-        let (cache, blocked) =
-            (Mutex::new(ValueCache::new(cache_bytes)), Arc::new(Semaphore::new(MAX_BLOCKED)));
+        let cache = Mutex::new(ValueCache::new(cache_bytes));
+        let blocked = Arc::new(Semaphore::new(MAX_BLOCKED));
         ValueReader(Arc::new(Shared {
             member,
             runtime: Handle::current(),

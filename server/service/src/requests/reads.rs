@@ -20,9 +20,11 @@ impl Service {
         if let Some(mut selection) = state.select_within(&request, AT_ONCE)? {
             return Ok(selection.pairs.next());
         }
-        let (permit, state) = (self.pool().read_permit().await?, state.clone());
+        let permit = self.pool().read_permit().await?;
+        let state = state.clone();
         let selection = self.pool().run(move || {
-            let (_permit, state) = (permit, state);
+            let _permit = permit;
+            let state = state;
             state.select(&request)
         });
         Ok(selection.await??.pairs.next())

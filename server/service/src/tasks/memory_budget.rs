@@ -33,7 +33,8 @@ pub(crate) async fn run(service: Service, bytes: u64) {
 }
 
 fn correction(replica: &Replica, bytes: u64) -> Option<ClusterCommand> {
-    let (member, budgets) = (replica.node().id().as_u64(), replica.store().memory_budgets());
+    let member = replica.node().id().as_u64();
+    let budgets = replica.store().memory_budgets();
     let is_member = |id: u64| replica.applied_configuration().members().any(|it| it.as_u64() == id);
     if is_member(member) && budgets.get(&member).copied().unwrap_or(0) != bytes {
         return Some(ClusterCommand::SetMemoryBudget { member, bytes });

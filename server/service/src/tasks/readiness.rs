@@ -98,8 +98,8 @@ async fn awaits_manual_promotion(service: &Service) -> bool {
 async fn tell_progress(service: &Service, on_phase: &OnPhase) {
     let now = *service.shared.leadership.borrow();
     let Ok(status) = service.status().await else { return };
-    let (applied, committed) =
-        (status.replica.raft.last_applied.0, status.replica.raft.commit_index.0);
+    let applied = status.replica.raft.last_applied.0;
+    let committed = status.replica.raft.commit_index.0;
     let what = match (now.leader_id, now.is_learner) {
         (None, _) => "waiting for a leader",
         (Some(_), true) => "joining as a learner, which has no vote yet",

@@ -29,7 +29,8 @@ pub(crate) async fn run(
         let Ok(permit) = service.shared.pool.hash_permit().await else { continue };
         let Ok((state, _)) = service.state().await else { continue };
         let damaged = service.shared.pool.run(move || {
-            let (_permit, state) = (permit, state);
+            let _permit = permit;
+            let state = state;
             state.damaged_record()
         });
         let Ok(Some(revision)) = damaged.await else { continue };

@@ -13,7 +13,8 @@ const RETRY: Duration = Duration::from_millis(100);
 
 /// Proposes a secret whenever there is none and this member leads.
 pub(crate) async fn run(service: Service) {
-    let (mut users, mut leadership) = (service.users().clone(), service.leadership().clone());
+    let mut users = service.users().clone();
+    let mut leadership = service.leadership().clone();
     while users.wait_for(needs_secret).await.is_ok()
         && leadership.wait_for(|it| it.is_leader).await.is_ok()
     {

@@ -321,7 +321,8 @@ mod tests {
     async fn synced_watches_receive_events_that_are_compacted_immediately() {
         const WATCHES: usize = 200;
         let mut store = Store::new();
-        let (stopping, long) = (watch::Sender::new(false), Duration::from_mins(10));
+        let stopping = watch::Sender::new(false);
+        let long = Duration::from_mins(10);
         let (ends, _ended) = mpsc::unbounded_channel();
         let counted = WatchGauges::default();
         let (dispatcher, hub, slot) =

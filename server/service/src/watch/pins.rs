@@ -151,7 +151,8 @@ mod tests {
 
     /// Changes with these files, and a way to tell whether those are still open.
     fn pin(pins: &mut Pins, sizes: &[(u64, u64)], now: Instant) -> (Changes, Weak<Files>) {
-        let (mut changes, files) = (Changes::default(), Arc::new(Files(sizes.to_vec())));
+        let mut changes = Changes::default();
+        let files = Arc::new(Files(sizes.to_vec()));
         changes.values_mut().set_files(files.clone());
         (pins.pin(changes, now), Arc::downgrade(&files))
     }
@@ -159,7 +160,8 @@ mod tests {
     #[test]
     fn deleted_files_are_closed_after_the_stall_timeout_or_sooner_if_they_are_large() {
         for (bytes, timeout) in [(MAX_BYTES, MAX_STALL), (MAX_BYTES + 1, CHECK_INTERVAL)] {
-            let (mut pins, start) = (Pins::default(), Instant::now());
+            let mut pins = Pins::default();
+            let start = Instant::now();
             let (_unsent, files) = pin(&mut pins, &[(1, bytes), (2, 5)], start);
             pin(&mut pins, &[(1, bytes), (2, 5), (3, 5)], start);
             assert_eq!(pins.release(start), Some(0));

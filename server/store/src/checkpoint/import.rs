@@ -80,7 +80,8 @@ mod tests {
     #[test]
     fn imported_keys_keep_their_history() {
         let put = |main: i64, version: i64| {
-            let (key, value) = ("k".into(), version.to_string().into());
+            let key = "k".into();
+            let value = version.to_string().into();
             let kv =
                 KeyValue { key, value, create_revision: 2, mod_revision: main, version, lease: 0 };
             (Revision { main, sub: 0 }, Event { kind: EventKind::Put, kv })

@@ -38,8 +38,10 @@ impl Header {
             7 | FORMAT_VERSION => {}
             other => return Err(CheckpointError::UnknownVersion(other)),
         }
-        let (since, applied_index) = (reader.signed()?, reader.varint()?);
-        let (revision, compact_revision) = (reader.signed()?, reader.signed()?);
+        let since = reader.signed()?;
+        let applied_index = reader.varint()?;
+        let revision = reader.signed()?;
+        let compact_revision = reader.signed()?;
         reader.finish()?;
         let is_possible =
             (1..=MAX_COUNT).contains(&revision) && (-1..=revision).contains(&compact_revision);

@@ -32,7 +32,8 @@ impl Restoring {
     /// Another part begins, at the revision of the state or before it.
     pub(super) fn next_part(&mut self, header: Header) -> Result<(), CheckpointError> {
         let Header { since, revision, compact_revision, applied_index } = header;
-        let (state, keys) = (&self.state, self.state.keys());
+        let state = &self.state;
+        let keys = self.state.keys();
         // A first part does not contain earlier deletes, so a state can only begin with it.
         let is_next =
             since <= keys.revision() && (since > 0 || applied_index <= state.applied_index());

@@ -303,7 +303,8 @@ fn take_id(reader: &mut Reader<'_>) -> Result<i64, DecodeError> {
 }
 
 fn take_lease(reader: &mut Reader<'_>) -> Result<Lease, DecodeError> {
-    let (id, ttl_s) = (reader.signed()?, reader.signed()?);
+    let id = reader.signed()?;
+    let ttl_s = reader.signed()?;
     Ok(Lease { id, ttl_s, end_us: reader.varint()?, owner: reader.varint()? })
 }
 

@@ -450,7 +450,8 @@ impl Command {
         }
         let command = match reader.byte("table")? {
             CALLER => {
-                let (caller, table) = (Caller::decode(&mut reader)?, reader.byte("table")?);
+                let caller = Caller::decode(&mut reader)?;
+                let table = reader.byte("table")?;
                 let command = Box::new(Self::decode_of_session(table, &mut reader)?);
                 Command::AsUser(CallerCommand { caller, command })
             }
@@ -465,7 +466,9 @@ impl Command {
         if table != SESSIONS {
             return Self::decode_of(table, reader);
         }
-        let (session, serial, table) = (reader.signed()?, reader.varint()?, reader.byte("table")?);
+        let session = reader.signed()?;
+        let serial = reader.varint()?;
+        let table = reader.byte("table")?;
         let command = Box::new(Self::decode_of(table, reader)?);
         Ok(Command::Sessions(SessionCommand { session, serial, command }))
     }

@@ -186,7 +186,8 @@ fn remove<T: Ord>(tree: &mut Tree<T>, start: &Bytes, end: &End, who: T) -> bool 
             if !node.who.is_empty() {
                 return was_there;
             }
-            let (left, mut right) = (node.left.take(), node.right.take());
+            let left = node.left.take();
+            let mut right = node.right.take();
             *tree = match take_first(&mut right) {
                 Some(mut next) => {
                     (next.left, next.right) = (left, right);
@@ -216,7 +217,8 @@ fn take_first<T>(tree: &mut Tree<T>) -> Tree<T> {
 /// Restores the balance after one of the subtrees has become higher or lower by one.
 fn balance<T>(tree: &mut Tree<T>) {
     let Some(node) = tree else { return };
-    let (left, right) = (height(node.left.as_deref()), height(node.right.as_deref()));
+    let left = height(node.left.as_deref());
+    let right = height(node.right.as_deref());
     if left > right + 1 {
         // What is between the two changes sides, so it must not be the higher part.
         if node
@@ -289,7 +291,8 @@ mod tests {
     /// Checks the balance and each largest end, and returns the height.
     fn check<T>(tree: Option<&Node<T>>) -> u8 {
         let Some(node) = tree else { return 0 };
-        let (left, right) = (check(node.left.as_deref()), check(node.right.as_deref()));
+        let left = check(node.left.as_deref());
+        let right = check(node.right.as_deref());
         assert!(left.abs_diff(right) <= 1, "{left} and {right}: it is balanced");
         let ends = [&node.left, &node.right].into_iter().flatten().map(|child| &child.max_end);
         assert_eq!(Some(&node.max_end), ends.chain([&node.end]).max());

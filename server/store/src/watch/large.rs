@@ -75,7 +75,8 @@ impl LargeRevision {
             let from =
                 &positions[positions.partition_point(|position| key(position) < range.start())..];
             let found = &from[..from.partition_point(|position| range.contains(key(position)))];
-            let (first, last) = (*found.first()? as usize, *found.last()? as usize);
+            let first = *found.first()? as usize;
+            let last = *found.last()? as usize;
             Some(if self.is_sorted || first == last {
                 first..last + 1
             } else {

@@ -37,7 +37,8 @@ impl<'a, T: Copy + Ord> Matches<'a, T> {
             if count >= bounds.revision_changes || self.pairs.len() >= bounds.revision_pairs {
                 return None;
             }
-            let (before, position) = (self.pairs.len(), self.records.len());
+            let before = self.pairs.len();
+            let position = self.records.len();
             interested.for_each_at(record.key(), &mut |watch| self.pairs.push((watch, position)));
             if self.pairs.len() > before {
                 self.records.push(record);

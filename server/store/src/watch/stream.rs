@@ -422,9 +422,11 @@ impl Stream {
             }
         }
         let mut found: BTreeMap<i64, Vec<Arc<WatchEvent>>> = BTreeMap::new();
-        let (mut bytes, mut seen) = (0, 0);
+        let mut bytes = 0;
+        let mut seen = 0;
         let mut until = changes.revision();
-        let (mut history, mut matches) = (changes.from(from).peekable(), Matches::new());
+        let mut history = changes.from(from).peekable();
+        let mut matches = Matches::new();
         while let Some(revision) = history.peek().map(|record| record.revision().main) {
             let is_enough = bytes >= bounds.response_bytes || seen >= bounds.pass_records;
             let count = if is_enough {

@@ -61,7 +61,8 @@ fn request() -> impl Strategy<Value = WatchRequest> {
             [progress_notify, one, two, prev_kv, fragment],
             watch_id,
         )| {
-            let (no_put, no_delete) = (one && two, one && !two);
+            let no_put = one && two;
+            let no_delete = one && !two;
             WatchRequest {
                 key,
                 range_end,

@@ -228,7 +228,8 @@ impl Watches {
             return;
         }
         let changes = self.changes.clone();
-        let (mut history, mut matches) = (changes.from(from).peekable(), Matches::new());
+        let mut history = changes.from(from).peekable();
+        let mut matches = Matches::new();
         let mut found = Vec::new();
         while let Some(revision) = history.peek().map(|record| record.revision().main) {
             if matches.find(revision, &mut history, &self.interested, &self.bounds).is_none() {

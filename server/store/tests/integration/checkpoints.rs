@@ -178,8 +178,10 @@ fn an_unknown_format_version_is_reported() {
 #[test]
 fn counters_that_would_overflow_are_rejected() {
     // As varints: 2^64 - 1 (which is -2^63 as a signed number), and 2^63 - 1 as a signed number.
-    let (max, max_signed) = ([0xff; 9], [[0xfe].as_slice(), &[0xff; 8]].concat());
-    let (max, max_signed) = ([&max[..], &[1]].concat(), [&max_signed[..], &[1]].concat());
+    let max = [0xff; 9];
+    let max_signed = [[0xfe].as_slice(), &[0xff; 8]].concat();
+    let max = [&max[..], &[1]].concat();
+    let max_signed = [&max_signed[..], &[1]].concat();
     let header = |index: &[u8], revision: &[u8], compact_revision: &[u8]| {
         block(1, 0, &[b"TENURECP\x07\x00", index, revision, compact_revision].concat())
     };

@@ -61,7 +61,8 @@ fn in_session(command: Command) -> Command {
 fn amplifying() -> impl Strategy<Value = Command> {
     let run = (0..4_u8, prop_oneof![0..4_usize, 0..KEYS / 4]);
     (vec(run, 1..4), any::<bool>()).prop_map(|(runs, has_session)| {
-        let (mut operations, mut first) = (Vec::new(), 0);
+        let mut operations = Vec::new();
+        let mut first = 0;
         for (kind, count) in runs {
             let keys = first..first + count;
             match kind {
@@ -91,7 +92,9 @@ fn the_costs_of_an_entry_are_bounded() {
     let quota = Some(before.size_bytes() + QUOTA_SPACE_BYTES);
     apply(&mut before, &Command::Cluster(ClusterCommand::SetQuota(quota))).expect("a quota");
     proptest!(ProptestConfig::with_cases(64), |(command in amplifying())| {
-        let (mut store, mut entry, mut changes) = (before.fork(), Vec::new(), 0);
+        let mut store = before.fork();
+        let mut entry = Vec::new();
+        let mut changes = 0;
         command.encode(&mut entry);
         let is_inline = !store.is_heavy(&command, INLINE_KEYS);
         let memory = allocation_counter::measure(|| {
@@ -141,7 +144,8 @@ fn a_deferred_read_sees_the_writes_before_it_and_none_after() {
     let all = || read(LARGE_KEYS, KEYS);
     let command =
         txn(vec![all(), touch(20), all(), create, all(), RequestOp::DeleteRange(delete), all()]);
-    let (mut lazy, mut eager) = (filled(), filled());
+    let mut lazy = filled();
+    let mut eager = filled();
     let expected = eager.apply(eager.applied_index() + 1, &command).result;
     assert!(apply(&mut lazy, &command).map(Response::settled) == expected.map(Ok));
 }

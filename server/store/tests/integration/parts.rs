@@ -62,7 +62,8 @@ impl Machine {
             Some(last) if last.applied_index == snapshot.applied_index() => return None,
             Some(last) if !snapshot.can_build_on(last.revision) => return None,
             Some(last) => {
-                let (since, about) = (last.revision, snapshot.part_bytes(last.revision));
+                let since = last.revision;
+                let about = snapshot.part_bytes(last.revision);
                 let bytes: Vec<u8> = Writer::part(snapshot.clone(), since).flatten().collect();
                 assert!(about <= 2 * bytes.len() as u64, "{about} is about {}", bytes.len());
                 Writer::part(snapshot, since)
@@ -105,7 +106,8 @@ impl Machine {
             self.parts.clear();
         }
         self.store = reader.finish().expect("whole parts");
-        let (revision, applied_index) = (self.store.revision(), self.store.applied_index());
+        let revision = self.store.revision();
+        let applied_index = self.store.applied_index();
         assert_eq!((revision, applied_index), (last.revision, last.applied_index));
         self.commands = other.commands[..applied_index as usize].to_vec();
         self.parts.push(Part { revision, applied_index, bytes });
@@ -122,7 +124,8 @@ impl Machine {
         assert_eq!(read.size_bytes(), self.store.size_bytes());
         assert_eq!(checkpoint(&read), checkpoint(&self.store), "written whole, they are the same");
         for revision in 0..=self.store.revision() {
-            let (ours, theirs) = (read.snapshot(), self.store.snapshot());
+            let ours = read.snapshot();
+            let theirs = self.store.snapshot();
             assert_eq!(ours.hash_kv(revision), theirs.hash_kv(revision));
         }
     }
@@ -203,7 +206,8 @@ proptest! {
     fn p3_missing_parts_bring_a_follower_to_the_leaders_state(
         steps in vec((any::<bool>(), step(), 0..9_u8), 1..150),
     ) {
-        let (mut leader, mut follower) = (Machine::new(), Machine::new());
+        let mut leader = Machine::new();
+        let mut follower = Machine::new();
         for (is_leaders, step, what) in steps {
             match what {
                 0 => follower.receive_from(&leader),

@@ -81,7 +81,8 @@ proptest! {
         commands in vec(usual_command(), 0..60),
         ranges in vec(range(), 0..20),
     ) {
-        let (mut store, mut model) = (Store::new(), Model::new());
+        let mut store = Store::new();
+        let mut model = Model::new();
         for command in &commands {
             apply_to_both(&mut store, &mut model, command);
         }
@@ -114,7 +115,8 @@ proptest! {
         }
         let restored = restored.expect("the cut lies among the commands");
         prop_assert_eq!(checkpoint(&restored), checkpoint(&store));
-        let (ours, theirs) = (restored.snapshot(), store.snapshot());
+        let ours = restored.snapshot();
+        let theirs = store.snapshot();
         for revision in 0..=store.revision() {
             prop_assert_eq!(ours.hash_kv(revision), theirs.hash_kv(revision));
         }
@@ -122,7 +124,8 @@ proptest! {
 
     #[test]
     fn a_snapshot_stays_as_it_was(before in vec(usual_command(), 0..30), after in vec(command(), 0..30)) {
-        let (mut store, mut model) = (Store::new(), Model::new());
+        let mut store = Store::new();
+        let mut model = Model::new();
         for command in &before {
             apply_to_both(&mut store, &mut model, command);
         }

@@ -232,7 +232,8 @@ fn a_deferred_read_sees_the_state_at_its_position_in_the_transaction() {
         RequestOp::Range(all()),
     ];
     let command = Command::txn(TxnRequest { success, ..TxnRequest::default() });
-    let (whole, later) = (at_once.apply(3_001, &command), lazy.apply_lazily(3_001, &command));
+    let whole = at_once.apply(3_001, &command);
+    let later = lazy.apply_lazily(3_001, &command);
     let second = Command::txn(TxnRequest { success: vec![one("second")], ..TxnRequest::default() });
     assert!(lazy.apply_lazily(3_002, &second).result.is_ok());
     let (Ok(Response::Keys(KeyResponse::Txn(whole))), Ok(Response::Keys(KeyResponse::Txn(later)))) =

@@ -87,13 +87,16 @@ proptest! {
         ranges in vec(range(), 0..10),
         threshold in 0..3_usize,
     ) {
-        let (mut plain, mut store, mut file) = (Store::new(), Store::new(), File::default());
+        let mut plain = Store::new();
+        let mut store = Store::new();
+        let mut file = File::default();
         store.values_mut().set_threshold(threshold);
         for (index, (command, saves, is_awaited)) in (1..).zip(&steps) {
             if *saves {
                 file.save(&mut store);
             }
-            let (before, expected) = (store.state_hash(), plain.apply_lazily(index, command));
+            let before = store.state_hash();
+            let expected = plain.apply_lazily(index, command);
             // It panics if a command that is not heavy reads the file.
             let applied = if store.is_heavy(command, 256) {
                 let needed = store.snapshot().needed_values(command);
@@ -118,7 +121,8 @@ proptest! {
         let mut store = restore(&checkpoint(&store)).expect("a checkpoint can be read");
         store.check_invariants();
         file.save(&mut store);
-        let (ours, theirs) = (store.snapshot(), plain.snapshot());
+        let ours = store.snapshot();
+        let theirs = plain.snapshot();
         for revision in 0..=store.revision() {
             prop_assert_eq!(ours.hash_kv(revision), theirs.hash_kv(revision));
         }
@@ -136,7 +140,8 @@ proptest! {
         for command in &commands {
             apply(&mut store, command);
         }
-        let (before, revisions) = (store.snapshot(), store.puts().map(|put| put.0).step_by(every).collect());
+        let before = store.snapshot();
+        let revisions = store.puts().map(|put| put.0).step_by(every).collect();
         let lost = before.lost_values(&revisions);
         prop_assert_eq!(lost.len(), revisions.len());
         let after = before.without_values(&lost);
@@ -156,13 +161,15 @@ proptest! {
 
 #[test]
 fn a_session_needs_the_values_of_the_response_that_it_keeps() {
-    let (mut store, mut file) = (Store::new(), File::default());
+    let mut store = Store::new();
+    let mut file = File::default();
     store.values_mut().set_threshold(LARGE_VALUE_BYTES);
     for key in ["a", "b", "c"] {
         assert_eq!(put(&mut store, key, vec![7; 2_000]), None);
     }
     file.save(&mut store);
-    let (key, range_end) = (Bytes::from("a"), Bytes::from("z"));
+    let key = Bytes::from("a");
+    let range_end = Bytes::from("z");
     let read = RequestOp::Range(RangeRequest { key: "c".into(), ..RangeRequest::default() });
     for (command, revisions) in [
         (
@@ -187,7 +194,8 @@ fn a_session_needs_the_values_of_the_response_that_it_keeps() {
 
 #[test]
 fn a_dry_run_finds_a_value_that_a_transaction_reads_after_its_own_delete() {
-    let (mut store, mut file) = (Store::new(), File::default());
+    let mut store = Store::new();
+    let mut file = File::default();
     store.values_mut().set_threshold(LARGE_VALUE_BYTES);
     assert_eq!((put(&mut store, "a", vec![7]), put(&mut store, "b", vec![7; 2_000])), (None, None));
     assert!(
@@ -217,14 +225,16 @@ fn a_dry_run_finds_a_value_that_a_transaction_reads_after_its_own_delete() {
 
 #[test]
 fn more_values_are_sorted_than_are_loaded_at_once() {
-    let (mut store, mut file) = (Store::new(), File::default());
+    let mut store = Store::new();
+    let mut file = File::default();
     store.values_mut().set_threshold(0);
     let digits: Bytes = (0..12 << 20).map(|at: usize| (at * 7 % 10) as u8).collect();
     for key in 0..10_u8 {
         assert_eq!(put(&mut store, vec![b'0' + key], digits.slice(usize::from(key)..)), None);
     }
     file.save(&mut store);
-    let (sort_target, sort_order) = (SortTarget::Value, SortOrder::Descend);
+    let sort_target = SortTarget::Value;
+    let sort_order = SortOrder::Descend;
     let request = RangeRequest {
         key: "0".into(),
         range_end: "a".into(),
@@ -307,7 +317,8 @@ fn deleting_and_compacting_frees_the_memory_budget() {
 
 #[test]
 fn short_values_leave_memory_once_the_state_is_large_unless_they_have_a_lease() {
-    let (mut store, mut plain) = (Store::new(), Store::new());
+    let mut store = Store::new();
+    let mut plain = Store::new();
     store.values_mut().set_threshold(MOVABLE_VALUE_BYTES);
     store.values_mut().set_small_state(4_000);
     let mut run = |command: &Command| {

@@ -151,7 +151,8 @@ impl Auth {
     /// The ACL to store for one in a request; none if that is invalid. Duplicates are dropped, and then each entry of the scheme
     /// `auth` is replaced by one for each identity that the client has authenticated. That uses up `room_bytes`.
     pub(crate) fn resolve(&self, entries: &[RawAclEntry], room_bytes: &mut usize) -> Option<Acl> {
-        let (mut resolved, mut seen) = (Vec::new(), BTreeSet::new());
+        let mut resolved = Vec::new();
+        let mut seen = BTreeSet::new();
         for (perms, scheme, id) in
             entries.iter().filter(|entry| entries.len() == 1 || seen.insert(*entry))
         {

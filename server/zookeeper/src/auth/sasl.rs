@@ -22,7 +22,9 @@ pub(super) fn verify(
     let directives =
         directives(std::str::from_utf8(token).ok().filter(|it| it.len() < MAX_TOKEN_BYTES)?)?;
     let get = |name: &str| directives.get(name).map(String::as_str);
-    let (user, cnonce, uri) = (get("username")?, get("cnonce")?, get("digest-uri")?);
+    let user = get("username")?;
+    let cnonce = get("cnonce")?;
+    let uri = get("digest-uri")?;
     let is_ours = get("nonce")? == nonce
         && get("nc")? == "00000001"
         && get("qop").is_none_or(|qop| qop == "auth")

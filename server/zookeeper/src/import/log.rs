@@ -37,8 +37,8 @@ impl Database {
         let mut reader = Reader(bytes.split_off(HEADER_BYTES));
         loop {
             let rest = reader.0.clone();
-            let (checksum, record) =
-                (reader.long(), reader.bytes().filter(|record| !record.is_empty()));
+            let checksum = reader.long();
+            let record = reader.bytes().filter(|record| !record.is_empty());
             let is_end = |rest: &[u8]| rest.iter().all(|&byte| byte == 0);
             match (record, reader.boolean()) {
                 (Some(record), Some(true))
@@ -100,7 +100,9 @@ impl Database {
             }
             opcode::DELETE | opcode::DELETE_CONTAINER => self.delete(header, &reader.bytes()?),
             opcode::SET_DATA | opcode::RECONFIG => {
-                let (path, data, version) = (reader.bytes()?, reader.nullable()?, reader.int()?);
+                let path = reader.bytes()?;
+                let data = reader.nullable()?;
+                let version = reader.int()?;
                 if let Some(record) = self.nodes.get_mut(&path) {
                     record.meta =
                         Meta { mzxid: header.zxid, mtime: header.time_ms, version, ..record.meta };
@@ -108,8 +110,9 @@ impl Database {
                 }
             }
             opcode::SET_ACL => {
-                let (path, acl, aversion) =
-                    (reader.bytes()?, acl_of(&reader.acl()?), reader.int()?);
+                let path = reader.bytes()?;
+                let acl = acl_of(&reader.acl()?);
+                let aversion = reader.int()?;
                 if let Some(record) = self.nodes.get_mut(&path) {
                     (record.acl, record.meta.aversion) = (acl, aversion);
                 }
@@ -143,7 +146,9 @@ impl Database {
 
     /// If the snapshot has the znode already, all its later changes are in the log too.
     fn create(&mut self, header: Header, opcode: i32, reader: &mut Reader) -> Option<()> {
-        let (path, data, acl) = (reader.bytes()?, reader.nullable()?, acl_of(&reader.acl()?));
+        let path = reader.bytes()?;
+        let data = reader.nullable()?;
+        let acl = acl_of(&reader.acl()?);
         let is_ephemeral =
             [opcode::CREATE, opcode::CREATE2].contains(&opcode) && reader.boolean()?;
         let created_children = reader.int()?;

@@ -70,7 +70,8 @@ fn list(directory: &Path, prefix: &str) -> Result<Vec<(i64, PathBuf)>, ImportErr
 fn decompress_snappy(stream: &[u8]) -> Option<Vec<u8>> {
     /// Three bytes stand for 64 at most.
     const MAX_RATIO: usize = 22;
-    let (mut rest, mut out) = (stream.get(SNAPPY_MAGIC.len() + 8..)?, Vec::new());
+    let mut rest = stream.get(SNAPPY_MAGIC.len() + 8..)?;
+    let mut out = Vec::new();
     while let Some((len, blocks)) = rest.split_first_chunk() {
         let block;
         (block, rest) = blocks.split_at_checked(u32::from_be_bytes(*len) as usize)?;
@@ -95,7 +96,8 @@ fn read_snapshot(path: &Path, zxid: i64) -> Result<Database, String> {
 
 /// Reads the newest intact snapshot in `data_dir` and the log after it, which is in `log_dir`, and verifies ZooKeeper's digest.
 pub fn read(data_dir: &Path, log_dir: &Path) -> Result<Database, ImportError> {
-    let (mut found, mut skipped) = (None, Vec::new());
+    let mut found = None;
+    let mut skipped = Vec::new();
     for (zxid, path) in list(data_dir, "snapshot.")?.into_iter().rev() {
         match read_snapshot(&path, zxid) {
             Ok(database) => {
@@ -206,9 +208,11 @@ pub async fn load(database: &Database, client: &mut Client) -> Result<(), Import
     let is_quota = |record: &&Record| {
         record.path.strip_prefix(QUOTA_PATH).is_some_and(|rest| rest.starts_with(b"/"))
     };
-    let (mut chunk, mut bytes) = (Vec::new(), 0);
+    let mut chunk = Vec::new();
+    let mut bytes = 0;
     // A path sorts before all that begin with it, so parents come first. The root comes last: undoing an import does not undo its ACL.
-    let (root, others) = (database.nodes.values().take(1), database.nodes.values().skip(1));
+    let root = database.nodes.values().take(1);
+    let others = database.nodes.values().skip(1);
     for record in others.filter(|record| !is_quota(record)).chain(root) {
         let acl_bytes: usize = record.acl.entries().map(|entry| 16 + entry.id.len()).sum();
         let size =

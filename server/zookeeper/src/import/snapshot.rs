@@ -69,7 +69,8 @@ impl Database {
 
 /// A znode, and the key of its ACL.
 fn node(path: Bytes, reader: &mut Reader) -> Option<(i64, Record)> {
-    let (data, key) = (reader.nullable()?, reader.long()?);
+    let data = reader.nullable()?;
+    let key = reader.long()?;
     let meta = Meta {
         czxid: reader.long()?,
         mzxid: reader.long()?,

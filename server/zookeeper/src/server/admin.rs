@@ -74,8 +74,8 @@ fn load(server: &Server) -> (u64, f64, u64, usize) {
 }
 
 fn summary(server: &Server, clients: &str) -> String {
-    let (metrics, (min, average, max, outstanding)) =
-        (&server.service.metrics().zookeeper, load(server));
+    let metrics = &server.service.metrics().zookeeper;
+    let (min, average, max, outstanding) = load(server);
     format!(
         "Zookeeper version: {VERSION}\n{clients}Latency min/avg/max: {min}/{average:.3}/{max}\nReceived: {}\nSent: {}\nConnections: {}\n\
          Outstanding: {outstanding}\nZxid: {:#x}\nMode: {}\nNode count: {}\n",
@@ -89,10 +89,11 @@ fn summary(server: &Server, clients: &str) -> String {
 }
 
 fn connections(server: &Server, has_details: bool) -> String {
-    let (state, mut text) = (server.lock(), String::new());
+    let state = server.lock();
+    let mut text = String::new();
     for (&id, peer) in &state.peers {
-        let (queued, Peer { remote, received, sent, .. }) =
-            (state.processor.usage(id).requests, peer);
+        let queued = state.processor.usage(id).requests;
+        let Peer { remote, received, sent, .. } = peer;
         let session = state.processor.session(id).filter(|_| has_details);
         let details = session.map(|session| details(peer, session)).unwrap_or_default();
         let _ =
@@ -159,8 +160,8 @@ async fn dump(server: &Server) -> Result<String, Error> {
 }
 
 fn monitoring(server: &Server) -> String {
-    let (metrics, (min, average, max, outstanding)) =
-        (&server.service.metrics().zookeeper, load(server));
+    let metrics = &server.service.metrics().zookeeper;
+    let (min, average, max, outstanding) = load(server);
     let mut text = format!(
         "zk_version\t{VERSION}\nzk_server_state\t{}\nzk_avg_latency\t{average:.3}\n",
         mode(server)
@@ -196,8 +197,8 @@ async fn followers(server: &Server) -> String {
     if mode(server) != "leader" {
         return String::new();
     }
-    let (members, peers) =
-        (server.service.member().members(), &server.service.member().metrics().peers);
+    let members = server.service.member().members();
+    let peers = &server.service.member().metrics().peers;
     let connected =
         || members.iter().filter(|it| it.id != status.raft.id && peers.has_connection(it.id));
     let is_synced =
@@ -217,7 +218,8 @@ async fn followers(server: &Server) -> String {
 }
 
 fn configuration(server: &Server) -> String {
-    let (min, max) = (server.options.min_session_timeout_ms, server.options.max_session_timeout_ms);
+    let min = server.options.min_session_timeout_ms;
+    let max = server.options.max_session_timeout_ms;
     let membership = config_node::text(server.lock().processor.tree());
     format!(
         "clientPort={}\ntickTime={}\nmaxClientCnxns=0\nminSessionTimeout={min}\nmaxSessionTimeout={max}\nserverId={}\n\

@@ -55,7 +55,8 @@ pub fn advertise(
                 sleep(RETRY).await;
                 continue;
             }
-            let (line, now_ms) = (line.clone(), time_ms(&service));
+            let line = line.clone();
+            let now_ms = time_ms(&service);
             match service
                 .member()
                 .read_replica(move |replica| correction(replica, line.as_deref(), now_ms))

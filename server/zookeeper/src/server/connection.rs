@@ -373,9 +373,11 @@ impl Connection {
     /// Passes new requests to the processor, and takes its output and its next proposal.
     fn exchange(&mut self) -> Usage {
         let requests = self.decode();
-        let (id, now, metrics) =
-            (self.id, self.server.now(), &self.server.service.metrics().zookeeper);
-        let (received, time_ms) = (requests.len(), time_ms(&self.server.service));
+        let id = self.id;
+        let now = self.server.now();
+        let metrics = &self.server.service.metrics().zookeeper;
+        let received = requests.len();
+        let time_ms = time_ms(&self.server.service);
         metrics.requests.inc_by(requests.len() as u64);
         let mut state = self.server.lock();
         for (decoded, identities) in requests {
@@ -450,7 +452,8 @@ impl Connection {
 
     /// Encodes a response on the blocking pool, or its start if it has several parts.
     async fn encode_large(&mut self, mut encoder: Encoder) -> Result<(), Error> {
-        let (pool, mut out) = (self.server.service.pool(), std::mem::take(&mut self.out));
+        let pool = self.server.service.pool();
+        let mut out = std::mem::take(&mut self.out);
         let permit = pool.read_permit().await?;
         let job = pool.run(move || {
             let unfinished = (!encoder.put_short(&mut out)).then(|| {
@@ -495,7 +498,8 @@ async fn send(
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        let (metrics, mut state) = (&self.server.service.metrics().zookeeper, self.server.lock());
+        let metrics = &self.server.service.metrics().zookeeper;
+        let mut state = self.server.lock();
         state.processor.remove(self.id);
         state.peers.remove(&self.id);
         metrics.watches.set(state.processor.watch_count() as i64);

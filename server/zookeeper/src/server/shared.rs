@@ -103,8 +103,8 @@ impl State {
         peer.sent += sent.len() as u64;
         for output in sent {
             if let Output::Response { tag: (tag, arrived), zxid, .. } = output {
-                let (xid, latency_us) =
-                    (if tag.xid < 0 { peer.last.xid } else { tag.xid }, now.since_us(*arrived));
+                let xid = if tag.xid < 0 { peer.last.xid } else { tag.xid };
+                let latency_us = now.since_us(*arrived);
                 self.latency.record(latency_us);
                 peer.latency.record(latency_us);
                 peer.last =

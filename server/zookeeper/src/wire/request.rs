@@ -28,8 +28,11 @@ pub(crate) struct Handshake {
 impl Handshake {
     pub(crate) fn decode(frame: Bytes) -> Option<Handshake> {
         let mut reader = Reader(frame);
-        let (_protocol, last_zxid, timeout_ms) = (reader.int()?, reader.long()?, reader.int()?);
-        let (session, password) = (reader.long()?, reader.bytes()?);
+        let _protocol = reader.int()?;
+        let last_zxid = reader.long()?;
+        let timeout_ms = reader.int()?;
+        let session = reader.long()?;
+        let password = reader.bytes()?;
         Some(Handshake {
             last_zxid,
             timeout_ms,
@@ -73,7 +76,8 @@ pub(crate) fn decode(
 ) -> Option<Decoded> {
     let mut reader = Reader(frame.clone());
     let tag = Tag { xid: reader.int()?, opcode: reader.int()?, ..Tag::default() };
-    let (max_expansion_bytes, identities) = (auth.max_expansion_bytes(), auth.identities().len());
+    let max_expansion_bytes = auth.max_expansion_bytes();
+    let identities = auth.identities().len();
     let mut decoder = Decoder {
         reader,
         auth,
@@ -178,8 +182,10 @@ impl Decoder<'_> {
     /// A create, and the opcode of its result in a multi.
     fn create(&mut self, opcode: i32, is_in_multi: bool) -> Option<(i32, Op)> {
         const CONTAINER: i32 = 4;
-        let (path, data, acl, flags) =
-            (self.reader.bytes()?, self.reader.nullable()?, self.acl()?, self.reader.int()?);
+        let path = self.reader.bytes()?;
+        let data = self.reader.nullable()?;
+        let acl = self.acl()?;
+        let flags = self.reader.int()?;
         let ttl_ms = if opcode == opcode::CREATE_TTL { self.reader.long()? } else { -1 };
         // Outside a multi only the opcode makes a container, and within one only the flags do.
         let is_container =
@@ -277,8 +283,8 @@ impl Decoder<'_> {
                     WatchKinds::PERSISTENT,
                     WatchKinds::RECURSIVE,
                 ];
-                let (path, kinds) =
-                    (reader.bytes()?, *kinds.get((reader.int()? as usize).checked_sub(1)?)?);
+                let path = reader.bytes()?;
+                let kinds = *kinds.get((reader.int()? as usize).checked_sub(1)?)?;
                 Read::CheckWatches { path, kinds, removes: tag.opcode == opcode::REMOVE_WATCHES }
             }
             opcode::SET_WATCHES | opcode::SET_WATCHES2 => {
@@ -311,8 +317,9 @@ impl Decoder<'_> {
                 Ok(())
             }
             opcode::AUTH => {
-                let (_type, scheme, credentials) =
-                    (reader.int()?, reader.bytes()?, reader.bytes()?);
+                let _type = reader.int()?;
+                let scheme = reader.bytes()?;
+                let credentials = reader.bytes()?;
                 tag.zxid = Some(0);
                 auth.add(&scheme, &credentials)
             }

@@ -56,7 +56,8 @@ impl Encoder {
 
     /// Appends the whole frame, and returns true; or nothing, if it has several parts.
     pub(crate) fn put_short(&self, out: &mut Vec<u8>) -> bool {
-        let (start, mut is_complete) = (out.len(), false);
+        let start = out.len();
+        let mut is_complete = false;
         put_frame(out, |out| {
             put_header(self.tag.xid, self.zxid, self.result.as_ref().err().copied(), out);
             is_complete = self.put_part(&mut Position::default(), out);
@@ -69,8 +70,10 @@ impl Encoder {
 
     /// Appends the length and the header of the frame. To learn the length it encodes all parts, which takes long.
     pub(crate) fn put_start(&mut self, out: &mut Vec<u8>) {
-        let (mut position, mut part, mut length, mut is_complete) =
-            (Position::default(), Vec::new(), 0_i32, false);
+        let mut position = Position::default();
+        let mut part = Vec::new();
+        let mut length = 0_i32;
+        let mut is_complete = false;
         let error = self.result.as_ref().err().copied();
         put_header(self.tag.xid, self.zxid, error, &mut part);
         while !is_complete {
@@ -95,7 +98,8 @@ impl Encoder {
     }
 
     fn put_part(&self, position: &mut Position, out: &mut Vec<u8>) -> bool {
-        let (Tag { opcode, opcodes, body, .. }, end) = (&self.tag, out.len() + PART_BYTES);
+        let Tag { opcode, opcodes, body, .. } = &self.tag;
+        let end = out.len() + PART_BYTES;
         let is_complete = match &self.result {
             Ok(Response::Results(results)) => put_results(opcodes, results, position, end, out),
             Ok(Response::Aborted(failed, code)) => {

@@ -22,7 +22,9 @@ fn write(frame: &'static [u8]) -> Option<Write> {
 
 #[test]
 fn writes_are_decoded_with_all_their_fields() {
-    let (path, acl, kind) = ("/q/n-".into(), Acl::default(), Kind::Ephemeral(0));
+    let path = "/q/n-".into();
+    let acl = Acl::default();
+    let kind = Kind::Ephemeral(0);
     assert_eq!(
         write(CREATE),
         Some(Write::One(Op::Create { path, data: None, acl, kind, is_sequential: true }))

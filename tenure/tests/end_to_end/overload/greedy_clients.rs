@@ -113,7 +113,8 @@ async fn assert_served(member: &Member) {
 /// A greedy client fills the memory for clients, and has to let others have some.
 async fn assert_unimpressed(cluster: &mut Cluster, greed: Greed, connections: usize) {
     let member = &mut cluster.members[0];
-    let (mut greedy, began) = (Vec::new(), Instant::now());
+    let mut greedy = Vec::new();
+    let began = Instant::now();
     eventually("the memory is full", async || {
         // On a slow machine the first requests time out before the last ones have arrived. Then more are needed.
         if began.elapsed() >= 3 * SOON * greedy.len() as u32 {
@@ -266,7 +267,8 @@ async fn large_writes_of_one_client_do_not_starve_other_writes() {
     for _ in 0..4 {
         let client = cluster.members[0].client();
         for _ in 0..40 {
-            let (mut kv, put) = (client.kv.clone(), put.clone());
+            let mut kv = client.kv.clone();
+            let put = put.clone();
             greedy.spawn(async move {
                 loop {
                     if kv.put(put.clone()).await.is_err() {

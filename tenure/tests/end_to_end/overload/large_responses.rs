@@ -58,7 +58,8 @@ async fn ask(port: u16) -> RecvStream {
 
 /// Reads the response; after each tenth of it there is a pause. Returns its length.
 async fn read(mut response: RecvStream, pause: Duration, mut take: impl FnMut(&[u8])) -> usize {
-    let (mut bytes, mut next_pause) = (0, RESPONSE_BYTES / 10);
+    let mut bytes = 0;
+    let mut next_pause = RESPONSE_BYTES / 10;
     while let Some(data) = response.data().await {
         let data = data.expect("the rest of the response");
         response.flow_control().release_capacity(data.len()).expect("it was received");
@@ -80,7 +81,8 @@ async fn a_large_response_takes_little_memory_of_the_member() {
     let mut cluster = Cluster::with_flags(1, &[]).await;
     let member = &mut cluster.members[0];
     fill(member).await;
-    let (port, process) = (member.client_port, member.process().id());
+    let port = member.client_port;
+    let process = member.process().id();
     let before = resident_bytes(process);
     for pause in [Duration::ZERO, Duration::from_millis(50)] {
         let mut response = Vec::new();

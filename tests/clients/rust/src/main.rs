@@ -232,15 +232,19 @@ async fn check_watches(client: &Client, endpoints: &[String], killer: &Killer) -
     let killed = Rc::new(Cell::new(false));
     let mut writing = JoinSet::new();
     for writer in 0..WRITERS {
-        let (mut client, killer, killed) = (client.clone(), killer.clone(), killed.clone());
+        let mut client = client.clone();
+        let killer = killer.clone();
+        let killed = killed.clone();
         writing.spawn_local(async move {
-            let (mut written, mut after) = (0, 0);
+            let mut written = 0;
+            let mut after = 0;
             while after < ROUNDS {
                 write_once(&mut client, format!("watch/{writer}/{written}")).await;
                 written += 1;
                 after += usize::from(killed.get());
                 if writer == 0 && written == ROUNDS {
-                    let (killer, killed) = (killer.clone(), killed.clone());
+                    let killer = killer.clone();
+                    let killed = killed.clone();
                     spawn_local(async move {
                         killer.kill_leader().await;
                         killed.set(true);
@@ -326,7 +330,9 @@ async fn check_lock(client: &Client, killer: &Killer) -> usize {
     let holders = Rc::new(Cell::new(0));
     let mut contenders = JoinSet::new();
     for contender in 0..2 {
-        let (mut client, killer, holders) = (client.clone(), killer.clone(), holders.clone());
+        let mut client = client.clone();
+        let killer = killer.clone();
+        let holders = holders.clone();
         contenders.spawn_local(async move {
             let lease = grant(&mut client).await;
             let renewals = keep_alive(client.clone(), lease);
@@ -350,7 +356,8 @@ async fn check_lock(client: &Client, killer: &Killer) -> usize {
 
 /// The leader's lease ends, because nothing renews it any more. The other candidate must follow, and not before.
 async fn check_election(mut client: Client, killer: &Killer) {
-    let (first, second) = (grant(&mut client).await, grant(&mut client).await);
+    let first = grant(&mut client).await;
+    let second = grant(&mut client).await;
     let renewals = keep_alive(client.clone(), first);
     keep_alive(client.clone(), second);
     let mut won = retry(async || client.campaign("election", "first", first).await).await;

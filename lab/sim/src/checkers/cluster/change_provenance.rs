@@ -109,7 +109,8 @@ impl ChangeProvenance {
     }
 
     fn on_event(&mut self, moment: &Moment<'_>, member: &MemberView<'_>, event: &Event) -> Verdict {
-        let (node, id) = (member.node(), member.id());
+        let node = member.node();
+        let id = member.id();
         match event {
             Event::BecameLeader { term, .. } => {
                 let pending = self.pending.range((id, RequestId(0))..=(id, RequestId(u64::MAX)));
@@ -135,10 +136,11 @@ impl ChangeProvenance {
 
     /// A leader uses a configuration that it created itself.
     fn on_begun(&self, moment: &Moment<'_>, member: &MemberView<'_>) -> Verdict {
-        let (node, history) = (member.node(), moment.history);
+        let node = member.node();
+        let history = moment.history;
         let log = node.log();
-        let (before, next) =
-            (log.configuration_at(log.configuration_index().previous()), node.configuration());
+        let before = log.configuration_at(log.configuration_index().previous());
+        let next = node.configuration();
         if before.is_joint() {
             // That change was checked when it began.
             return Ok(());
@@ -248,7 +250,8 @@ impl Wanted {
 
     /// Whether this is a valid step from `before` to `next`.
     fn makes(&self, before: &Configuration, next: &Configuration) -> bool {
-        let (mut votes, mut learners) = (votes_of(&before.voters), before.learners.clone());
+        let mut votes = votes_of(&before.voters);
+        let mut learners = before.learners.clone();
         let mut known = infos(before);
         match self {
             Wanted::Exactly(target) => {
@@ -402,7 +405,8 @@ mod tests {
 
     #[test]
     fn change_that_leaves_no_reachable_quorum_is_detected_unless_forced() {
-        let (before, next) = (of(&[(1, 1), (2, 1), (3, 1)], &[]), of(&[(1, 1), (2, 1)], &[]));
+        let before = of(&[(1, 1), (2, 1), (3, 1)], &[]);
+        let next = of(&[(1, 1), (2, 1)], &[]);
         let removal = || MemberChange::Remove { id: node(3) };
         let checker = |force, there: u64| {
             provenance(removal(), force)
@@ -415,7 +419,8 @@ mod tests {
 
     #[test]
     fn promotion_of_a_lagging_learner_is_detected() {
-        let (before, next) = (of(&[(1, 1)], &[(2, JOINS)]), of(&[(1, 1), (2, 2)], &[]));
+        let before = of(&[(1, 1)], &[(2, JOINS)]);
+        let next = of(&[(1, 1), (2, 2)], &[]);
         let committed = vec![(100, Index(5)), (200, Index(9))];
         let mut provenance = ChangeProvenance { committed, ..ChangeProvenance::default() };
         let checker = |provenance: &ChangeProvenance, holds: u64| {

@@ -173,7 +173,8 @@ fn check_in_force(history: &History, node: &Node, configuration: &Configuration)
 
 /// A leader without a vote steps down as soon as it has committed that configuration (paper §6).
 fn check_stepped_down(node: &Node) -> Verdict {
-    let (log, configuration) = (node.log(), node.configuration());
+    let log = node.log();
+    let configuration = node.configuration();
     let is_done = node.role() == RoleKind::Leader
         && !configuration.is_joint()
         && log.configuration_index() <= log.commit_index();

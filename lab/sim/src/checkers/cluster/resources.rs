@@ -90,7 +90,8 @@ impl Queued {
 
 /// Checks a member among `machines`.
 fn check(replica: &Replica, queued: Queued, options: &Options, machines: usize) -> Verdict {
-    let (id, (pending_writes, pending_reads)) = (replica.node().id(), replica.pending());
+    let id = replica.node().id();
+    let (pending_writes, pending_reads) = replica.pending();
     let within = pending_writes <= options.max_requests && pending_reads <= options.max_requests;
     require(CHECKER, within, || {
         let bound = options.max_requests;
@@ -99,7 +100,8 @@ fn check(replica: &Replica, queued: Queued, options: &Options, machines: usize) 
         )
     })?;
     // A read and a repair for each other member, and one of each kind of job that exists only once.
-    let (log_jobs, checkpoint_jobs) = (machines + 4, 2 * machines + 4);
+    let log_jobs = machines + 4;
+    let checkpoint_jobs = 2 * machines + 4;
     let within = queued.log_jobs <= log_jobs
         && queued.compactions <= MAX_COMPACTIONS
         && queued.checkpoint_jobs <= checkpoint_jobs

@@ -31,7 +31,8 @@ impl Checker for UnknownPeers {
                 Ok(())
             }
             Observation::UnknownPeerIgnored { member } => {
-                let (before, after) = (self.before.take(), member.replica.kv_status());
+                let before = self.before.take();
+                let after = member.replica.kv_status();
                 require(CHECKER, before.is_none_or(|before| before == after), || {
                     format!("{} is moved by an unknown peer, and is {after:?}", member.id())
                 })

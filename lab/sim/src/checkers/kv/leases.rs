@@ -121,7 +121,8 @@ impl Leases {
 
     /// A client is notified that its claim is the first.
     fn on_locked(&mut self, asked: Asked, now_us: u64) -> Verdict {
-        let (id, jumped_us) = (asked.action.id(), self.jumped_us);
+        let id = asked.action.id();
+        let jumped_us = self.jumped_us;
         let exists = |held: &Held| held.sure_until_us.saturating_sub(jumped_us) > now_us;
         let Some(own) = self.held.get_mut(&id).filter(|own| own.released_at_us < asked.at_us)
         else {

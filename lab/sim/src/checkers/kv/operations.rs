@@ -134,7 +134,8 @@ impl Operations {
             again.stage = Stage::Open;
             return;
         }
-        let (floor, stage) = (self.shown, Stage::Open);
+        let floor = self.shown;
+        let stage = Stage::Open;
         self.each.push(Operation {
             action,
             is_repeatable,
@@ -344,7 +345,8 @@ impl Operations {
         require(ACKNOWLEDGED, told == expected, || {
             let same =
                 told.iter().zip(&expected).take_while(|(told, expected)| told == expected).count();
-            let (told, expected) = (told.get(same), expected.get(same));
+            let told = told.get(same);
+            let expected = expected.get(same);
             format!(
                 "in the history of {member} since {since}, change {same} is {told:?}, not {expected:?}"
             )

@@ -166,7 +166,8 @@ mod tests {
         let read = |key, caller: Option<&Caller>, index, is_refused| {
             checker.on_read(id, Action::Get { key }, caller, index, is_refused).is_ok()
         };
-        let (ann, root) = (caller("ann"), caller(ROOT));
+        let ann = caller("ann");
+        let root = caller(ROOT);
         assert!(read(2, None, 6, false), "users are not enabled yet");
         for (key, caller, may_read) in [
             (1, Some(&ann), true),
@@ -195,7 +196,8 @@ mod tests {
             (1, Ok(StoreResponse::Users), &refused),
             (2, refused.clone(), &Ok(StoreResponse::Users)),
         ] {
-            let (id, action) = (OperationId(u32::from(key)), Action::Put { key });
+            let id = OperationId(u32::from(key));
+            let action = Action::Put { key };
             checker.on_committed(
                 7 + u64::from(key),
                 Some(&caller("ann")),

@@ -101,8 +101,9 @@ impl Quota {
         status: &ReplicaStatus,
         quota_bytes: u64,
     ) -> Verdict {
-        let (id, bytes, index) =
-            (member.id(), status.state_bytes, member.replica.store().applied_index());
+        let id = member.id();
+        let bytes = status.state_bytes;
+        let index = member.replica.store().applied_index();
         let known = *self.sizes.entry(index).or_insert(bytes);
         require(ALIKE, known == bytes, || {
             format!(

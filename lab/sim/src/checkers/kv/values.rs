@@ -71,8 +71,8 @@ fn check_bounded(plan: &Plan, member: NodeId, store: &Store) -> Verdict {
         && !is_damaged(plan, member);
     // The last entry may cross the bound. It has up to two values, and may copy a third.
     let entry_bytes = 3 * plan.clients.value_bytes;
-    let (bytes, bound) =
-        (store.values().unsaved_bytes(), 3 * plan.replica.max_unsaved_bytes + entry_bytes as u64);
+    let bytes = store.values().unsaved_bytes();
+    let bound = 3 * plan.replica.max_unsaved_bytes + entry_bytes as u64;
     require(BOUNDED, !can_save || bytes <= bound, || {
         format!("{member} has {bytes} bytes of unsaved values, of {bound} that it may")
     })

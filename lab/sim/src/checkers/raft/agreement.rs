@@ -175,7 +175,8 @@ impl Agreement {
         shown.through = shown.through.max(log.commit_index());
         match &envelope.message {
             Message::AppendEntries { slice, .. } => {
-                let (prev, last) = (slice.prev(), slice.last().index);
+                let prev = slice.prev();
+                let last = slice.last().index;
                 if log.matches(prev) || prev.index <= shown.through {
                     shown.through = shown.through.max(last);
                 } else {
@@ -310,7 +311,8 @@ mod tests {
 
     #[test]
     fn acknowledging_entries_not_received_from_the_leader_is_detected() {
-        let (mut agreement, node) = (Agreement::default(), follower());
+        let mut agreement = Agreement::default();
+        let node = follower();
         agreement.on_arrival(&node, &append(EntryId::ZERO, &[id(1, 1)], 0));
         agreement.on_send(&accepted(1)).unwrap();
         assert_eq!(agreement.on_send(&accepted(2)).unwrap_err().checker, SHOWN);
@@ -328,7 +330,8 @@ mod tests {
 
     #[test]
     fn committing_entries_not_received_from_the_leader_is_detected() {
-        let (mut agreement, mut node) = (Agreement::default(), follower());
+        let mut agreement = Agreement::default();
+        let mut node = follower();
         let before = Before::of(&node);
         let envelope = append(EntryId::ZERO, &[id(1, 1), id(2, 1)], 2);
         node.step(Time(1), envelope.clone());
@@ -342,7 +345,8 @@ mod tests {
 
     #[test]
     fn state_change_on_a_message_of_a_stale_term_is_detected() {
-        let (agreement, mut node) = (Agreement::default(), follower());
+        let agreement = Agreement::default();
+        let mut node = follower();
         let before = Before::of(&node);
         agreement.on_handled(&before, &node, arriving(2, true, false)).unwrap();
         node.on_time(Time(u64::MAX / 2));
@@ -354,7 +358,8 @@ mod tests {
 
     #[test]
     fn a_server_that_does_not_learn_of_a_later_term_is_detected() {
-        let (agreement, node) = (Agreement::default(), follower());
+        let agreement = Agreement::default();
+        let node = follower();
         let before = Before::of(&node);
         agreement.on_handled(&before, &node, arriving(4, true, true)).unwrap();
         assert_eq!(

@@ -130,7 +130,8 @@ impl Causality {
         let to = member.id();
         // What unknown peers send has no clock.
         let Some(stamp) = self.stamps.get(&identity(from, to, message)) else { return Ok(()) };
-        let (own, sender) = (machine_of(to), machine_of(from));
+        let own = machine_of(to);
+        let sender = machine_of(from);
         if sender >= stamp.size {
             return Ok(());
         }

@@ -52,7 +52,9 @@ fn check_known(committed: &Committed, member: NodeId, commit: EntryId) -> Verdic
 /// A member is the first to report that the log is committed up to `commit`. Its log must agree with the earlier
 /// committed entries, and contain all new ones.
 fn check_news(committed: &Committed, member: &MemberView<'_>, commit: EntryId) -> Verdict {
-    let (known, log, id) = (committed.last_index(), member.node().log(), member.id());
+    let known = committed.last_index();
+    let log = member.node().log();
+    let id = member.id();
     let agrees = known < log.start().index || log.term_at(known) == committed.term_at(known);
     require(CHECKER, agrees, || {
         format!("{id} commits {commit} on top of another entry at {known} than is committed")

@@ -81,7 +81,8 @@ mod tests {
     }
 
     fn write(disks: &mut Disks, term: u64, ids: &[EntryId]) {
-        let (entries, hard_state) = (entries(ids), Some(in_term(term)));
+        let entries = entries(ids);
+        let hard_state = Some(in_term(term));
         let token = WriteToken { attempt: 1, last: EntryId::ZERO };
         disks.begin(member(), &LogJob::Write { hard_state, entries, token });
     }

@@ -37,9 +37,10 @@ impl Checker for StateMachines {
     fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
         match observation {
             Observation::Settled { member, .. } => {
-                let (id, store) = (member.id(), member.replica.store());
-                let (index, committed) =
-                    (store.applied_index(), moment.history.committed.last_index());
+                let id = member.id();
+                let store = member.replica.store();
+                let index = store.applied_index();
+                let committed = moment.history.committed.last_index();
                 require(COMMITTED, index <= committed.0, || {
                     format!("{id} has applied {index}, but only {committed} is committed")
                 })?;
@@ -54,7 +55,8 @@ impl Checker for StateMachines {
                 }
             }
             Observation::Started { member, .. } => {
-                let (id, store) = (member.id(), member.replica.store());
+                let id = member.id();
+                let store = member.replica.store();
                 let checkpoint = member.node().log().snapshot().last_included;
                 self.on_started(id, checkpoint.index.0);
                 self.on_state(id, checkpoint.index.0, store.state_hash())

@@ -37,7 +37,8 @@ impl Checker for Transfers {
 /// Checks that the whole log of `from` is on the disk of `to`. (A member in a later term may have truncated it, and then
 /// ignores the message.)
 fn check(disks: &Disks, from: &Node, to: NodeId) -> Verdict {
-    let (last, disk) = (from.log().last(), disks.of(to));
+    let last = from.log().last();
+    let disk = disks.of(to);
     let is_over = disk.hard_state().current_term > from.current_term();
     require(CHECKER, is_over || disk.holds(last), || {
         format!("{} tells {to} to take over, but {to} lacks {last}", from.id())

@@ -38,7 +38,8 @@ impl Checker for Truncation {
                 }
             }
             Observation::Started { member, recovered, .. } => {
-                let (before, after) = (history.disks.of(member.id()), DurableLog::found(recovered));
+                let before = history.disks.of(member.id());
+                let after = DurableLog::found(recovered);
                 let term = before.hard_state().current_term;
                 if !history.leaders.knows(term) || after.hard_state().current_term != term {
                     return Ok(());

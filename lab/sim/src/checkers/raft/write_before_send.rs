@@ -29,7 +29,8 @@ impl Checker for WriteBeforeSend {
         else {
             return Ok(());
         };
-        let (from, history) = (member.id(), moment.history);
+        let from = member.id();
+        let history = moment.history;
         require(GENUINE, envelope.from == from && envelope.to == *to, || {
             format!("{from} sends what it says {} sends", envelope.from)
         })?;
@@ -66,7 +67,8 @@ fn check(
     let here = disk.term_at(acknowledged);
     let agrees = there.is_none() || here.is_none() || here == there;
     require(CHECKER, agrees, || {
-        let (here, there) = (here.unwrap_or_default(), there.unwrap_or_default());
+        let here = here.unwrap_or_default();
+        let there = there.unwrap_or_default();
         format!(
             "on disk is {acknowledged}@{here}, the leader has {acknowledged}@{there}, and it sends {envelope}"
         )

@@ -87,8 +87,8 @@ impl Checker for Connections {
                 Content::Operation(..) | Content::Unreadable(_) => {}
             },
             Observation::Settled { member, .. } if !self.zxids.is_empty() => {
-                let (index, zxid) =
-                    (member.replica.store().applied_index(), member.replica.store().tree().zxid());
+                let index = member.replica.store().applied_index();
+                let zxid = member.replica.store().tree().zxid();
                 let expected =
                     self.zxids.range(..=index).next_back().map_or(zxid, |(_, zxid)| *zxid);
                 return require(TRANSACTIONS, zxid == expected, || {
@@ -203,7 +203,8 @@ impl Connections {
                     return Ok(());
                 };
                 // The member's clock may be slow while the grace period runs, and the cluster's fast.
-                let (grace_us, drift_ppm) = (grace_us(timeout_ms), moment.plan.max_clock_drift_ppm);
+                let grace_us = grace_us(timeout_ms);
+                let drift_ppm = moment.plan.max_clock_drift_ppm;
                 let lasts_us = (u64::from(timeout_ms) * 1000 + grace_us) * PPM / (PPM + drift_ppm)
                     - grace_us * PPM / (PPM - drift_ppm);
                 let sure_us = self.sure_until_us.entry(id).or_default();

@@ -38,7 +38,8 @@ impl World {
     pub(crate) fn on_request(&mut self, client: usize, request: Request) {
         let Request { operation, action, command, member } = request;
         let it = &mut self.members[member];
-        let (id, now) = (it.id, it.clock.shows(self.now_us));
+        let id = it.id;
+        let now = it.clock.shows(self.now_us);
         let is_local = command.is_none() && !action.is_linearizable();
         let Some(process) =
             it.process.as_mut().filter(|it| !is_local || it.replica.has_caught_up())

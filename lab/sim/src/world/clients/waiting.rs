@@ -151,8 +151,9 @@ impl World {
         let it = &mut members[member];
         let Some(process) = it.process.as_mut().filter(|_| !each.is_empty()) else { return };
         let store = process.replica.store();
-        let (changes, revision, compact_revision) =
-            (store.changes(), store.revision(), store.compact_revision());
+        let changes = store.changes();
+        let revision = store.revision();
+        let compact_revision = store.compact_revision();
         let Process { watches, compacted, cache, replica, .. } = &mut **process;
         let has_caught_up = replica.has_caught_up();
         let mut load = |events: &mut Events| load_values(events, cache, replica).is_ok();

@@ -237,7 +237,8 @@ impl World {
         );
         let mut connections = processor.take_ready();
         connections.extend(ready.drain(..));
-        let (mut has_proposed, mut packets) = (false, Vec::<(u64, Option<Output<Request>>)>::new());
+        let mut has_proposed = false;
+        let mut packets = Vec::<(u64, Option<Output<Request>>)>::new();
         for connection in connections {
             if let Some((command, _)) = processor.poll(connection, now, self.now_us as i64 / 1000) {
                 proposals

@@ -31,7 +31,8 @@ impl World {
             }
             FaultKind::Partition => self.partition(leader),
             FaultKind::Pause => {
-                let (member, lasts_us) = (self.nemesis.victim(leader), self.nemesis.pause_us());
+                let member = self.nemesis.victim(leader);
+                let lasts_us = self.nemesis.pause_us();
                 self.pause(member, lasts_us);
             }
             FaultKind::DiskStall => {
@@ -98,7 +99,8 @@ impl World {
 
     /// A member has begun work that others wait for: a fault may hit it in the middle of it.
     pub(crate) fn schedule_targeted_fault(&mut self, member: usize) {
-        let (network_us, disk_us) = (self.network.delay_us(), self.plan.disks.mean_sync_us);
+        let network_us = self.network.delay_us();
+        let disk_us = self.plan.disks.mean_sync_us;
         if let Some(in_us) = self.nemesis.targeted_fault_in_us(network_us, disk_us) {
             let start = self.members[member].start;
             self.add_in(in_us, Event::TargetedFault { member, start });
@@ -179,7 +181,8 @@ impl World {
 
     /// `member` will be notified that its connection to `peer` broke.
     pub(crate) fn add_unreachable(&mut self, in_us: u64, member: usize, peer: usize) {
-        let (start, peer) = (self.members[member].start, self.members[peer].id);
+        let start = self.members[member].start;
+        let peer = self.members[peer].id;
         self.add_in(in_us, Event::To { member, start, input: Input::Unreachable(peer) });
     }
 
@@ -191,7 +194,8 @@ impl World {
             return;
         }
         it.held = Some(Vec::new());
-        let (id, start) = (it.id, it.start);
+        let id = it.id;
+        let start = it.start;
         self.show_fault(id, Fault::Paused { lasts_us });
         self.add_in(lasts_us, Event::Resume { member, start });
     }
@@ -258,7 +262,8 @@ impl World {
         }
         it.disks.fill();
         it.troubles.fillings += 1;
-        let (id, fillings) = (it.id, it.troubles.fillings);
+        let id = it.id;
+        let fillings = it.troubles.fillings;
         self.show_fault(id, Fault::DiskFilled { lasts_us });
         self.add_in(lasts_us, Event::Emptied { member, fillings });
     }

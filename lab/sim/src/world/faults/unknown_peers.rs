@@ -35,7 +35,8 @@ impl World {
         let from = NodeId::new(UNKNOWN_PEER).expect("it is not zero");
         let now = it.clock.shows(self.now_us);
         let lie = lie(&process.replica, from, &mut self.nemesis.random);
-        let (to, node) = (it.id, process.replica.node());
+        let to = it.id;
+        let node = process.replica.node();
         let timeout_us = self.plan.replica.raft.election_timeout_us;
         let hears = |(leader, at): (NodeId, Time)| {
             node.leader_id() == Some(leader) && now.since_us(at) < timeout_us
@@ -71,7 +72,9 @@ fn is_harmless(node: &Node, lie: &PeerMessage) -> bool {
 
 fn lie(replica: &Replica, from: NodeId, random: &mut Random) -> PeerMessage {
     let node = replica.node();
-    let (to, term, last) = (node.id(), node.current_term(), node.log().last());
+    let to = node.id();
+    let term = node.current_term();
+    let last = node.log().last();
     let boot = replica.identity().boot;
     match random.below(6) {
         0 => forward(from, term),

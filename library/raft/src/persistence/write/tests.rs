@@ -38,7 +38,8 @@ fn write(attempt: u64, raises_term: bool, term: u64, first: u64, count: u64) -> 
     let hard_state = raises_term.then_some(HardState { current_term: Term(term), voted_for: None });
     let last = entries.last().map_or(EntryId::ZERO, |entry| entry.id);
     let message = Message::AppendEntriesReply(AppendReply::Accepted { match_index: last.index });
-    let (from, to) = (NodeId::new(1).unwrap(), NodeId::new(2).unwrap());
+    let from = NodeId::new(1).unwrap();
+    let to = NodeId::new(2).unwrap();
     let reply = Envelope { from, to, term: Term(term), message };
     let then_send = if count > 0 { vec![reply] } else { Vec::new() };
     Write { hard_state, entries, token: WriteToken { attempt, last }, then_send }
@@ -48,7 +49,8 @@ fn write(attempt: u64, raises_term: bool, term: u64, first: u64, count: u64) -> 
 fn writes() -> impl Strategy<Value = Vec<Write>> {
     let step = (any::<bool>(), 0..4_u64, 0..4_u64);
     prop::collection::vec(step, 1..12).prop_map(|steps| {
-        let (mut term, mut next) = (1, 1);
+        let mut term = 1;
+        let mut next = 1;
         let mut writes = Vec::new();
         for (position, (raises_term, back, count)) in steps.into_iter().enumerate() {
             if raises_term {

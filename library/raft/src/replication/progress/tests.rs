@@ -48,7 +48,8 @@ proptest! {
         let mut now = Time(0);
         for action in actions {
             now = now.after(1);
-            let (match_index, next_index) = (progress.match_index, progress.next_index);
+            let match_index = progress.match_index;
+            let next_index = progress.next_index;
             let may_send = progress.may_send(MAX_MESSAGES, MAX_BYTES);
             match action {
                 Action::Send { entries, bytes } if may_send => {

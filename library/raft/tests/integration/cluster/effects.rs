@@ -13,7 +13,8 @@ impl Cluster {
     pub(super) fn happen(&mut self, happening: Happening) {
         match happening {
             Happening::Deliver(envelope) => {
-                let (from, to) = (envelope.from, envelope.to);
+                let from = envelope.from;
+                let to = envelope.to;
                 if self.server(to).node.is_some() && !self.network.is_cut(from, to) {
                     self.input(to, |node, now| node.step(now, envelope));
                 }
@@ -169,7 +170,8 @@ impl Cluster {
             let now = self.now;
             let server = self.server_mut(id);
             server.noticed_at = server.noticed_at.max(now.after(notice_us));
-            let (at, start) = (server.noticed_at, server.start);
+            let at = server.noticed_at;
+            let start = server.start;
             self.later(at, Happening::Persisted { id, start, token });
         }
         self.write_all_that_gathered(id);
@@ -205,7 +207,8 @@ impl Cluster {
         max_bytes: usize,
     ) {
         let image = self.disk(id);
-        let (snapshot, all) = (image.snapshot.clone(), image.snapshot_data.clone());
+        let snapshot = image.snapshot.clone();
+        let all = image.snapshot_data.clone();
         if snapshot.last_included != last_included {
             self.input(id, |node, now| node.on_snapshot_unavailable(now, to, last_included));
             return;

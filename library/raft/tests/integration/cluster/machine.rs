@@ -31,8 +31,9 @@ impl Machine {
 
     fn execute(&mut self, command: &str) -> String {
         let mut words = command.splitn(3, ' ');
-        let (verb, key, value) =
-            (words.next(), words.next().unwrap_or(""), words.next().unwrap_or(""));
+        let verb = words.next();
+        let key = words.next().unwrap_or("");
+        let value = words.next().unwrap_or("");
         match verb {
             Some("put") => {
                 self.values.insert(key.to_owned(), value.to_owned());

@@ -99,7 +99,8 @@ impl Cluster {
         };
         for id in ids {
             let image = &cluster.server(id).disk.durable;
-            let (start, entries) = (image.log_start, image.entries.clone());
+            let start = image.log_start;
+            let entries = image.entries.clone();
             cluster.checkers.on_write(Some(start), &entries);
             cluster.restart(id);
         }
@@ -376,7 +377,9 @@ impl Cluster {
 
     /// The server starts from its disk.
     pub(crate) fn restart(&mut self, id: NodeId) {
-        let (seed, now, options) = (self.dice.next_u64(), self.now, self.options.clone());
+        let seed = self.dice.next_u64();
+        let now = self.now;
+        let options = self.options.clone();
         let server = self.server_mut(id);
         assert!(server.node.is_none(), "only a server that is down starts");
         server.start += 1;

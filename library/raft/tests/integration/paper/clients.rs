@@ -30,7 +30,8 @@ fn l1_what_clients_see_is_linearizable() {
             }
             cluster.run_for_ms(dice.between(1, 400));
         }
-        let (mut puts, mut gets) = (0, 0);
+        let mut puts = 0;
+        let mut gets = 0;
         for operation in &cluster.operations {
             if matches!(operation.answered, Some((_, ClientResponse::Done(_)))) {
                 if operation.command.starts_with("put") { puts += 1 } else { gets += 1 }

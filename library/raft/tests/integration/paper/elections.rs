@@ -160,7 +160,8 @@ fn e5_timeouts_are_spread_so_that_split_votes_are_rare() {
         assert!(cluster.now < Time(500_000), "even the worst is over soon: {:?}", cluster.now);
     }
     assert!(first_try >= 80, "{first_try} of 100 elections had one candidate");
-    let (earliest, latest) = (deadlines.first().expect("some"), deadlines.last().expect("some"));
+    let earliest = deadlines.first().expect("some");
+    let latest = deadlines.last().expect("some");
     assert!(
         *earliest < 102_000 && *latest > 198_000,
         "the whole spread is used: {earliest}..{latest}"

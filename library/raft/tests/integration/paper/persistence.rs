@@ -226,8 +226,8 @@ fn p2_at_most_one_window_of_snapshot_chunks_waits_for_the_disk() {
         let snapshot =
             Box::new(Snapshot { last_included: id(9, 1), time: ClusterTime(0), configuration });
         let send_next = |follower: &mut Single, term: u64| {
-            let (offset, data) =
-                ((follower.storing.len() * CHUNK_BYTES) as u64, vec![7; CHUNK_BYTES].into());
+            let offset = (follower.storing.len() * CHUNK_BYTES) as u64;
+            let data = vec![7; CHUNK_BYTES].into();
             let chunk = SnapshotChunk { offset, data, ..SnapshotChunk::default() };
             follower.receive(
                 2,

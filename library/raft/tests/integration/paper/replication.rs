@@ -67,7 +67,8 @@ fn r1_a_leader_only_appends() {
     cluster.world = World { delay_us: (500, 8_000), loss_percent: 5, ..World::default() };
     for round in 0..20 {
         let leader = cluster.await_leader();
-        let (term, log) = (cluster.node(leader).current_term(), cluster.log_terms(leader));
+        let term = cluster.node(leader).current_term();
+        let log = cluster.log_terms(leader);
         cluster.propose(leader, &format!("put x {round}"));
         cluster.run_for_ms(100);
         if cluster.node(leader).current_term() == term {

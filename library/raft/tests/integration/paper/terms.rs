@@ -15,7 +15,8 @@ fn one_of_each() -> Vec<Message> {
         time: ClusterTime(0),
         configuration: Configuration::of_voters([n(1), n(2)]),
     };
-    let (read, round) = (ReadId(1), Round(1));
+    let read = ReadId(1);
+    let round = Round(1);
     vec![
         Message::PreVote { proposed_term: Term(9), last: id(9, 1) },
         Message::PreVoteReply { proposed_term: Term(9), granted: true },

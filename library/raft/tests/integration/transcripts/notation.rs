@@ -26,7 +26,8 @@ pub(crate) fn voters(text: &str) -> Parsed<Voters> {
     let quorums = match quorums {
         Some(text) => {
             let (election, commit) = text.split_once("commit").ok_or("elect A commit B")?;
-            let (election_votes, commit_votes) = (election.trim().parse()?, commit.trim().parse()?);
+            let election_votes = election.trim().parse()?;
+            let commit_votes = commit.trim().parse()?;
             Some(Quorums { election_votes, commit_votes })
         }
         None => None,
@@ -121,7 +122,8 @@ fn message(text: &str) -> Parsed<Message> {
     match words[..] {
         ["AppendEntries", ..] => append_entries(text),
         ["Heartbeat", "commit", commit, "round", round] => {
-            let (commit_index, round) = (Index(commit.parse()?), Round(round.parse()?));
+            let commit_index = Index(commit.parse()?);
+            let round = Round(round.parse()?);
             Ok(Message::Heartbeat { commit_index, round, time: ClusterTime(0) })
         }
         ["HeartbeatReply", "round", round] => {

@@ -100,7 +100,8 @@ impl Rig {
 
     /// Starts a server from its disk.
     pub(crate) fn start(&mut self, id: NodeId) {
-        let (now, options) = (self.now, self.options.clone());
+        let now = self.now;
+        let options = self.options.clone();
         let server = self.server(id);
         assert!(server.node.is_none(), "{id} runs already");
         server.starts += 1;

@@ -399,7 +399,8 @@ struct Selection {
 impl Selection {
     fn parse(link: &[u64], which: &[(String, String)]) -> Result<Selection, Box<dyn Error>> {
         let mut ids = link.iter().map(|&id| node_id(id));
-        let (from, to) = (ids.next().transpose()?, ids.next().transpose()?);
+        let from = ids.next().transpose()?;
+        let to = ids.next().transpose()?;
         let mut selection = Selection { from, to, kind: None, first: usize::MAX };
         for (key, value) in which {
             match key.as_str() {

@@ -107,7 +107,8 @@ fn unknown_format_version_is_rejected() {
 #[test]
 fn invalid_segment_sequences_are_rejected() {
     let sound = manifest();
-    let (first, last) = (sound.segments[0].clone(), sound.segments[2].clone());
+    let first = sound.segments[0].clone();
+    let last = sound.segments[2].clone();
     let goes_back = segment(EntryId::new(Index(60), Term(3)), 41);
     let too_many = |index| segment(EntryId::new(Index(index), Term(1)), 1);
     for segments in [

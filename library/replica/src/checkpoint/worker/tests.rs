@@ -64,7 +64,8 @@ fn checkpoint_is_atomic_on_a_nearly_full_disk() {
 #[test]
 fn a_long_file_is_synced_in_steps() {
     let syncs = |value_bytes| {
-        let (disk, mut state) = (MemoryDisk::new(), empty());
+        let disk = MemoryDisk::new();
+        let mut state = empty();
         let (mut worker, _) =
             CheckpointWorker::open(disk.clone(), 0, &mut empty()).expect("an empty disk");
         put(&mut state, value_bytes);

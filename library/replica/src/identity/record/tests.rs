@@ -35,7 +35,8 @@ fn full_record() -> MemberRecord {
 
 #[test]
 fn a_saved_record_survives_a_power_loss() {
-    let (disk, by) = (MemoryDisk::new(), id(2));
+    let disk = MemoryDisk::new();
+    let by = id(2);
     let faults = [
         IdentityFault::Wiped(by),
         IdentityFault::RolledBack(by),
@@ -55,7 +56,8 @@ fn a_saved_record_survives_a_power_loss() {
 
 #[test]
 fn any_damage_is_noticed() {
-    let (disk, body) = (MemoryDisk::new(), full_record().encode());
+    let disk = MemoryDisk::new();
+    let body = full_record().encode();
     assert!((0..body.len()).all(|length| decode(&body[..length]).is_none()));
     full_record().save(&disk).unwrap();
     for offset in 0..disk.content(IDENTITY_FILE).unwrap().len() {

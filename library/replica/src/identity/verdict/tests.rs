@@ -68,8 +68,8 @@ fn peer_with_a_wrong_cluster_or_member_id_cannot_stop_a_member() {
 fn rolled_back_directory_is_detected_regardless_of_its_boot_count() {
     let (own, peer) = pair(HistoryId::new(5), HistoryId::new(5));
     let verdict = |boot, id, term, index| {
-        let (incarnation, acknowledged) =
-            (Some(Incarnation { boot, id }), EntryId::new(Index(index), Term(term)));
+        let incarnation = Some(Incarnation { boot, id });
+        let acknowledged = EntryId::new(Index(index), Term(term));
         judge(
             &own,
             ESTABLISHED,
@@ -112,7 +112,8 @@ fn only_a_peer_with_a_history_can_stop_a_member_with_one() {
 fn history_mismatch_stops_only_an_accidental_or_superseded_cluster() {
     let (first, other) = (HistoryId::first(5), HistoryId::first(6));
     let (own, peer) = pair(Some(first), Some(other));
-    let (undecided, removed) = (Refuse(Mismatch::History), Stop(IdentityFault::Removed(id(2))));
+    let undecided = Refuse(Mismatch::History);
+    let removed = Stop(IdentityFault::Removed(id(2)));
     let with = |hello: &Hello, history_id| Hello { history_id: Some(history_id), ..hello.clone() };
     for (own, peer, expected) in [
         (own.clone(), Hello { is_removed: true, ..peer.clone() }, undecided.clone()),
@@ -138,7 +139,8 @@ fn history_mismatch_stops_only_an_accidental_or_superseded_cluster() {
 
 #[test]
 fn a_founder_stops_if_another_history_has_another_member_at_its_address() {
-    let (own, peer) = (hello(1, 2, HistoryId::new(5)), hello(2, 3, HistoryId::new(6)));
+    let own = hello(1, 2, HistoryId::new(5));
+    let peer = hello(2, 3, HistoryId::new(6));
     let refuses = Refuse(Mismatch::Member { own: id(1), expected: id(3) });
     assert_eq!(judge(&own, ESTABLISHED, &peer), Stop(IdentityFault::SecondCluster(id(2))));
     assert_eq!(judge(&own, OwnData { is_founder: false, ..ESTABLISHED }, &peer), refuses);
@@ -148,9 +150,10 @@ fn a_founder_stops_if_another_history_has_another_member_at_its_address() {
 
 #[test]
 fn only_a_new_member_stops_for_another_initial_state() {
-    let (stops, refuses) =
-        (Stop(IdentityFault::OtherInitialState(id(2))), Refuse(Mismatch::InitialState));
-    let ((own, peer), leader) = (pair(None, None), hello(2, 1, HistoryId::new(5)));
+    let stops = Stop(IdentityFault::OtherInitialState(id(2)));
+    let refuses = Refuse(Mismatch::InitialState);
+    let (own, peer) = pair(None, None);
+    let leader = hello(2, 1, HistoryId::new(5));
     assert_eq!(judge(&own, NEW, &restored(&peer, 1)), stops);
     assert_eq!(judge(&restored(&own, 1), NEW, &restored(&leader, 2)), stops);
     assert_eq!(judge(&restored(&own, 1), NEW, &peer), refuses);

@@ -69,7 +69,8 @@ impl<'a> Copier<'a, '_> {
             return self.out.write_all(value);
         }
         let inside = |shape| ShapePath { shape, parent: Some(place), root: place.root };
-        let (mut after_map, mut after_array) = (*input, *input);
+        let mut after_map = *input;
+        let mut after_array = *input;
         match (
             &**kind,
             &children[..],

@@ -45,7 +45,8 @@ fn schema<T: Codec>() -> Schema {
 
 #[test]
 fn a_release_may_only_add_what_has_a_default_and_must_raise_its_level_for_it() {
-    let (first, second) = (schema::<v1::Command>(), schema::<v2::Command>());
+    let first = schema::<v1::Command>();
+    let second = schema::<v2::Command>();
     assert_eq!(first.check_extends(&first, false), Ok(()));
     assert_eq!(second.check_extends(&first, true), Ok(()));
     assert_eq!(schema::<optional::Command>().check_extends(&first, true), Ok(()));
@@ -306,7 +307,8 @@ fn an_alias_is_traced_without_a_sample_of_its_field() {
 
 #[test]
 fn schema_decoding_is_all_or_nothing() {
-    let (schema, mut bytes) = (schema::<aliased::Command>(), Vec::new());
+    let schema = schema::<aliased::Command>();
+    let mut bytes = Vec::new();
     schema.encode(&mut bytes);
     assert_eq!(Schema::decode(&mut &bytes[..]), Some(schema));
     assert!((0..bytes.len()).all(|length| Schema::decode(&mut &bytes[..length]).is_none()));
@@ -315,7 +317,8 @@ fn schema_decoding_is_all_or_nothing() {
 proptest! {
     #[test]
     fn a_damaged_schema_causes_no_panic(at in any::<prop::sample::Index>(), byte in any::<u8>()) {
-        let (mut bytes, mut command) = (Vec::new(), Vec::new());
+        let mut bytes = Vec::new();
+        let mut command = Vec::new();
         schema::<v1::Command>().encode(&mut bytes);
         *at.get_mut(&mut bytes) = byte;
         v2::Command::Batch(vec![v2::Command::Put(v2::Job::default())]).encode(&mut command).expect("it can be encoded");

@@ -17,7 +17,8 @@ fn task(number: u64) -> ChangeTask {
 #[test]
 fn request_is_retried_until_it_is_answered_or_expires() {
     const REPEAT_US: u64 = 500;
-    let (number, term) = (RequestId(7), Term(2));
+    let number = RequestId(7);
+    let term = Term(2);
     let mut requests = ChangeRequests::default();
     assert!(requests.insert(number, Time(10_000), task(3)));
     assert_eq!(

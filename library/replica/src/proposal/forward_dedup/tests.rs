@@ -75,7 +75,8 @@ fn dedup_capacity_counts_gaps_not_attempts() {
 #[test]
 fn runs_match_a_reference_set() {
     for seed in 1..200_u64 {
-        let (mut runs, mut numbers) = (Runs::default(), BTreeSet::new());
+        let mut runs = Runs::default();
+        let mut numbers = BTreeSet::new();
         let mut state = seed;
         for _ in 0..100 {
             // Knuth's multiplier; the low bits are poor, but only the high ones are used.

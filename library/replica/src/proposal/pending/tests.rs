@@ -196,7 +196,9 @@ fn every_request_completes_exactly_once() {
             (state >> 33) % bound
         };
         let mut writes = PendingProposals::new(id(1), 3);
-        let (mut now, mut term, mut next) = (Time(0), 1, 1);
+        let mut now = Time(0);
+        let mut term = 1;
+        let mut next = 1;
         let mut waiting = BTreeSet::new();
         let over = |waiting: &mut BTreeSet<RequestId>, request| {
             assert!(waiting.remove(&request), "seed {seed}: {request:?} was over already");

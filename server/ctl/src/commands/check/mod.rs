@@ -174,7 +174,8 @@ pub(crate) async fn datascale(
 
 /// Existing keys under the prefix would be deleted at the end.
 async fn refuse_keys(options: &Options, prefix: &str) -> Result<(), Failure> {
-    let (key, range_end) = (prefix.to_owned().into(), prefix_end(prefix.as_bytes()));
+    let key = prefix.to_owned().into();
+    let range_end = prefix_end(prefix.as_bytes());
     let request = RangeRequest { key, range_end, limit: 1, ..RangeRequest::default() };
     let read = async |connection| client(options, connection).range(request.clone()).await;
     if connection::request(options, Kind::Read, read).await?.get_ref().kvs.is_empty() {
@@ -192,7 +193,8 @@ async fn clean_up(
     wanted: CleanupArguments,
 ) -> Result<(), Failure> {
     let options = &Options { command_timeout: CLEANUP_TIMEOUT, ..options.clone() };
-    let (key, range_end) = (prefix.to_owned().into(), prefix_end(prefix.as_bytes()));
+    let key = prefix.to_owned().into();
+    let range_end = prefix_end(prefix.as_bytes());
     let request = DeleteRangeRequest { key, range_end, prev_kv: false };
     let delete = async |connection| client(options, connection).delete_range(request.clone()).await;
     let deleted = connection::request(options, Kind::Write, delete).await?;
@@ -223,7 +225,8 @@ fn errors(errors: &BTreeMap<String, usize>) -> String {
 
 /// The result of `check perf` as text, and whether it passed.
 fn verdict(outcome: &Outcome, puts_per_s: u32) -> (String, bool) {
-    let (slowest, deviation) = (outcome.slowest_s(), outcome.deviation_s());
+    let slowest = outcome.slowest_s();
+    let deviation = outcome.deviation_s();
     let rate = outcome.latencies_s.len() as f64 / outcome.took.as_secs_f64();
     let checks = [
         (

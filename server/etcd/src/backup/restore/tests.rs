@@ -61,7 +61,8 @@ fn restored_revision_and_zxid_derive_from_the_new_term() {
         assert_eq!((store.compact_revision(), store.key_count()), (store.revision(), 1));
         store
     };
-    let (early, late) = (7_000_000_000_000, 7_000_000_100_000);
+    let early = 7_000_000_000_000;
+    let late = 7_000_000_100_000;
     let first = begun(&store, 0, early);
     assert_eq!(first.revision(), early as i64);
     for second in [begun(&store, 0, late), begun(&first, 0, late)] {

@@ -154,8 +154,10 @@ enum Kind {
 impl Field {
     /// Processes at least one byte; returns how many.
     fn advance(&mut self, data: &mut [u8]) -> usize {
-        let (byte, mut used) = (data[0], 1);
-        let (is_high, low) = (byte & 0x80 != 0, usize::from(byte & 0x7f));
+        let byte = data[0];
+        let mut used = 1;
+        let is_high = byte & 0x80 != 0;
+        let low = usize::from(byte & 0x7f);
         *self = match *self {
             Field::Start => Field::of_first_byte(byte),
             Field::Index { .. } if is_high => *self,

@@ -40,7 +40,8 @@ impl Converter {
         bytes: usize,
         work: impl FnOnce() -> Result<Vec<u8>, Status> + Send + 'static,
     ) -> Conversion {
-        let (pool, reserved) = (self.pool.clone(), self.reserved.clone());
+        let pool = self.pool.clone();
+        let reserved = self.reserved.clone();
         Box::pin(async move {
             let result = if bytes <= MAX_SHORT_BYTES {
                 work()

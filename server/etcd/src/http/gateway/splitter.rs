@@ -76,7 +76,8 @@ impl Splitter {
 
     fn begin(&mut self, data: &mut BytesMut) -> Option<Part> {
         let (&[_, length @ ..], rest) = data.split_first_chunk::<PREFIX_BYTES>()?;
-        let (length, descriptor) = (u32::from_be_bytes(length) as usize, self.output.clone());
+        let length = u32::from_be_bytes(length) as usize;
+        let descriptor = self.output.clone();
         let (before, after) = self.wrapper;
         if length > PART_BYTES {
             data.advance(PREFIX_BYTES);
@@ -117,7 +118,8 @@ impl Splitter {
         {
             length += next.bytes();
         }
-        let (before, encoded) = (open.introduce(&field, length), data.split_to(length).freeze());
+        let before = open.introduce(&field, length);
+        let encoded = data.split_to(length).freeze();
         let content =
             Some(Content { descriptor: open.descriptor.clone(), encoded, field: Some(field) });
         Some(Part { before, content, ..Part::default() })
@@ -171,7 +173,8 @@ impl Part {
         if let Some(Content { descriptor, encoded, field }) = self.content {
             let message = DynamicMessage::decode(descriptor, encoded);
             let message = message.map_err(|error| Status::internal(error.to_string()))?;
-            let (start, options) = (text.len(), SerializeOptions::new().use_proto_field_name(true));
+            let start = text.len();
+            let options = SerializeOptions::new().use_proto_field_name(true);
             message
                 .serialize_with_options(&mut serde_json::Serializer::new(&mut text), &options)
                 .map_err(|error| Status::internal(error.to_string()))?;
@@ -233,9 +236,10 @@ mod tests {
         let expected = whole.render().expect("JSON").repeat(2);
         let body = [&[0][..], &(encoded.len() as u32).to_be_bytes(), &encoded].concat().repeat(2);
         for chunk_bytes in [37, 4096, body.len()] {
-            let (mut splitter, mut data) =
-                (Splitter::new(descriptor.clone(), true), BytesMut::new());
-            let (mut text, mut source_bytes) = (Vec::new(), 0);
+            let mut splitter = Splitter::new(descriptor.clone(), true);
+            let mut data = BytesMut::new();
+            let mut text = Vec::new();
+            let mut source_bytes = 0;
             for chunk in body.chunks(chunk_bytes) {
                 data.extend_from_slice(chunk);
                 while let Some(part) = splitter.next(&mut data) {

@@ -29,7 +29,8 @@ impl<T> Processor<T> {
     /// [report](Processor::on_renewed) if that succeeds.
     pub fn overdue_renewal(&self, now: Time) -> Option<(Renewal, TreeCommand)> {
         let overdue = |(&id, connection): (&u64, &Connection<T>)| {
-            let (in_flight, session) = (connection.in_flight?, connection.session?);
+            let in_flight = connection.in_flight?;
+            let session = connection.session?;
             let grace_us = grace_us(session.timeout_ms);
             let is_overdue = now.since_us(in_flight.since) >= grace_us / 4
                 && now.since_us(connection.renewed_at) >= grace_us

@@ -81,8 +81,8 @@ fn hosts_get_equal_write_throughput() {
 fn a_large_write_does_not_wait_forever_for_small_ones() {
     let writes = writes();
     let (mut in_flight, _) = flood(&writes, 0, 0);
-    let (mut first, mut next) =
-        (join(&writes, from(1, 1), LARGE), join(&writes, from(1, 1), LARGE));
+    let mut first = join(&writes, from(1, 1), LARGE);
+    let mut next = join(&writes, from(1, 1), LARGE);
     drop(in_flight.remove(0));
     in_flight.push(first.permit.try_recv().expect("there is space"));
     let mut small: Vec<Waiter> =

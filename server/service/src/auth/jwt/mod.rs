@@ -64,7 +64,8 @@ pub struct Jwt {
 impl Jwt {
     /// Reads the keys.
     pub fn new(settings: &JwtSettings) -> Result<Jwt, TlsError> {
-        let (method, ttl) = (settings.method, settings.ttl);
+        let method = settings.method;
+        let ttl = settings.ttl;
         Ok(Jwt { method, key: Key::read(settings)?, ttl, checked: Mutex::default() })
     }
 
@@ -107,7 +108,8 @@ impl Jwt {
         let (header, claims) = signed.split_once('.')?;
         let [header, claims] =
             [header, claims].map(|part| serde_json::from_slice(&decode(part)?).ok());
-        let (header, claims): (Value, Value) = (header?, claims?);
+        let header: Value = header?;
+        let claims: Value = claims?;
         // "crit" names extensions that must be understood.
         if header["alg"] != self.method.name || header.get("crit").is_some() {
             return None;

@@ -13,7 +13,8 @@ fn etcds_tokens() -> Vec<[&'static str; 3]> {
 fn jwt(method: &str, private_key: Option<&str>, public_key: Option<&str>) -> Result<Jwt, TlsError> {
     let method = SignMethod::named(method).expect("it is supported");
     let file = |name| format!("{}/tests/jwt/{name}.pem", env!("CARGO_MANIFEST_DIR")).into();
-    let (private_key, public_key) = (private_key.map(file), public_key.map(file));
+    let private_key = private_key.map(file);
+    let public_key = public_key.map(file);
     Jwt::new(&JwtSettings { method, public_key, private_key, ttl: Duration::from_mins(5) })
 }
 

@@ -124,7 +124,8 @@ fn a_value_of_many_blocks_is_not_moved_for_each_of_them() {
     let snapshot = store.snapshot();
     let mut writer = Writer::new(snapshot.clone());
     let mut verifier = Verifier::new(snapshot, 0);
-    let (mut written, mut grown) = (BTreeSet::new(), BTreeSet::new());
+    let mut written = BTreeSet::new();
+    let mut grown = BTreeSet::new();
     let mut blocks = 0;
     while let Some(block) = writer.next() {
         written.insert(writer.pending_place());
@@ -142,8 +143,8 @@ fn a_value_of_many_blocks_is_not_moved_for_each_of_them() {
 fn a_write_copies_no_node_for_a_part_of_the_history() {
     let mut store = Store::new();
     let _ = store.apply(1, &put("a"));
-    let (writer, mut verifier) =
-        (Writer::new(store.snapshot()), Verifier::new(store.snapshot(), 0));
+    let writer = Writer::new(store.snapshot());
+    let mut verifier = Verifier::new(store.snapshot(), 0);
     let place =
         |store: &Store| store.snapshot().state().keys().latest(b"a").map(std::ptr::from_ref);
     let before = place(&store);

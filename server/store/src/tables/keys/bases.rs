@@ -35,8 +35,8 @@ impl Bases {
 
     /// All of them, ascending by revision.
     pub(super) fn values(&self) -> impl Iterator<Item = &Record> {
-        let (mut sorted, mut single) =
-            (self.sorted.iter().peekable(), self.single.iter().peekable());
+        let mut sorted = self.sorted.iter().peekable();
+        let mut single = self.single.iter().peekable();
         std::iter::from_fn(move || {
             let next_single = single.peek().map(|(revision, _)| **revision);
             let first =

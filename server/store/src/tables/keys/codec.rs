@@ -69,7 +69,9 @@ fn put_put(request: &PutRequest, out: &mut Vec<u8>) {
 
 fn take_put(reader: &mut Reader<'_>) -> Result<PutRequest, DecodeError> {
     let [prev_kv, ignore_value, ignore_lease] = take_flags(reader)?;
-    let (key, value, lease) = (reader.bytes()?, reader.bytes()?, reader.signed()?);
+    let key = reader.bytes()?;
+    let value = reader.bytes()?;
+    let lease = reader.signed()?;
     Ok(PutRequest { key, value, lease, prev_kv, ignore_value, ignore_lease })
 }
 
@@ -230,7 +232,8 @@ fn take_compare(reader: &mut Reader<'_>) -> Result<Compare, DecodeError> {
         other => return Err(DecodeError::UnknownTag("relation", other)),
     };
     let target = reader.byte("comparison target")?;
-    let (key, range_end) = (reader.bytes()?, reader.bytes()?);
+    let key = reader.bytes()?;
+    let range_end = reader.bytes()?;
     let operand = match target {
         0 => Operand::Version(reader.signed()?),
         1 => Operand::CreateRevision(reader.signed()?),

@@ -71,7 +71,8 @@ impl Number {
 /// The next number; 0 at the end.
 #[inline]
 fn take(bytes: &mut &[u8]) -> u64 {
-    let (mut value, mut shift) = (0, 0);
+    let mut value = 0;
+    let mut shift = 0;
     while let Some(&byte) = bytes.split_off_first() {
         value |= u64::from(byte & 0x7f).wrapping_shl(shift);
         if byte < 0x80 {

@@ -267,7 +267,8 @@ impl Record {
         if self.is_tombstone() {
             return Change::Delete;
         }
-        let (version, lease) = (self.version(), self.lease().unwrap_or(0));
+        let version = self.version();
+        let lease = self.lease().unwrap_or(0);
         Change::Put { create_revision: self.create_revision(), version, lease, value: self.value() }
     }
 
@@ -288,7 +289,8 @@ impl Record {
 
     /// What the key's next change must store about this one.
     pub(crate) fn as_previous(&self) -> Previous {
-        let (revision, previous) = (self.revision(), self.previous());
+        let revision = self.revision();
+        let previous = self.previous();
         let changes_before = previous.map_or(0, |previous| previous.changes_before.wrapping_add(1));
         let is_milestone = changes_before.is_multiple_of(MILESTONE_CHANGES);
         let milestone =
@@ -307,7 +309,8 @@ impl Record {
     /// Says which change of its key came before. Nobody else may have the record yet.
     pub(super) fn follow(&mut self, before: &Self) {
         let previous = before.as_previous();
-        let (space, mut encoded) = (self.parts().0, Vec::with_capacity(Numbers::MAX_BYTES));
+        let space = self.parts().0;
+        let mut encoded = Vec::with_capacity(Numbers::MAX_BYTES);
         let mut numbers = Numbers::decode(space);
         previous.enter(self.main(), &mut numbers);
         numbers.encode(&mut encoded);

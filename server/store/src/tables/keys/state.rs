@@ -239,7 +239,8 @@ impl Keys {
         interval: &Interval<'_>,
         change: Revision,
     ) -> impl Iterator<Item = &'a Record> + use<'a> {
-        let (live, dead) = (self.live.range(interval), self.dead.range(interval));
+        let live = self.live.range(interval);
+        let dead = self.dead.range(interval);
         MergeByKey { left: live.peekable(), right: dead.peekable() }
             .filter_map(move |newest| self.as_of(newest, change))
             .filter(|record| !record.is_tombstone())

@@ -132,7 +132,8 @@ fn lease_commands_round_trip() {
         LeaseCommand::Renew { ids: vec![1, i64::MAX, -9] },
         LeaseCommand::Expire { ids: vec![] },
     ] {
-        let (mut bytes, command) = (Vec::new(), Command::Leases(command));
+        let mut bytes = Vec::new();
+        let command = Command::Leases(command);
         command.encode(&mut bytes);
         let whole = Bytes::from(bytes);
         assert_eq!(Command::decode(&whole), Ok(command));

@@ -49,7 +49,8 @@ const RANGE: u8 = 6;
 
 /// Loads the values of a response, unless they are too long to be kept.
 pub(crate) fn load(response: &mut Response, values: &Values) -> Result<(), ValueError> {
-    let (mut bytes, mut result) = (0, Ok(()));
+    let mut bytes = 0;
+    let mut result = Ok(());
     response.for_each_value(&mut |value| {
         bytes += value.len();
         if bytes <= MAX_RESPONSE_BYTES && result.is_ok() {
@@ -111,7 +112,8 @@ pub(super) fn decode(bytes: &Bytes) -> Result<Result<Response, Rejection>, Decod
         DELETE => keys(KeyResponse::DeleteRange(take_delete(&mut reader)?)),
         TXN => keys(KeyResponse::Txn(take_txn(&mut reader, MAX_TXN_DEPTH)?)),
         GRANTED => {
-            let (id, ttl_s) = (reader.signed()?, reader.signed()?);
+            let id = reader.signed()?;
+            let ttl_s = reader.signed()?;
             Ok(Response::Leases(LeaseResponse::Granted { id, ttl_s }))
         }
         DONE => Ok(Response::Leases(LeaseResponse::Done)),
@@ -140,7 +142,8 @@ fn delete(response: &DeleteRangeResponse, out: &mut Vec<u8>) {
 }
 
 fn take_delete(reader: &mut Reader<'_>) -> Result<DeleteRangeResponse, DecodeError> {
-    let (revision, deleted) = (reader.signed()?, reader.signed()?);
+    let revision = reader.signed()?;
+    let deleted = reader.signed()?;
     Ok(DeleteRangeResponse { revision, deleted, prev_kvs: take_list(reader, take_pair)? })
 }
 
@@ -153,7 +156,8 @@ fn txn(response: &TxnResponse, out: &mut Vec<u8>) {
 
 fn take_txn(reader: &mut Reader<'_>, depth: usize) -> Result<TxnResponse, DecodeError> {
     let depth = depth.checked_sub(1).ok_or(DecodeError::TooDeep)?;
-    let (revision, succeeded) = (reader.signed()?, reader.byte("flag")? == 1);
+    let revision = reader.signed()?;
+    let succeeded = reader.byte("flag")? == 1;
     let responses = take_list(reader, |reader| take_operation(reader, depth))?;
     Ok(TxnResponse { revision, succeeded, responses })
 }
@@ -184,8 +188,9 @@ fn take_operation(reader: &mut Reader<'_>, depth: usize) -> Result<ResponseOp, D
         DELETE => ResponseOp::DeleteRange(take_delete(reader)?),
         TXN => ResponseOp::Txn(take_txn(reader, depth)?),
         RANGE => {
-            let (revision, more, count) =
-                (reader.signed()?, reader.byte("flag")? == 1, reader.signed()?);
+            let revision = reader.signed()?;
+            let more = reader.byte("flag")? == 1;
+            let count = reader.signed()?;
             ResponseOp::Range(RangeResponse {
                 revision,
                 more,

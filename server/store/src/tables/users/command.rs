@@ -228,6 +228,7 @@ pub(super) fn take_permission(reader: &mut Reader<'_>) -> Result<Permission, Dec
     if kind > 3 {
         return Err(DecodeError::UnknownTag("permission", kind));
     }
-    let (reads, writes) = (kind & 1 != 0, kind & 2 != 0);
+    let reads = kind & 1 != 0;
+    let writes = kind & 2 != 0;
     Ok(Permission { reads, writes, key: reader.bytes()?, range_end: reader.bytes()? })
 }

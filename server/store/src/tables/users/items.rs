@@ -78,13 +78,15 @@ impl Item {
                     flag @ (0 | 1) => flag == 1,
                     other => return Err(DecodeError::UnknownTag("flag", other)),
                 };
-                let (revision, changes) = (reader.varint()?, reader.varint()?);
+                let revision = reader.varint()?;
+                let changes = reader.varint()?;
                 Self::Settings { is_enabled, revision, changes, secret: reader.bytes()? }
             }
             ROLE => Self::Role(reader.text()?, take_list(reader, take_permission)?),
             USER => {
                 let name = reader.text()?;
-                let (password, credential) = (take_password(reader)?, reader.varint()?);
+                let password = take_password(reader)?;
+                let credential = reader.varint()?;
                 let roles = take_list(reader, take_name)?;
                 Self::User(name, User { password, credential, roles, rights: Arc::default() })
             }

@@ -76,7 +76,8 @@ impl Cluster {
 }
 
 fn grant(kind: &str, key: &'static str, range_end: &'static str) -> UserCommand {
-    let (reads, writes) = (kind.contains('r'), kind.contains('w'));
+    let reads = kind.contains('r');
+    let writes = kind.contains('w');
     let permission = Permission { reads, writes, key: key.into(), range_end: range_end.into() };
     UserCommand::GrantPermission { role: "some".into(), permission }
 }
@@ -237,7 +238,8 @@ fn only_root_compacts_and_changes_users() {
 #[test]
 fn tokens_and_permissions_are_checked_at_apply_time() {
     let mut cluster = Cluster::with_ann(&[("rw", "a", "")]);
-    let (token, write) = (cluster.ann(), Command::put(put("a")));
+    let token = cluster.ann();
+    let write = Command::put(put("a"));
     let claim =
         |revision| Caller::User { name: "ann".into(), proof: Proof::AuthRevision(revision) };
     let signed = claim(cluster.store.snapshot().users().revision());
@@ -249,7 +251,8 @@ fn tokens_and_permissions_are_checked_at_apply_time() {
         "from before a restore"
     );
 
-    let (user, role) = ("ann".to_owned(), "some".to_owned());
+    let user = "ann".to_owned();
+    let role = "some".to_owned();
     cluster.change(UserCommand::RevokeRole { user: user.clone(), role: role.clone() }).unwrap();
     assert_eq!(cluster.run(token.clone(), write.clone()), DENIED);
     assert_eq!(cluster.run(signed.clone(), write.clone()), Err(UserRejection::OldRevision));
@@ -282,7 +285,8 @@ fn tokens_and_permissions_are_checked_at_apply_time() {
 fn user_commands_round_trip() {
     let permission =
         Permission { reads: true, writes: false, key: "k".into(), range_end: "l".into() };
-    let (user, role) = ("ann".to_owned(), "some".to_owned());
+    let user = "ann".to_owned();
+    let role = "some".to_owned();
     let commands = [
         UserCommand::Enable { secret: "secret".into() },
         UserCommand::SetSecret { secret: "secret".into() },

@@ -96,7 +96,8 @@ pub struct Acl(pub(super) Bytes);
 impl Acl {
     /// A list of these entries. An empty list is the open one.
     pub fn new<'a>(entries: impl IntoIterator<Item = AclEntry<'a>>) -> Acl {
-        let (mut out, mut is_open) = (Vec::new(), true);
+        let mut out = Vec::new();
+        let mut is_open = true;
         for entry in entries {
             is_open = out.is_empty() && entry == AclEntry::OPEN;
             put_signed(entry.perms.into(), &mut out);
@@ -115,7 +116,8 @@ impl Acl {
 pub(super) fn entries(encoded: &[u8]) -> impl Iterator<Item = AclEntry<'_>> {
     let mut reader = Reader::copying(encoded);
     let next = move || {
-        let (perms, scheme) = (reader.signed().ok()? as i32, Scheme::decode(&mut reader).ok()?);
+        let perms = reader.signed().ok()? as i32;
+        let scheme = Scheme::decode(&mut reader).ok()?;
         Some(AclEntry { perms, scheme, id: reader.slice().ok()? })
     };
     encoded.is_empty().then_some(AclEntry::OPEN).into_iter().chain(std::iter::from_fn(next))

@@ -72,8 +72,9 @@ impl TreeCommand {
         Ok(match reader.byte("znode command")? {
             1 => {
                 let [connection, last_zxid, timeout_ms, session] = take_numbers(reader)?;
-                let (connection, timeout_ms, password) =
-                    (connection as u64, timeout_ms as u32, reader.array("password")?);
+                let connection = connection as u64;
+                let timeout_ms = timeout_ms as u32;
+                let password = reader.array("password")?;
                 TreeCommand::Connect(Connect {
                     connection,
                     last_zxid,
@@ -87,7 +88,8 @@ impl TreeCommand {
                 let identities = take_list(reader, |reader| {
                     Ok(Identity { scheme: Scheme::decode(reader)?, id: reader.bytes()? })
                 })?;
-                let (connection, writes) = (connection as u64, take_list(reader, take_write)?);
+                let connection = connection as u64;
+                let writes = take_list(reader, take_write)?;
                 TreeCommand::Batch(Batch {
                     connection,
                     session,
@@ -278,8 +280,10 @@ pub(super) fn put_record(
 }
 
 pub(super) fn take_record(reader: &mut Reader<'_>) -> Result<Record, DecodeError> {
-    let (path, data, acl, kind) =
-        (reader.bytes()?, take_data(reader)?, take_acl(reader)?, take_kind(reader)?);
+    let path = reader.bytes()?;
+    let data = take_data(reader)?;
+    let acl = take_acl(reader)?;
+    let kind = take_kind(reader)?;
     let [czxid, mzxid, pzxid, ctime, mtime] = take_numbers(reader)?;
     let [version, aversion, created_children] = take_numbers(reader)?.map(|number| number as i32);
     let meta =

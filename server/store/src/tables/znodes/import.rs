@@ -207,7 +207,8 @@ impl Tree {
         records: impl IntoIterator<Item = Bytes>,
         begins_timeline: bool,
     ) -> Option<Tree> {
-        let (mut tree, mut records) = (Tree::default(), records.into_iter());
+        let mut tree = Tree::default();
+        let mut records = records.into_iter();
         let Some(header) = records.next() else { return Some(tree) };
         let mut header = Reader::sharing(&header);
         let [zxid, timeout_ms] = take_numbers(&mut header).ok()?;

@@ -45,7 +45,8 @@ impl Index {
 
     /// Returns the znode that this one replaces.
     pub(super) fn insert(&mut self, node: &Node) -> Option<Node> {
-        let (hash, entry) = (hash(node.path()), (node.fields().changed, node.clone()));
+        let hash = hash(node.path());
+        let entry = (node.fields().changed, node.clone());
         let old = match self.by_hash.get_mut(&hash) {
             Some(own) if own.1.path() == node.path() => Some(std::mem::replace(own, entry).1),
             None if !self.collided.contains_key(node.key()) => {
@@ -72,7 +73,9 @@ impl Index {
         &self,
         paths: impl Iterator<Item = &'a [u8]>,
     ) -> (Vec<Node>, Vec<Node>) {
-        let (mut wanted, mut found, mut collided) = (Vec::new(), Vec::new(), self.collided.clone());
+        let mut wanted = Vec::new();
+        let mut found = Vec::new();
+        let mut collided = self.collided.clone();
         let collided_hashes: BTreeSet<u32> =
             self.collided.keys().map(|key| hash(key.path())).collect();
         for (at, path) in paths.enumerate() {
@@ -86,8 +89,8 @@ impl Index {
             wanted.extend(found[at].is_none().then_some((hash, at as u32)));
         }
         wanted.sort_unstable();
-        let (mut wanted, mut others) =
-            (wanted.into_iter().peekable(), collided.values().cloned().collect::<Vec<_>>());
+        let mut wanted = wanted.into_iter().peekable();
+        let mut others = collided.values().cloned().collect::<Vec<_>>();
         let all: Vec<_> = self.by_hash.iter().collect();
         for some in all.chunks(RUN) {
             read_ahead(some.iter().map(|(_, (_, node))| node));
@@ -125,7 +128,8 @@ impl Index {
 
     /// The znodes that have changed after a zxid, in no particular order.
     pub(super) fn changed_after(&self, zxid: i64) -> impl Iterator<Item = Node> + use<> {
-        let (by_hash, mut rest) = (self.by_hash.clone(), Bound::Unbounded);
+        let by_hash = self.by_hash.clone();
+        let mut rest = Bound::Unbounded;
         // The owning iterator of the map would copy it.
         let runs = std::iter::from_fn(move || {
             let changed =
@@ -155,11 +159,12 @@ mod tests {
             (0..).map(|number| format!("/{number}")).find_map(collision).expect("there is no end");
         // Every sequence of five inserts and removals.
         for steps in 0..4_usize.pow(5) {
-            let (mut index, mut model) = (Index::default(), BTreeMap::new());
+            let mut index = Index::default();
+            let mut model = BTreeMap::new();
             let changed = |node: Node| node.fields().changed;
             for zxid in 0..5 {
-                let (path, removes) =
-                    (paths[steps >> (2 * zxid) & 1].as_bytes(), steps >> (2 * zxid) & 2 != 0);
+                let path = paths[steps >> (2 * zxid) & 1].as_bytes();
+                let removes = steps >> (2 * zxid) & 2 != 0;
                 if removes {
                     assert_eq!(index.remove(path).map(changed), model.remove(path));
                 } else {
@@ -169,7 +174,8 @@ mod tests {
                 }
                 assert!(index.top_down().map(changed).eq(model.values().copied()));
                 for taken in [&paths[..1], &paths[1..], &paths] {
-                    let (mut rest, mut expected) = (model.clone(), Vec::new());
+                    let mut rest = model.clone();
+                    let mut expected = Vec::new();
                     let taken: Vec<_> = taken
                         .iter()
                         .map(String::as_bytes)

@@ -86,8 +86,8 @@ impl Item {
             }
             3 => Item::Deletion(reader.signed()?, reader.bytes()?),
             4 => {
-                let (Record { path, data, acl, meta }, [num_children, due_us, changed]) =
-                    (take_record(reader)?, take_numbers(reader)?);
+                let Record { path, data, acl, meta } = take_record(reader)?;
+                let [num_children, due_us, changed] = take_numbers(reader)?;
                 let fields = Fields {
                     meta,
                     num_children: num_children as u32,

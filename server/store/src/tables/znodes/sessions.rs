@@ -35,7 +35,8 @@ impl Tree {
         applying: &Applying,
         is_corrupt: bool,
     ) -> Outcome {
-        let (before, is_awaited) = (self.zxid, applying.responses != Responses::None);
+        let before = self.zxid;
+        let is_awaited = applying.responses != Responses::None;
         let mut execution = Execution {
             now_us: applying.time_us,
             time_ms: 0,
@@ -68,7 +69,8 @@ impl Tree {
                 (None, Ok(()))
             }
         };
-        let (time_ms, mut effects) = (execution.time_ms, execution.effects);
+        let time_ms = execution.time_ms;
+        let mut effects = execution.effects;
         effects.extend(result.err().map(Effect::Refused));
         Outcome {
             zxids: (before, self.zxid),

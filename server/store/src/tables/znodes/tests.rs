@@ -13,7 +13,8 @@ struct Client {
 }
 
 fn apply(store: &mut Store, command: TreeCommand) -> Vec<Effect> {
-    let (command, mut bytes) = (Command::Znodes(command), Vec::new());
+    let command = Command::Znodes(command);
+    let mut bytes = Vec::new();
     command.encode(&mut bytes);
     assert_eq!(Command::decode(&bytes.into()).as_ref(), Ok(&command));
     assert!(store.apply(store.applied_index() + 1, &command).result.is_ok());
@@ -44,7 +45,8 @@ impl Client {
 
     fn batch(&self, write: Write) -> TreeCommand {
         let Session { id: session, generation, .. } = self.session;
-        let (identities, writes) = (Vec::new(), vec![write]);
+        let identities = Vec::new();
+        let writes = vec![write];
         TreeCommand::Batch(Batch {
             connection: 1,
             session,
@@ -68,7 +70,8 @@ impl Client {
     }
 
     fn create(&mut self, path: &str, kind: Kind) -> Result<(), Code> {
-        let (path, data) = (Bytes::from(path.to_owned()), Some(Bytes::from(vec![0; 100])));
+        let path = Bytes::from(path.to_owned());
+        let data = Some(Bytes::from(vec![0; 100]));
         self.write(Write::One(Op::Create {
             path,
             data,
@@ -236,7 +239,8 @@ fn a_restored_tree_has_higher_zxids_and_no_resumable_sessions() {
 #[test]
 fn a_restored_tree_has_the_acl_of_the_configuration_but_not_its_members() {
     let mut client = Client::new();
-    let (data, acl) = (Some(Bytes::from("server.1=old")), Acl::default());
+    let data = Some(Bytes::from("server.1=old"));
+    let acl = Acl::default();
     let config = Record {
         path: CONFIG_PATH.into(),
         data,
@@ -279,10 +283,8 @@ fn a_part_has_only_the_changed_znodes_unless_the_deletions_are_forgotten() {
     (0..200).for_each(|number| {
         client.create(&format!("/n{number}"), Kind::Persistent).expect("it is new")
     });
-    let (first, since) = (
-        Writer::new(client.store.snapshot()).flatten().collect::<Vec<u8>>(),
-        client.store.cursor(),
-    );
+    let first = Writer::new(client.store.snapshot()).flatten().collect::<Vec<u8>>();
+    let since = client.store.cursor();
     client.delete("/n7");
     assert_eq!(client.create("/new", Kind::Ephemeral(0)), Ok(()));
     for is_forgotten in [false, true] {
@@ -373,8 +375,8 @@ fn a_long_acl_check_is_cached_until_the_znode_is_replaced() {
     let checks = [vec![create(perms::READ)], vec![check.clone(); 20_000]].concat();
     assert_eq!(client.write(Write::Multi(checks)), Ok(()));
 
-    let (mut access, node) =
-        (Access::default(), client.store.tree().get(b"/a").expect("it exists").clone());
+    let mut access = Access::default();
+    let node = client.store.tree().get(b"/a").expect("it exists").clone();
     assert!(access.permits(&node, perms::READ) && !access.permits(&node, perms::WRITE));
     assert_eq!(access.checked_bytes(), node.acl_bytes());
 
@@ -404,7 +406,8 @@ fn the_index_of_a_long_acl_agrees_with_reading_it() {
     let others =
         [entry(perms::READ, Scheme::Digest, "ann:x"), entry(perms::ALL, Scheme::World, "anyone")];
     for granted in networks.map(|id| entry(perms::READ, Scheme::Ip, id)).into_iter().chain(others) {
-        let (mut client, acl) = (Client::new(), Acl::new(padding.iter().copied().chain([granted])));
+        let mut client = Client::new();
+        let acl = Acl::new(padding.iter().copied().chain([granted]));
         let create = Op::Create {
             path: "/a".into(),
             data: None,
@@ -460,18 +463,14 @@ fn a_session_with_most_of_the_znodes_ends_as_if_each_were_deleted() {
             .map(|path| tree.get(path.as_bytes()).map(Node::stat));
         (changes.collect::<Vec<_>>(), stats, tree.node_count(), tree.next_expiry_us(), store)
     };
-    let (closed, deleted) = (
-        changes(client.store.fork(), Write::Close),
-        changes(client.store.fork(), Write::Multi(ops)),
-    );
+    let closed = changes(client.store.fork(), Write::Close);
+    let deleted = changes(client.store.fork(), Write::Multi(ops));
     assert_eq!(
         (closed.0, closed.1, closed.2, closed.3),
         (deleted.0, deleted.1, deleted.2, deleted.3)
     );
-    let (mut reader, part) = (
-        Reader::onto(client.store.fork()),
-        Writer::part(closed.4.snapshot(), client.store.cursor()),
-    );
+    let mut reader = Reader::onto(client.store.fork());
+    let part = Writer::part(closed.4.snapshot(), client.store.cursor());
     reader.push(&part.flatten().collect::<Vec<_>>()).expect("it follows");
     assert_eq!(reader.finish().expect("it is complete").state_hash(), closed.4.state_hash());
     assert_eq!(before.tree().ephemeral_count(), 301, "a snapshot is not affected");

@@ -57,7 +57,8 @@ fn next_version(current: i32, expected: i32) -> Result<i32, Code> {
 impl Execution<'_> {
     /// Executes all operations, or none.
     pub(super) fn multi(&mut self, ops: &[Op]) -> Result<Vec<Option<Node>>, (usize, Code)> {
-        let (before, effects) = (self.tree.clone(), self.effects.len());
+        let before = self.tree.clone();
+        let effects = self.effects.len();
         let results: Result<Vec<_>, _> = ops
             .iter()
             .enumerate()
@@ -153,7 +154,8 @@ impl Execution<'_> {
         // Better than accepting a quota that is not enforced.
         require(parent.path() != QUOTA_PATH, Code::Unimplemented)?;
 
-        let (zxid, time_ms) = (self.tree.zxid, self.time_ms);
+        let zxid = self.tree.zxid;
+        let time_ms = self.time_ms;
         let kind = if let Kind::Ephemeral(_) = kind { Kind::Ephemeral(self.session) } else { kind };
         let meta = Meta {
             kind,

@@ -173,8 +173,10 @@ fn ops(words: &mut Words<'_>) -> Vec<RequestOp> {
 
 /// `target key relation operand`; a range goes into the key as `key..end`.
 fn compare(words: &mut Words<'_>) -> Compare {
-    let (target, keys, relation, operand) =
-        (words.next(), words.next(), words.next(), words.next());
+    let target = words.next();
+    let keys = words.next();
+    let relation = words.next();
+    let operand = words.next();
     let (key, range_end) = keys.split_once("..").unwrap_or((keys, ""));
     let given = Some(&operand);
     Compare {

@@ -16,7 +16,8 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Fixture {
-        let (clients, checker) = (workload::Operations::new(8), Operations::default());
+        let clients = workload::Operations::new(8);
+        let checker = Operations::default();
         Fixture { clients, checker, store: Store::new(), index: 0 }
     }
 
@@ -99,7 +100,8 @@ fn an_execution_after_a_refusal_and_a_refusal_after_an_execution_are_detected() 
 #[test]
 fn another_clients_response_is_detected() {
     let mut fixture = Fixture::new();
-    let ((one, first), (_, second)) = (fixture.put(), fixture.put());
+    let (one, first) = fixture.put();
+    let (_, second) = fixture.put();
     fixture.commit(&first).0.unwrap();
     let (_, other) = fixture.commit(&second);
     assert_eq!(rule(fixture.checker.on_written(one, &other.result, other.revision)), LINEARIZABLE);

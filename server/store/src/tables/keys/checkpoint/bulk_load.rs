@@ -61,7 +61,8 @@ fn merge(keys: &mut Keys, records: &mut [Record]) -> Result<(), CheckpointError>
     let old = keys.take_newest();
     let old: Vec<&Record> = old.iter().collect();
     let old = old.chunks(AHEAD).inspect(|some| read_ahead(some.iter().copied())).flatten().copied();
-    let (mut old, mut newest) = (old.peekable(), Newest::default());
+    let mut old = old.peekable();
+    let mut newest = Newest::default();
     let mut last: Option<Record> = None;
     let places: Vec<usize> = by_key(records).collect();
     for (at, &place) in places.iter().enumerate() {

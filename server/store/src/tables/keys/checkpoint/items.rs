@@ -170,18 +170,19 @@ pub(crate) fn take_item<'a>(reader: &mut Reader<'a>) -> Result<Item<'a>, DecodeE
     if ![PUT, DELETE, PUT_BY_REFERENCE].contains(&kind) {
         return Err(DecodeError::UnknownTag("key item", kind));
     }
-    let (revision, key) = (take_revision(reader)?, reader.slice()?);
+    let revision = take_revision(reader)?;
+    let key = reader.slice()?;
     if kind == DELETE {
         return Ok(Item { revision, key, change: Change::Delete });
     }
-    let (create_revision, version, lease) = (reader.signed()?, reader.signed()?, reader.signed()?);
+    let create_revision = reader.signed()?;
+    let version = reader.signed()?;
+    let lease = reader.signed()?;
     let value = if kind == PUT {
         ValueView::Loaded(reader.slice()?)
     } else {
-        let (len, crc) = (
-            u32::from_le_bytes(reader.array("length")?),
-            u32::from_le_bytes(reader.array("checksum")?),
-        );
+        let len = u32::from_le_bytes(reader.array("length")?);
+        let crc = u32::from_le_bytes(reader.array("checksum")?);
         u32::try_from(key.len() as u64 + u64::from(len))
             .map_err(|_| DecodeError::NumberTooLarge)?;
         ValueView::Stored { len, crc }

@@ -14,7 +14,8 @@ pub(super) fn by_value(
     is_descending: bool,
     values: &Values,
 ) -> Result<Vec<Record>, ValueError> {
-    let (mut found, mut loaded_bytes) = (Vec::with_capacity(records.len()), 0);
+    let mut found = Vec::with_capacity(records.len());
+    let mut loaded_bytes = 0;
     for record in records {
         let mut value = record.find_value(values);
         if matches!(value, Value::Stored(_)) && loaded_bytes < MAX_LOADED_BYTES {
@@ -43,9 +44,11 @@ fn merge_sort(
         return Ok(items.to_vec());
     }
     let (left, right) = items.split_at(items.len() / 2);
-    let (left, right) = (merge_sort(left, compare)?, merge_sort(right, compare)?);
-    let (mut left, mut right, mut sorted) =
-        (&left[..], &right[..], Vec::with_capacity(items.len()));
+    let left = merge_sort(left, compare)?;
+    let right = merge_sort(right, compare)?;
+    let mut left = &left[..];
+    let mut right = &right[..];
+    let mut sorted = Vec::with_capacity(items.len());
     while let (Some(&one), Some(&other)) = (left.first(), right.first()) {
         let next = if compare(one, other)?.is_le() { &mut left } else { &mut right };
         sorted.extend(next.split_off_first());

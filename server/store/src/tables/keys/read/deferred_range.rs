@@ -40,7 +40,8 @@ impl DeferredRange {
     /// Does the read. To sort by value, it reads the values.
     pub fn select(&self) -> Result<Selection, ValueError> {
         let (keys, end) = self.end.get().expect("a transaction ends before its response is read");
-        let (request, revision) = (&self.request, self.revision());
+        let request = &self.request;
+        let revision = self.revision();
         let is_of_latest = request.revision <= 0 || request.revision == revision;
         if is_of_latest && self.position < *end {
             return range::select_before(keys, self.position, revision, request);

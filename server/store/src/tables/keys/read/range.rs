@@ -156,7 +156,8 @@ struct Reading<'a> {
 
 impl Reading<'_> {
     fn select_in_place(&self, mut present: Walk) -> Selection {
-        let (count, request) = (present.len(), self.request);
+        let count = present.len();
+        let request = self.request;
         if request.limit > 0 {
             present.truncate(limit(request));
         }
@@ -182,7 +183,8 @@ impl Reading<'_> {
                 count.map(|count| Selection::new(revision, count as i64, false, Pairs::default()))
             );
         }
-        let (mut keys, mut bytes) = (0, 0);
+        let mut keys = 0;
+        let mut bytes = 0;
         let mut records: Vec<Record> = Vec::new();
         for record in present {
             keys += 1;
@@ -331,7 +333,8 @@ mod tests {
         let page = RangeRequest { limit: 10, ..all.clone() };
         assert_eq!(looked_at(&store, &page), 11, "one more says that there are more");
         assert_eq!(looked_at(&store, &RangeRequest { count_only: true, ..all.clone() }), 0);
-        let (sort_target, limit) = (SortTarget::Create, 1);
+        let sort_target = SortTarget::Create;
+        let limit = 1;
         for sort_order in [SortOrder::Ascend, SortOrder::Descend] {
             let first = RangeRequest { limit, sort_order, sort_target, ..all.clone() };
             assert_eq!(looked_at(&store, &first), 2);

@@ -195,7 +195,8 @@ impl<'a> KeyValueRef<'a> {
 impl<'a> From<&'a Record> for KeyValueRef<'a> {
     /// Of a tombstone, only the key and the revision.
     fn from(record: &'a Record) -> Self {
-        let (key, mod_revision) = (record.key(), record.revision().main);
+        let key = record.key();
+        let mod_revision = record.revision().main;
         match record.change() {
             Change::Put { create_revision, version, lease, value } => {
                 Self { key, create_revision, mod_revision, version, value, lease }
@@ -215,7 +216,9 @@ impl<'a> From<&'a Record> for KeyValueRef<'a> {
 impl<'a> From<&'a KeyValue> for KeyValueRef<'a> {
     fn from(pair: &'a KeyValue) -> Self {
         let KeyValue { key, create_revision, mod_revision, version, value, lease } = pair;
-        let (create_revision, mod_revision, version) = (*create_revision, *mod_revision, *version);
+        let create_revision = *create_revision;
+        let mod_revision = *mod_revision;
+        let version = *version;
         Self { key, create_revision, mod_revision, version, value: value.view(), lease: *lease }
     }
 }

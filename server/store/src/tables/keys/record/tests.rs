@@ -58,7 +58,8 @@ proptest! {
         sign in -1..=1_i64,
         key_bytes in 1..300_usize,
     ) {
-        let (key, sub) = (vec![b'k'; key_bytes], sub as u32);
+        let key = vec![b'k'; key_bytes];
+        let sub = sub as u32;
         let before = Record::new(Revision { main: first, sub: sub / 2 }, &key, Change::Delete, None);
         let revision = Revision { main: first + step, sub };
         let change = Change::Put { create_revision, version: version + 1, lease: sign * lease, value: ValueView::Loaded(b"v") };

@@ -81,7 +81,8 @@ impl Child {
 
     /// The number of records with lower keys.
     pub(super) fn rank(&self, key: &[u8]) -> usize {
-        let (mut node, mut before) = (&self.node, 0);
+        let mut node = &self.node;
+        let mut before = 0;
         loop {
             match &**node {
                 Node::Leaf(records) => return before + records.search(key).unwrap_or_else(|at| at),
@@ -219,7 +220,8 @@ impl Node {
 
 /// The leaf that follows another one. The shortest key between the two tells them apart.
 fn after(left: &Sorted<Record>, right: Sorted<Record>) -> Child {
-    let (last, first) = (left[left.len() - 1].key(), right[0].key());
+    let last = left[left.len() - 1].key();
+    let first = right[0].key();
     let from = first[..=common_bytes(last, first)].into();
     Child::new(from, Node::Leaf(right))
 }

@@ -22,7 +22,8 @@ impl<'a> Range<'a> {
 
     /// The first `count` records below `root` whose keys are not below `start`.
     pub(super) fn new(root: &'a Child, start: &[u8], count: usize) -> Self {
-        let (mut above, mut node) = (Vec::new(), &root.node);
+        let mut above = Vec::new();
+        let mut node = &root.node;
         loop {
             match &**node {
                 Node::Leaf(records) => {

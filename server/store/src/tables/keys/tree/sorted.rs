@@ -80,7 +80,8 @@ impl<T: Keyed> Sorted<T> {
         let Some(rest) = key.strip_prefix(shared) else {
             return Err(if key < shared { 0 } else { self.len() });
         };
-        let (all, wanted) = (&self.heads[..self.len()], short_head(rest));
+        let all = &self.heads[..self.len()];
+        let wanted = short_head(rest);
         // Unlike a binary search, this does not wait for one line of the cache after another.
         let from = all.iter().filter(|&&other| other < wanted).count();
         let alike = all[from..].iter().take_while(|&&other| other == wanted).count();

@@ -107,9 +107,11 @@ proptest! {
 
     #[test]
     fn tree_matches_a_btree_map(steps in proptest::collection::vec(step(), 1..12), bounds in any::<(u16, u16)>()) {
-        let (mut tree, mut list) = (Tree::default(), BTreeMap::new());
+        let mut tree = Tree::default();
+        let mut list = BTreeMap::new();
         for (at, step) in steps.iter().enumerate() {
-            let (before, count_before) = (tree.clone(), tree.len());
+            let before = tree.clone();
+            let count_before = tree.len();
             match *step {
                 Step::Insert { from, count, step } => {
                     for (number, created) in numbers(from, count, step).zip(at as i64 * 100..) {
@@ -133,7 +135,8 @@ proptest! {
                 tree = built;
             }
             prop_assert!(tree.iter().eq(list.values()));
-            let (start, end) = (key(bounds.0), key(bounds.1));
+            let start = key(bounds.0);
+            let end = key(bounds.1);
             prop_assert!([&start, &end].iter().all(|key| tree.get(key) == list.get(*key)));
             check_reads(&tree, &list, &start, &end);
             before.check_invariants();
