@@ -1,9 +1,11 @@
-//! Damage to files that are valid otherwise: nearly all random bytes fail at the first checksum, and would test nothing else.
+//! Damage to files that are valid otherwise: nearly all random bytes fail at the first checksum,
+//! and would test nothing else.
 
 use bytes::Bytes;
 use tenure_store::{Command, LeaseCommand, PutRequest, Store, UserCommand};
 
-/// Applies edits to a file. Each has a place (3 bytes), a kind and a length (a byte each), and the bytes that it writes.
+/// Applies edits to a file. Each has a place (3 bytes), a kind and a length (a byte each), and the
+/// bytes that it writes.
 pub fn edited(file: &[u8], mut edits: &[u8]) -> Vec<u8> {
     let mut file = file.to_vec();
     while let [low, middle, high, kind, length, rest @ ..] = edits {

@@ -1,4 +1,5 @@
-//! Chains below a trusted root. Each certificate is edited and then signed again, so that the rules behind the signatures are reached.
+//! Chains below a trusted root. Each certificate is edited and then signed again, so that the rules
+//! behind the signatures are reached.
 #![no_main]
 
 use std::sync::LazyLock;
@@ -13,7 +14,8 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use tenure_tls::Verifier;
 
-/// The start of an Ed25519 key in PKCS #8. Its signatures are deterministic, so an input can be replayed.
+/// The start of an Ed25519 key in PKCS #8. Its signatures are deterministic, so an input can be
+/// replayed.
 const KEY_PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
 /// What stands between the signed part of a certificate and its signature of 64 bytes.
 const SIGNATURE_PREFIX: &[u8] = b"\x30\x05\x06\x03\x2b\x65\x70\x03\x41\x00";

@@ -1,4 +1,5 @@
-//! A token: as an unknown peer has made it, and with a valid signature, since only then its header and its claims are read.
+//! A token: as an unknown peer has made it, and with a valid signature, since only then its header
+//! and its claims are read.
 #![no_main]
 #![allow(dead_code, reason = "tokens are only checked")]
 

@@ -1,4 +1,5 @@
-//! A damaged log: whatever its records say, it is refused or opened, and once opened it opens again with the same contents.
+//! A damaged log: whatever its records say, it is refused or opened, and once opened it opens again
+//! with the same contents.
 #![no_main]
 
 use std::sync::LazyLock;
@@ -28,7 +29,8 @@ static VALID: LazyLock<Vec<u8>> = LazyLock::new(|| {
     disk.content(SEGMENT).expect("the only segment")
 });
 
-/// Corrects the checksums of the header and the records, their chain, and what they say of their place.
+/// Corrects the checksums of the header and the records, their chain, and what they say of their
+/// place.
 fn seal(file: &mut [u8]) {
     let salt: [u8; 8] = file[16..24].try_into().expect("8 bytes");
     let checksum = |bytes: &[u8]| crc32c::crc32c_append(crc32c::crc32c(&salt), bytes).to_le_bytes();

@@ -1,4 +1,5 @@
-//! Frames of a ZooKeeper client, each behind a length of one byte: decoded, sent through the log's encoding, applied and served.
+//! Frames of a ZooKeeper client, each behind a length of one byte: decoded, sent through the log's
+//! encoding, applied and served.
 #![no_main]
 
 use std::sync::Arc;

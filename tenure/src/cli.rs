@@ -1,9 +1,9 @@
 //! The command line.
 //!
-//! `serve` takes etcd's flags in all their forms, which [`arguments`](crate::serve::arguments) rewrites first.
-//! The client commands take etcdctl's arguments, so that existing scripts still work. Forms that etcdctl's
-//! parser accepts and clap does not (options before the command, `--flag=true`) are rewritten by
-//! [`arguments`](tenure_ctl::arguments) first.
+//! `serve` takes etcd's flags in all their forms, which [`arguments`](crate::serve::arguments)
+//! rewrites first. The client commands take etcdctl's arguments, so that existing scripts still
+//! work. Forms that etcdctl's parser accepts and clap does not (options before the command,
+//! `--flag=true`) are rewritten by [`arguments`](tenure_ctl::arguments) first.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -45,7 +45,8 @@ pub(crate) enum Command {
     /// Check an etcd data directory before a migration, clean up afterwards, or export back to etcd
     #[command(subcommand)]
     Migrate(crate::migrate::MigrateCommand),
-    /// Save the readable data of a stopped member as a snapshot, and list the keys whose values are lost
+    /// Save the readable data of a stopped member as a snapshot, and list the keys whose values are
+    /// lost
     Salvage(crate::salvage::SalvageArguments),
     /// Read and change znodes, or import ZooKeeper's data
     Zk(crate::zk::ZkArguments),
@@ -53,7 +54,8 @@ pub(crate) enum Command {
     Console {
         #[command(flatten)]
         arguments: Box<ConsoleArguments>,
-        /// ZooKeeper addresses (HOST:PORT) for browsing znodes without credentials, separated by commas
+        /// ZooKeeper addresses (HOST:PORT) for browsing znodes without credentials, separated by
+        /// commas
         #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', help_heading = None)]
         zookeeper: Vec<tenure_zookeeper::Address>,
     },
@@ -64,7 +66,8 @@ pub(crate) enum Command {
     /// Run the simulator: the server's code under crashes, partitions and power loss, from a seed
     #[cfg(feature = "lab")]
     Sim(crate::sim::SimArguments),
-    /// Open the laboratory: an interactive visualization of Raft on the server's code, with fault injection
+    /// Open the laboratory: an interactive visualization of Raft on the server's code, with fault
+    /// injection
     #[cfg(feature = "lab")]
     Lab(crate::lab::LabArguments),
     /// Print the completion script of a shell: `source <(tenure completions bash)`
@@ -85,8 +88,8 @@ const SERVE_ENVIRONMENT: &str = "Every flag has an environment variable: TENURE_
                                  --config-file FILE, etcd's YAML configuration is read instead of all flags \
                                  and variables.";
 
-/// Parses the arguments into a command; if they ask for help or the version, or are invalid, prints that and
-/// returns the exit code.
+/// Parses the arguments into a command; if they ask for help or the version, or are invalid, prints
+/// that and returns the exit code.
 pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, ExitCode> {
     let words: Vec<OsString> = arguments.into_iter().collect();
     match try_parse(words.clone()) {
@@ -113,7 +116,8 @@ enum Parsed {
     Version,
 }
 
-/// A link named `etcd` to the binary runs a member, as etcd does. (One named `etcdctl` needs nothing.)
+/// A link named `etcd` to the binary runs a member, as etcd does. (One named `etcdctl` needs
+/// nothing.)
 fn is_called_etcd(words: &[OsString]) -> bool {
     words.first().is_some_and(|path| Path::new(path).file_name() == Some("etcd".as_ref()))
 }
@@ -162,7 +166,8 @@ fn version_lines() -> String {
         "aarch64" => "arm64",
         other => other,
     };
-    // Set by `packaging/build`. Asking Git from a build script would relink the binary after every commit.
+    // Set by `packaging/build`. Asking Git from a build script would relink the binary after every
+    // commit.
     let commit = option_env!("TENURE_GIT_SHA").unwrap_or("none");
     format!(
         "etcd Version: {}\nGit SHA: {commit}\nGo Version: none\nGo OS/Arch: {os}/{architecture}\nTenure Version: {}\n",
@@ -181,8 +186,8 @@ fn rewrite_serve(
     serve::arguments::rewrite(serve, flags, std::env::vars_os(), is_elsewhere)
 }
 
-/// The exit code for an error of clap: for a client command etcdctl's, for any other the usual one, which etcd
-/// has too.
+/// The exit code for an error of clap: for a client command etcdctl's, for any other the usual one,
+/// which etcd has too.
 fn exit_code(error: &clap::Error, words: &[OsString]) -> u8 {
     const OTHERS: [&str; 10] =
         ["serve", "backup", "salvage", "zk", "dev", "bench", "sim", "lab", "completions", "man"];

@@ -1,4 +1,5 @@
-//! `tenure migrate`: the commands around a migration from etcd. The migration itself is `tenure serve` on etcd's data directory.
+//! `tenure migrate`: the commands around a migration from etcd. The migration itself is
+//! `tenure serve` on etcd's data directory.
 
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -1,7 +1,7 @@
 //! `tenure sim`: runs the simulator, with one seed to examine or many seeds to find one that fails.
 //!
-//! The simulator has one thread and no clock. This module adds threads, with one run on each at a time, the
-//! choice of seeds, the progress bar and the exit code.
+//! The simulator has one thread and no clock. This module adds threads, with one run on each at a
+//! time, the choice of seeds, the progress bar and the exit code.
 
 use std::io::{IsTerminal, Write};
 use std::process::ExitCode;

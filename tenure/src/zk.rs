@@ -95,7 +95,8 @@ enum ZkCommand {
         /// The znode
         #[arg(value_parser = path)]
         path: String,
-        /// ACL entries as SCHEME:ID:PERMISSIONS, such as world:anyone:r or sasl:ann:cdrwa; auth::cdrwa means this client's identities
+        /// ACL entries as SCHEME:ID:PERMISSIONS, such as world:anyone:r or sasl:ann:cdrwa;
+        /// auth::cdrwa means this client's identities
         #[arg(required = true, value_name = "ENTRY")]
         entries: Vec<Permission>,
         /// Only if its ACL has this version

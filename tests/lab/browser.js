@@ -36,7 +36,8 @@ export async function open(browser, t, url, options = {}) {
   page.on('console', (message) => message.type() === 'error' && !isExpected(message) && errors.push(message.text()));
   t.after(async () => {
     await page.close();
-    // The browser also notes each response that says no, or ends too early, as those of a dead member do.
+    // The browser also notes each response that says no, or ends too early, as those of a dead
+    // member do.
     assert.deepEqual(errors.filter((error) => !/^Failed to load resource: .*(\b50[234]\b|INCOMPLETE)/.test(error)), []);
   });
   await page.goto(url);

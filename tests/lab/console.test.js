@@ -1,4 +1,5 @@
-// The page of `tenure console` in Chromium, with the cluster of `tenure dev`: what it shows, and what it changes.
+// The page of `tenure console` in Chromium, with the cluster of `tenure dev`: what it shows, and
+// what it changes.
 
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';

@@ -1,4 +1,5 @@
-// The page of `tenure lab` in Chromium: scenes play, interventions change the future only, links restore a run.
+// The page of `tenure lab` in Chromium: scenes play, interventions change the future only, links
+// restore a run.
 
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';

@@ -57,7 +57,8 @@ func (c *Cluster) conclude() string {
 	return state
 }
 
-// diverged has the damaged member replaced first, second or last, by the seed, and compacted in every other run. It needs three members.
+// diverged has the damaged member replaced first, second or last, by the seed, and compacted in
+// every other run. It needs three members.
 func diverged(c *Cluster) {
 	c.begin()
 	revision := must(c.connect().Put(soon(), "key", "the value")).Header.Revision
@@ -97,8 +98,8 @@ func diverged(c *Cluster) {
 	}
 }
 
-// witness needs three members. By the seed, the member that lags catches up by the log; or by a snapshot; or by a snapshot, and the
-// leader has compacted its log when the healthy member starts.
+// witness needs three members. By the seed, the member that lags catches up by the log; or by a
+// snapshot; or by a snapshot, and the leader has compacted its log when the healthy member starts.
 func witness(c *Cluster) {
 	c.begin()
 	leader := c.leader()
@@ -189,7 +190,8 @@ func authRevisions(c *Cluster) {
 	check(len(repaired) == len(c.members)-1, "%d members have logged a repair", len(repaired))
 }
 
-// shortLeases has leases granted during the migration, whose TTL etcd raises to one and a half election timeouts.
+// shortLeases has leases granted during the migration, whose TTL etcd raises to one and a half
+// election timeouts.
 func shortLeases(c *Cluster) {
 	c.flags = append(c.flags, "--election-timeout", []string{"5000", "600"}[c.seed%2], "--heartbeat-interval", "100")
 	c.begin()
@@ -322,7 +324,8 @@ func unusual(c *Cluster) {
 	check(must(c.connect().Get(soon(), "last")).Count == 1, "the last write is lost")
 }
 
-// random replaces members with random flags among random requests, also those that Tenure may execute otherwise than etcd.
+// random replaces members with random flags among random requests, also those that Tenure may
+// execute otherwise than etcd.
 func random(c *Cluster) {
 	c.flags = append(c.flags, "--max-txn-ops", []string{"128", "1000"}[c.random.IntN(2)])
 	if c.random.IntN(2) == 0 {

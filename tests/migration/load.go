@@ -103,7 +103,8 @@ func (l *Load) takePause() time.Duration {
 	return pause.Round(time.Millisecond)
 }
 
-// finish checks that no write was lost or repeated, that the watch has seen each, and that the lock was never lost.
+// finish checks that no write was lost or repeated, that the watch has seen each, and that the lock
+// was never lost.
 func (l *Load) finish() {
 	l.awaitWrites(20)
 	l.stop()
@@ -136,7 +137,8 @@ func (l *Load) finish() {
 	}
 }
 
-// mix makes random requests of every kind, many of which are refused. Only `compacts` lets it drop history.
+// mix makes random requests of every kind, many of which are refused. Only `compacts` lets it drop
+// history.
 func (c *Cluster) mix(count int, compacts bool) {
 	var roots, anns []*etcd.Client
 	var running []*Member

@@ -24,7 +24,8 @@ func (c *Cluster) shuffled() []*Member {
 	return members
 }
 
-// roll restarts the members one after the other. Tenure must keep following for as long as there is an etcd.
+// roll restarts the members one after the other. Tenure must keep following for as long as there is
+// an etcd.
 func (c *Cluster) roll(load *Load, toTenure bool) {
 	for _, member := range c.shuffled() {
 		check(!slices.ContainsFunc(c.members, (*Member).hasSwitched), "a member has switched while %s is an etcd", member.name)
@@ -138,7 +139,8 @@ func following(c *Cluster) {
 	check(c.agree() != state && first.hasSwitched(), "nothing has happened")
 }
 
-// join adds a member at an etcd, which refuses that for the first seconds after a peer has connected.
+// join adds a member at an etcd, which refuses that for the first seconds after a peer has
+// connected.
 func (c *Cluster) join(at *Member, isLearner, isTenure bool) (member *Member, id uint64) {
 	client, member := c.connect(at), c.addMember()
 	add := client.MemberAdd
@@ -256,7 +258,8 @@ func longestLog(c *Cluster) {
 	c.agree()
 }
 
-// kills waits for nothing but its own random times, so that members are killed in every step, and often have no quorum.
+// kills waits for nothing but its own random times, so that members are killed in every step, and
+// often have no quorum.
 func kills(c *Cluster) {
 	if c.random.IntN(2) == 0 {
 		c.snapshotOften()

@@ -12,7 +12,8 @@ import (
 	"syscall"
 )
 
-// absentFounder needs three members. etcd sets the version of a cluster only when it has reached all of them.
+// absentFounder needs three members. etcd sets the version of a cluster only when it has reached
+// all of them.
 func absentFounder(c *Cluster) {
 	all := c.members
 	for _, member := range all[1:] {
@@ -70,7 +71,8 @@ func withoutSnapFiles(c *Cluster) {
 	same("Tenure", state, c.agree())
 }
 
-// oldFlags gives Tenure each flag that this etcd lists, and then runs both with some that etcd 3.7 has dropped.
+// oldFlags gives Tenure each flag that this etcd lists, and then runs both with some that etcd 3.7
+// has dropped.
 func oldFlags(c *Cluster) {
 	help, _ := exec.Command(c.tool("etcd"), "--help").CombinedOutput()
 	listed := regexp.MustCompile(`(?m)^\s+(--[a-z0-9-]+)`).FindAllStringSubmatch(string(help), -1)

@@ -65,7 +65,8 @@ func (m *Member) revision() int64 {
 	return must(m.cluster.connect(m).Get(soon(), "ready")).Header.Revision
 }
 
-// keys are the member's revision and HashKV. After a compaction at 0, etcd's HashKV is that of the empty store, so the pairs are read.
+// keys are the member's revision and HashKV. After a compaction at 0, etcd's HashKV is that of the
+// empty store, so the pairs are read.
 func (m *Member) keys() string {
 	revision := m.revision()
 	if !m.cluster.compactsAtZero {
@@ -106,7 +107,8 @@ func (c *Cluster) compare(respect func(*Member) string) (err error) {
 	return nil
 }
 
-// agree checks that all members run and have the same state, and returns it. Nothing may be writing.
+// agree checks that all members run and have the same state, and returns it. Nothing may be
+// writing.
 func (c *Cluster) agree() (state string) {
 	compare := func() error {
 		return c.compare(func(member *Member) string {

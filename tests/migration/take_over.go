@@ -114,7 +114,8 @@ func restored(c *Cluster) {
 	}
 }
 
-// interrupted kills Tenure at random times of a conversion. etcd must then start with all its data, or not at all.
+// interrupted kills Tenure at random times of a conversion. etcd must then start with all its data,
+// or not at all.
 func interrupted(c *Cluster) {
 	c.members = c.members[:1]
 	c.begin()

@@ -40,7 +40,8 @@ for number, client in enumerate(clients):
     client.stop()
 print("ok: clients stay connected, and can read, while all disks stall")
 
-# A follower that has not noticed yet that it is alone, and then one that has. Either must close before the socket's timeout.
+# A follower that has not noticed yet that it is alone, and then one that has. Either must close
+# before the socket's timeout.
 follower = next(place for place, server in enumerate(servers) if "Mode: follower" in word(server, b"srvr"))
 for number in (signal.SIGSTOP, signal.SIGKILL):
     for pid in pids[:follower] + pids[follower + 1 :]:

@@ -1,5 +1,6 @@
-//! `cores CORE IN_FLIGHT ENTRIES`: three nodes in one thread agree on entries of 128 bytes, so many at a time. Messages arrive and
-//! writes finish at once, so only the core works. `run` counts its instructions.
+//! `cores CORE IN_FLIGHT ENTRIES`: three nodes in one thread agree on entries of 128 bytes, so many
+//! at a time. Messages arrive and writes finish at once, so only the core works. `run` counts its
+//! instructions.
 
 mod raft_rs;
 #[path = "../../../library/raft/benches/core/three_nodes.rs"]
@@ -11,7 +12,8 @@ const COMMAND: &[u8] = &[b'x'; 128];
 
 /// Three nodes and what is on its way between them.
 trait Cluster {
-    /// Proposes the commands at the leader, all at once, and returns when they are applied on all nodes.
+    /// Proposes the commands at the leader, all at once, and returns when they are applied on all
+    /// nodes.
     fn commit(&mut self, commands: Vec<Bytes>);
 }
 

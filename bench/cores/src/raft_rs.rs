@@ -58,7 +58,8 @@ impl RaftRs {
             .count();
     }
 
-    /// As its documentation says: send, apply, write, send what waited for the write, apply the rest.
+    /// As its documentation says: send, apply, write, send what waited for the write, apply the
+    /// rest.
     fn drain(&mut self, at: usize) {
         while self.nodes[at].has_ready() {
             let mut ready = self.nodes[at].ready();

@@ -1,4 +1,5 @@
-// The counter on hashicorp/raft, with its bolt store and its TCP transport. Arguments and output are those of ../src/main.rs.
+// The counter on hashicorp/raft, with its bolt store and its TCP transport. Arguments and output
+// are those of ../src/main.rs.
 package main
 
 import (

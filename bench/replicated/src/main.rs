@@ -1,5 +1,6 @@
-//! One member of a replicated counter: `replicated LIBRARY ID BASE_PORT IN_FLIGHT SECONDS`, in its data directory. The member that
-//! becomes the leader proposes increments, and prints their rate and latency.
+//! One member of a replicated counter: `replicated LIBRARY ID BASE_PORT IN_FLIGHT SECONDS`, in its
+//! data directory. The member that becomes the leader proposes increments, and prints their rate
+//! and latency.
 
 mod with_openraft;
 
@@ -26,7 +27,8 @@ impl StateMachine for Counter {
     tenure_runtime::serde_snapshots!();
 }
 
-/// A closed loop. Prints proposals a second, and the median and the 99th percentile in microseconds.
+/// A closed loop. Prints proposals a second, and the median and the 99th percentile in
+/// microseconds.
 async fn measure<F>(in_flight: u64, seconds: u64, propose: impl Fn() -> F + Clone + Send + 'static)
 where
     F: Future<Output = ()> + Send + 'static,

@@ -1,5 +1,6 @@
-//! The counter on `openraft`, which brings neither a log nor a transport. Both are as cheap as they can be: a preallocated file with
-//! group commit on a thread of its own, no checksums and no snapshots; and plain TCP.
+//! The counter on `openraft`, which brings neither a log nor a transport. Both are as cheap as they
+//! can be: a preallocated file with group commit on a thread of its own, no checksums and no
+//! snapshots; and plain TCP.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

@@ -37,7 +37,8 @@ pub async fn put_all(clients: &[Client], pairs: impl Iterator<Item = Pair>) -> R
     Ok(puts.join_all().await.into_iter().collect::<std::result::Result<(), _>>()?)
 }
 
-/// Reads all keys at one revision, with a pause after each page. Returns their number, and the size of their values.
+/// Reads all keys at one revision, with a pause after each page. Returns their number, and the size
+/// of their values.
 pub async fn list(client: &Client, pause: Option<Duration>) -> Result<(usize, usize)> {
     let mut kv = client.kv_client().max_decoding_message_size(usize::MAX);
     let mut start = Vec::from(PREFIX);
@@ -103,7 +104,8 @@ pub fn captured(path: &str) -> Result<impl Iterator<Item = Pair>> {
     Ok(std::iter::from_fn(move || Some((next()?, next()?))))
 }
 
-/// Captured pods in random order, each with new random digits in its long hexadecimal numbers: UIDs and container ids.
+/// Captured pods in random order, each with new random digits in its long hexadecimal numbers: UIDs
+/// and container ids.
 pub fn variants(path: &str) -> Result<impl FnMut() -> Vec<u8>> {
     let pods =
         captured(path)?.filter(|(key, _)| key.starts_with(b"/registry/pods/")).step_by(SAMPLE_STEP);

@@ -1,4 +1,5 @@
-//! Many clients with a connection each, like the agents of Cilium or APISIX: all list one prefix, or watch it.
+//! Many clients with a connection each, like the agents of Cilium or APISIX: all list one prefix,
+//! or watch it.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +14,8 @@ const KEYS: usize = 1_000;
 const VALUE_BYTES: usize = 700;
 const WATCH_SECONDS: u32 = 8;
 
-/// `rate` is in puts a second. Prints the servers' CPU time for the lists in seconds, the same per delivered event in µs, and the p99 delay of an event in ms.
+/// `rate` is in puts a second. Prints the servers' CPU time for the lists in seconds, the same per
+/// delivered event in µs, and the p99 delay of an event in ms.
 pub async fn run(
     writers: &[Client],
     endpoints: &str,

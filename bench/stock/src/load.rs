@@ -12,7 +12,8 @@ use crate::{PREFIX, Result, bulk, key, random_value};
 
 const KEYS: usize = 10_240;
 const WARM_UP: Duration = Duration::from_secs(1);
-/// The Kubernetes load has two API servers that watch, a list of ten pages a second, and a heartbeat among every four writes.
+/// The Kubernetes load has two API servers that watch, a list of ten pages a second, and a
+/// heartbeat among every four writes.
 const WATCHES: usize = 2;
 const PAGE_PAUSE: Duration = Duration::from_millis(100);
 const HEARTBEAT_BYTES: usize = 400;

@@ -12,7 +12,8 @@
 //! stock ENDPOINTS replay FILE                                   repeats them
 //! ```
 //!
-//! If `CERTIFICATES` names a directory with `ca.crt`, `leaf.crt` and `leaf.key`, it connects with mutual TLS.
+//! If `CERTIFICATES` names a directory with `ca.crt`, `leaf.crt` and `leaf.key`, it connects with
+//! mutual TLS.
 
 #![forbid(unsafe_code)]
 

@@ -12,7 +12,8 @@ const LISTS: usize = 8;
 /// What follows a request in the background counts too.
 const AFTERMATH: Duration = Duration::from_secs(2);
 
-/// Prints the longest put in ms: during all steps; then during the compaction, the lists and the delete.
+/// Prints the longest put in ms: during all steps; then during the compaction, the lists and the
+/// delete.
 pub async fn run(clients: &[Client], endpoints: &str, keys: usize) -> Result<()> {
     for _ in 0..2 {
         bulk::fill(clients, keys, || random_value(256)).await?;

@@ -105,8 +105,8 @@ pub struct LockArguments {
 /// Whether the load is a closed loop or an open one.
 #[derive(Debug, Args)]
 pub(crate) struct RateArguments {
-    /// Open loop: total requests per second. The latency counts from the moment when a request was due
-    /// [default: a closed loop, in which each client waits for its response]
+    /// Open loop: total requests per second. The latency counts from the moment when a request was
+    /// due [default: a closed loop, in which each client waits for its response]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub(crate) rate: Option<u32>,
 }
@@ -128,7 +128,8 @@ pub(crate) struct LoadArguments {
     /// Measure at a series of rates, and plot latency against rate in this SVG file
     #[arg(long, value_name = "FILE", conflicts_with = "rate")]
     pub(crate) svg: Option<PathBuf>,
-    /// The rates to plot, separated by commas [default: 10 % to 110 % of the closed-loop throughput]
+    /// The rates to plot, separated by commas [default: 10 % to 110 % of the closed-loop
+    /// throughput]
     #[arg(long, value_name = "RATES", value_delimiter = ',', requires = "svg", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub(crate) rates: Vec<u32>,
     #[command(flatten)]
@@ -158,8 +159,8 @@ pub(crate) struct CommonArguments {
     /// Number of clients, each with one request in flight
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) clients: u32,
-    /// Number of connections that the clients share. Except in watch, lease and lock, fewer clients use them in turn
-    /// [default: one for each endpoint]
+    /// Number of connections that the clients share. Except in watch, lease and lock, fewer clients
+    /// use them in turn [default: one for each endpoint]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     connections: Option<u32>,
     /// How long to measure

@@ -4,7 +4,8 @@ use std::fmt::Write;
 
 const WIDTH: f64 = 720.0;
 const HEIGHT: f64 = 420.0;
-/// The space around the plot: above it the title, below and left the numbers, right the names of the lines.
+/// The space around the plot: above it the title, below and left the numbers, right the names of
+/// the lines.
 const TOP: f64 = 40.0;
 const BOTTOM: f64 = 50.0;
 const LEFT: f64 = 70.0;

@@ -1,5 +1,6 @@
-//! One HTTP/2 connection that many clients share, and a unary gRPC call on it: a request with a body of five bytes
-//! and a message, and a response with the status in its trailers. And calls whose requests and responses are streams.
+//! One HTTP/2 connection that many clients share, and a unary gRPC call on it: a request with a
+//! body of five bytes and a message, and a response with the status in its trailers. And calls
+//! whose requests and responses are streams.
 //!
 //! Source: the gRPC document "gRPC over HTTP2".
 
@@ -19,8 +20,8 @@ use tokio::task::AbortHandle;
 const PREFIX_BYTES: usize = 5;
 /// So large that no response waits for the flow-control window.
 const WINDOW_BYTES: u32 = 1 << 30;
-/// Requests that are ready together are written together, up to this size, as grpc-go does it. h2 alone makes a system call for each
-/// message of 256 bytes or more.
+/// Requests that are ready together are written together, up to this size, as grpc-go does it. h2
+/// alone makes a system call for each message of 256 bytes or more.
 const WRITE_BYTES: usize = 32 << 10;
 
 /// The called method.
@@ -86,7 +87,8 @@ impl fmt::Display for CallError {
 
 impl From<h2::Error> for CallError {
     fn from(error: h2::Error) -> CallError {
-        // A single stream may be reset; if the whole connection is closed, there is an I/O error or a GOAWAY frame.
+        // A single stream may be reset; if the whole connection is closed, there is an I/O error or
+        // a GOAWAY frame.
         let text = error.to_string();
         if error.is_reset() { CallError::Refused(text) } else { CallError::Broken(text) }
     }
@@ -154,7 +156,8 @@ impl Connection {
         Ok(message)
     }
 
-    /// Sends a frame made by [`frame`] and looks at the response without keeping it, so that large ones cost little.
+    /// Sends a frame made by [`frame`] and looks at the response without keeping it, so that large
+    /// ones cost little.
     pub(crate) async fn skim(&self, rpc: Rpc, frame: Bytes) -> Result<Skimmed, CallError> {
         let mut skimmed = Skimmed { start: Bytes::new(), bytes: 0 };
         self.exchange(rpc, frame, |chunk| {
@@ -299,8 +302,8 @@ fn join(head: Bytes, tail: Bytes) -> Bytes {
     joined.freeze()
 }
 
-/// The text of a `grpc-message`, in which special characters are written as `%` and two digits; an invalid escape is
-/// kept as it is.
+/// The text of a `grpc-message`, in which special characters are written as `%` and two digits; an
+/// invalid escape is kept as it is.
 fn percent_decoded(text: &str) -> String {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();

@@ -1,12 +1,14 @@
-//! The load generator: `tenure bench put`, `get`, `range`, `mixed`, `txn`, `watch`, `lease`, `lock`; and `failover`,
-//! which starts whole clusters and compares them.
+//! The load generator: `tenure bench put`, `get`, `range`, `mixed`, `txn`, `watch`, `lease`,
+//! `lock`; and `failover`, which starts whole clusters and compares them.
 //!
-//! It uses the etcd v3 API, so it can measure any server of that API, in one of two ways (`pace.rs`). In a closed loop each
-//! client sends its next request when the previous one was answered: the rate is the servers' maximum throughput, and the latency
-//! belongs to that rate. In an open loop the rate is given, and the latency counts from the moment when a request was due.
+//! It uses the etcd v3 API, so it can measure any server of that API, in one of two ways
+//! (`pace.rs`). In a closed loop each client sends its next request when the previous one was
+//! answered: the rate is the servers' maximum throughput, and the latency belongs to that rate. In
+//! an open loop the rate is given, and the latency counts from the moment when a request was due.
 //!
-//! It shares the machine with the servers, so it has to be cheap: one thread, HTTP/2 without the layers of a
-//! gRPC library, requests encoded directly into the frame. Its own CPU time is measured and shown.
+//! It shares the machine with the servers, so it has to be cheap: one thread, HTTP/2 without the
+//! layers of a gRPC library, requests encoded directly into the frame. Its own CPU time is measured
+//! and shown.
 //!
 //! Not supported: TLS, users.
 
@@ -66,7 +68,8 @@ pub enum BenchCommand {
     Lease(LeaseArguments),
     /// Contend for one lock
     Lock(LockArguments),
-    /// Kill, pause and stop the leader of a cluster on this machine, and measure how long writes are unavailable; also for etcd
+    /// Kill, pause and stop the leader of a cluster on this machine, and measure how long writes
+    /// are unavailable; also for etcd
     Failover(FailoverArguments),
 }
 

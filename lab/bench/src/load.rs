@@ -1,4 +1,5 @@
-//! Requests of one kind, or a mixture, on many connections: all loads but those with streams and locks.
+//! Requests of one kind, or a mixture, on many connections: all loads but those with streams and
+//! locks.
 
 use std::rc::Rc;
 use std::time::Instant;
@@ -36,8 +37,8 @@ pub(crate) async fn run(load: &Load) -> Result<Reported, String> {
     let values = Values::new(load.value_bytes);
     let mut clients = JoinSet::new();
     for number in 0..load.clients {
-        // A client that has several connections uses them in turn, so that a single one measures all members, not only the
-        // leader or one follower.
+        // A client that has several connections uses them in turn, so that a single one measures
+        // all members, not only the leader or one follower.
         let connections = connections.iter().skip(number % connections.len()).step_by(load.clients);
         let keys = Keys::new(load.key_space, load.distribution, number, load.clients);
         let requests = Requests::new(load.operation, keys, values.clone(), number as u64);
@@ -88,8 +89,8 @@ async fn client(
     }
 }
 
-/// Puts every key of the key space once, far from the previous one each time, and begins again until there were so many
-/// puts. `None`: once.
+/// Puts every key of the key space once, far from the previous one each time, and begins again
+/// until there were so many puts. `None`: once.
 pub(crate) async fn fill(load: &Load, puts: Option<u64>) -> Result<Measurement, String> {
     let connections = load.target.connect().await?;
     let tally = Rc::new(Tally::new());

@@ -1,10 +1,11 @@
-//! When a client sends its next request: in a closed loop as soon as the previous one was answered, in an open loop when
-//! the next one is due.
+//! When a client sends its next request: in a closed loop as soon as the previous one was answered,
+//! in an open loop when the next one is due.
 //!
-//! In an open loop requests fall due at a fixed rate, whatever the servers do. The next free client takes the first one
-//! that is due. If all clients are waiting for responses it is sent later, but its latency counts from the moment when it
-//! was due: when the servers pause for a second, all requests of that second are late, not only one a client. (Leaving the others
-//! out is known as coordinated omission.)
+//! In an open loop requests fall due at a fixed rate, whatever the servers do. The next free client
+//! takes the first one that is due. If all clients are waiting for responses it is sent later, but
+//! its latency counts from the moment when it was due: when the servers pause for a second, all
+//! requests of that second are late, not only one a client. (Leaving the others out is known as
+//! coordinated omission.)
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -29,7 +30,8 @@ pub(crate) struct Pace {
 
 struct Schedule {
     arrivals: Arrivals,
-    /// A permit for each request that is due and was not taken by a client. At the end, enough for all clients.
+    /// A permit for each request that is due and was not taken by a client. At the end, enough for
+    /// all clients.
     due: Rc<Semaphore>,
     /// How many requests were due so far.
     announced: Rc<Cell<u64>>,
@@ -54,7 +56,8 @@ impl Pace {
         Ok(Pace { is_over: Cell::new(false), schedule })
     }
 
-    /// Resolves when the client has to send a request, and says from when on its latency counts. `None`: the load is over.
+    /// Resolves when the client has to send a request, and says from when on its latency counts.
+    /// `None`: the load is over.
     pub(crate) async fn turn(&self) -> Option<Instant> {
         match &self.schedule {
             Some(schedule) => schedule.turn(&self.is_over).await,
@@ -69,8 +72,8 @@ impl Pace {
         }
     }
 
-    /// Ends the load: nothing more falls due. What is due already is still handed out, since it must not drop out of the
-    /// latencies.
+    /// Ends the load: nothing more falls due. What is due already is still handed out, since it
+    /// must not drop out of the latencies.
     pub(crate) fn end(&self) {
         self.is_over.set(true);
         if let Some(schedule) = &self.schedule {

@@ -13,8 +13,8 @@ const SHARES: [u64; 9] = [10, 25, 40, 55, 70, 80, 90, 100, 110];
 const QUANTILES: [(&str, f64); 4] =
     [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999), ("p99.99", 0.9999)];
 
-/// Runs the load at each rate, and draws the latencies into the file. Without rates, they follow from a closed loop, whose
-/// result is the first.
+/// Runs the load at each rate, and draws the latencies into the file. Without rates, they follow
+/// from a closed loop, whose result is the first.
 pub(crate) async fn run(load: &Load, rates: &[u32], path: &Path) -> Result<Vec<Reported>, String> {
     // Fail now, and not after minutes.
     fs::write(path, "").map_err(|error| format!("cannot write to {}: {error}", path.display()))?;

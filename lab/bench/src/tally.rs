@@ -1,7 +1,8 @@
 //! What the clients of a load record, and what it amounts to.
 //!
-//! A latency counts if its request was due in the measured time, even if the response came later: what is slow must not
-//! drop out. The throughput is the number of responses that came in that time.
+//! A latency counts if its request was due in the measured time, even if the response came later:
+//! what is slow must not drop out. The throughput is the number of responses that came in that
+//! time.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -25,7 +26,8 @@ pub(crate) struct Measurement {
     pub(crate) refusal_us: Histogram<u64>,
     /// How often each error occurred, including the warm-up.
     pub(crate) errors: BTreeMap<String, u64>,
-    /// What the servers used in the window, and their memory at its end; `None` if their process ids were not given.
+    /// What the servers used in the window, and their memory at its end; `None` if their process
+    /// ids were not given.
     pub(crate) servers: Option<Usage>,
     pub(crate) own_cpu_us: u64,
 }
@@ -97,7 +99,8 @@ impl Tally {
         self.record(&self.latency_us, due, now);
     }
 
-    /// A request that was due at this moment was never sent. It would have taken this long at least.
+    /// A request that was due at this moment was never sent. It would have taken this long at
+    /// least.
     pub(crate) fn on_unsent(&self, due: Instant, now: Instant) {
         self.record(&self.latency_us, due, now);
     }

@@ -35,8 +35,8 @@ impl Target {
         Ok(connections)
     }
 
-    /// Lets the clients run, and returns what each of the tallies says about the window. The clients must end soon after
-    /// the pace has.
+    /// Lets the clients run, and returns what each of the tallies says about the window. The
+    /// clients must end soon after the pace has.
     pub(crate) async fn measure<const N: usize>(
         &self,
         pace: &Pace,

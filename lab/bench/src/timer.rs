@@ -1,5 +1,5 @@
-//! A timer that fires within some ten microseconds. tokio's has steps of a millisecond, which is longer than many
-//! requests take.
+//! A timer that fires within some ten microseconds. tokio's has steps of a millisecond, which is
+//! longer than many requests take.
 
 use std::io;
 use std::time::Instant;

@@ -1,18 +1,20 @@
-//! What processes use, according to `/proc/PID`: CPU time, which is user and system time of all threads (`stat`), memory
-//! (`status`), and what they have written to the disk (`io`).
+//! What processes use, according to `/proc/PID`: CPU time, which is user and system time of all
+//! threads (`stat`), memory (`status`), and what they have written to the disk (`io`).
 
 use std::fs;
 
 /// What some processes use together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Usage {
-    /// CPU time, in microseconds. The kernel counts in ticks, of which there are a hundred a second.
+    /// CPU time, in microseconds. The kernel counts in ticks, of which there are a hundred a
+    /// second.
     pub(crate) cpu_us: u64,
     /// Memory in use: `VmRSS`.
     pub(crate) memory_bytes: u64,
     /// The sum of the most that each has had in use: `VmHWM`.
     pub(crate) peak_memory_bytes: u64,
-    /// What was written to the disk; `None` if the system does not tell, as of processes of other users.
+    /// What was written to the disk; `None` if the system does not tell, as of processes of other
+    /// users.
     pub(crate) written_bytes: Option<u64>,
 }
 
@@ -69,8 +71,8 @@ fn number_after(text: &str, name: &str) -> Option<u64> {
     line.trim().trim_end_matches(" kB").parse().ok()
 }
 
-/// `utime` and `stime`, the 14th and 15th field. The second field is the program's name in parentheses,
-/// which may contain any character.
+/// `utime` and `stime`, the 14th and 15th field. The second field is the program's name in
+/// parentheses, which may contain any character.
 fn ticks(stat: &str) -> Option<u64> {
     let (_, after_name) = stat.rsplit_once(')')?;
     let mut fields = after_name.split_ascii_whitespace().skip(11);

@@ -1,6 +1,7 @@
 //! Watches, and puts whose events they get: `bench watch`.
 //!
-//! A value begins with the time at which its put was due, so that each event shows how long it took.
+//! A value begins with the time at which its put was due, so that each event shows how long it
+//! took.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -20,8 +21,8 @@ use super::tally::Tally;
 use super::target::Target;
 use super::workload::key;
 
-/// Clients without a rate wait while more events than this are in flight, so that the latency is not that of a queue that
-/// only grows.
+/// Clients without a rate wait while more events than this are in flight, so that the latency is
+/// not that of a queue that only grows.
 const MAX_IN_FLIGHT: i64 = 50_000;
 /// How long the events of the last puts may take.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,13 +1,14 @@
-//! One arbiter that chooses the primary of two replicas. Older systems did it so: the one master of GFS gives leases
-//! to primaries, and the view service of MIT's course numbers views.
+//! One arbiter that chooses the primary of two replicas. Older systems did it so: the one master of
+//! GFS gives leases to primaries, and the view service of MIT's course numbers views.
 //!
-//! The arbiter is n1, and the replicas report to it. A view has a number, a primary and perhaps a backup. The primary
-//! serves clients as long as the arbiter answers its reports: a lease. When it has been silent for longer than that,
-//! the backup takes over.
+//! The arbiter is n1, and the replicas report to it. A view has a number, a primary and perhaps a
+//! backup. The primary serves clients as long as the arbiter answers its reports: a lease. When it
+//! has been silent for longer than that, the backup takes over.
 //!
-//! That is safe: one machine decides, so a partition never gives two primaries. But that machine is a single point of
-//! failure. When it dies, the lease runs out, and two healthy replicas with all the data serve nobody. Without it,
-//! each replica can only guess whether the other one is dead: [`NO_ARBITER`].
+//! That is safe: one machine decides, so a partition never gives two primaries. But that machine is
+//! a single point of failure. When it dies, the lease runs out, and two healthy replicas with all
+//! the data serve nobody. Without it, each replica can only guess whether the other one is dead:
+//! [`NO_ARBITER`].
 
 use std::collections::BTreeMap;
 
@@ -37,7 +38,8 @@ const FIRST: Roles = Roles { number: 1, primary: REPLICAS[0], backup: Some(REPLI
 /// What servers say to each other.
 #[derive(Clone, Debug)]
 pub enum Message {
-    /// “I live, and sent this at that time. In the view of this number the backup has got all data.”
+    /// “I live, and sent this at that time. In the view of this number the backup has got all
+    /// data.”
     Report(u64, u64),
     /// The arbiter's response: who serves, and the time in the report.
     Roles(Roles, u64),
@@ -310,7 +312,8 @@ impl Replica {
     }
 
     fn settle(&mut self, length: usize, io: &mut Io<Machine>) {
-        // Those who asked an earlier primary are answered, too. In a real system they would ask again.
+        // Those who asked an earlier primary are answered, too. In a real system they would ask
+        // again.
         for at in self.settled..length {
             io.respond(self.log[at].request, ClientResponse::Done);
         }

@@ -1,12 +1,14 @@
-//! The bully algorithm (Garcia-Molina, 1982): every server has a number, and the highest one that lives leads.
+//! The bully algorithm (Garcia-Molina, 1982): every server has a number, and the highest one that
+//! lives leads.
 //!
-//! A server that misses the leader asks all higher ones whether they live. Each that does answers, and asks those
-//! above it in turn. A server that gets no response proclaims itself to all.
+//! A server that misses the leader asks all higher ones whether they live. Each that does answers,
+//! and asks those above it in turn. A server that gets no response proclaims itself to all.
 //!
-//! As published, the algorithm assumes that messages arrive in time. If they do not, a partition looks like the death
-//! of all others, and each side has its own leader: [`ANY_WINNER`]. The remedy has two parts. A winner leads only
-//! when a majority follows it. And a follower promises to follow nobody else for some time, so that the old leader,
-//! which counts the same time, has stopped before the next one begins: a lease from a majority.
+//! As published, the algorithm assumes that messages arrive in time. If they do not, a partition
+//! looks like the death of all others, and each side has its own leader: [`ANY_WINNER`]. The remedy
+//! has two parts. A winner leads only when a majority follows it. And a follower promises to follow
+//! nobody else for some time, so that the old leader, which counts the same time, has stopped
+//! before the next one begins: a lease from a majority.
 
 use std::collections::BTreeMap;
 
@@ -112,7 +114,8 @@ impl Server for Bully {
                 self.state = State::Follows(None);
                 io.set_election_timer();
             }
-            // A server never follows one that is below it. If there is no other leader, its own timer runs out.
+            // A server never follows one that is below it. If there is no other leader, its own
+            // timer runs out.
             Message::Leader { sent_us, .. } if from > self.me => self.on_leader(from, sent_us, io),
             Message::Follow { sent_us } if matches!(self.state, State::Claims | State::Leads) => {
                 self.followers.insert(from, sent_us);
@@ -204,7 +207,8 @@ impl Bully {
         let timeout_us = io.times().timeout_us;
         let mut answered: Vec<u64> = self.followers.values().copied().collect();
         answered.sort_unstable_by(|one, other| other.cmp(one));
-        // A majority has answered what was sent then, or later. They follow for some time from when they got it.
+        // A majority has answered what was sent then, or later. They follow for some time from when
+        // they got it.
         let sure_until_us =
             answered.get(io.servers() / 2).map_or(0, |sent_us| sent_us + timeout_us);
         let has_majority = sure_until_us > now_us || io.makes(ANY_WINNER);

@@ -1,16 +1,17 @@
 //! Chain replication (van Renesse and Schneider, 2004), with a configuration manager.
 //!
-//! Writes go to the head and down the chain. The tail is the last to have them, so what it has, all have: it answers
-//! writes, and reads. A chain cannot decide by itself who belongs to it. Here n1 does: it numbers the configurations,
-//! and drops a server that has been silent. In practice the manager is a group that runs Raft, such as Tenure; this
-//! one may also be crashed, to see what depends on it.
+//! Writes go to the head and down the chain. The tail is the last to have them, so what it has, all
+//! have: it answers writes, and reads. A chain cannot decide by itself who belongs to it. Here n1
+//! does: it numbers the configurations, and drops a server that has been silent. In practice the
+//! manager is a group that runs Raft, such as Tenure; this one may also be crashed, to see what
+//! depends on it.
 //!
-//! CRAQ (Terrace and Freedman, 2009) lets all servers answer reads. One that has no write in flight for the key answers
-//! at once. Another one asks the tail how much is done, and answers from that.
+//! CRAQ (Terrace and Freedman, 2009) lets all servers answer reads. One that has no write in flight
+//! for the key answers at once. Another one asks the tail how much is done, and answers from that.
 //!
-//! Without a manager, both sides of a cut take the others for dead, and each makes a chain of its own:
-//! [`NO_MANAGER`]. (A server that was dropped stays out here. Real chains copy everything to it, and add it as the
-//! new tail.)
+//! Without a manager, both sides of a cut take the others for dead, and each makes a chain of its
+//! own: [`NO_MANAGER`]. (A server that was dropped stays out here. Real chains copy everything to
+//! it, and add it as the new tail.)
 
 use std::collections::BTreeMap;
 
@@ -54,7 +55,8 @@ pub enum Message {
     Has(u64, Request, usize),
 }
 
-/// A server: n1 manages, the others are the chain. It keeps its log on disk, and the manager the chain.
+/// A server: n1 manages, the others are the chain. It keeps its log on disk, and the manager the
+/// chain.
 pub struct Link<const CRAQ: bool> {
     me: Id,
     chain: Chain,

@@ -1,5 +1,5 @@
-//! What no protocol may do, whatever fails: two leaders at a time, a read that misses what was acknowledged, a
-//! transaction that is half done, a log that is not the same for all.
+//! What no protocol may do, whatever fails: two leaders at a time, a read that misses what was
+//! acknowledged, a transaction that is half done, a log that is not the same for all.
 
 use std::collections::BTreeMap;
 
@@ -98,8 +98,8 @@ impl Checker {
         }
     }
 
-    /// All values are different, so a read tells which write it saw. Once that was seen, later reads must see it,
-    /// too.
+    /// All values are different, so a read tells which write it saw. Once that was seen, later
+    /// reads must see it, too.
     fn on_read(&mut self, at_us: u64, asked_us: u64, key: char, seen: Option<u32>) {
         if let Some(write) = seen.and_then(|value| self.writes.get_mut(&value)) {
             write.known_us.get_or_insert(at_us);

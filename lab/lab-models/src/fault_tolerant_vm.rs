@@ -1,13 +1,14 @@
-//! Primary and backup with an output rule and a shared test-and-set, as VMware FT has them (Scales, Nelson and
-//! Venkitachalam, 2010).
+//! Primary and backup with an output rule and a shared test-and-set, as VMware FT has them (Scales,
+//! Nelson and Venkitachalam, 2010).
 //!
-//! n2 is the primary and n3 the backup. The backup executes the same inputs in the same order, so it is in the same
-//! state. It is always a little behind, hence the output rule: the primary answers only when the backup has the input
-//! that led to the response. If not, a client may know of something that the backup never heard of: [`NO_OUTPUT_RULE`].
+//! n2 is the primary and n3 the backup. The backup executes the same inputs in the same order, so
+//! it is in the same state. It is always a little behind, hence the output rule: the primary
+//! answers only when the backup has the input that led to the response. If not, a client may know
+//! of something that the backup never heard of: [`NO_OUTPUT_RULE`].
 //!
-//! Each of the two that no longer hears the other one wants to go on alone. A flag on the shared disk, here n1,
-//! decides: the first to set it goes on, and the other one halts. Without it both go on: [`NO_FLAG`]. And if the disk
-//! is gone, neither may.
+//! Each of the two that no longer hears the other one wants to go on alone. A flag on the shared
+//! disk, here n1, decides: the first to set it goes on, and the other one halts. Without it both go
+//! on: [`NO_FLAG`]. And if the disk is gone, neither may.
 
 use crate::log::{Logged, entries, respond_after};
 use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
@@ -150,7 +151,8 @@ impl Server for Machine {
             Role::Alone => (Part::Leads, "alone"),
             Role::Halted => (Part::Follows, "halted"),
         };
-        // The one that goes on alone has the flag. The old primary may not know yet, but can no longer respond.
+        // The one that goes on alone has the flag. The old primary may not know yet, but can no
+        // longer respond.
         let epoch = u64::from(self.role == Role::Alone);
         View {
             part,
@@ -189,8 +191,8 @@ impl Machine {
         self.respond(self.inputs.len(), io);
     }
 
-    /// Responds to what came in up to there. A backup that takes over cannot know which responses were given, and gives
-    /// them again; clients drop what they have got already.
+    /// Responds to what came in up to there. A backup that takes over cannot know which responses
+    /// were given, and gives them again; clients drop what they have got already.
     fn respond(&mut self, count: usize, io: &mut Io<Machine>) {
         for at in self.answered..count {
             let request = self.inputs[at].request;

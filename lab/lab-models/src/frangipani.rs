@@ -1,12 +1,15 @@
-//! Frangipani (Thekkath, Mann and Lee, 1997): file servers that share one disk, and cache what they have locked.
+//! Frangipani (Thekkath, Mann and Lee, 1997): file servers that share one disk, and cache what they
+//! have locked.
 //!
-//! n1 is the shared disk, with the lock. The other servers do what clients ask in their caches. Before it may read or
-//! write, a server needs the lock. It keeps it until another one wants it: then it first writes back what it has
-//! changed. (Here one lock protects all files; Frangipani has many.)
+//! n1 is the shared disk, with the lock. The other servers do what clients ask in their caches.
+//! Before it may read or write, a server needs the lock. It keeps it until another one wants it:
+//! then it first writes back what it has changed. (Here one lock protects all files; Frangipani has
+//! many.)
 //!
-//! What a client was told must survive its server. So each server has a log on the shared disk, and answers when the
-//! change is there. All locks depend on a lease. When a server has been silent for that time, n1 plays back its log, and
-//! only then gives its lock away. Changes are numbered: what was written back long ago must not be done again.
+//! What a client was told must survive its server. So each server has a log on the shared disk, and
+//! answers when the change is there. All locks depend on a lease. When a server has been silent for
+//! that time, n1 plays back its log, and only then gives its lock away. Changes are numbered: what
+//! was written back long ago must not be done again.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -37,8 +40,8 @@ pub struct Files {
 /// A change: the version that it leads to, and what is written.
 type Change = (u64, char, u32);
 
-/// What servers say to each other. The first number is that of the sender's session: servers begin a new one when they
-/// have lost their memory or their lease.
+/// What servers say to each other. The first number is that of the sender's session: servers begin
+/// a new one when they have lost their memory or their lease.
 #[derive(Clone, Debug)]
 pub enum Message {
     /// “I live, at that time, and perhaps want the lock.”

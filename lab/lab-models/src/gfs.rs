@@ -1,12 +1,15 @@
-//! The Google File System (Ghemawat, Gobioff and Leung, 2003): one chunk of a file, to which many clients append.
+//! The Google File System (Ghemawat, Gobioff and Leung, 2003): one chunk of a file, to which many
+//! clients append.
 //!
-//! n1 is the master. It gives a lease to one of the replicas, the primary, which orders all records: the others write
-//! them in its order. A record is done when all replicas have it. The master drops a replica that is silent, and gives
-//! the chunk a new version. A replica that comes back with an older version is stale, and is read no more.
+//! n1 is the master. It gives a lease to one of the replicas, the primary, which orders all
+//! records: the others write them in its order. A record is done when all replicas have it. The
+//! master drops a replica that is silent, and gives the chunk a new version. A replica that comes
+//! back with an older version is stale, and is read no more.
 //!
-//! A client that gets no response appends its record again, so a record is there at least once. Readers ignore the copies:
-//! each record has a number. The server that is asked does here what is done by the client's library. (In GFS, what has
-//! failed can be read on some replicas. Here a new primary first gives its copy to all others, and all reads go to it.)
+//! A client that gets no response appends its record again, so a record is there at least once.
+//! Readers ignore the copies: each record has a number. The server that is asked does here what is
+//! done by the client's library. (In GFS, what has failed can be read on some replicas. Here a new
+//! primary first gives its copy to all others, and all reads go to it.)
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,7 +50,8 @@ pub enum Message {
     Appended(Request),
 }
 
-/// What is on a disk: the master has the chunk's replicas, and a replica its copy, with its version.
+/// What is on a disk: the master has the chunk's replicas, and a replica its copy, with its
+/// version.
 type Disk = (Chunk, u64, Vec<Logged>);
 
 /// A server.

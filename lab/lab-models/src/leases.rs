@@ -1,11 +1,12 @@
 //! Leases from one issuer (Gray and Cheriton, 1989), with clocks that drift.
 //!
-//! n1 gives a lease to one of the others, for a time. While it runs, nobody else gets it. If the holder dies, n1 waits
-//! until the time is over. Nobody has to be told that it is: both look at their own clocks, which do not agree. So the
-//! holder stops a little earlier, by as much as its clock may be slow, and counts from when it asked, not from when it
-//! was answered.
+//! n1 gives a lease to one of the others, for a time. While it runs, nobody else gets it. If the
+//! holder dies, n1 waits until the time is over. Nobody has to be told that it is: both look at
+//! their own clocks, which do not agree. So the holder stops a little earlier, by as much as its
+//! clock may be slow, and counts from when it asked, not from when it was answered.
 //!
-//! In practice the issuer is a group that runs Raft, such as Tenure. This one writes to its disk who has the lease.
+//! In practice the issuer is a group that runs Raft, such as Tenure. This one writes to its disk
+//! who has the lease.
 
 use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
 use crate::view::{Part, View};
@@ -127,7 +128,8 @@ impl Server for Member {
 }
 
 impl Member {
-    /// How fast its clock runs, in percent: that of n1 is right, that of n2 too fast, and that of n3 too slow.
+    /// How fast its clock runs, in percent: that of n1 is right, that of n2 too fast, and that of
+    /// n3 too slow.
     fn rate(&self) -> u64 {
         [100, 100 + MAX_DRIFT, 100 - MAX_DRIFT][self.me.0 % 3]
     }
@@ -149,7 +151,8 @@ impl Member {
         let left_us = self.until_us.saturating_sub(self.clock_us(io));
         let heartbeat_us = io.times().heartbeat_us;
         let wait_us = if self.holds { heartbeat_us.min(left_us) } else { heartbeat_us };
-        // A slow clock also makes it wait for longer. Rounded up, or it would wake up a moment too early.
+        // A slow clock also makes it wait for longer. Rounded up, or it would wake up a moment too
+        // early.
         io.wait_us(wait_us * 100 / self.rate() + 1);
     }
 }

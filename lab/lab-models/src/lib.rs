@@ -1,10 +1,12 @@
-//! The protocols that are taught beside Raft, as small state machines, with the mistakes that they are known for.
+//! The protocols that are taught beside Raft, as small state machines, with the mistakes that they
+//! are known for.
 //!
-//! These are models to learn from, not what Tenure runs. Each is one file, written to be read beside its source: a
-//! [`Server`] that is told of messages, of its timer and of requests, and that sends, writes and answers. All are
-//! played on one simulated network (`network.rs`), with the same faults, and checked by the same rules (`checker.rs`):
-//! one leader at a time, nothing acknowledged is lost, all or nothing, one order for all. The laboratory shows their
-//! runs beside those of Raft.
+//! These are models to learn from, not what Tenure runs. Each is one file, written to be read
+//! beside its source: a [`Server`] that is told of messages, of its timer and of requests, and that
+//! sends, writes and answers. All are played on one simulated network (`network.rs`), with the same
+//! faults, and checked by the same rules (`checker.rs`): one leader at a time, nothing acknowledged
+//! is lost, all or nothing, one order for all. The laboratory shows their runs beside those of
+//! Raft.
 //!
 //! What this crate does not know: Raft, sockets, threads, real time.
 //!
@@ -143,7 +145,8 @@ impl Protocol {
         }
     }
 
-    /// What stands before the number that colours a server; nothing if the number means nothing to people.
+    /// What stands before the number that colours a server; nothing if the number means nothing to
+    /// people.
     pub fn term_name(self) -> &'static str {
         match self {
             Protocol::Bully => "under n",

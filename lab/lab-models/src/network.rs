@@ -1,8 +1,8 @@
 //! The one network on which all protocols are played, with its machines, disks and clients.
 //!
-//! A run is a function of its [`Plan`]: there is no clock, no thread and no order but that of the event queue.
-//! Messages take some time and may be lost. A crash takes a server's memory, and a loss of power also what its disk
-//! was still writing.
+//! A run is a function of its [`Plan`]: there is no clock, no thread and no order but that of the
+//! event queue. Messages take some time and may be lost. A crash takes a server's memory, and a
+//! loss of power also what its disk was still writing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -353,7 +353,8 @@ impl<S: Server> Network<S> {
         let life = machine.life;
         if let Some(time_us) = done.timer_us {
             machine.timers += 1;
-            // Only those that wait for something are worth watching, not those that count their heartbeats.
+            // Only those that wait for something are worth watching, not those that count their
+            // heartbeats.
             let is_routine = time_us == self.plan.times.heartbeat_us;
             machine.seen.timer = if is_routine { (0, 0) } else { (now_us, now_us + time_us) };
             let count = machine.timers;

@@ -1,12 +1,15 @@
-//! Paxos for a single decision (Lamport, “The Part-Time Parliament”, 1998; “Paxos Made Simple”, 2001).
+//! Paxos for a single decision (Lamport, “The Part-Time Parliament”, 1998; “Paxos Made Simple”,
+//! 2001).
 //!
-//! Any server may propose. First it prepares a ballot: a majority promises to ignore all lower ballots, and tells what
-//! it has accepted. If that is anything, the proposer takes over the newest of it; only otherwise may it propose what
-//! its own client wants. Then it asks them to accept. What a majority has accepted is chosen, forever.
+//! Any server may propose. First it prepares a ballot: a majority promises to ignore all lower
+//! ballots, and tells what it has accepted. If that is anything, the proposer takes over the newest
+//! of it; only otherwise may it propose what its own client wants. Then it asks them to accept.
+//! What a majority has accepted is chosen, forever.
 //!
-//! Here the first write that is chosen is the only one: all later ones are refused. A sequence of such decisions makes
-//! a log. Two proposers can keep each other from being heard, each preparing a ballot while the other one waits for
-//! its votes. That is why Multi-Paxos and Raft have a leader, who also needs the first phase only once.
+//! Here the first write that is chosen is the only one: all later ones are refused. A sequence of
+//! such decisions makes a log. Two proposers can keep each other from being heard, each preparing a
+//! ballot while the other one waits for its votes. That is why Multi-Paxos and Raft have a leader,
+//! who also needs the first phase only once.
 
 use std::collections::BTreeSet;
 

@@ -1,10 +1,12 @@
-//! Two-phase commit that does not wait for a dead coordinator: its decisions belong to a group (Gray and Lamport,
-//! “Consensus on Transaction Commit”, 2006; Spanner does the same with groups that run Paxos).
+//! Two-phase commit that does not wait for a dead coordinator: its decisions belong to a group
+//! (Gray and Lamport, “Consensus on Transaction Commit”, 2006; Spanner does the same with groups
+//! that run Paxos).
 //!
-//! n2, n3 and n4 have the data. n1, n5 and n6 are the coordinators. One of them collects the votes as usual. But what it
-//! decides counts only when a majority of them has recorded it, as in [`crate::paxos`], with a ballot for each
-//! transaction. So if it dies, a server that waits asks another coordinator. That one takes over what may have been
-//! decided. If nothing was recorded, nobody can have committed, and it records that the transaction is aborted.
+//! n2, n3 and n4 have the data. n1, n5 and n6 are the coordinators. One of them collects the votes
+//! as usual. But what it decides counts only when a majority of them has recorded it, as in
+//! [`crate::paxos`], with a ballot for each transaction. So if it dies, a server that waits asks
+//! another coordinator. That one takes over what may have been decided. If nothing was recorded,
+//! nobody can have committed, and it records that the transaction is aborted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -160,7 +162,8 @@ impl Server for Member {
         }
     }
 
-    /// Coordinators begin transactions. A read is answered from what has committed, unless a lock forbids it.
+    /// Coordinators begin transactions. A read is answered from what has committed, unless a lock
+    /// forbids it.
     fn on_request(&mut self, request: Request, io: &mut Io<Member>) {
         let same_key =
             self.kept.transactions.iter().rev().filter(|(other, _)| other.key == request.key);

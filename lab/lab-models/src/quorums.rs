@@ -1,13 +1,14 @@
-//! Quorums of readers and writers, after Gifford (1979), with the read that writes back of Attiya, Bar-Noy and Dolev
-//! (1995).
+//! Quorums of readers and writers, after Gifford (1979), with the read that writes back of Attiya,
+//! Bar-Noy and Dolev (1995).
 //!
-//! There is no leader. Any server that is asked acts for the client: it asks the others for their versions, and goes
-//! on when enough have answered. A write is enough when W servers have it, a read when R have answered. If W + R is
-//! more than all servers, each read meets each write in one server at least. Here W is a majority. Amazon's Aurora keeps
-//! six copies, two in each of three zones, with W = 4 and R = 3. The mistakes show what less does.
+//! There is no leader. Any server that is asked acts for the client: it asks the others for their
+//! versions, and goes on when enough have answered. A write is enough when W servers have it, a
+//! read when R have answered. If W + R is more than all servers, each read meets each write in one
+//! server at least. Here W is a majority. Amazon's Aurora keeps six copies, two in each of three
+//! zones, with W = 4 and R = 3. The mistakes show what less does.
 //!
-//! A read may meet a write that is still on its way, and see it, while the next one does not. So it first brings what
-//! it has seen to a majority: [`NO_WRITE_BACK`] leaves that out.
+//! A read may meet a write that is still on its way, and see it, while the next one does not. So it
+//! first brings what it has seen to a majority: [`NO_WRITE_BACK`] leaves that out.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +23,8 @@ pub const WRITE_ONE: Mistake = Mistake { name: "write-one", about: "write to one
 pub const NO_WRITE_BACK: Mistake =
     Mistake { name: "no-write-back", about: "read without writing back" };
 
-/// A version of a key: its number, and the server that made it, so that no two are equal. The newest wins.
+/// A version of a key: its number, and the server that made it, so that no two are equal. The
+/// newest wins.
 type Version = (u64, Id);
 /// What a key has: its version and its value.
 type Cell = (Version, Option<u32>);
@@ -150,7 +152,8 @@ impl Replica {
         }
         let is_read = request.value.is_none();
         let one = if task.writes { io.makes(WRITE_ONE) } else { io.makes(READ_ONE) && is_read };
-        // A majority for writes, and just as many for reads that the two must meet: 3 and 3 of 5, 4 and 3 of 6.
+        // A majority for writes, and just as many for reads that the two must meet: 3 and 3 of 5, 4
+        // and 3 of 6.
         let majority = io.servers() / 2 + 1;
         let enough = if task.writes { majority } else { io.servers() + 1 - majority };
         if task.responses < if one { 1 } else { enough } {

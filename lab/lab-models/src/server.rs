@@ -15,7 +15,8 @@ impl fmt::Display for Id {
     }
 }
 
-/// A server of some protocol. It is told of messages, of its timer and of requests, and acts through [`Io`].
+/// A server of some protocol. It is told of messages, of its timer and of requests, and acts
+/// through [`Io`].
 pub trait Server: Sized {
     /// What servers say to each other.
     type Message: Clone;
@@ -113,8 +114,8 @@ pub struct Times {
     pub heartbeat_us: u64,
 }
 
-/// What a server knows of its surroundings, and what it does to them. All that it does in one step happens in this
-/// order: the disk is written first, then messages and answers leave.
+/// What a server knows of its surroundings, and what it does to them. All that it does in one step
+/// happens in this order: the disk is written first, then messages and answers leave.
 pub struct Io<S: Server> {
     pub(crate) me: Id,
     pub(crate) servers: usize,

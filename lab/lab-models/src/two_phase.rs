@@ -1,12 +1,14 @@
-//! Two-phase commit (Gray, 1978): a transaction on several servers happens on all of them or on none.
+//! Two-phase commit (Gray, 1978): a transaction on several servers happens on all of them or on
+//! none.
 //!
-//! n1 coordinates. It asks all others to prepare. One that says yes has the transaction on disk, keeps it locked, and
-//! can no longer decide alone. When all have said yes, the coordinator writes down that the transaction commits, and
-//! tells them.
+//! n1 coordinates. It asks all others to prepare. One that says yes has the transaction on disk,
+//! keeps it locked, and can no longer decide alone. When all have said yes, the coordinator writes
+//! down that the transaction commits, and tells them.
 //!
-//! The price: between yes and the decision, everybody depends on the coordinator. If it dies then, the others wait
-//! until it is back, with their locks. A server that times out and aborts breaks the promise: [`IMPATIENT`]. The way out is
-//! a coordinator that does not die, because it is a group that runs Raft.
+//! The price: between yes and the decision, everybody depends on the coordinator. If it dies then,
+//! the others wait until it is back, with their locks. A server that times out and aborts breaks
+//! the promise: [`IMPATIENT`]. The way out is a coordinator that does not die, because it is a
+//! group that runs Raft.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -113,8 +115,8 @@ impl Server for Participant {
         }
     }
 
-    /// A write is a transaction on all servers. A read is answered by each from what it has committed, unless a lock
-    /// forbids it.
+    /// A write is a transaction on all servers. A read is answered by each from what it has
+    /// committed, unless a lock forbids it.
     fn on_request(&mut self, request: Request, io: &mut Io<Participant>) {
         let same_key = self.transactions.iter().rev().filter(|(other, _)| other.key == request.key);
         let is_locked = same_key.clone().any(|(_, phase)| *phase == Phase::Prepared);

@@ -30,8 +30,8 @@ pub struct View {
     pub does: &'static str,
     /// Its term, its view, or the number of its leader: what colours it. 0 for none.
     pub term: u64,
-    /// If the protocol numbers its leaders, the number of this one: two of different numbers may lead at a time, for
-    /// the later one has seen to it that the earlier one can do no more.
+    /// If the protocol numbers its leaders, the number of this one: two of different numbers may
+    /// lead at a time, for the later one has seen to it that the earlier one can do no more.
     pub epoch: u64,
     /// Its log, if it has one.
     pub log: Vec<Entry>,

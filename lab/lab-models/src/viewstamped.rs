@@ -1,14 +1,18 @@
-//! Viewstamped Replication (Oki and Liskov, 1988; Liskov and Cowling, “Viewstamped Replication Revisited”, 2012).
+//! Viewstamped Replication (Oki and Liskov, 1988; Liskov and Cowling, “Viewstamped Replication
+//! Revisited”, 2012).
 //!
-//! It is older than Paxos, and close to Raft. The views are numbered, and each server leads every n-th of them: nobody
-//! has to be elected. The primary of a view orders the requests, and what a majority has is settled. When the others
-//! miss it, they change to the next view: its primary waits for the logs of a majority, and takes the one of the
-//! latest view in which a server has worked, or the longest of those.
+//! It is older than Paxos, and close to Raft. The views are numbered, and each server leads every
+//! n-th of them: nobody has to be elected. The primary of a view orders the requests, and what a
+//! majority has is settled. When the others miss it, they change to the next view: its primary
+//! waits for the logs of a majority, and takes the one of the latest view in which a server has
+//! worked, or the longest of those.
 //!
-//! What makes it special is that requests wait for no disk. A majority's memory keeps them: a server that comes back
-//! takes no part until it has recovered everything from the others. If a majority loses its memory at the same time,
-//! the group stops, rather than going on without what it has forgotten. (Only the view's number is on disk here, as in
-//! 1988. Without it, a server can forget that it has left a view.) Messages carry the whole log, for brevity.
+//! What makes it special is that requests wait for no disk. A majority's memory keeps them: a
+//! server that comes back takes no part until it has recovered everything from the others. If a
+//! majority loses its memory at the same time, the group stops, rather than going on without what
+//! it has forgotten. (Only the view's number is on disk here, as in
+//! 1988. Without it, a server can forget that it has left a view.) Messages carry the whole log,
+//!       for brevity.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,7 +50,8 @@ pub enum Message {
     DoViewChange(u64, State),
     /// “I have lost my memory”, at that time.
     Recovery(u64),
-    /// “We are in this view”, and if the sender leads it, all that it has. In response to a question of that time.
+    /// “We are in this view”, and if the sender leads it, all that it has. In response to a
+    /// question of that time.
     Recall(u64, u64, Option<State>),
     /// A client's request, for the primary.
     Forward(Request),

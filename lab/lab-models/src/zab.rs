@@ -1,13 +1,14 @@
 //! Elections as in ZAB, the protocol of ZooKeeper (Junqueira, Reed and Serafini, 2011): as in
-//! [`bully`](crate::bully), but the server with the newest transactions is the strongest one, and a majority must
-//! agree.
+//! [`bully`](crate::bully), but the server with the newest transactions is the strongest one, and a
+//! majority must agree.
 //!
-//! A number alone says nothing about what a server knows. If the highest one leads, it may have missed what was
-//! acknowledged, and all others take its log: [`BY_NUMBER`].
+//! A number alone says nothing about what a server knows. If the highest one leads, it may have
+//! missed what was acknowledged, and all others take its log: [`BY_NUMBER`].
 //!
-//! Each leader has an epoch of its own, which a majority must promise to follow; a server promises each epoch once.
-//! The leader then sends its log, and a transaction is settled when a majority has it on disk. The real protocol
-//! sends differences; this model always sends the whole log, so that there is less to read.
+//! Each leader has an epoch of its own, which a majority must promise to follow; a server promises
+//! each epoch once. The leader then sends its log, and a transaction is settled when a majority has
+//! it on disk. The real protocol sends differences; this model always sends the whole log, so that
+//! there is less to read.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -175,8 +176,8 @@ impl Zab {
         } else {
             (self.newness(), self.me) > (newness, from)
         };
-        // Two may want the same epoch. Then the stronger one goes on to the next, and the other one votes for it
-        // there.
+        // Two may want the same epoch. Then the stronger one goes on to the next, and the other one
+        // votes for it there.
         let is_late =
             epoch < self.disk.promised || epoch == self.disk.promised && self.part != Part::Tries;
         if is_late || (epoch == self.disk.promised && !is_stronger) {

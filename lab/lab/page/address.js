@@ -1,5 +1,5 @@
-// The fragment of the address holds everything: scene or seed, settings, interventions, the moment, and the step of a tour. So a
-// link restores what one sees.
+// The fragment of the address holds everything: scene or seed, settings, interventions, the moment,
+// and the step of a tour. So a link restores what one sees.
 
 /**
  * @typedef {object} Place

@@ -1,4 +1,5 @@
-// The engine in the browser itself, for a directory without a server: `lab/lab/wasm`, on a thread of its own.
+// The engine in the browser itself, for a directory without a server: `lab/lab/wasm`, on a thread
+// of its own.
 
 /** What the worker runs. It is passed as text, so it uses nothing else of this file. */
 function work() {

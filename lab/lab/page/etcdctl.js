@@ -1,5 +1,5 @@
-// The commands of etcdctl, for the simulated cluster: each becomes interventions in the notation of links, or a table of what the
-// members know.
+// The commands of etcdctl, for the simulated cluster: each becomes interventions in the notation of
+// links, or a table of what the members know.
 
 import { roleOf } from './ring.js';
 

@@ -1,5 +1,5 @@
-// How each kind of message looks on the ring. Entries are squares, as in the logs; votes and questions are round; answers are
-// hollow, with a tick or a cross.
+// How each kind of message looks on the ring. Entries are squares, as in the logs; votes and
+// questions are round; answers are hollow, with a tick or a cross.
 
 import { svg } from './dom.js';
 

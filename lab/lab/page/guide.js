@@ -1,4 +1,5 @@
-// A tour, step by step, in place of the scene's own words. It says when a task is done, and can do it for the reader.
+// A tour, step by step, in place of the scene's own words. It says when a task is done, and can do
+// it for the reader.
 
 import { link, place } from './address.js';
 import { html, set } from './dom.js';

@@ -1,5 +1,5 @@
-// The space-time diagram: a lane for each member, time from left to right, messages as lines between the lanes. What has not
-// happened yet is faint.
+// The space-time diagram: a lane for each member, time from left to right, messages as lines
+// between the lanes. What has not happened yet is faint.
 
 import { canvas, html } from './dom.js';
 import { Strip } from './strip.js';

@@ -1,4 +1,5 @@
-// A moment of a run, as the tasks of tours ask about it. Members are named here, as people name them.
+// A moment of a run, as the tasks of tours ask about it. Members are named here, as people name
+// them.
 
 import { lastUntil } from './recording.js';
 

@@ -1,4 +1,5 @@
-// What is chosen, and what can be done to it. To intervene is to add a step at this moment and to play the run again.
+// What is chosen, and what can be done to it. To intervene is to add a step at this moment and to
+// play the run again.
 //
 // It floats above the controls of time: choosing something moves nothing else.
 

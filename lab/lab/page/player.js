@@ -1,4 +1,5 @@
-// Time: the moment that is shown, and how it moves. The views are told whenever there is something to draw.
+// Time: the moment that is shown, and how it moves. The views are told whenever there is something
+// to draw.
 
 import { parting } from './futures.js';
 import { lastUntil } from './recording.js';

@@ -1,4 +1,5 @@
-// A line for etcdctl's commands. Each is an intervention at the shown moment, and its response appears when the client has it.
+// A line for etcdctl's commands. Each is an intervention at the shown moment, and its response
+// appears when the client has it.
 
 import { html, set } from './dom.js';
 import { COMMANDS, meaningOf } from './etcdctl.js';

@@ -1,4 +1,5 @@
-// Where runs come from: the server of `tenure lab`, a directory that it has written (`--export`), or this very file (`--record`).
+// Where runs come from: the server of `tenure lab`, a directory that it has written (`--export`),
+// or this very file (`--record`).
 
 import { query } from './address.js';
 import { Engine } from './engine.js';

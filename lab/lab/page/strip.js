@@ -1,4 +1,5 @@
-// What happened, as pictures. A picture of a stretch of time never changes, so each is painted once, and then only moved.
+// What happened, as pictures. A picture of a stretch of time never changes, so each is painted
+// once, and then only moved.
 
 import { lastUntil } from './recording.js';
 import { colour, termColour } from './theme.js';

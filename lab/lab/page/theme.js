@@ -1,4 +1,5 @@
-// Colours. Each term has one, and always its number beside it, for those who tell colours apart badly.
+// Colours. Each term has one, and always its number beside it, for those who tell colours apart
+// badly.
 
 /** How many terms have a colour of their own. */
 const COLOURS = 6;

@@ -1,5 +1,5 @@
-// The tours. Each has an aim, and steps of a few sentences. A step may have a task; the page sees by itself when it is done, and
-// can do it for the reader.
+// The tours. Each has an aim, and steps of a few sentences. A step may have a task; the page sees
+// by itself when it is done, and can do it for the reader.
 //
 // To add a tour, add it to this table: docs/internals/laboratory.md says how.
 

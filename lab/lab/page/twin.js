@@ -1,5 +1,5 @@
-// Another run at the same moment, as a second ring: a scene with the same faults, or what would have happened without the last
-// change.
+// Another run at the same moment, as a second ring: a scene with the same faults, or what would
+// have happened without the last change.
 
 import { html } from './dom.js';
 import { Ring } from './ring.js';

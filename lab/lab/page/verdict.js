@@ -1,5 +1,5 @@
-// The rule that was broken, and the moment that decided it: other futures branch off at many moments, and the share of those that
-// fail, too, becomes a curve on the time line.
+// The rule that was broken, and the moment that decided it: other futures branch off at many
+// moments, and the share of those that fail, too, becomes a curve on the time line.
 
 import { html, set } from './dom.js';
 

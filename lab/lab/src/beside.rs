@@ -1,5 +1,5 @@
-//! Protocols beside Raft: the same scripts and settings, played by the models of `tenure-lab-models`, and recorded in
-//! the same form.
+//! Protocols beside Raft: the same scripts and settings, played by the models of
+//! `tenure-lab-models`, and recorded in the same form.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -26,7 +26,8 @@ pub(crate) const UNKNOWN: [&str; 31] = [
     "replace",
 ];
 
-/// Other scenes with the same script. If one is of Raft and one is not, they show what difference that makes.
+/// Other scenes with the same script. If one is of Raft and one is not, they show what difference
+/// that makes.
 pub(crate) fn same_faults(scene: &Scene) -> Vec<(&'static str, &'static str)> {
     let is_same = |other: &&Scene| {
         !scene.script.is_empty() && other.script == scene.script && other.name != scene.name

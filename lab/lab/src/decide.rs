@@ -1,5 +1,6 @@
-//! The moment that decided it: from a run that breaks a rule, others branch off at many moments, and chance takes another course in
-//! each. Where the share of those that fail too rises, there it was decided.
+//! The moment that decided it: from a run that breaks a rule, others branch off at many moments,
+//! and chance takes another course in each. Where the share of those that fail too rises, there it
+//! was decided.
 
 use serde::Serialize;
 use tenure_sim::Run;
@@ -10,7 +11,8 @@ use crate::play::{begin, play};
 
 /// From so many moments others branch off.
 const MOMENTS: u64 = 48;
-/// After the moment of the failure the branches go on for this part of the time before it, since theirs may come later.
+/// After the moment of the failure the branches go on for this part of the time before it, since
+/// theirs may come later.
 const LONGER: u64 = 4;
 /// All branches of a round together have so many events at most: a few seconds of work.
 const MAX_EVENTS: u64 = 4_000_000;
@@ -22,11 +24,13 @@ const LOOK_US: u64 = 50_000;
 pub struct Branches {
     /// When the run itself broke a rule.
     pub failed_us: u64,
-    /// When others branched off, and whether they broke a rule, too. Those for which there was no time are missing.
+    /// When others branched off, and whether they broke a rule, too. Those for which there was no
+    /// time are missing.
     pub branches: Vec<(u64, bool)>,
 }
 
-/// Plays a round of branches: another number gives other branches. None if the run itself breaks no rule.
+/// Plays a round of branches: another number gives other branches. None if the run itself breaks no
+/// rule.
 pub fn decide(order: &Order, round: u64) -> Option<Branches> {
     let failed_us = play(order).verdict?.at_us;
     let moments = (0..MOMENTS).map(|moment| failed_us * moment / MOMENTS);
@@ -87,7 +91,8 @@ mod tests {
         Order::parse(fields.iter().copied()).expect("it can be played")
     }
 
-    /// Each member says yes, and may give up before it hears the decision: here it gets lost on its way to one of them.
+    /// Each member says yes, and may give up before it hears the decision: here it gets lost on its
+    /// way to one of them.
     #[test]
     fn late_branches_of_a_failing_run_all_fail() {
         let order = order(&[("scene", "two-phase"), ("set", "impatient:1,loss:10,seed:3")]);

@@ -1,5 +1,5 @@
-//! Entries, requests and answers in a few letters. The writes of simulated clients have their own numbers as values; a person may
-//! have given such a value a name.
+//! Entries, requests and answers in a few letters. The writes of simulated clients have their own
+//! numbers as values; a person may have given such a value a name.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,8 @@ pub(crate) const SESSION_S: i64 = 10_000;
 #[derive(Default)]
 pub(crate) struct Names(BTreeMap<OperationId, String>);
 
-/// A configuration: the voters, those of the old one while both count, and the members without a vote.
+/// A configuration: the voters, those of the old one while both count, and the members without a
+/// vote.
 pub(crate) fn members(configuration: &Configuration) -> String {
     let old = configuration.old_voters.as_ref().map(|old| format!(", and the old {old}"));
     let learners: Vec<String> = configuration.learners.keys().map(ToString::to_string).collect();

@@ -1,12 +1,14 @@
-//! The laboratory: runs of the simulator that can be looked at, and scenes that each show a rule of Raft.
+//! The laboratory: runs of the simulator that can be looked at, and scenes that each show a rule of
+//! Raft.
 //!
-//! The members are the server's own code; nothing here is a model of it. Only what is shown beside Raft is: other protocols, from
-//! `tenure-lab-models`, under the same faults. A run is a pure function of an [`Order`]: a scene or a
-//! seed, settings, and a list of interventions. [`play`] returns a [`Recording`], which the page (`lab/lab/page`) draws at
-//! any moment. To intervene is to add to the list and play again: the past stays as it was.
+//! The members are the server's own code; nothing here is a model of it. Only what is shown beside
+//! Raft is: other protocols, from `tenure-lab-models`, under the same faults. A run is a pure
+//! function of an [`Order`]: a scene or a seed, settings, and a list of interventions. [`play`]
+//! returns a [`Recording`], which the page (`lab/lab/page`) draws at any moment. To intervene is to
+//! add to the list and play again: the past stays as it was.
 //!
-//! What this crate does not know: sockets, threads, real time. `tenure lab` serves the page. `docs/internals/laboratory.md` says how to
-//! add a scene, and what a recording contains.
+//! What this crate does not know: sockets, threads, real time. `tenure lab` serves the page.
+//! `docs/internals/laboratory.md` says how to add a scene, and what a recording contains.
 //!
 //! ```
 //! use tenure_lab::{Order, play};

@@ -8,8 +8,9 @@ use crate::labels::Names;
 /// More entries than this are only counted.
 const MAX_SHOWN_ENTRIES: usize = 3;
 
-/// The kind of a message, the sender's term (0 if it has none), and what it says. None for what members tell each other about
-/// their disks and states from time to time, which is not about consensus.
+/// The kind of a message, the sender's term (0 if it has none), and what it says. None for what
+/// members tell each other about their disks and states from time to time, which is not about
+/// consensus.
 pub(crate) fn of(message: &PeerMessage, names: &Names) -> Option<(&'static str, u64, String)> {
     let (kind, text) = match message {
         PeerMessage::Raft(Envelope { term, message, .. }) => {

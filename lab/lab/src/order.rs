@@ -1,4 +1,5 @@
-//! What is to be played. It comes from the address of the page, or from the command line: nothing in it is trusted.
+//! What is to be played. It comes from the address of the page, or from the command line: nothing
+//! in it is trusted.
 
 use tenure_sim::Plan;
 
@@ -53,8 +54,8 @@ pub enum OrderError {
 }
 
 impl Order {
-    /// Parses the fields of an address: `scene` or `seed`, `set` (`members:5,spread:0`) and `do` (interventions). Others are
-    /// ignored: they are the page's.
+    /// Parses the fields of an address: `scene` or `seed`, `set` (`members:5,spread:0`) and `do`
+    /// (interventions). Others are ignored: they are the page's.
     pub fn parse<'a>(
         fields: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Order, OrderError> {

@@ -104,8 +104,9 @@ pub fn page_with(order: &Order) -> String {
     one_file(&format!("<script type=\"application/json\" id=\"recorded\">{run}</script>"))
 }
 
-/// The page and all scenes, as files for a directory that needs no server: names, and what they contain.
-/// With an `engine` (`lab/lab/wasm`) the page plays the runs itself, so the reader can intervene; otherwise they are recorded.
+/// The page and all scenes, as files for a directory that needs no server: names, and what they
+/// contain. With an `engine` (`lab/lab/wasm`) the page plays the runs itself, so the reader can
+/// intervene; otherwise they are recorded.
 pub fn exported(engine: Option<&[u8]>) -> Vec<(String, String)> {
     let data = |name: &str, json: &str| {
         (
@@ -132,8 +133,8 @@ pub fn exported(engine: Option<&[u8]>) -> Vec<(String, String)> {
 
 /// The page with its style and its modules in it.
 ///
-/// A page that was opened from a disk can load no modules. So they are data URLs, which can only import each other by names that
-/// a map explains.
+/// A page that was opened from a disk can load no modules. So they are data URLs, which can only
+/// import each other by names that a map explains.
 fn one_file(more: &str) -> String {
     let in_one_file = |source: &str| source.replace(" from './", " from 'lab/");
     let modules: BTreeMap<String, String> = MODULES

@@ -30,7 +30,8 @@ pub(crate) struct Recorder {
     requests: BTreeMap<OperationId, usize>,
     /// The recorded requests about leases, by member and number.
     lease_requests: BTreeMap<(NodeId, RequestId), (usize, LeaseAction)>,
-    /// The recorded requests in flight of each ZooKeeper connection, oldest first; none for one that is not shown.
+    /// The recorded requests in flight of each ZooKeeper connection, oldest first; none for one
+    /// that is not shown.
     znode_requests: BTreeMap<u64, VecDeque<Option<usize>>>,
     /// How many cuts each link is part of.
     cuts: BTreeMap<(usize, usize), u32>,
@@ -178,7 +179,7 @@ impl Recorder {
         }
     }
 
-    // ---- Members ------------------------------------------------------------------------------------
+    // ---- Members --------------------------------------------------------------------------------
 
     fn see(&mut self, at_us: u64, member: &MemberView<'_>) {
         let machine = machine_of(member.id());
@@ -246,7 +247,8 @@ impl Recorder {
     fn note_entries(&mut self, entries: &[Entry]) {
         for entry in entries {
             if self.entries.insert(entry.id) {
-                // While there are leases, a leader also writes empty entries that only carry its time.
+                // While there are leases, a leader also writes empty entries that only carry its
+                // time.
                 let before = EntryId { index: entry.id.index.previous(), ..entry.id };
                 let is_time = entry.payload == Payload::Empty && self.entries.contains(&before);
                 let content =
@@ -256,7 +258,7 @@ impl Recorder {
         }
     }
 
-    // ---- The network --------------------------------------------------------------------------------
+    // ---- The network ----------------------------------------------------------------------------
 
     fn fly(
         &mut self,
@@ -292,7 +294,7 @@ impl Recorder {
         }
     }
 
-    // ---- Clients ------------------------------------------------------------------------------------
+    // ---- Clients --------------------------------------------------------------------------------
 
     fn on_request(&mut self, at_us: u64, observation: &Observation<'_>) {
         match *observation {
@@ -461,7 +463,8 @@ impl Recorder {
         }
     }
 
-    /// Members without a leader ask the same again and again, and all members come to count the same ones.
+    /// Members without a leader ask the same again and again, and all members come to count the
+    /// same ones.
     fn is_news(&mut self, kind: &str, text: &str) -> bool {
         match kind {
             "vote" => self.told.insert(text.to_owned()),

@@ -1,4 +1,5 @@
-//! What a run was like, for a page to draw at any moment. `docs/internals/laboratory.md` describes the JSON.
+//! What a run was like, for a page to draw at any moment. `docs/internals/laboratory.md` describes
+//! the JSON.
 
 use serde::{Serialize, Serializer};
 
@@ -148,7 +149,8 @@ impl Recording {
         self.moments.iter().find(|moment| moment.text.contains(words)).map(|moment| moment.at_us)
     }
 
-    /// A client's request, by its place in the script. An empty one if the run ended before: facts must not fail for that.
+    /// A client's request, by its place in the script. An empty one if the run ended before: facts
+    /// must not fail for that.
     pub fn request(&self, number: usize) -> Request {
         self.requests.get(number).cloned().unwrap_or_default()
     }

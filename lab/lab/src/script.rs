@@ -1,4 +1,5 @@
-//! The notation of interventions, in scenes and in links: a time in milliseconds, what is done, and to whom.
+//! The notation of interventions, in scenes and in links: a time in milliseconds, what is done, and
+//! to whom.
 //!
 //! ```text
 //! 400 crash n1          the process dies; `power n1`: the machine loses power, and with it all that was not synced

@@ -1,7 +1,8 @@
 //! The settings of a scene: few numbers, which a person may change on the page.
 //!
-//! A scene is calm: nothing fails except by its script, and a message takes the same time, give or take a little. The times are
-//! those of the Raft paper (§9.3) rather than those of a local network, where messages would be too fast to watch.
+//! A scene is calm: nothing fails except by its script, and a message takes the same time, give or
+//! take a little. The times are those of the Raft paper (§9.3) rather than those of a local
+//! network, where messages would be too fast to watch.
 
 use tenure_lab_models::Protocol;
 use tenure_replica::LaneBounds;
@@ -42,9 +43,11 @@ pub struct Settings {
     pub loss: u64,
     /// How many entries an append may carry, one append at a time: 0 for as many as there are.
     pub batch: u64,
-    /// How many members must have an entry to commit it: 0 for a majority. Elections need so many votes that they meet it.
+    /// How many members must have an entry to commit it: 0 for a majority. Elections need so many
+    /// votes that they meet it.
     pub commit: u64,
-    /// A checkpoint is taken after this many entries, and the log before it is dropped: 0 for never.
+    /// A checkpoint is taken after this many entries, and the log before it is dropped: 0 for
+    /// never.
     pub checkpoint: u64,
     /// Clients that write and read without pause.
     pub clients: u64,
@@ -225,7 +228,8 @@ impl Settings {
             replica.raft.max_out_of_order_bytes = 0;
         }
         replica.request_timeout_us = 5_000 * MILLISECOND_US;
-        // Members also compare their states and tell each other how far they are; that would only distract.
+        // Members also compare their states and tell each other how far they are; that would only
+        // distract.
         (replica.acknowledged_us, replica.compare_entries) = (NEVER, 0);
         replica.checkpoint_entries = if self.checkpoint == 0 { NEVER } else { self.checkpoint };
         replica.catch_up_entries = 0;

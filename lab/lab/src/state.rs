@@ -69,7 +69,8 @@ pub struct State {
     pub applied: u64,
     /// The members that it counts.
     pub members: Rc<str>,
-    /// What its entries contain, if that is not the same for all members: another protocol than Raft may let them differ.
+    /// What its entries contain, if that is not the same for all members: another protocol than
+    /// Raft may let them differ.
     pub texts: Rc<Vec<String>>,
 }
 
@@ -118,8 +119,8 @@ impl State {
     }
 }
 
-/// The runs of equal terms. Logs with one equal entry are equal up to there (the Log Matching Property), so only what is new is
-/// looked at.
+/// The runs of equal terms. Logs with one equal entry are equal up to there (the Log Matching
+/// Property), so only what is new is looked at.
 fn terms_of(log: &RaftLog, before: &State) -> Rc<Vec<(u64, u64)>> {
     let start = log.start().index.0;
     let last = log.last_index().0;

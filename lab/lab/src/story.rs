@@ -71,7 +71,8 @@ pub(crate) fn of_event(member: NodeId, event: &Event) -> Option<(&'static str, S
     })
 }
 
-/// Replaces the system's words for the errors of a simulated disk: they differ between systems, and a browser has none.
+/// Replaces the system's words for the errors of a simulated disk: they differ between systems, and
+/// a browser has none.
 pub(crate) fn of_disk_error(text: &str) -> String {
     let errors =
         [(5, "the disk has failed"), (24, "too many files are open"), (28, "the disk is full")];

@@ -21,7 +21,8 @@ pub(crate) enum Health {
     Good,
     /// Requests fail or hang, and have no effect.
     Down,
-    /// Requests are slow, fail with or without their effect, take effect long after they have timed out, and are listed late.
+    /// Requests are slow, fail with or without their effect, take effect long after they have timed
+    /// out, and are listed late.
     Flaky,
     /// Like `Flaky`, and an upload may leave only a part of its object.
     Tearing,

@@ -71,7 +71,8 @@ pub(crate) struct Cluster {
 pub(crate) struct Dialer {
     pub(crate) host: Host,
     has_auth: bool,
-    /// Root's latest token, and when it was requested. Checking a password for each connection would take a fifth of a run.
+    /// Root's latest token, and when it was requested. Checking a password for each connection
+    /// would take a fifth of a run.
     token: Arc<Mutex<Option<(String, Instant)>>>,
 }
 
@@ -179,7 +180,7 @@ impl Cluster {
         Timestamp(self.dialer.host.unix_time().as_micros() as u64)
     }
 
-    // ---- Coverage -----------------------------------------------------------------------------------
+    // ---- Coverage -------------------------------------------------------------------------------
 
     pub(crate) fn note(&self, event: Event) {
         self.events.borrow_mut().insert(event);
@@ -197,7 +198,7 @@ impl Cluster {
         self.plan.has(feature)
     }
 
-    // ---- Random choices -----------------------------------------------------------------------------
+    // ---- Random choices -------------------------------------------------------------------------
 
     /// A generator for one task.
     pub(crate) fn split_random(&self) -> Random {
@@ -228,7 +229,7 @@ impl Cluster {
         sleep(self.time_up_to(max_ms)).await;
     }
 
-    // ---- Requests -----------------------------------------------------------------------------------
+    // ---- Requests -------------------------------------------------------------------------------
 
     /// The members, for the workload.
     pub(crate) fn members(&self) -> Members {

@@ -14,7 +14,8 @@ use tracing_subscriber::fmt::format::Writer;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Runs complete servers and their clients under faults, from seeds. Exits with 1 if a seed fails, or none is played.
+/// Runs complete servers and their clients under faults, from seeds. Exits with 1 if a seed fails,
+/// or none is played.
 #[derive(Parser)]
 #[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 struct Arguments {
@@ -33,7 +34,8 @@ struct Arguments {
     /// Play each seed twice, and fail if the two runs differ
     #[arg(long)]
     twice: bool,
-    /// List the pairs of features and faults that never occurred together; fail if one has no reason
+    /// List the pairs of features and faults that never occurred together; fail if one has no
+    /// reason
     #[arg(long)]
     pairs: bool,
     /// Print the plan, and the log of the servers, the faults and the operator

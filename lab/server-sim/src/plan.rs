@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use tenure_workload::{Intensity, Random};
 
-/// Declares an enum with the list `ALL` of its variants, so that no variant is left out of the draw.
+/// Declares an enum with the list `ALL` of its variants, so that no variant is left out of the
+/// draw.
 macro_rules! kinds {
     ($(#[$doc:meta])* $name:ident { $($(#[$variant_doc:meta])* $variant:ident,)* }) => {
         $(#[$doc])*

@@ -23,7 +23,8 @@ thread_local! {
     static STARTED: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
-/// The clock advances only when all tasks wait, so a task that never does would keep a run from ending.
+/// The clock advances only when all tasks wait, so a task that never does would keep a run from
+/// ending.
 #[cfg(tokio_unstable)]
 fn count_poll() {
     const MAX_POLLS: u32 = 200_000;
@@ -61,7 +62,8 @@ pub fn play(plan: &Plan) -> Outcome {
     report_panics();
     let mut builder = Builder::new_current_thread();
     builder.enable_time().start_paused(true);
-    // .cargo/config.toml sets it. Without it, a failure is as true, but the seed does not repeat it.
+    // .cargo/config.toml sets it. Without it, a failure is as true, but the seed does not repeat
+    // it.
     #[cfg(tokio_unstable)]
     builder
         .rng_seed(tokio::runtime::RngSeed::from_bytes(&plan.seed.to_le_bytes()))

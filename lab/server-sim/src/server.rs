@@ -1,4 +1,5 @@
-//! One machine with a server, and a supervisor that restarts it whenever it exits. It checks why the server has exited.
+//! One machine with a server, and a supervisor that restarts it whenever it exits. It checks why
+//! the server has exited.
 
 use std::cell::{Cell, RefCell};
 use std::net::Ipv4Addr;
@@ -64,7 +65,8 @@ pub(crate) struct Server {
     pub(crate) has_old_release: Cell<bool>,
     /// `--backup-url`.
     pub(crate) backup: RefCell<Option<BackupConfig>>,
-    /// Whether it is a member with all of its data and the right flags, so that nothing may reject it.
+    /// Whether it is a member with all of its data and the right flags, so that nothing may reject
+    /// it.
     pub(crate) is_healthy: Cell<bool>,
     /// Whether its disk is stalled, full or about to fail.
     pub(crate) has_disk_fault: Cell<bool>,
@@ -249,7 +251,8 @@ impl Server {
             }
             // After a split, the states may be compared before the logs are.
             _ if is_split && !self.is_healthy.get() && what().contains(SPLIT_SYMPTOM) => {}
-            // It could not reach the cluster, or only members that have another one at its address. They may be behind.
+            // It could not reach the cluster, or only members that have another one at its address.
+            // They may be behind.
             Start(StartError::Join(why)) => {
                 self.was_rejected.update(|was| {
                     was || !self.is_healthy.get() && why.contains("already been bootstrapped")

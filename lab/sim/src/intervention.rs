@@ -1,5 +1,5 @@
-//! External interventions in a run, besides the faults that its plan draws: a scene's script, or a person who tries
-//! things out.
+//! External interventions in a run, besides the faults that its plan draws: a scene's script, or a
+//! person who tries things out.
 
 use tenure_disk::Crash;
 use tenure_replica::MemberChange;
@@ -7,8 +7,9 @@ use tenure_replica::MemberChange;
 use crate::plan::Disturbance;
 use crate::workload::{Action, LeaseAction, ZooKeeperAction};
 
-/// One intervention. Machines are numbered from 0, as in [`Observation::Cut`](crate::Observation::Cut). Where it makes no
-/// sense (a machine that is down cannot crash), nothing happens.
+/// One intervention. Machines are numbered from 0, as in
+/// [`Observation::Cut`](crate::Observation::Cut). Where it makes no sense (a machine that is down
+/// cannot crash), nothing happens.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Intervention {
     /// A process dies, alone or with its machine, and stays down until it is started.
@@ -33,7 +34,8 @@ pub enum Intervention {
         /// The machine.
         machine: usize,
     },
-    /// Links are cut, each from one machine to another. Messages that are on their way still arrive.
+    /// Links are cut, each from one machine to another. Messages that are on their way still
+    /// arrive.
     Cut {
         /// The links.
         links: Vec<(usize, usize)>,
@@ -64,8 +66,8 @@ pub enum Intervention {
         /// For how long.
         lasts_us: u64,
     },
-    /// A machine loses power, a bit or a file of its disk is lost, and it starts again. Nothing happens if the cluster could not do
-    /// without the member.
+    /// A machine loses power, a bit or a file of its disk is lost, and it starts again. Nothing
+    /// happens if the cluster could not do without the member.
     RotDisk {
         /// The machine.
         machine: usize,
@@ -82,8 +84,8 @@ pub enum Intervention {
         /// The machine.
         machine: usize,
     },
-    /// A member that waits for a leader, or for votes, has waited long enough: its clock jumps to the end of the election
-    /// timeout.
+    /// A member that waits for a leader, or for votes, has waited long enough: its clock jumps to
+    /// the end of the election timeout.
     EndTimer {
         /// The machine.
         machine: usize,
@@ -95,7 +97,8 @@ pub enum Intervention {
         /// The request.
         action: Action,
     },
-    /// A client that can repeat its writes sends one to a member. It has a session, and takes the time to begin one first.
+    /// A client that can repeat its writes sends one to a member. It has a session, and takes the
+    /// time to begin one first.
     Send {
         /// The machine.
         machine: usize,

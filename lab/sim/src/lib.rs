@@ -1,14 +1,14 @@
-//! The simulator: runs the server's code under many kinds of faults, drawn from a seed, while checkers verify
-//! its behaviour.
+//! The simulator: runs the server's code under many kinds of faults, drawn from a seed, while
+//! checkers verify its behaviour.
 //!
-//! One process, one thread, one seed. The members are the server's own [`Replica`](tenure_replica::Replica)
-//! with its workers; the network, disks, clocks and clients around them are simulated, and faults are
-//! injected. A seed draws a [`Plan`]; [`run`] plays it and returns a [`Report`], or the [`Failure`] that a
-//! checker has found. The same plan gives the same run, byte for byte. `docs/internals/simulation.md` says how to use
-//! it.
+//! One process, one thread, one seed. The members are the server's own
+//! [`Replica`](tenure_replica::Replica) with its workers; the network, disks, clocks and clients
+//! around them are simulated, and faults are injected. A seed draws a [`Plan`]; [`run`] plays it
+//! and returns a [`Report`], or the [`Failure`] that a checker has found. The same plan gives the
+//! same run, byte for byte. `docs/internals/simulation.md` says how to use it.
 //!
-//! What this crate does not know: threads, real time, sockets, files, protobuf. To use several cores, run
-//! several seeds.
+//! What this crate does not know: threads, real time, sockets, files, protobuf. To use several
+//! cores, run several seeds.
 //!
 //! ```
 //! use tenure_sim::{Plan, run};

@@ -1,4 +1,5 @@
-//! All observers of a run: the trace, the coverage counts, the checkers, the history, and an optional listener.
+//! All observers of a run: the trace, the coverage counts, the checkers, the history, and an
+//! optional listener.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};

@@ -1,5 +1,6 @@
-//! The parameters of a run: the numbers of members and clients, the quality of the network and the disks, the
-//! frequency of faults. All are plain numbers, so that a run can be described, changed and shrunk.
+//! The parameters of a run: the numbers of members and clients, the quality of the network and the
+//! disks, the frequency of faults. All are plain numbers, so that a run can be described, changed
+//! and shrunk.
 //!
 //! [`swarm`](crate::swarm) draws one from a seed.
 
@@ -10,15 +11,18 @@ pub struct Plan {
     pub seed: u64,
     /// How many members the cluster has at first.
     pub members: usize,
-    /// The initial commit quorum in votes, if it is not a majority. The election quorum follows from it.
+    /// The initial commit quorum in votes, if it is not a majority. The election quorum follows
+    /// from it.
     pub first_commit_votes: Option<u64>,
     /// The number of additional machines, for members that are added later.
     pub spares: usize,
     /// The duration of the phase with faults.
     pub faults_us: u64,
-    /// After the faults: how long a healed majority may be without progress, until it has acknowledged a write.
+    /// After the faults: how long a healed majority may be without progress, until it has
+    /// acknowledged a write.
     pub progress_within_us: u64,
-    /// After the faults: how long the whole healed cluster may take, without load, until all members are equal.
+    /// After the faults: how long the whole healed cluster may take, without load, until all
+    /// members are equal.
     pub convergence_within_us: u64,
     /// The clients.
     pub clients: ClientPlan,
@@ -30,8 +34,8 @@ pub struct Plan {
     pub lease_clients: usize,
     /// The number of clients of ZooKeeper.
     pub zookeeper_clients: usize,
-    /// The number of users besides `root`, whose permissions operators change. Without any, authentication is never
-    /// enabled.
+    /// The number of users besides `root`, whose permissions operators change. Without any,
+    /// authentication is never enabled.
     pub users: usize,
     /// The network.
     pub network: NetworkPlan,
@@ -51,10 +55,11 @@ pub struct Plan {
     pub replica: tenure_replica::Options,
     /// A command that touches more keys than this is applied by a worker.
     pub max_inline_keys: usize,
-    /// Whether members keep values in files. At each start a member then draws its own threshold, file size and cache size.
+    /// Whether members keep values in files. At each start a member then draws its own threshold,
+    /// file size and cache size.
     pub has_value_files: bool,
-    /// On every second machine, how many entries before a checkpoint stay in the log: a leader may still have
-    /// entries that another one has compacted.
+    /// On every second machine, how many entries before a checkpoint stay in the log: a leader may
+    /// still have entries that another one has compacted.
     pub other_catch_up_entries: u64,
     /// The settings of their logs.
     pub log: tenure_wal::Options,
@@ -223,7 +228,8 @@ impl DiskPlan {
     }
 }
 
-/// The faults and their frequency: mean times between two of a kind in the whole cluster; zero means never.
+/// The faults and their frequency: mean times between two of a kind in the whole cluster; zero
+/// means never.
 #[derive(Clone, Default, Debug)]
 pub struct FaultPlan {
     /// A process dies; everything that it wrote stays readable.
@@ -260,28 +266,30 @@ pub struct FaultPlan {
     pub clock_change_us: Option<u64>,
     /// An operator asks for other members.
     pub member_change_us: Option<u64>,
-    /// Operators ask any member for one change at a time, as clients of the service do; otherwise they have the
-    /// leader's core change from any configuration to any other.
+    /// Operators ask any member for one change at a time, as clients of the service do; otherwise
+    /// they have the leader's core change from any configuration to any other.
     pub asks_any_member: bool,
     /// A disk is lost for good, and with it a member.
     pub disk_loss_us: Option<u64>,
     /// A bit is flipped on a disk, or a file is lost, while its member is down.
     pub rot_us: Option<u64>,
-    /// The share of bad sectors in the value files of member 1, in millionths. With any, its value files also have flipped
-    /// bits or are lost.
+    /// The share of bad sectors in the value files of member 1, in millionths. With any, its value
+    /// files also have flipped bits or are lost.
     pub bad_sectors_ppm: u32,
     /// A member's disk is filled by other programs…
     pub full_disk_us: Option<u64>,
     /// …for this long, on average.
     pub mean_full_disk_us: u64,
-    /// An unknown peer that knows the cluster sends a member a message that would do harm if it were accepted.
+    /// An unknown peer that knows the cluster sends a member a message that would do harm if it
+    /// were accepted.
     pub unknown_peer_us: Option<u64>,
-    /// Messages that a member has sent at any earlier time are delivered again; with this, also at each of its elections.
+    /// Messages that a member has sent at any earlier time are delivered again; with this, also at
+    /// each of its elections.
     pub replay_us: Option<u64>,
     /// How many of the faults target the leader, in millionths.
     pub at_leader_ppm: u32,
-    /// How many leaders are hit shortly after they were elected or began a membership change, and how many members
-    /// that install or send a snapshot, in millionths: unfinished work is where situations like the paper's figure
-    /// 8 arise.
+    /// How many leaders are hit shortly after they were elected or began a membership change, and
+    /// how many members that install or send a snapshot, in millionths: unfinished work is where
+    /// situations like the paper's figure 8 arise.
     pub targeted_ppm: u32,
 }

@@ -1,9 +1,10 @@
 //! A run from beginning to end: faults, then a partial recovery, then a complete one.
 //!
 //! 1. Faults happen for a while. The checkers verify safety.
-//! 2. A bare majority is healed; the others remain as broken as before, or worse. The majority must make progress
-//!    within a bound (behaviours F2, Q3).
-//! 3. Everything is healed and the clients stop. All members must become equal, and nothing may be left pending.
+//! 2. A bare majority is healed; the others remain as broken as before, or worse. The majority must
+//!    make progress within a bound (behaviours F2, Q3).
+//! 3. Everything is healed and the clients stop. All members must become equal, and nothing may be
+//!    left pending.
 //!
 //! A [`Run`] is a value. It can be copied at any moment, and each copy continues independently.
 
@@ -19,11 +20,11 @@ use crate::observers::Listener;
 use crate::plan::Plan;
 use crate::world::World;
 
-/// The number of checkpoints that a follower may have to wait for: one that is being taken on either side, the chunk
-/// that is read for it, and its own installation.
+/// The number of checkpoints that a follower may have to wait for: one that is being taken on
+/// either side, the chunk that is read for it, and its own installation.
 const LONGEST_TRANSFER: u64 = 4;
-/// The number of long messages that a follower may have to wait for: one that a former leader has sent, and the one that it
-/// needs.
+/// The number of long messages that a follower may have to wait for: one that a former leader has
+/// sent, and the one that it needs.
 const LONG_MESSAGES: u64 = 2;
 /// So many events without progress are a storm: members reply to each other without end.
 const MAX_IDLE_EVENTS: u64 = 1 << 19;
@@ -122,8 +123,8 @@ enum Phase {
     Over,
 }
 
-/// How long something may take. The time limit is extended as long as logs grow and entries are committed: a backlog
-/// takes as long as it needs, within a bound.
+/// How long something may take. The time limit is extended as long as logs grow and entries are
+/// committed: a backlog takes as long as it needs, within a bound.
 #[derive(Clone, Default, Debug)]
 struct TimeLimit {
     machines: Vec<usize>,
@@ -162,7 +163,8 @@ impl Run {
         }
     }
 
-    /// From now on `listener` receives all observations. There is one at a time, and a copy of the run has none.
+    /// From now on `listener` receives all observations. There is one at a time, and a copy of the
+    /// run has none.
     pub fn listen(&mut self, listener: Listener) {
         self.world.observers_mut().listen(listener);
     }
@@ -172,8 +174,8 @@ impl Run {
         self.world.reseed(seed);
     }
 
-    /// Does something to the run at `at_us`, or now if that is past. The same interventions give the same run, and nothing
-    /// before the first of them changes.
+    /// Does something to the run at `at_us`, or now if that is past. The same interventions give
+    /// the same run, and nothing before the first of them changes.
     ///
     /// # Panics
     /// If it names a machine that the plan does not have.
@@ -239,7 +241,7 @@ impl Run {
         }
     }
 
-    // ---- Phases -------------------------------------------------------------------------------------
+    // ---- Phases ---------------------------------------------------------------------------------
 
     /// Plays the next event, and changes the phase when it is over.
     fn advance(&mut self) -> bool {
@@ -280,7 +282,8 @@ impl Run {
         }
     }
 
-    /// Not every machine of the majority must respond: one may have to catch up while the others make progress.
+    /// Not every machine of the majority must respond: one may have to catch up while the others
+    /// make progress.
     fn heal_majority(&mut self) {
         let machines = self.world.heal_majority();
         self.probes = self.world.send_probes(&machines);
@@ -295,7 +298,8 @@ impl Run {
             Phase::Settling => world.is_settled(),
             Phase::Waiting => world.has_nobody_waiting(),
             Phase::Answering => world.has_responded_to_all(&self.probes) && world.is_at_rest(),
-            // Duplicate messages of a former leader may still be in flight, and the request after them.
+            // Duplicate messages of a former leader may still be in flight, and the request after
+            // them.
             Phase::Quiet => world.is_network_idle(),
             Phase::Led => world.agreed_leader().is_some(),
             // An earlier request may still remove the member.
@@ -333,8 +337,8 @@ impl Run {
                 let before = self.world.changes_made();
                 self.moved = self.world.move_follower().map(|id| (id, before));
                 self.await_that(Phase::Changing, limit_us, machines);
-                // In the quiet phase a change is made by the next leader, if not by the old one, and before clients
-                // time out.
+                // In the quiet phase a change is made by the next leader, if not by the old one,
+                // and before clients time out.
                 let within_us = self.world.plan().replica.request_timeout_us.min(limit_us);
                 self.time_limit.last_deadline_us = self.now_us() + within_us;
             }
@@ -366,8 +370,8 @@ impl Run {
         (self.phase, self.look_us) = (phase, now_us);
     }
 
-    /// Whether there was no progress for too long. If so, that is reported, and the run continues as if the goal had
-    /// been reached.
+    /// Whether there was no progress for too long. If so, that is reported, and the run continues
+    /// as if the goal had been reached.
     fn has_timed_out(&mut self) -> bool {
         let now_us = self.now_us();
         let reached = self.world.reached(&self.time_limit.machines);

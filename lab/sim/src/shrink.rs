@@ -1,9 +1,9 @@
-//! Shrinks a failing run until it is small enough to understand: fewer kinds of faults, fewer members and
-//! clients, a better network, a shorter time.
+//! Shrinks a failing run until it is small enough to understand: fewer kinds of faults, fewer
+//! members and clients, a better network, a shorter time.
 //!
-//! Each step changes one number of the plan and plays it again. The randomness then takes another course, so
-//! most steps lose the failure; steps that still fail with the same checker are kept. The result is the seed and
-//! a few settings, by name, so that one command plays it.
+//! Each step changes one number of the plan and plays it again. The randomness then takes another
+//! course, so most steps lose the failure; steps that still fail with the same checker are kept.
+//! The result is the seed and a few settings, by name, so that one command plays it.
 
 use crate::plan::{FaultPlan, Plan};
 use crate::run::{Failure, run};
@@ -237,7 +237,8 @@ mod tests {
         }
     }
 
-    /// A run that demands immediate progress fails whatever else is in it: all of that can be removed.
+    /// A run that demands immediate progress fails whatever else is in it: all of that can be
+    /// removed.
     #[test]
     fn shrinking_removes_irrelevant_faults() {
         let mut plan = Plan::of_seed(1);

@@ -1,7 +1,8 @@
 //! Swarm testing: each seed draws its own mix (Groce et al., "Swarm Testing", ISSTA 2012).
 //!
-//! A run with all faults at once reaches fewer states than one in which some faults never happen, because faults
-//! hide each other. So each kind of fault, each size and each rate is drawn for a run as a whole, and is often off.
+//! A run with all faults at once reaches fewer states than one in which some faults never happen,
+//! because faults hide each other. So each kind of fault, each size and each rate is drawn for a
+//! run as a whole, and is often off.
 
 use tenure_replica::{FeatureLevel, LaneBounds};
 use tenure_testkit::{CERTAIN_PPM, Random};
@@ -26,8 +27,8 @@ const LARGE_CHUNK_BYTES: usize = 256 << 10;
 const MAX_OPERATIONS: u64 = 6_000;
 
 impl Plan {
-    /// The plan of a seed. Some runs have no faults at all: some bugs of members show only when no fault can be the
-    /// cause.
+    /// The plan of a seed. Some runs have no faults at all: some bugs of members show only when no
+    /// fault can be the cause.
     pub fn of_seed(seed: u64) -> Plan {
         if Random::new(!seed).below(CALM_EVERY) == 0 { Plan::calm(seed) } else { Plan::swarm(seed) }
     }
@@ -52,17 +53,19 @@ impl Plan {
             if faults.member_change_us.is_some() { random.between(0, 3) as usize } else { 0 };
         let clients = client_plan(&mut random, replica.request_timeout_us, faults_us);
         if replica.raft.max_append_bytes <= clients.value_bytes {
-            // A member that replicates one entry at a time must not accept more of them than clients wait for: it would
-            // only commit entries whose clients have timed out.
+            // A member that replicates one entry at a time must not accept more of them than
+            // clients wait for: it would only commit entries whose clients have timed out.
             replica.raft.max_uncommitted_bytes = 1_000;
         }
-        // The same holds for a slow link: what waits to be committed must have been sent before its clients time out.
+        // The same holds for a slow link: what waits to be committed must have been sent before its
+        // clients time out.
         let timeout_us = clients.timeout_us.min(replica.request_timeout_us);
         let sendable_bytes =
             network.bandwidth_bytes_per_s.saturating_mul(timeout_us) / SECOND_US / 4;
         replica.raft.max_uncommitted_bytes =
             replica.raft.max_uncommitted_bytes.min(sendable_bytes.max(1_000) as usize);
-        // Operators that ask for one change at a time do not configure quorums, but may find configured ones.
+        // Operators that ask for one change at a time do not configure quorums, but may find
+        // configured ones.
         let sets_quorums = random.chance(CERTAIN_PPM / 3) && faults.asks_any_member;
         let first_commit_votes = sets_quorums.then(|| random.between(1, members as u64));
         let mut plan = Plan {
@@ -108,14 +111,16 @@ impl Plan {
             rules_off: Vec::new(),
         };
         if plan.replica.raft.max_apply_bytes == 1 {
-            // The duration is drawn for each job. With one entry per job, apply would be slower than the clients for good.
+            // The duration is drawn for each job. With one entry per job, apply would be slower
+            // than the clients for good.
             plan.mean_apply_us = plan.mean_apply_us.min(election_timeout_us / 4);
         }
         draw_apart(&mut plan);
         plan
     }
 
-    /// The mix for measuring speed: three members, some of every fault, and at least twenty operations a second.
+    /// The mix for measuring speed: three members, some of every fault, and at least twenty
+    /// operations a second.
     pub fn typical(seed: u64) -> Plan {
         let mut plan = Plan::swarm(seed);
         (plan.members, plan.spares, plan.first_commit_votes) = (3, 0, None);
@@ -172,13 +177,15 @@ impl Plan {
         plan.network = quiet_network();
         plan.network.bandwidth_bytes_per_s = random.pick(&[100_000, 100_000_000]);
         let election_timeout_us = plan.replica.raft.election_timeout_us;
-        // At most three heartbeats. Clients wait for the first election, which may take two timeouts, and for two executions.
+        // At most three heartbeats. Clients wait for the first election, which may take two
+        // timeouts, and for two executions.
         plan.clients.timeout_us = 3 * election_timeout_us;
         plan.mean_apply_us = random.pick(&[0, election_timeout_us / 10]);
         plan.max_inline_keys = random.pick(&[0, 256]);
         plan.disks.checkpoint_bytes_per_s = random.pick(&[FAST_BYTES_PER_S, 2_000]);
         if random.chance(CERTAIN_PPM / 3) {
-            // Requests are heavy: they take several election timeouts to execute, and clients wait that long.
+            // Requests are heavy: they take several election timeouts to execute, and clients wait
+            // that long.
             plan.mean_apply_us = 2 * election_timeout_us;
             plan.max_inline_keys = 0;
             plan.replica.request_timeout_us = TIME_LIMIT_US;
@@ -191,8 +198,8 @@ impl Plan {
         plan
     }
 
-    /// Whether there are no faults: then an unexpected election is a bug of the members, and so is a failed
-    /// operation.
+    /// Whether there are no faults: then an unexpected election is a bug of the members, and so is
+    /// a failed operation.
     pub fn is_calm(&self) -> bool {
         let is_quick = self.disks.stall_ppm == 0 && self.disks.mean_sync_us <= MILLISECOND_US;
         // The first election takes some time.
@@ -280,7 +287,8 @@ fn draw_apart(plan: &mut Plan) {
     plan.disks.checkpoint_bytes_per_s = slow_checkpoints(plan.seed);
     let has_slow_links = plan.network.bandwidth_bytes_per_s <= SLOW_BYTES_PER_S;
     if has_slow_links || plan.disks.checkpoint_bytes_per_s < FAST_BYTES_PER_S {
-        // If the log is compacted before a checkpoint can be sent and installed, no follower ever catches up.
+        // If the log is compacted before a checkpoint can be sent and installed, no follower ever
+        // catches up.
         plan.replica.max_held_log_bytes = 1 << 30;
     }
     (plan.watchers, plan.lease_clients, plan.sessions) = waiting_clients(plan.seed);
@@ -302,8 +310,8 @@ fn draw_apart(plan: &mut Plan) {
             Random::new(plan.seed.rotate_left(41)).split().pick(&[0, 0, 0, 0, 4, 8]);
     }
     if has_slow_links {
-        // Each part of a checkpoint contains the responses to all sessions. While many of them are sent over a slow link,
-        // clients write more than that.
+        // Each part of a checkpoint contains the responses to all sessions. While many of them are
+        // sent over a slow link, clients write more than that.
         plan.sessions = plan.sessions.min(1);
     }
     if plan.zookeeper_clients > 0
@@ -313,8 +321,8 @@ fn draw_apart(plan: &mut Plan) {
     }
 }
 
-/// Only partitions and frequent membership changes. A restart erases what a former leader remembers, so other runs hardly ever have
-/// one that outlives several configurations.
+/// Only partitions and frequent membership changes. A restart erases what a former leader
+/// remembers, so other runs hardly ever have one that outlives several configurations.
 fn reconfigure_without_restarts(plan: &mut Plan) {
     let timeout_us = plan.replica.raft.election_timeout_us;
     (plan.members, plan.spares, plan.faults_us) = (3, plan.spares.min(1), 60 * SECOND_US);
@@ -359,7 +367,8 @@ fn values_on_disk(plan: &mut Plan) {
     }
 }
 
-/// How many clients watch, how many hold leases, and how many have a session. Drawn apart, like what follows.
+/// How many clients watch, how many hold leases, and how many have a session. Drawn apart, like
+/// what follows.
 fn waiting_clients(seed: u64) -> (usize, usize, usize) {
     let mut random = Random::new(seed.rotate_left(16)).split();
     (random.pick(&[0, 1, 4]), random.pick(&[0, 0, 1, 4]), random.pick(&[0, 1, 100]))
@@ -371,7 +380,8 @@ fn first_segment_bytes(seed: u64) -> u64 {
     random.pick(&[8, 64, 64]) << 10
 }
 
-/// Whether a member that starts waits only a heartbeat or two for a leader, as the server does. Drawn apart, too.
+/// Whether a member that starts waits only a heartbeat or two for a leader, as the server does.
+/// Drawn apart, too.
 fn campaigns_at_start(seed: u64) -> bool {
     Random::new(seed.rotate_left(24)).split().pick(&[false, true])
 }
@@ -382,7 +392,8 @@ fn users(seed: u64) -> usize {
     random.pick(&[0, 0, 0, 1, 3])
 }
 
-/// How large the state may become: the deletes of all keys fit, which stay until the next compaction. Drawn apart, too.
+/// How large the state may become: the deletes of all keys fit, which stay until the next
+/// compaction. Drawn apart, too.
 fn quota(seed: u64) -> Option<u64> {
     let mut random = Random::new(seed.rotate_left(24)).split();
     random.pick(&[None, None, None, None, None, None, None, Some(10_000), Some(30_000)])

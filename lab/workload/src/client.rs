@@ -1,4 +1,5 @@
-//! One connection to one member: converts the operations on a group to etcd's requests, and checks the responses.
+//! One connection to one member: converts the operations on a group to etcd's requests, and checks
+//! the responses.
 
 use std::io;
 use std::pin::Pin;
@@ -82,8 +83,9 @@ pub struct Client {
 }
 
 impl Client {
-    /// A client on one connection. It never reconnects: the next process at that address may be behind this one. Every request has the
-    /// time limit `timeout`. `window_bytes` is how much of a response it buffers without being read.
+    /// A client on one connection. It never reconnects: the next process at that address may be
+    /// behind this one. Every request has the time limit `timeout`. `window_bytes` is how much of a
+    /// response it buffers without being read.
     pub async fn over(
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
         timeout: Duration,
@@ -249,8 +251,8 @@ pub fn written_pairs(operation: &Operation) -> Vec<(i64, Vec<u8>, Vec<u8>)> {
     keys.map(|key| (response.revision, name(operation.group, key), value(operation.id))).collect()
 }
 
-/// The outcome of an operation, according to a status. Only what Tenure promises in docs/internals/protocol.md, "Forwarded
-/// writes", is certain; a broken connection says nothing.
+/// The outcome of an operation, according to a status. Only what Tenure promises in
+/// docs/internals/protocol.md, "Forwarded writes", is certain; a broken connection says nothing.
 fn failure(status: &Status) -> Failure {
     match ApiError::from_message(status.message()) {
         Some(
@@ -294,7 +296,8 @@ fn bounds(group: u32, scope: Scope) -> (Vec<u8>, Vec<u8>) {
     }
 }
 
-/// The value that an operation writes: its name, and padding of a length that follows from the name.
+/// The value that an operation writes: its name, and padding of a length that follows from the
+/// name.
 fn value(id: u64) -> Vec<u8> {
     let length =
         if id.is_multiple_of(LONG_VALUE_EVERY) { id * 7919 % LONG_VALUE_BYTES } else { id % 64 };

@@ -1,8 +1,9 @@
 //! The history of the clients' requests and answers, with their times.
 //!
-//! The keys are in groups of three that are used together, so that a transaction over several keys stays within
-//! a group, and each group can be checked separately. A group is used for some seconds, then new ones replace
-//! it: so every group has a complete history that is short enough to check.
+//! The keys are in groups of three that are used together, so that a transaction over several keys
+//! stays within a group, and each group can be checked separately. A group is used for some
+//! seconds, then new ones replace it: so every group has a complete history that is short enough to
+//! check.
 
 use std::fmt;
 use std::sync::Mutex;
@@ -42,7 +43,8 @@ pub(crate) enum Guard {
     Writer(u64),
 }
 
-/// A client's request to a group. The written value names the operation, so all written values are different.
+/// A client's request to a group. The written value names the operation, so all written values are
+/// different.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Ask {
     Get(Scope),
@@ -99,7 +101,8 @@ impl fmt::Display for KeyState {
     }
 }
 
-/// The pair of a key in a response: for a write, the previous one; for a read, the one at its revision.
+/// The pair of a key in a response: for a write, the previous one; for a read, the one at its
+/// revision.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Seen {
     pub(crate) key: u8,
@@ -286,7 +289,8 @@ impl Recorder {
         self.longest_gap_us.store(0, Ordering::SeqCst);
     }
 
-    /// The longest time without an acknowledged write since [`begin_gaps`](Recorder::begin_gaps), until now.
+    /// The longest time without an acknowledged write since [`begin_gaps`](Recorder::begin_gaps),
+    /// until now.
     pub fn longest_gap_us(&self) -> u64 {
         let current_us = self.now_us().saturating_sub(self.last_write_us.load(Ordering::SeqCst));
         self.longest_gap_us.load(Ordering::SeqCst).max(current_us)

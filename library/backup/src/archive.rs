@@ -31,8 +31,9 @@ pub struct Archive {
 impl Archive {
     /// The archive at `s3://BUCKET/PREFIX` or `file:///DIRECTORY`. It sends no requests yet.
     ///
-    /// For S3, the variables `AWS_ENDPOINT_URL`, `AWS_REGION`, `AWS_CA_BUNDLE`, `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY` are read. Without
-    /// the last two, the credentials are those of the pod, the container or the machine.
+    /// For S3, the variables `AWS_ENDPOINT_URL`, `AWS_REGION`, `AWS_CA_BUNDLE`, `AWS_ACCESS_KEY_ID`
+    /// and `AWS_SECRET_ACCESS_KEY` are read. Without the last two, the credentials are those of the
+    /// pod, the container or the machine.
     ///
     /// # Errors
     ///

@@ -36,7 +36,8 @@ impl ClockSample {
         Timestamp(self.time.0.saturating_add(cluster_time.0).saturating_sub(self.cluster_time.0))
     }
 
-    /// Whether the wall clock has kept pace with the cluster's, apart from the pause of an election.
+    /// Whether the wall clock has kept pace with the cluster's, apart from the pause of an
+    /// election.
     pub(crate) fn agrees_with(&self, later: &ClockSample) -> bool {
         let expected_us = self.time_of(later.cluster_time).0;
         let max_pause_us = if self.term == later.term { MAX_JITTER_US } else { MAX_ELECTION_US };

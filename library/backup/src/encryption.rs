@@ -1,11 +1,13 @@
-//! The envelope of every object: it detects damage and renaming, and with a key it also hides and authenticates the content.
+//! The envelope of every object: it detects damage and renaming, and with a key it also hides and
+//! authenticates the content.
 //!
 //! ```text
 //! object = "TENUREAR" version:1 key_id:8 salt:32 content tag        key_id is 0 without encryption
 //! ```
 //!
-//! Each object has its own AES-256-GCM key, which HKDF-SHA256 derives from the operator's key and the random salt, so the nonce can be
-//! constant. The associated data are the header and the object's name. Without encryption, the tag is a CRC-32C of these and the content.
+//! Each object has its own AES-256-GCM key, which HKDF-SHA256 derives from the operator's key and
+//! the random salt, so the nonce can be constant. The associated data are the header and the
+//! object's name. Without encryption, the tag is a CRC-32C of these and the content.
 
 #[cfg_attr(not(feature = "encryption"), path = "encryption/no_key.rs")]
 mod key;
@@ -61,7 +63,8 @@ impl Encryption {
         Ok(Encryption(keys))
     }
 
-    /// No encryption. Everybody who can read the bucket can read the whole state, and everybody who can write to it can change what is restored.
+    /// No encryption. Everybody who can read the bucket can read the whole state, and everybody who
+    /// can write to it can change what is restored.
     pub fn none() -> Encryption {
         Encryption(Vec::new())
     }

@@ -1,4 +1,5 @@
-//! The content of objects. A part of a base has the bytes of a checkpoint, as they are sent to a follower.
+//! The content of objects. A part of a base has the bytes of a checkpoint, as they are sent to a
+//! follower.
 //!
 //! ```text
 //! log      = has_state_hash:1 state_hash:8 clock entry…        numbers are little endian

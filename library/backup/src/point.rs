@@ -23,11 +23,13 @@ impl SettingError {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Timeline(pub u64);
 
-/// A wall-clock time in microseconds since the Unix epoch, from the clock of the leader at that time. Formatted as RFC 3339.
+/// A wall-clock time in microseconds since the Unix epoch, from the clock of the leader at that
+/// time. Formatted as RFC 3339.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub struct Timestamp(pub u64);
 
-/// A restore point: the state after a given entry of a timeline. Formatted as `TIMELINE@INDEX-HASH`.
+/// A restore point: the state after a given entry of a timeline. Formatted as
+/// `TIMELINE@INDEX-HASH`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Point {
     /// The timeline.
@@ -46,8 +48,8 @@ pub struct Moment {
     pub point: Point,
     /// A time at which the cluster had this state.
     pub time: Timestamp,
-    /// The state machine's [cursor](tenure_runtime::capability::Incremental::cursor) at the point; 0 if it has none. At the end of a range
-    /// it may be an earlier one.
+    /// The state machine's [cursor](tenure_runtime::capability::Incremental::cursor) at the point;
+    /// 0 if it has none. At the end of a range it may be an earlier one.
     pub cursor: u128,
 }
 
@@ -59,7 +61,8 @@ pub enum Target {
     Latest,
     /// The state with all entries up to this time.
     Time(Timestamp),
-    /// The first state whose [cursor](tenure_runtime::capability::Incremental::cursor) is at least `first`, if that is at most `last`.
+    /// The first state whose [cursor](tenure_runtime::capability::Incremental::cursor) is at least
+    /// `first`, if that is at most `last`.
     Cursor {
         /// The lowest acceptable cursor.
         first: u128,

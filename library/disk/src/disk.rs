@@ -1,8 +1,9 @@
 //! The operations that are needed of a disk: one flat directory of files.
 //!
-//! `RealDisk` implements them with the operating system, `MemoryDisk` with a simulation down to the sector. The traits
-//! promise no more than POSIX does. Written data can be read back at once, but survives a power failure only after
-//! [`DiskFile::sync`]. A name that was created, renamed or removed is durable only after [`Disk::sync_directory`].
+//! `RealDisk` implements them with the operating system, `MemoryDisk` with a simulation down to the
+//! sector. The traits promise no more than POSIX does. Written data can be read back at once, but
+//! survives a power failure only after [`DiskFile::sync`]. A name that was created, renamed or
+//! removed is durable only after [`Disk::sync_directory`].
 
 use std::fmt::Debug;
 use std::io;
@@ -31,7 +32,8 @@ pub trait Disk {
     fn list(&self) -> io::Result<Vec<String>>;
     /// Opens an existing file for reading and writing.
     fn open(&self, name: &str) -> io::Result<Self::File>;
-    /// Opens a file that no longer changes, for any thread to read. It stays readable after it is removed.
+    /// Opens a file that no longer changes, for any thread to read. It stays readable after it is
+    /// removed.
     fn share(&self, name: &str) -> io::Result<Arc<dyn SharedFile>>;
     /// Creates an empty file; fails if there is one of that name.
     fn create(&self, name: &str) -> io::Result<Self::File>;
@@ -55,16 +57,19 @@ pub trait DiskFile {
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize>;
     /// Writes all of `data` at `offset`.
     fn write_at(&mut self, offset: u64, data: &[u8]) -> io::Result<()>;
-    /// Writes at the end of a log, in a file whose length is a multiple of 4 KiB: the rest of the last such block may be overwritten
-    /// with zeros. That allows direct I/O, which writes whole blocks.
+    /// Writes at the end of a log, in a file whose length is a multiple of 4 KiB: the rest of the
+    /// last such block may be overwritten with zeros. That allows direct I/O, which writes whole
+    /// blocks.
     fn append_at(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
         self.write_at(offset, data)
     }
-    /// Makes the file at least `len_bytes` long. The new part reads as zeros and is allocated on the disk, so that
-    /// overwriting it later can neither run out of space nor require a metadata update.
+    /// Makes the file at least `len_bytes` long. The new part reads as zeros and is allocated on
+    /// the disk, so that overwriting it later can neither run out of space nor require a metadata
+    /// update.
     fn allocate(&mut self, len_bytes: u64) -> io::Result<()>;
-    /// Reserves disk space for the file up to `len_bytes`, either all of it or none; content and length do not change.
-    /// Returns whether the space is guaranteed: some file systems do not support it.
+    /// Reserves disk space for the file up to `len_bytes`, either all of it or none; content and
+    /// length do not change. Returns whether the space is guaranteed: some file systems do not
+    /// support it.
     fn reserve(&mut self, len_bytes: u64) -> io::Result<bool>;
     /// Makes the content, and the length, survive a power failure (`fdatasync`).
     fn sync(&mut self) -> io::Result<()>;
@@ -74,27 +79,29 @@ pub trait DiskFile {
 pub trait SharedFile: Debug + Send + Sync {
     /// Fills `buffer` from `offset`, or fails with `UnexpectedEof`.
     fn read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
-    /// Fills `buffer` from `offset` if the bytes are in the page cache. Returns false instead of waiting for the disk, and on any
-    /// error.
+    /// Fills `buffer` from `offset` if the bytes are in the page cache. Returns false instead of
+    /// waiting for the disk, and on any error.
     fn try_read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> bool;
 }
 
-/// A disk that can be copied with all its contents, like a simulated one. Code that has files open on it can then be
-/// copied too, and both copies continue independently.
+/// A disk that can be copied with all its contents, like a simulated one. Code that has files open
+/// on it can then be copied too, and both copies continue independently.
 pub trait ForkedDisk: Disk {
-    /// The file on this disk that corresponds to `file`, which is open on the disk that this one is a copy of.
+    /// The file on this disk that corresponds to `file`, which is open on the disk that this one is
+    /// a copy of.
     fn counterpart(&self, file: &Self::File) -> Self::File;
 }
 
-/// Whether an operation failed for lack of a resource that may become available again: disk space or file
-/// descriptors. The operation is safe to retry.
+/// Whether an operation failed for lack of a resource that may become available again: disk space
+/// or file descriptors. The operation is safe to retry.
 pub fn lacks_space(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(errno::EMFILE | errno::ENFILE)) || is_full(error)
 }
 
 /// Whether an operation failed because the disk is full, or a quota is used up.
 pub fn is_full(error: &io::Error) -> bool {
-    // The number is checked too, because without Unix the standard library does not map numbers to kinds.
+    // The number is checked too, because without Unix the standard library does not map numbers to
+    // kinds.
     error.raw_os_error() == Some(errno::ENOSPC)
         || matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

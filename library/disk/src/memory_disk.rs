@@ -1,15 +1,17 @@
 //! A disk in memory that loses what was not synced, tears unfinished writes, and fails on command.
 //!
-//! The model is the worst behaviour that POSIX allows. Written data can be read back at once. Until the file is synced,
-//! a power failure leaves in each 512-byte sector any of the contents that it has had since the last sync,
-//! independently of other sectors: so writes are torn, reordered and dropped. A file that has grown may have its old
-//! length again. Creations, renames and removals after the last sync of the directory are each kept or lost,
-//! independently of other names; later changes of the same name are lost with a lost one. After a failed sync
-//! everything is as uncertain as before. A second sync then reports success without making anything durable until the
-//! sector is written again, as Linux does (Rebello et al., "Can Applications Recover from fsync Failures?", ATC 2020).
+//! The model is the worst behaviour that POSIX allows. Written data can be read back at once. Until
+//! the file is synced, a power failure leaves in each 512-byte sector any of the contents that it
+//! has had since the last sync, independently of other sectors: so writes are torn, reordered and
+//! dropped. A file that has grown may have its old length again. Creations, renames and removals
+//! after the last sync of the directory are each kept or lost, independently of other names; later
+//! changes of the same name are lost with a lost one. After a failed sync everything is as
+//! uncertain as before. A second sync then reports success without making anything durable until
+//! the sector is written again, as Linux does (Rebello et al., "Can Applications Recover from fsync
+//! Failures?", ATC 2020).
 //!
-//! All random choices come from a seed, or from a function of the caller, so that a test can try all outcomes. Stalls
-//! must be simulated by the caller: there is no time here.
+//! All random choices come from a seed, or from a function of the caller, so that a test can try
+//! all outcomes. Stalls must be simulated by the caller: there is no time here.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -136,8 +138,8 @@ impl MemoryDisk {
         Self::default()
     }
 
-    /// An independent copy of the disk, to test several scenarios from one state. It has no open files yet: see
-    /// [`ForkedDisk::counterpart`].
+    /// An independent copy of the disk, to test several scenarios from one state. It has no open
+    /// files yet: see [`ForkedDisk::counterpart`].
     #[must_use]
     pub fn fork(&self) -> Self {
         let state = State { open_files: BTreeMap::new(), ..self.state.lock().clone() };
@@ -150,10 +152,10 @@ impl MemoryDisk {
         self.crash_choosing(crash, &mut |bound| random.below(bound));
     }
 
-    /// Crashes; `choose` makes the random choices: it receives a bound and returns a number below it. First, for each
-    /// unsynced directory change that does not depend on a lost one: whether it is kept (1). Then, for each file:
-    /// whether it keeps its new length (1), and which of its contents each unsynced sector has, from the oldest to the
-    /// newest.
+    /// Crashes; `choose` makes the random choices: it receives a bound and returns a number below
+    /// it. First, for each unsynced directory change that does not depend on a lost one: whether it
+    /// is kept (1). Then, for each file: whether it keeps its new length (1), and which of its
+    /// contents each unsynced sector has, from the oldest to the newest.
     pub fn crash_choosing(&self, crash: Crash, choose: &mut dyn FnMut(u64) -> u64) {
         let mut state = self.state.lock();
         state.generation += 1;
@@ -174,8 +176,9 @@ impl MemoryDisk {
         self.state.lock().faults.clear();
     }
 
-    /// Makes the power fail in the middle of a future change (anything but a read), after `changes` more have
-    /// succeeded. From then on every operation fails, until [`crash`](Self::crash) restarts the disk.
+    /// Makes the power fail in the middle of a future change (anything but a read), after `changes`
+    /// more have succeeded. From then on every operation fails, until [`crash`](Self::crash)
+    /// restarts the disk.
     pub fn fail_power_after(&self, changes: u64) {
         self.state.lock().changes_until_power_fails = Some(changes);
     }
@@ -185,8 +188,8 @@ impl MemoryDisk {
         self.state.lock().power_failed
     }
 
-    /// Sets the fraction of bad sectors, in parts per million, for files that are [shared](Disk::share) from now on: each read of
-    /// such a sector fails, or has a flipped bit.
+    /// Sets the fraction of bad sectors, in parts per million, for files that are
+    /// [shared](Disk::share) from now on: each read of such a sector fails, or has a flipped bit.
     pub fn set_bad_sectors_ppm(&self, ppm: u32) {
         self.state.lock().bad_sectors_ppm = ppm;
     }
@@ -232,8 +235,8 @@ impl MemoryDisk {
         self.state.lock().inodes.values().map(Inode::unsynced_sector_count).sum()
     }
 
-    /// The names that would be missing, or would refer to another file, if the power failed now and all unsynced
-    /// changes were lost.
+    /// The names that would be missing, or would refer to another file, if the power failed now and
+    /// all unsynced changes were lost.
     pub fn unsynced_names(&self) -> Vec<String> {
         let state = self.state.lock();
         let unsynced = state
@@ -248,8 +251,8 @@ impl MemoryDisk {
         self.state.lock().names.keys().cloned().collect()
     }
 
-    /// Simulates bit rot: flips a bit of synced data, counted from the start of the file. Call it right
-    /// after a crash, when there is no unsynced data.
+    /// Simulates bit rot: flips a bit of synced data, counted from the start of the file. Call it
+    /// right after a crash, when there is no unsynced data.
     ///
     /// # Panics
     ///
@@ -371,8 +374,8 @@ impl State {
 
     fn ensure_space(&self, more_bytes: usize) -> Result<(), Failure> {
         match self.capacity_bytes {
-            // After a crash the files may exceed the capacity, because removed ones are there again. Writes that need
-            // no more space still succeed.
+            // After a crash the files may exceed the capacity, because removed ones are there
+            // again. Writes that need no more space still succeed.
             Some(capacity)
                 if more_bytes > 0 && (self.used_bytes() + more_bytes) as u64 > capacity =>
             {

@@ -1,7 +1,8 @@
 //! A directory of the operating system: the only module of this crate that accesses one.
 //!
-//! In addition to the plain operations it has a lock against a second process, and allocations that really reserve disk
-//! space. The log is appended to with [direct I/O](direct_io). It does not use io_uring, which container runtimes forbid.
+//! In addition to the plain operations it has a lock against a second process, and allocations that
+//! really reserve disk space. The log is appended to with [direct I/O](direct_io). It does not use
+//! io_uring, which container runtimes forbid.
 #![expect(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -69,9 +70,10 @@ impl RealDisk {
 impl RealDisk {
     /// [`open`](Self::open), for files that are overwritten repeatedly in place, and seldom read.
     ///
-    /// A copy-on-write file system (btrfs) would allocate new space for each of those writes, so that an allocation
-    /// would guarantee nothing. It is asked to overwrite in place in this directory; the log's records have their own
-    /// checksums. Other file systems ignore this request, and always overwrite in place.
+    /// A copy-on-write file system (btrfs) would allocate new space for each of those writes, so
+    /// that an allocation would guarantee nothing. It is asked to overwrite in place in this
+    /// directory; the log's records have their own checksums. Other file systems ignore this
+    /// request, and always overwrite in place.
     pub fn open_for_log(path: impl Into<PathBuf>) -> Result<Self, DiskError> {
         let disk = Self { uses_direct_io: true, ..Self::open(path)? };
         #[cfg(target_os = "linux")]
@@ -121,8 +123,8 @@ impl Disk for RealDisk {
         for entry in fs::read_dir(&self.path)? {
             let entry = entry?;
             let kind = entry.file_type()?;
-            // Subdirectories are ignored. Any other link is a file that an operator has moved elsewhere: ignoring it
-            // would mean losing its content.
+            // Subdirectories are ignored. Any other link is a file that an operator has moved
+            // elsewhere: ignoring it would mean losing its content.
             let is_directory = kind.is_dir() || kind.is_symlink() && entry.path().is_dir();
             // Files without a UTF-8 name are not ours.
             if !is_directory
@@ -179,8 +181,8 @@ pub struct RealFile {
 }
 
 impl RealFile {
-    /// The disk space that the file has, also beyond its end. On a full disk, a file system may refuse to allocate a
-    /// range without looking whether the file already has it.
+    /// The disk space that the file has, also beyond its end. On a full disk, a file system may
+    /// refuse to allocate a range without looking whether the file already has it.
     fn held_bytes(&self) -> io::Result<u64> {
         Ok(self.file.metadata()?.blocks().saturating_mul(STAT_BLOCK_BYTES))
     }
@@ -247,14 +249,14 @@ impl DiskFile for RealFile {
             Err(Errno::NOSPC) if self.held_bytes()? >= len_bytes => {}
             Err(errno) => return Err(errno.into()),
         }
-        // Writing to a reserved block for the first time changes metadata, and causes a journal commit in the next
-        // fdatasync. So write it now, when no request waits.
+        // Writing to a reserved block for the first time changes metadata, and causes a journal
+        // commit in the next fdatasync. So write it now, when no request waits.
         self.direct.write_zeros(&self.file, filled_bytes..len_bytes)
     }
 
     fn reserve(&mut self, len_bytes: u64) -> io::Result<bool> {
-        // Some file systems would allocate all free space before they report that it is not enough; that must not
-        // affect others.
+        // Some file systems would allocate all free space before they report that it is not enough;
+        // that must not affect others.
         let volume = fstatvfs(&self.file)?;
         let held_bytes = self.held_bytes()?;
         let free_bytes = volume.f_bavail.saturating_mul(volume.f_frsize);

@@ -7,7 +7,8 @@ use crate::disk::{Disk, DiskFile, is_full, remove_if_there};
 /// The suffix of incomplete files.
 pub const TEMPORARY_SUFFIX: &str = ".new";
 
-/// Replaces the content of a small file atomically and durably: after a crash it has the old content or the new.
+/// Replaces the content of a small file atomically and durably: after a crash it has the old
+/// content or the new.
 pub fn replace_file<D: Disk>(disk: &D, name: &str, bytes: &[u8]) -> io::Result<()> {
     let temporary = &format!("{name}{TEMPORARY_SUFFIX}");
     if let Err(error) = write(disk, temporary, bytes) {

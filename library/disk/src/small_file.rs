@@ -1,4 +1,5 @@
-//! The common format of small files. It shows which file it is, the version of its format, and whether it is intact.
+//! The common format of small files. It shows which file it is, the version of its format, and
+//! whether it is intact.
 //!
 //! ```text
 //! offset  size  what

@@ -1,5 +1,5 @@
-//! Reserves a little space for small files: a member must be able to start, and to pin a peer, on a disk that others
-//! have filled.
+//! Reserves a little space for small files: a member must be able to start, and to pin a peer, on a
+//! disk that others have filled.
 
 use std::io;
 
@@ -15,7 +15,8 @@ pub fn keep_space<D: Disk>(disk: &D) -> io::Result<()> {
     let is_there = exists(disk, SPACE_FILE)?;
     let opened = if is_there { disk.open(SPACE_FILE) } else { disk.create(SPACE_FILE) };
     let kept = opened.and_then(|mut file| {
-        // A start on a full disk uses a little of the reserve. The rest is kept for the next start, before others take it.
+        // A start on a full disk uses a little of the reserve. The rest is kept for the next start,
+        // before others take it.
         let mut bytes = SPACE_BYTES;
         while let Err(error) = reserve(&mut file, bytes) {
             bytes -= bytes / 8;

@@ -1,10 +1,11 @@
 //! Sets of small numbers that are filled roughly from below.
 //!
-//! The placed operations are nearly all of the early ones and a few of the concurrent ones. So the full words at the
-//! front are only counted, and the size of a set depends on the concurrency, not on the history: this keeps memory and
-//! comparisons constant for each visited configuration.
+//! The placed operations are nearly all of the early ones and a few of the concurrent ones. So the
+//! full words at the front are only counted, and the size of a set depends on the concurrency, not
+//! on the history: this keeps memory and comparisons constant for each visited configuration.
 
-/// A set of numbers. Equal sets have equal representations, so they can be compared and ordered as values.
+/// A set of numbers. Equal sets have equal representations, so they can be compared and ordered as
+/// values.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub(crate) struct BitSet {
     /// All numbers below 64 times this are in the set.

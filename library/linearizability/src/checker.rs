@@ -12,13 +12,14 @@ use crate::{HistoryOf, Model, OpId, Operation};
 pub enum Verdict {
     /// It is linearizable.
     Linearizable {
-        /// For each partition, by its key, an order that explains all responses. Operations of unknown outcome that
-        /// are in no order need not have happened.
+        /// For each partition, by its key, an order that explains all responses. Operations of
+        /// unknown outcome that are in no order need not have happened.
         orders: Vec<Vec<OpId>>,
     },
     /// It is not linearizable.
     Violation(Violation),
-    /// Unknown: no violation was found, but at least one partition exceeded the step budget. Not a pass.
+    /// Unknown: no violation was found, but at least one partition exceeded the step budget. Not a
+    /// pass.
     BudgetSpent {
         /// How many partitions exceeded the step budget.
         partitions: usize,
@@ -52,16 +53,17 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// Why a history is not linearizable: the longest possible order and the operation that does not fit, for the first
-/// such partition.
+/// Why a history is not linearizable: the longest possible order and the operation that does not
+/// fit, for the first such partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
     /// All operations of the partition, in the order recorded.
     pub operations: Vec<OpId>,
-    /// An order with as many completed operations as possible before the responses contradict the model.
+    /// An order with as many completed operations as possible before the responses contradict the
+    /// model.
     pub longest: Vec<OpId>,
-    /// The remaining operation that was completed first. It would have to be next, or soon, and the model allows
-    /// neither.
+    /// The remaining operation that was completed first. It would have to be next, or soon, and the
+    /// model allows neither.
     pub stuck: OpId,
 }
 
@@ -92,9 +94,9 @@ impl Violation {
     }
 }
 
-/// Checks `history` with `model`. The search of each partition is aborted after `max_steps`: applications of the
-/// model, and comparisons with earlier attempts. A linearizable partition needs little more than one step for each of
-/// its operations.
+/// Checks `history` with `model`. The search of each partition is aborted after `max_steps`:
+/// applications of the model, and comparisons with earlier attempts. A linearizable partition needs
+/// little more than one step for each of its operations.
 pub fn check<M: Model>(model: &M, history: &HistoryOf<M>, max_steps: u64) -> Verdict {
     let mut orders = Vec::new();
     let mut given_up = 0;

@@ -1,5 +1,5 @@
-//! The requests and responses of clients, with their times. Recorded by the code that runs the clients: a simulator
-//! with its own time, or a test of real processes that reads a clock.
+//! The requests and responses of clients, with their times. Recorded by the code that runs the
+//! clients: a simulator with its own time, or a test of real processes that reads a clock.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -50,12 +50,13 @@ pub struct Response<O> {
 
 /// The requests and responses of all clients.
 ///
-/// Times are numbers on a common scale that never runs backwards. The operations may be recorded in any order, so the
-/// records of separate clients can be copied in one after another. If a response and another client's call have the same
-/// time, either may have been first; the operations of one client are taken in the order recorded.
+/// Times are numbers on a common scale that never runs backwards. The operations may be recorded in
+/// any order, so the records of separate clients can be copied in one after another. If a response
+/// and another client's call have the same time, either may have been first; the operations of one
+/// client are taken in the order recorded.
 ///
-/// An operation that is neither [completed](History::complete) nor [withdrawn](History::withdraw) has an unknown
-/// outcome, and its client may continue with another operation.
+/// An operation that is neither [completed](History::complete) nor [withdrawn](History::withdraw)
+/// has an unknown outcome, and its client may continue with another operation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct History<I, O> {
     operations: BTreeMap<OpId, Operation<I, O>>,

@@ -1,17 +1,19 @@
-//! Is a concurrent history linearizable? Provide a sequential [`Model`] of the object and record a [`History`] of the
-//! clients' requests and responses. [`check`] determines whether every operation can have happened at one instant
-//! between its call and its response, in an order in which the model gives the same responses (M. Herlihy and J. Wing,
-//! *Linearizability: a correctness condition for concurrent objects*, TOPLAS 1990).
+//! Is a concurrent history linearizable? Provide a sequential [`Model`] of the object and record a
+//! [`History`] of the clients' requests and responses. [`check`] determines whether every operation
+//! can have happened at one instant between its call and its response, in an order in which the
+//! model gives the same responses (M. Herlihy and J. Wing, *Linearizability: a correctness
+//! condition for concurrent objects*, TOPLAS 1990).
 //!
-//! - **Unknown outcomes.** An operation without a response may take effect at any time after its call, or never.
-//!   One that certainly failed is [withdrawn](History::withdraw): its effect must never be visible.
-//! - **Partitions.** A history is linearizable exactly if that of each object is, so the operations of each key
-//!   are checked separately; see [`Model::partition`] for those that touch several.
-//! - **A budget.** The question is NP-complete (P. Gibbons and E. Korach, 1997). After a given number of steps the
-//!   checker returns [`Verdict::BudgetSpent`], which is not a pass.
+//! - **Unknown outcomes.** An operation without a response may take effect at any time after its
+//!   call, or never. One that certainly failed is [withdrawn](History::withdraw): its effect must
+//!   never be visible.
+//! - **Partitions.** A history is linearizable exactly if that of each object is, so the operations
+//!   of each key are checked separately; see [`Model::partition`] for those that touch several.
+//! - **A budget.** The question is NP-complete (P. Gibbons and E. Korach, 1997). After a given
+//!   number of steps the checker returns [`Verdict::BudgetSpent`], which is not a pass.
 //!
-//! The same history gives the same verdict, always. Not included: recording histories, models of real
-//! systems, and objects whose next state is not a function of the state and the operation.
+//! The same history gives the same verdict, always. Not included: recording histories, models of
+//! real systems, and objects whose next state is not a function of the state and the operation.
 //!
 //! # Example
 //!

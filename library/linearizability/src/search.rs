@@ -1,18 +1,22 @@
-//! The search for an order, in one partition: depth first, by Wing and Gong's rule, with memoization of earlier
-//! attempts.
+//! The search for an order, in one partition: depth first, by Wing and Gong's rule, with
+//! memoization of earlier attempts.
 //!
-//! - *The next operation* of an order is one that was called before any other unplaced operation was completed (J. Wing
-//!   and C. Gong, *Testing and verifying concurrent objects*, 1993). Those without a response come last: most of them
-//!   are not needed, and the remaining ones have not taken effect.
-//! - *An earlier attempt* is a configuration: the placed operations, and the resulting state. The rest of the search
-//!   does not depend on how the configuration was reached (G. Lowe, *Testing for linearizability*, 2017).
-//! - *Fewer unknown operations are better.* A configuration is skipped if another one was visited with the same
-//!   completed operations and state, but only a subset of its pending ones: the other one allows everything that this
-//!   one does.
-//! - *Equal unknown operations* are interchangeable, so the one that was called first is used first.
-//! - *A read that fits is placed at once.* A completed operation that changes no state can be first in every order from
-//!   here, since later operations still see the same state; nothing else has to be tried. (A write that changes nothing
-//!   here may be needed at a later state.) A pending operation that changes nothing is not tried.
+//! - *The next operation* of an order is one that was called before any other unplaced operation
+//!   was completed (J. Wing and C. Gong, *Testing and verifying concurrent objects*, 1993). Those
+//!   without a response come last: most of them are not needed, and the remaining ones have not
+//!   taken effect.
+//! - *An earlier attempt* is a configuration: the placed operations, and the resulting state. The
+//!   rest of the search does not depend on how the configuration was reached (G. Lowe, *Testing for
+//!   linearizability*, 2017).
+//! - *Fewer unknown operations are better.* A configuration is skipped if another one was visited
+//!   with the same completed operations and state, but only a subset of its pending ones: the other
+//!   one allows everything that this one does.
+//! - *Equal unknown operations* are interchangeable, so the one that was called first is used
+//!   first.
+//! - *A read that fits is placed at once.* A completed operation that changes no state can be first
+//!   in every order from here, since later operations still see the same state; nothing else has to
+//!   be tried. (A write that changes nothing here may be needed at a later state.) A pending
+//!   operation that changes nothing is not tried.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -28,7 +32,8 @@ pub(crate) enum Outcome {
     Exhausted {
         /// The order with the most completed operations.
         longest: Vec<OpId>,
-        /// The unplaced operation that was completed first: it would have to be next, but cannot be.
+        /// The unplaced operation that was completed first: it would have to be next, but cannot
+        /// be.
         stuck: OpId,
     },
     /// The search exceeded its step budget.
@@ -39,8 +44,8 @@ pub(crate) enum Outcome {
 struct Entry<'h, M: Model> {
     id: OpId,
     operation: &'h Operation<M::Input, M::Output>,
-    /// The client's previous operation, if it was completed at the very time of this call: it comes first, although the
-    /// times do not show it.
+    /// The client's previous operation, if it was completed at the very time of this call: it comes
+    /// first, although the times do not show it.
     follows: Option<usize>,
     /// For a pending operation: the last earlier one with the same input.
     twin: Option<usize>,
@@ -59,9 +64,11 @@ struct Choice<S> {
 struct Frame<S> {
     placed: Option<usize>,
     completed: BitSet,
-    /// The first response among the unplaced operations, and its operation: operations called later cannot be next.
+    /// The first response among the unplaced operations, and its operation: operations called later
+    /// cannot be next.
     deadline: Option<(u64, usize)>,
-    /// The first is tried, and adds choices with one more pending operation: so choices with fewer come first.
+    /// The first is tried, and adds choices with one more pending operation: so choices with fewer
+    /// come first.
     choices: VecDeque<Choice<S>>,
     /// The next entry to try.
     cursor: usize,
@@ -72,13 +79,13 @@ pub(crate) struct Search<'h, M: Model> {
     /// Completed operations, by their calls; then pending ones, by their calls.
     entries: Vec<Entry<'h, M>>,
     completed_count: usize,
-    /// The visited configurations: by completed operations and state, the sets of pending operations that had been
-    /// used. No set contains another.
+    /// The visited configurations: by completed operations and state, the sets of pending
+    /// operations that had been used. No set contains another.
     visited: BTreeMap<(BitSet, Rc<M::State>), Vec<BitSet>>,
     /// Applications of the model, and comparisons of sets, which also take time.
     steps: u64,
-    /// The longest order so far that could not be continued, its number of completed operations, and the operation that
-    /// was stuck.
+    /// The longest order so far that could not be continued, its number of completed operations,
+    /// and the operation that was stuck.
     longest: Option<(usize, Vec<OpId>, OpId)>,
 }
 
@@ -145,8 +152,8 @@ impl<'h, M: Model> Search<'h, M> {
         positions.map(|position| self.entries[position].id).collect()
     }
 
-    /// The first response among the operations that are not in `placed`. Operations called after it cannot have an
-    /// earlier response, so only a few neighbours are checked.
+    /// The first response among the operations that are not in `placed`. Operations called after it
+    /// cannot have an earlier response, so only a few neighbours are checked.
     fn deadline(&self, placed: &BitSet) -> Option<(u64, usize)> {
         let mut first = None;
         let rest = placed.first_absent()..self.completed_count;
@@ -187,8 +194,8 @@ impl<'h, M: Model> Search<'h, M> {
         None
     }
 
-    /// Places `position` next, if the model allows it and it is useful: returns a new frame for a completed operation,
-    /// or adds another choice to this frame for a pending one.
+    /// Places `position` next, if the model allows it and it is useful: returns a new frame for a
+    /// completed operation, or adds another choice to this frame for a pending one.
     fn place(&mut self, frame: &mut Frame<M::State>, position: usize) -> Option<Frame<M::State>> {
         let Choice { pending, run, state } = frame.choices.front()?;
         let operation = self.entries[position].operation;
@@ -218,7 +225,8 @@ impl<'h, M: Model> Search<'h, M> {
         None
     }
 
-    /// There are no more candidates at the end of `path`. The path is copied only if it is the longest so far.
+    /// There are no more candidates at the end of `path`. The path is copied only if it is the
+    /// longest so far.
     fn note_dead_end(&mut self, path: &[Frame<M::State>]) {
         let Some(Frame { completed, deadline: Some((_, stuck)), .. }) = path.last() else { return };
         if self.longest.as_ref().is_none_or(|(longest, _, _)| *longest < completed.len()) {
@@ -239,7 +247,8 @@ impl<'h, M: Model> Search<'h, M> {
     }
 }
 
-/// Finds for each operation the previous one of its client, if that was completed at the time of this call.
+/// Finds for each operation the previous one of its client, if that was completed at the time of
+/// this call.
 fn link_clients<M: Model>(entries: &mut [Entry<'_, M>]) {
     let mut recorded: Vec<usize> = (0..entries.len()).collect();
     recorded.sort_by_key(|&position| entries[position].id);
@@ -252,8 +261,8 @@ fn link_clients<M: Model>(entries: &mut [Entry<'_, M>]) {
     }
 }
 
-/// Finds for each pending operation the one that must be used before it. Two with the same time of call are not
-/// twins, since one of them may have to come after a response of its client.
+/// Finds for each pending operation the one that must be used before it. Two with the same time of
+/// call are not twins, since one of them may have to come after a response of its client.
 fn link_twins<M: Model>(pending: &mut [Entry<'_, M>]) {
     for position in 0..pending.len() {
         let Operation { called, ref input, .. } = *pending[position].operation;

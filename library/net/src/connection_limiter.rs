@@ -1,8 +1,8 @@
 //! Chooses the connection that is evicted when a port has no file descriptor for a new one.
 //!
-//! Anybody can open connections and leave them idle. So a new connection evicts one of a host that has more of them, if possible
-//! one that has not sent a request yet. Only such idle ones are evicted for others of the same host: an established client stays,
-//! however many connect later.
+//! Anybody can open connections and leave them idle. So a new connection evicts one of a host that
+//! has more of them, if possible one that has not sent a request yet. Only such idle ones are
+//! evicted for others of the same host: an established client stays, however many connect later.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -12,13 +12,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::oneshot;
 
-/// A connection that has not asked for anything counts as much as so many that have: hardly any client has more of them.
+/// A connection that has not asked for anything counts as much as so many that have: hardly any
+/// client has more of them.
 const IDLE_WEIGHT: usize = 8;
 
 /// The connections at one port. The port enforces its limit with [`ConnectionLimiter::evict_for`].
 #[derive(Default)]
 pub struct ConnectionLimiter {
-    /// Connections never become established: the one whose last request is the oldest may always have to go.
+    /// Connections never become established: the one whose last request is the oldest may always
+    /// have to go.
     is_for_probes: bool,
     slots: Mutex<Slots>,
 }
@@ -46,7 +48,8 @@ pub struct ConnectionSlot {
 }
 
 impl ConnectionLimiter {
-    /// A limiter that evicts the least recently used connection, for ports with short-lived requests.
+    /// A limiter that evicts the least recently used connection, for ports with short-lived
+    /// requests.
     pub fn for_probes() -> ConnectionLimiter {
         ConnectionLimiter { is_for_probes: true, ..ConnectionLimiter::default() }
     }
@@ -79,8 +82,9 @@ impl ConnectionLimiter {
         )
     }
 
-    /// Like [`ConnectionLimiter::join`], but first evicts an idle connection if there are `limit` of them. Also returns whether it
-    /// did. This is for ports whose connections give up their slot when they are established.
+    /// Like [`ConnectionLimiter::join`], but first evicts an idle connection if there are `limit`
+    /// of them. Also returns whether it did. This is for ports whose connections give up their slot
+    /// when they are established.
     pub fn admit(
         self: &Arc<Self>,
         host: Option<IpAddr>,
@@ -92,7 +96,8 @@ impl ConnectionLimiter {
         (slot, evicted, has_evicted)
     }
 
-    /// Evicts a connection to make room for a new one from this host. Returns whether one was evicted.
+    /// Evicts a connection to make room for a new one from this host. Returns whether one was
+    /// evicted.
     pub fn evict_for(&self, newcomer: Option<IpAddr>) -> bool {
         let mut slots = self.lock();
         let own = slots.hosts.get(&newcomer).map_or(0, Host::weight) + IDLE_WEIGHT;
@@ -150,7 +155,8 @@ impl ConnectionSlot {
         }
     }
 
-    /// Whether the client has sent a request, which makes the connection established. Never true on a port for probes.
+    /// Whether the client has sent a request, which makes the connection established. Never true on
+    /// a port for probes.
     pub fn is_established(&self) -> bool {
         self.is_established.load(Ordering::Relaxed)
     }

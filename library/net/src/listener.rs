@@ -13,7 +13,8 @@ pub struct Listener {
     pub socket: SocketListener,
     /// None if connections are not encrypted.
     pub tls: Option<Arc<Tls>>,
-    /// Whether connections without TLS are accepted: in addition to TLS, if the address is listed with both schemes.
+    /// Whether connections without TLS are accepted: in addition to TLS, if the address is listed
+    /// with both schemes.
     pub accepts_plain_text: bool,
 }
 

@@ -43,7 +43,8 @@ pub struct ReasonThrottle {
 }
 
 impl ReasonThrottle {
-    /// Records an occurrence of a reason. If a new line should be logged, returns the count since the last one.
+    /// Records an occurrence of a reason. If a new line should be logged, returns the count since
+    /// the last one.
     pub fn again(&mut self, reason: String) -> Option<u64> {
         if self.reasons.len() == MAX_REASONS {
             self.reasons.retain(|known, throttle| *known == reason || throttle.is_silent());

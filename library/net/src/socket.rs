@@ -21,7 +21,8 @@ const BACKLOG: u32 = 4096;
 /// A connection over TCP, over a Unix socket, or of another kind, such as a simulated one.
 pub type Socket = Either<TcpStream, Either<UnixStream, Box<dyn Connection>>>;
 
-/// A reliable, ordered stream of bytes in both directions. It is implemented for all types that fit.
+/// A reliable, ordered stream of bytes in both directions. It is implemented for all types that
+/// fit.
 pub trait Connection: AsyncRead + AsyncWrite + Send + Sync + Unpin + 'static {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin + 'static> Connection for T {}
@@ -49,7 +50,8 @@ pub enum RemoteAddr {
 }
 
 impl RemoteAddr {
-    /// The host, for limits per host: an IPv4 address or an IPv6 /64 network. None for a Unix socket.
+    /// The host, for limits per host: an IPv4 address or an IPv6 /64 network. None for a Unix
+    /// socket.
     pub fn host(self) -> Option<IpAddr> {
         let RemoteAddr::Address(address) = self else { return None };
         Some(match address.ip().to_canonical() {
@@ -100,7 +102,8 @@ pub async fn peek(socket: &Socket) -> io::Result<Option<u8>> {
 }
 
 impl SocketListener {
-    /// Listens at the address of a URL; with `reuses_port`, beside other processes that set `SO_REUSEPORT` too.
+    /// Listens at the address of a URL; with `reuses_port`, beside other processes that set
+    /// `SO_REUSEPORT` too.
     pub async fn open(url: &Url, reuses_port: bool) -> io::Result<SocketListener> {
         match url.socket() {
             Some(path) => UnixSocket::open(path).await.map(SocketListener::File),
@@ -182,7 +185,8 @@ pub struct UnixSocket {
 }
 
 impl UnixSocket {
-    /// Replaces what a killed server has left. (etcd replaces any file, even the socket of a server that runs.)
+    /// Replaces what a killed server has left. (etcd replaces any file, even the socket of a server
+    /// that runs.)
     async fn open(path: &Path) -> io::Result<UnixSocket> {
         let listener = match UnixListener::bind(path) {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse && is_abandoned(path).await => {

@@ -2,8 +2,9 @@
 
 use std::path::PathBuf;
 
-/// TLS settings of the client or the peer port, including the certificate for outgoing connections. Begin with the default,
-/// and assign the fields: mutual TLS needs `cert_file`, `key_file` and `trusted_ca_file`.
+/// TLS settings of the client or the peer port, including the certificate for outgoing connections.
+/// Begin with the default, and assign the fields: mutual TLS needs `cert_file`, `key_file` and
+/// `trusted_ca_file`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a setting")]
 #[non_exhaustive]
@@ -16,8 +17,8 @@ pub struct TlsSettings {
     pub client_cert_file: Option<PathBuf>,
     /// Its key.
     pub client_key_file: Option<PathBuf>,
-    /// The CAs whose certificates are accepted (PEM). With them, every client needs a certificate. Without them, other
-    /// servers need one of the system's CAs.
+    /// The CAs whose certificates are accepted (PEM). With them, every client needs a certificate.
+    /// Without them, other servers need one of the system's CAs.
     pub trusted_ca_file: Option<PathBuf>,
     /// Whether every client needs a certificate. This and the next three need CAs.
     pub requires_certificate: bool,
@@ -35,7 +36,8 @@ pub struct TlsSettings {
     pub offers_http2: bool,
     /// Generate a self-signed certificate if none is given. The other side cannot verify it.
     pub auto_tls: bool,
-    /// Where that certificate is kept, as `cert.pem` and `key.pem`. Without a directory, each start makes a new one.
+    /// Where that certificate is kept, as `cert.pem` and `key.pem`. Without a directory, each start
+    /// makes a new one.
     pub self_signed_dir: Option<PathBuf>,
 }
 
@@ -49,7 +51,8 @@ pub struct TlsProtocol {
     pub speaks_tls13: bool,
     /// The cipher suites of TLS 1.2, by their names; empty for all.
     pub cipher_suites: Vec<String>,
-    /// Accept only certificates that webpki accepts. By default, those that Go accepts are accepted too, such as X.509 v1.
+    /// Accept only certificates that webpki accepts. By default, those that Go accepts are accepted
+    /// too, such as X.509 v1.
     pub strict_certificates: bool,
 }
 
@@ -70,8 +73,8 @@ impl TlsSettings {
         self.cert_file.is_none() && self.key_file.is_none() && !self.auto_tls
     }
 
-    /// What is required of the other side's certificate: whether it must have one, one of some host names, one of some common
-    /// names, and not be revoked.
+    /// What is required of the other side's certificate: whether it must have one, one of some host
+    /// names, one of some common names, and not be revoked.
     #[doc(hidden)]
     pub fn requirements(&self) -> [bool; 4] {
         [

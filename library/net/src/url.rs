@@ -1,5 +1,5 @@
-//! The URLs of flags, as etcd parses and formats them: `http://host:port` or `https://host:port`, without a path; or
-//! `unix://path` and `unixs://path`, for Unix sockets.
+//! The URLs of flags, as etcd parses and formats them: `http://host:port` or `https://host:port`,
+//! without a path; or `unix://path` and `unixs://path`, for Unix sockets.
 
 use std::fmt;
 use std::io;
@@ -7,8 +7,8 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::str::FromStr;
 
-/// An address that is advertised to members or clients. Ids are computed from its text, so the text is kept
-/// unchanged.
+/// An address that is advertised to members or clients. Ids are computed from its text, so the text
+/// is kept unchanged.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Url {
     text: String,
@@ -49,8 +49,8 @@ impl Url {
         self.port.is_none().then(|| Path::new(self.address()))
     }
 
-    /// The host; an IPv6 address without its brackets. For a socket, what etcd's clients expect in a certificate: the
-    /// file's name, up to a colon.
+    /// The host; an IPv6 address without its brackets. For a socket, what etcd's clients expect in
+    /// a certificate: the file's name, up to a colon.
     pub fn host(&self) -> &str {
         let Some(_) = self.port else {
             let name = self.address().rsplit('/').next().unwrap_or_default();
@@ -70,8 +70,8 @@ impl Url {
         self.port
     }
 
-    /// The socket address. If a name has several, the IPv4 one, as in Go: clients with `localhost:2379` try
-    /// 127.0.0.1.
+    /// The socket address. If a name has several, the IPv4 one, as in Go: clients with
+    /// `localhost:2379` try 127.0.0.1.
     pub async fn resolve(&self) -> io::Result<SocketAddr> {
         let port = self.port.ok_or(io::ErrorKind::AddrNotAvailable)?;
         let mut addresses: Vec<_> = tokio::net::lookup_host((self.host(), port)).await?.collect();
@@ -83,11 +83,13 @@ impl Url {
     fn of_socket(text: &str) -> Option<Url> {
         let (scheme, rest) = text.split_once(':')?;
         let (slashes, path) = rest.strip_prefix("//").map_or(("", rest), |path| ("//", path));
-        // As in any URL, what comes before the first slash is a host, which may have a user before it and a port behind it.
+        // As in any URL, what comes before the first slash is a host, which may have a user before
+        // it and a port behind it.
         let host = path.split('/').next().unwrap_or_default();
         let user = host.rfind('@').map_or(0, |at| at + 1);
         let port = host[user..].rsplit_once(':').map_or("", |(_, port)| port);
-        // With other characters, URL and path are written differently, and clients take the one for the other.
+        // With other characters, URL and path are written differently, and clients take the one for
+        // the other.
         let is_plain = path
             .bytes()
             .all(|byte| byte.is_ascii_alphanumeric() || b"-_.~+=:@/$&;".contains(&byte));

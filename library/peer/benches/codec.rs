@@ -1,4 +1,5 @@
-//! What it costs to send entries to another member and to receive them, without the socket: `cargo bench -p tenure-peer`.
+//! What it costs to send entries to another member and to receive them, without the socket:
+//! `cargo bench -p tenure-peer`.
 
 use bytes::{Bytes, BytesMut};
 use divan::counter::ItemsCount;

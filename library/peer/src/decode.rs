@@ -1,5 +1,5 @@
-//! Decodes frames into messages. Everything is checked: a decoded message may be untrue, but its form cannot
-//! break an invariant of the core.
+//! Decodes frames into messages. Everything is checked: a decoded message may be untrue, but its
+//! form cannot break an invariant of the core.
 
 mod handshake;
 mod members;
@@ -24,8 +24,8 @@ use crate::{Frame, MAX_ITEMS, Versions, pb};
 /// The maximum position in a log and in a snapshot: beyond it, arithmetic could overflow.
 const POSITION_LIMIT: u64 = 1 << 62;
 
-/// The lists that may be short on the wire but long in memory, and the field numbers that lead to them from
-/// the frame (`proto/peer.proto`).
+/// The lists that may be short on the wire but long in memory, and the field numbers that lead to
+/// them from the frame (`proto/peer.proto`).
 const LISTS: [(&str, &[usize]); 7] = [
     ("entries", &[3, 8, 2]),
     ("commands", &[4, 4]),
@@ -71,7 +71,8 @@ impl From<prost::DecodeError> for DecodeError {
     }
 }
 
-/// Decodes a frame (without its length). Commands, entries' data and snapshot chunks are slices of it.
+/// Decodes a frame (without its length). Commands, entries' data and snapshot chunks are slices of
+/// it.
 pub fn decode_frame(frame: Bytes) -> Result<Frame, DecodeError> {
     check_lists(&frame)?;
     let body = pb::Frame::decode(frame)?.body.ok_or(DecodeError::Missing("the body"))?;
@@ -385,8 +386,8 @@ fn check_lists(frame: &[u8]) -> Result<(), DecodeError> {
     Ok(())
 }
 
-/// How often the field at the end of the path occurs. A field may be given in several parts, which protobuf
-/// merges: all of them are counted.
+/// How often the field at the end of the path occurs. A field may be given in several parts, which
+/// protobuf merges: all of them are counted.
 fn count(mut message: &[u8], path: &[usize]) -> Result<usize, DecodeError> {
     let Some((&field, rest)) = path.split_first() else { return Ok(1) };
     let mut total = 0;

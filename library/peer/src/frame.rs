@@ -41,7 +41,8 @@ impl FrameDecoder {
         self.limit_bytes = MAX_FRAME_BYTES;
     }
 
-    /// Sets the frame size limit to `limit_bytes`, after a successful handshake with an unknown peer.
+    /// Sets the frame size limit to `limit_bytes`, after a successful handshake with an unknown
+    /// peer.
     pub fn accept_up_to(&mut self, limit_bytes: usize) {
         self.limit_bytes = limit_bytes.min(MAX_FRAME_BYTES);
     }
@@ -56,9 +57,9 @@ impl FrameDecoder {
         &mut self.buffer
     }
 
-    /// The next complete frame, without its length. It is a copy of exactly that size: its entries stay in memory for a
-    /// long time, and must not keep the whole receive buffer alive. After an error the connection can no longer be
-    /// used.
+    /// The next complete frame, without its length. It is a copy of exactly that size: its entries
+    /// stay in memory for a long time, and must not keep the whole receive buffer alive. After an
+    /// error the connection can no longer be used.
     pub fn next_frame(&mut self) -> Result<Option<Bytes>, FrameTooLarge> {
         let Some(length) = self.buffer.first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
         let length = u32::from_be_bytes(*length) as usize;

@@ -19,18 +19,19 @@ use tenure_raft::NodeId;
 use tenure_replica::PeerMessage;
 use tenure_replica::identity::{Hello, HistoryId, InitialState};
 
-/// The versions of this protocol that this release speaks. A release that adds one keeps the newest one of the release before, so that
-/// the members of a cluster can be upgraded one at a time.
+/// The versions of this protocol that this release speaks. A release that adds one keeps the newest
+/// one of the release before, so that the members of a cluster can be upgraded one at a time.
 pub const VERSIONS: Versions = Versions { oldest: 2, newest: 2 };
 
 /// The largest message. The configured maximum size of a command must leave space for its frame.
 pub const MAX_FRAME_BYTES: usize = 64 << 20;
 
-/// The largest handshake, or answer to one: before a connection is authenticated, it cannot use more memory.
+/// The largest handshake, or answer to one: before a connection is authenticated, it cannot use
+/// more memory.
 pub const MAX_HANDSHAKE_BYTES: usize = 4 << 10;
 
-/// The maximum number of entries, or commands, in one message. Empty entries have two bytes on the wire but far more in
-/// memory, so their number is limited in addition to the frame's size.
+/// The maximum number of entries, or commands, in one message. Empty entries have two bytes on the
+/// wire but far more in memory, so their number is limited in addition to the frame's size.
 pub const MAX_ITEMS: usize = 1 << 18;
 
 const _: () =
@@ -46,7 +47,8 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// The version of a connection: the highest that both sides speak. If there is none, the connection is refused.
+    /// The version of a connection: the highest that both sides speak. If there is none, the
+    /// connection is refused.
     pub fn common(self, other: Versions) -> Option<u32> {
         Some(self.newest.min(other.newest))
             .filter(|&version| version >= self.oldest.max(other.oldest))
@@ -135,7 +137,8 @@ impl Lane {
 pub struct HandshakeReply {
     /// The responding member's [`VERSIONS`].
     pub versions: Versions,
-    /// The responding member, and what it knows of the other. None if the two have no common protocol version, or different clusters.
+    /// The responding member, and what it knows of the other. None if the two have no common
+    /// protocol version, or different clusters.
     pub hello: Option<Hello>,
     /// Why the connection is closed after this, for the log. None if it may be used.
     pub refusal: Option<String>,

@@ -1,7 +1,9 @@
-//! A replicated counter: three servers in one process, each a `Node`, an in-memory "disk" and a number.
+//! A replicated counter: three servers in one process, each a `Node`, an in-memory "disk" and a
+//! number.
 //!
-//! Everything that a caller must do for the core is in `Server::drain`: write, then send; apply, and report.
-//! Here messages arrive at once and a crash is a dropped node; a real caller has sockets and files instead.
+//! Everything that a caller must do for the core is in `Server::drain`: write, then send; apply,
+//! and report. Here messages arrive at once and a crash is a dropped node; a real caller has
+//! sockets and files instead.
 
 use std::collections::{BTreeMap, VecDeque};
 

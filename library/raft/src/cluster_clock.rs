@@ -1,15 +1,17 @@
 //! The cluster's own clock (thesis §6.3), which the state machine can use for expiry.
 //!
-//! It runs while there is a leader. The leader stamps every entry with it and sends it in every heartbeat. A new leader
-//! continues from the largest value that can be compared with the times in its log. So the clock never goes back along
-//! a log, and between two entries it never advances by more than the time that has passed by the leaders' clocks. A
-//! change of leader delays it by no more than the time without a leader.
+//! It runs while there is a leader. The leader stamps every entry with it and sends it in every
+//! heartbeat. A new leader continues from the largest value that can be compared with the times in
+//! its log. So the clock never goes back along a log, and between two entries it never advances by
+//! more than the time that has passed by the leaders' clocks. A change of leader delays it by no
+//! more than the time without a leader.
 //!
-//! Not every value can be compared. A leader that is partitioned continues by its own clock, while another one has
-//! started later, from the time in the log. So the first leader's values are ahead, and would expire too early what
-//! depends on the second leader's entries. Therefore a value counts only while the log ends with an entry of the same
-//! term as the value: then the server that sent the value has the whole log (the Log Matching Property, paper §5.3).
-//! The transcript `a_leader_that_was_cut_off_does_not_turn_the_clock_ahead` shows it.
+//! Not every value can be compared. A leader that is partitioned continues by its own clock, while
+//! another one has started later, from the time in the log. So the first leader's values are ahead,
+//! and would expire too early what depends on the second leader's entries. Therefore a value counts
+//! only while the log ends with an entry of the same term as the value: then the server that sent
+//! the value has the whole log (the Log Matching Property, paper §5.3). The transcript
+//! `a_leader_that_was_cut_off_does_not_turn_the_clock_ahead` shows it.
 
 use crate::{ClusterTime, Term, Time};
 
@@ -18,7 +20,8 @@ use crate::{ClusterTime, Term, Time};
 pub(crate) struct ClusterClock {
     /// The term of the leader that sent it…
     term: Term,
-    /// …and the largest value: received from that leader, restored from the disk, or reached while leading.
+    /// …and the largest value: received from that leader, restored from the disk, or reached while
+    /// leading.
     latest: ClusterTime,
     /// Since when it runs here, by this server's own clock: only while it leads.
     running_since: Option<Time>,
@@ -47,7 +50,8 @@ impl ClusterClock {
         self.term = term;
     }
 
-    /// This server leads `term` from now on. Its log ends with an entry of `last_term`, made at `last_time`.
+    /// This server leads `term` from now on. Its log ends with an entry of `last_term`, made at
+    /// `last_time`.
     pub(crate) fn start(&mut self, now: Time, term: Term, last_term: Term, last_time: ClusterTime) {
         self.latest = if self.term == last_term { self.latest.max(last_time) } else { last_time };
         self.term = term;

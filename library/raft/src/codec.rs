@@ -1,8 +1,8 @@
 //! What serde decodes, before it has been checked (feature `serde`).
 //!
-//! Bytes from a network or a disk can say anything. Most types hold any value of their fields. The ones here do not:
-//! serde reads their plain fields first, and a conversion checks them. Each struct lists the fields in the order in
-//! which they are encoded.
+//! Bytes from a network or a disk can say anything. Most types hold any value of their fields. The
+//! ones here do not: serde reads their plain fields first, and a conversion checks them. Each
+//! struct lists the fields in the order in which they are encoded.
 
 use std::collections::BTreeMap;
 
@@ -57,8 +57,8 @@ impl TryFrom<DecodedConfiguration> for Configuration {
     fn try_from(decoded: DecodedConfiguration) -> Result<Configuration, InvalidConfiguration> {
         let DecodedConfiguration { voters, old_voters, learners, context } = decoded;
         let configuration = Configuration { voters, old_voters, learners, context };
-        // A joining server has the empty configuration until a leader sends it another one. Every other configuration
-        // has passed this check before it was added to a log.
+        // A joining server has the empty configuration until a leader sends it another one. Every
+        // other configuration has passed this check before it was added to a log.
         if configuration != Configuration::default() {
             configuration.check()?;
         }

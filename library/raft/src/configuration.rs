@@ -1,8 +1,8 @@
 //! The members of a cluster: voters and learners.
 //!
-//! A [`Configuration`] is a value; the log determines which one is in force (the latest one from the moment it is
-//! appended, paper §6). While a change is in progress it is *joint*: decisions need both the old voters and the new
-//! ones.
+//! A [`Configuration`] is a value; the log determines which one is in force (the latest one from
+//! the moment it is appended, paper §6). While a change is in progress it is *joint*: decisions
+//! need both the old voters and the new ones.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,8 +20,8 @@ pub enum Quorum {
     Commit,
 }
 
-/// How many votes each kind of decision needs (the numbers of replicas written and read can be adapted to
-/// the workload, trading reliability for speed).
+/// How many votes each kind of decision needs (the numbers of replicas written and read can be
+/// adapted to the workload, trading reliability for speed).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Quorums {
@@ -31,7 +31,8 @@ pub struct Quorums {
     pub commit_votes: u64,
 }
 
-/// One set of voters, each with the number of votes it has (after Gifford; one unless configured otherwise).
+/// One set of voters, each with the number of votes it has (after Gifford; one unless configured
+/// otherwise).
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(from = "crate::codec::DecodedVoters"))]
@@ -61,8 +62,8 @@ impl Voters {
         Voters { quorums, ..self }
     }
 
-    /// These voters and one more. If quorums are configured, its votes are added to the election quorum, and the commit
-    /// quorum stays: so all quorums that had to overlap still do.
+    /// These voters and one more. If quorums are configured, its votes are added to the election
+    /// quorum, and the commit quorum stays: so all quorums that had to overlap still do.
     #[must_use]
     pub fn with_voter(&self, id: NodeId, votes: u32) -> Voters {
         let quorums = self.quorums.map(|quorums| Quorums {
@@ -72,8 +73,9 @@ impl Voters {
         Voters::weighted(self.iter().chain([(id, votes)])).with_quorums(quorums)
     }
 
-    /// These voters without one. If quorums are configured, its votes are subtracted from the election quorum, as far
-    /// as two elections still overlap; the commit quorum becomes no larger than the remaining votes.
+    /// These voters without one. If quorums are configured, its votes are subtracted from the
+    /// election quorum, as far as two elections still overlap; the commit quorum becomes no larger
+    /// than the remaining votes.
     #[must_use]
     pub fn without_voter(&self, id: NodeId) -> Voters {
         let rest = Voters::weighted(self.iter().filter(|&(voter, _)| voter != id));
@@ -116,8 +118,8 @@ impl Voters {
         self.votes.iter().map(|&(_, votes)| u64::from(votes)).sum()
     }
 
-    /// How many votes a decision needs: by default more than half of *all* votes, not of those of live servers (paper
-    /// §5.1), so that any two quorums share a voter.
+    /// How many votes a decision needs: by default more than half of *all* votes, not of those of
+    /// live servers (paper §5.1), so that any two quorums share a voter.
     pub fn quorum_votes(&self, quorum: Quorum) -> u64 {
         match (self.quorums, quorum) {
             (None, _) => self.total_votes() / 2 + 1,
@@ -134,8 +136,9 @@ impl Voters {
         }
         let Some(quorums) = self.quorums else { return Ok(()) };
         let Quorums { election_votes, commit_votes } = quorums;
-        // Otherwise two leaders of a term could each have an election quorum, or a leader that lacks a committed entry
-        // could be elected by a quorum that shares no voter with the commit quorum.
+        // Otherwise two leaders of a term could each have an election quorum, or a leader that
+        // lacks a committed entry could be elected by a quorum that shares no voter with the commit
+        // quorum.
         let meet = |one: u64, other: u64| one.saturating_add(other) > total_votes;
         let is_safe = meet(election_votes, election_votes) && meet(election_votes, commit_votes);
         let is_possible =
@@ -214,8 +217,8 @@ pub struct Configuration {
     pub old_voters: Option<Voters>,
     /// Members that receive the log but have no votes.
     pub learners: BTreeMap<NodeId, Learner>,
-    /// Data about each member that all servers should know, such as its address. Raft replicates it with the
-    /// configuration and does not read it.
+    /// Data about each member that all servers should know, such as its address. Raft replicates it
+    /// with the configuration and does not read it.
     pub context: BTreeMap<NodeId, Bytes>,
 }
 
@@ -235,7 +238,8 @@ impl Configuration {
         self.is_voter(id) || self.learners.contains_key(&id)
     }
 
-    /// Whether it has no members: a joining server has this configuration until it receives another one.
+    /// Whether it has no members: a joining server has this configuration until it receives another
+    /// one.
     pub fn is_empty(&self) -> bool {
         self.halves().all(Voters::is_empty) && self.learners.is_empty()
     }
@@ -255,8 +259,9 @@ impl Configuration {
         }
     }
 
-    /// The next configuration towards `target` (paper §6): C-old,new if voters change. Learners have no votes, so they
-    /// are added and removed in one step. A member keeps its context if the target has none for it.
+    /// The next configuration towards `target` (paper §6): C-old,new if voters change. Learners
+    /// have no votes, so they are added and removed in one step. A member keeps its context if the
+    /// target has none for it.
     pub(crate) fn joint_with(&self, target: &Configuration) -> Configuration {
         let old_voters = (self.voters != target.voters).then(|| self.voters.clone());
         let mut context = self.context.clone();
@@ -297,8 +302,8 @@ impl Configuration {
     }
 }
 
-/// `{n1 n2×3 & n3 + n4 n5!}`: the voters, the old voters, the learners; `!` marks one that is to become a voter.
-/// The context is not shown.
+/// `{n1 n2×3 & n3 + n4 n5!}`: the voters, the old voters, the learners; `!` marks one that is to
+/// become a voter. The context is not shown.
 impl fmt::Display for Configuration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{{{}", self.voters)?;

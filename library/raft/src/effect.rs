@@ -1,8 +1,8 @@
 //! What the core asks its caller to do, as plain values.
 //!
-//! After every input the caller drains [`Node::poll_effect`](crate::Node::poll_effect) and executes the effects. The
-//! required order of disk writes and messages is data: messages that may be sent only after a write are part of the
-//! effect that asks for the write.
+//! After every input the caller drains [`Node::poll_effect`](crate::Node::poll_effect) and executes
+//! the effects. The required order of disk writes and messages is data: messages that may be sent
+//! only after a write are part of the effect that asks for the write.
 
 use std::fmt;
 
@@ -17,8 +17,8 @@ use crate::{
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Effect {
     /// Write durably, then send [`Write::then_send`], then call
-    /// [`Node::on_persisted`](crate::Node::on_persisted) with [`Write::token`]. Writes must complete in order; waiting
-    /// writes may be [merged](Write::merge).
+    /// [`Node::on_persisted`](crate::Node::on_persisted) with [`Write::token`]. Writes must
+    /// complete in order; waiting writes may be [merged](Write::merge).
     Persist(Write),
     /// Send now: the message does not depend on any unfinished write.
     Send(Envelope),
@@ -37,7 +37,8 @@ pub enum Effect {
         /// The id returned by [`Node::read_index`](crate::Node::read_index).
         read: ReadId,
     },
-    /// Read entries that are no longer in memory, and call [`Node::on_entries_loaded`](crate::Node::on_entries_loaded).
+    /// Read entries that are no longer in memory, and call
+    /// [`Node::on_entries_loaded`](crate::Node::on_entries_loaded).
     LoadEntries {
         /// The follower they are for.
         to: NodeId,
@@ -49,32 +50,34 @@ pub enum Effect {
         max_bytes: usize,
     },
     /// Read a chunk of a snapshot and call
-    /// [`Node::on_snapshot_chunk_loaded`](crate::Node::on_snapshot_chunk_loaded), or, if the snapshot is gone,
-    /// [`Node::on_snapshot_unavailable`](crate::Node::on_snapshot_unavailable). Until then nothing more is requested
-    /// for this follower.
+    /// [`Node::on_snapshot_chunk_loaded`](crate::Node::on_snapshot_chunk_loaded), or, if the
+    /// snapshot is gone, [`Node::on_snapshot_unavailable`](crate::Node::on_snapshot_unavailable).
+    /// Until then nothing more is requested for this follower.
     LoadSnapshotChunk {
         /// The follower it is for.
         to: NodeId,
         /// The snapshot.
         last_included: EntryId,
-        /// Send only the changes after this index. A caller that always sends complete snapshots can ignore it, both here
-        /// and at the receiver.
+        /// Send only the changes after this index. A caller that always sends complete snapshots
+        /// can ignore it, both here and at the receiver.
         above: Index,
         /// Where the chunk begins in that part, in bytes.
         offset: u64,
         /// The maximum length.
         max_bytes: usize,
     },
-    /// Store a chunk that arrived, and call [`Node::on_snapshot_chunk_stored`](crate::Node::on_snapshot_chunk_stored),
-    /// for each in order. Offset 0 begins a new transfer: chunks of an earlier one can be discarded.
+    /// Store a chunk that arrived, and call
+    /// [`Node::on_snapshot_chunk_stored`](crate::Node::on_snapshot_chunk_stored), for each in
+    /// order. Offset 0 begins a new transfer: chunks of an earlier one can be discarded.
     StoreSnapshotChunk {
         /// The snapshot.
         snapshot: Box<Snapshot>,
         /// The chunk.
         chunk: SnapshotChunk,
     },
-    /// The snapshot is complete: make it durable, let it replace the state and the whole log, then call
-    /// [`Node::on_snapshot_installed`](crate::Node::on_snapshot_installed). No entry is applied meanwhile.
+    /// The snapshot is complete: make it durable, let it replace the state and the whole log, then
+    /// call [`Node::on_snapshot_installed`](crate::Node::on_snapshot_installed). No entry is
+    /// applied meanwhile.
     InstallSnapshot(Box<Snapshot>),
     /// Something happened that logs, metrics and diagrams may show.
     Event(Event),
@@ -158,7 +161,8 @@ pub enum Event {
         /// The last committed entry.
         commit: EntryId,
     },
-    /// Another configuration took effect: it was appended, or came with a snapshot, or a later one was truncated.
+    /// Another configuration took effect: it was appended, or came with a snapshot, or a later one
+    /// was truncated.
     ConfigurationChanged {
         /// The active configuration.
         configuration: Box<Configuration>,

@@ -1,4 +1,5 @@
-//! Elections (paper §5.2, §5.4.1), PreVote and the protection of a live leader (thesis §4.2.3, §9.6).
+//! Elections (paper §5.2, §5.4.1), PreVote and the protection of a live leader (thesis §4.2.3,
+//! §9.6).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +13,7 @@ use crate::{
 };
 
 impl Node {
-    // ---- Timeouts -----------------------------------------------------------------------------------
+    // ---- Timeouts -------------------------------------------------------------------------------
 
     /// No message from a leader arrived in time, or a campaign failed.
     pub(crate) fn on_election_timeout(&mut self) {
@@ -21,8 +22,8 @@ impl Node {
         } else if self.may_campaign() && !self.is_disk_stalled() {
             self.pre_campaign();
         } else {
-            // It could not win: its requests must not be sent before its own vote is durable, and until then it would
-            // only delay the others.
+            // It could not win: its requests must not be sent before its own vote is durable, and
+            // until then it would only delay the others.
             self.await_election();
         }
     }
@@ -35,9 +36,10 @@ impl Node {
         self.reset_election_deadline();
     }
 
-    /// The connection to the leader broke. If the leader is dead, there is no use in waiting for the whole timeout. If
-    /// it is alive, the servers that still receive from it will refuse the PreVote that follows. The random delay keeps
-    /// the followers of a dead leader from splitting the vote.
+    /// The connection to the leader broke. If the leader is dead, there is no use in waiting for
+    /// the whole timeout. If it is alive, the servers that still receive from it will refuse the
+    /// PreVote that follows. The random delay keeps the followers of a dead leader from splitting
+    /// the vote.
     pub(crate) fn on_leader_unreachable(&mut self) {
         let delay_us = self.random.below(self.options.broken_connection_spread_us);
         let soon = self.now.after(delay_us);
@@ -67,34 +69,37 @@ impl Node {
         }
     }
 
-    /// An undecided campaign is repeated sooner than after an election timeout: a PreVote is harmless, and after a
-    /// split vote there is no leader to wait for. But every failed candidacy doubles the time for the next, up to a
-    /// whole election timeout. Otherwise, with slow messages or disks, each election would begin before the last one
-    /// has ended, forever. The transcript `candidates_with_slow_disks_back_off` shows it.
+    /// An undecided campaign is repeated sooner than after an election timeout: a PreVote is
+    /// harmless, and after a split vote there is no leader to wait for. But every failed candidacy
+    /// doubles the time for the next, up to a whole election timeout. Otherwise, with slow messages
+    /// or disks, each election would begin before the last one has ended, forever. The transcript
+    /// `candidates_with_slow_disks_back_off` shows it.
     fn timeout_us(&mut self, failed: u32) -> u64 {
         const MOST_DOUBLINGS: u32 = 2;
         let least_us = (self.options.election_timeout_us / 4) << failed.min(MOST_DOUBLINGS);
         least_us + self.random.below(least_us)
     }
 
-    /// Only voters campaign, and only while no snapshot is replacing their log. A server that was removed by an
-    /// uncommitted change may still campaign: it can be the only one that has the change in its log and can be elected
-    /// (thesis §4.2.2). It counts only the votes of others. After a restart, several changes can be uncommitted.
+    /// Only voters campaign, and only while no snapshot is replacing their log. A server that was
+    /// removed by an uncommitted change may still campaign: it can be the only one that has the
+    /// change in its log and can be elected (thesis §4.2.2). It counts only the votes of others.
+    /// After a restart, several changes can be uncommitted.
     pub(crate) fn may_campaign(&self) -> bool {
         let has_a_vote = self.log.uncommitted_configurations().any(|known| known.is_voter(self.id));
         has_a_vote && !self.is_installing()
     }
 
-    /// Whether a write has taken so long that this server's own vote is not expected to become durable.
+    /// Whether a write has taken so long that this server's own vote is not expected to become
+    /// durable.
     pub(crate) fn is_disk_stalled(&self) -> bool {
         let stalled_at = |since: Time| since.after(self.options.disk_stall_timeout_us);
         self.outbox.oldest_write_since().is_some_and(|since| stalled_at(since) <= self.now)
     }
 
-    // ---- Campaigns ----------------------------------------------------------------------------------
+    // ---- Campaigns ------------------------------------------------------------------------------
 
-    /// Asks whether an election could be won before it raises the term, so that a server that was partitioned does not
-    /// depose a leader when it comes back (thesis §9.6).
+    /// Asks whether an election could be won before it raises the term, so that a server that was
+    /// partitioned does not depose a leader when it comes back (thesis §9.6).
     fn pre_campaign(&mut self) {
         self.fail_reads();
         let proposed_term = self.next_term();
@@ -124,8 +129,8 @@ impl Node {
             Role::Follower(_) | Role::Candidate(_) | Role::Leader(_) => 0,
         };
         let timeout_us = self.timeout_us(failed);
-        // Its own vote is counted once it is durable, like every other vote. Its requests are sent at the same time.
-        // Until then it waits for its own disk, unless that counts as stalled.
+        // Its own vote is counted once it is durable, like every other vote. Its requests are sent
+        // at the same time. Until then it waits for its own disk, unless that counts as stalled.
         let deadline = self.now.after(self.options.disk_stall_timeout_us);
         let votes = BTreeMap::new();
         self.role =
@@ -147,9 +152,10 @@ impl Node {
         }
     }
 
-    /// Called when a write is durable. If it contained the candidate's own vote, that vote counts now, and the time for
-    /// the other votes begins. If the time began earlier, a slow disk alone could end a campaign before any request was
-    /// sent, and raise the term for nothing. The transcript `a_candidate_waits_for_its_own_disk` shows it.
+    /// Called when a write is durable. If it contained the candidate's own vote, that vote counts
+    /// now, and the time for the other votes begins. If the time began earlier, a slow disk alone
+    /// could end a campaign before any request was sent, and raise the term for nothing. The
+    /// transcript `a_candidate_waits_for_its_own_disk` shows it.
     pub(crate) fn count_own_vote(&mut self) {
         if let Role::Candidate(campaign) = &mut self.role
             && self.outbox.is_hard_state_durable()
@@ -165,8 +171,9 @@ impl Node {
     fn count_votes(&mut self) {
         let campaign = match &self.role {
             Role::PreCandidate(campaign) => campaign,
-            // Its requests are sent as soon as its own vote is durable. So replies can arrive before the report that
-            // the write is done. They are kept, and counted with its own vote.
+            // Its requests are sent as soon as its own vote is durable. So replies can arrive
+            // before the report that the write is done. They are kept, and counted with its own
+            // vote.
             Role::Candidate(campaign) if self.outbox.is_hard_state_durable() => campaign,
             Role::Candidate(_) | Role::Follower(_) | Role::Leader(_) => return,
         };
@@ -188,7 +195,8 @@ impl Node {
             "a leader has voted for itself"
         );
         assert!(self.outbox.is_hard_state_durable(), "a leader's own vote is durable");
-        // A leader has all committed entries (paper §5.4.3): it does not need the snapshot that was arriving.
+        // A leader has all committed entries (paper §5.4.3): it does not need the snapshot that was
+        // arriving.
         self.incoming = None;
         let last = self.log.last();
         let next_index = last.index.next();
@@ -207,17 +215,17 @@ impl Node {
         });
         self.clock.start(self.now, self.current_term(), last.term, self.log.last_time());
         self.event(Event::BecameLeader { term: self.current_term(), last });
-        // The no-op entry commits the entries of earlier terms (paper §5.4.2) and allows reads (§8). Sent at once, it
-        // also makes the leader known.
+        // The no-op entry commits the entries of earlier terms (paper §5.4.2) and allows reads
+        // (§8). Sent at once, it also makes the leader known.
         if let Some(mut leading) = self.leading() {
             leading.append(Payload::Empty);
         }
     }
 
-    // ---- Votes --------------------------------------------------------------------------------------
+    // ---- Votes ----------------------------------------------------------------------------------
 
-    /// Whether this server leads with a quorum behind it, or has received from a leader within the minimum election
-    /// timeout.
+    /// Whether this server leads with a quorum behind it, or has received from a leader within the
+    /// minimum election timeout.
     pub(crate) fn leader_is_alive(&self) -> bool {
         match &self.role {
             Role::Leader(_) => true,
@@ -228,8 +236,8 @@ impl Node {
         }
     }
 
-    /// Refuses a vote while a leader is alive. An election that the leader itself requested is allowed; the leader
-    /// requests one only from members. Returns whether the message was refused.
+    /// Refuses a vote while a leader is alive. An election that the leader itself requested is
+    /// allowed; the leader requests one only from members. Returns whether the message was refused.
     pub(crate) fn refuse_disturbance(&mut self, envelope: &Envelope) -> bool {
         let candidate = envelope.from;
         let reply = match envelope.message {
@@ -248,7 +256,8 @@ impl Node {
         true
     }
 
-    /// Granting a pre-vote changes neither the vote nor the timer, since the sender may never campaign.
+    /// Granting a pre-vote changes neither the vote nor the timer, since the sender may never
+    /// campaign.
     pub(crate) fn on_pre_vote(&mut self, from: NodeId, proposed_term: Term, last: EntryId) {
         let refusal = if proposed_term <= self.current_term() {
             Some(VoteRefusal::TermBehind)
@@ -263,8 +272,8 @@ impl Node {
         self.send(from, Message::PreVoteReply { proposed_term, granted: refusal.is_none() });
     }
 
-    /// A vote is granted regardless of our own configuration: it may be older than the candidate's (thesis §4.2.2). The
-    /// candidate counts only the voters of its own configuration.
+    /// A vote is granted regardless of our own configuration: it may be older than the candidate's
+    /// (thesis §4.2.2). The candidate counts only the voters of its own configuration.
     pub(crate) fn on_request_vote(&mut self, from: NodeId, last: EntryId) {
         let voted_for = self.outbox.hard_state().voted_for;
         let refusal = if voted_for.is_some_and(|candidate| candidate != from) {
@@ -314,10 +323,11 @@ impl Node {
         let is_first_refusal = !granted && campaign.votes.values().all(|&granted| granted);
         *campaign.votes.entry(from).or_default() |= granted;
         if is_first_refusal {
-            // Its PreVote was granted, so the voter has just voted for a rival. If the rival wins, its messages will
-            // arrive at once. After a split vote, waiting for a full timeout gains nothing. The next attempt comes
-            // within ten times the time that this reply took. That includes our own disk write, because the rival's
-            // voters write too. With that spread a second split vote is rare.
+            // Its PreVote was granted, so the voter has just voted for a rival. If the rival wins,
+            // its messages will arrive at once. After a split vote, waiting for a full timeout
+            // gains nothing. The next attempt comes within ten times the time that this reply took.
+            // That includes our own disk write, because the rival's voters write too. With that
+            // spread a second split vote is rare.
             let spread_us = 10 * self.now.since_us(campaign.began);
             let spread_us = spread_us.max(self.options.broken_connection_spread_us);
             let soon = self.now.after(1 + self.random.below(spread_us));
@@ -326,10 +336,10 @@ impl Node {
         self.count_votes();
     }
 
-    // ---- The end of a role --------------------------------------------------------------------------
+    // ---- The end of a role ----------------------------------------------------------------------
 
-    /// Becomes a follower of `term`. A newer term has a new vote. Within a term the vote stays: forgetting it would
-    /// allow a second one.
+    /// Becomes a follower of `term`. A newer term has a new vote. Within a term the vote stays:
+    /// forgetting it would allow a second one.
     pub(crate) fn become_follower(&mut self, term: Term, leader_id: Option<NodeId>) {
         assert!(term >= self.current_term(), "terms only grow (paper §5.1)");
         if let Role::Leader(_) = self.role {
@@ -350,7 +360,8 @@ impl Node {
         self.become_follower(self.current_term(), None);
     }
 
-    /// Clears the leader's state. Proposals stay pending: another leader may still commit their entries.
+    /// Clears the leader's state. Proposals stay pending: another leader may still commit their
+    /// entries.
     fn stop_leading(&mut self, reason: StepDownReason) {
         let term = self.current_term();
         self.event(Event::SteppedDown { term, reason });
@@ -360,9 +371,9 @@ impl Node {
         self.role = Role::Follower(Follower::new(self.now, None));
     }
 
-    /// If this server leads, checks that it still may. If a quorum has not responded for an election timeout, the
-    /// leader steps down at the next input of any kind, so that voters are free to elect another one (thesis §6.2). It
-    /// also steps down if its disk has stalled.
+    /// If this server leads, checks that it still may. If a quorum has not responded for an
+    /// election timeout, the leader steps down at the next input of any kind, so that voters are
+    /// free to elect another one (thesis §6.2). It also steps down if its disk has stalled.
     pub(crate) fn check_leadership(&mut self) {
         let Role::Leader(leader) = &self.role else { return };
         let quorum_until = if self.now < leader.quorum_until {
@@ -406,9 +417,9 @@ impl Node {
         heard_at.after(self.options.election_timeout_us)
     }
 
-    /// When a leader's oldest unfinished write, or its oldest read of the log, counts as stalled. A leader that cannot
-    /// read the log cannot bring its followers up to date, so they cannot commit, even if the leader has nothing to
-    /// write.
+    /// When a leader's oldest unfinished write, or its oldest read of the log, counts as stalled. A
+    /// leader that cannot read the log cannot bring its followers up to date, so they cannot
+    /// commit, even if the leader has nothing to write.
     fn disk_deadline(&self, leader: &Leader) -> Time {
         let reading = leader.progress.values().filter_map(Progress::loading_since).min();
         let since = self.outbox.oldest_write_since().into_iter().chain(reading).min();

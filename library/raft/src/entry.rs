@@ -24,7 +24,8 @@ pub enum Payload {
 pub struct Entry {
     /// Its index and term.
     pub id: EntryId,
-    /// When its leader created it, by the cluster's clock. Never less than the time of the entry before it.
+    /// When its leader created it, by the cluster's clock. Never less than the time of the entry
+    /// before it.
     pub time: ClusterTime,
     /// Its content.
     pub payload: Payload,
@@ -88,8 +89,8 @@ pub enum SliceError {
 
 /// A piece of a log and the entry before it: the content of AppendEntries.
 ///
-/// The entries are contiguous, with terms and times that never decrease. [`LogSlice::parse`] is the only way to create
-/// one, so everything from the network has been checked before the core sees it.
+/// The entries are contiguous, with terms and times that never decrease. [`LogSlice::parse`] is the
+/// only way to create one, so everything from the network has been checked before the core sees it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(try_from = "crate::codec::DecodedSlice"))]
@@ -134,7 +135,8 @@ impl LogSlice {
         self.entries
     }
 
-    /// The last entry of the slice, or `prev` if it is empty: up to here the receiver's log will match.
+    /// The last entry of the slice, or `prev` if it is empty: up to here the receiver's log will
+    /// match.
     pub fn last(&self) -> EntryId {
         self.entries.last().map_or(self.prev, |entry| entry.id)
     }
@@ -154,8 +156,8 @@ impl LogSlice {
         self.entries.iter().map(Entry::size_bytes).sum()
     }
 
-    /// Drops the entries up to `floor`, which every leader's log must contain. None if the slice has a different entry
-    /// at that index: then no leader created it.
+    /// Drops the entries up to `floor`, which every leader's log must contain. None if the slice
+    /// has a different entry at that index: then no leader created it.
     pub(crate) fn above(mut self, floor: EntryId) -> Option<LogSlice> {
         let Some(dropped) = floor.index.0.checked_sub(self.prev.index.0) else { return Some(self) };
         let at_floor = match dropped.checked_sub(1) {

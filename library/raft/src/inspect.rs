@@ -6,9 +6,11 @@ use crate::{
     ClusterTime, Configuration, EntryId, HardState, Index, Node, NodeId, RaftLog, Term, Time,
 };
 
-/// How much a message from a non-member may raise the term: more than ten elections a second for a day.
+/// How much a message from a non-member may raise the term: more than ten elections a second for a
+/// day.
 const MAX_UNKNOWN_PEER_TERM_JUMP: u64 = 1 << 20;
-/// How much a message from a member may raise the term: more than that member can have accepted from non-members.
+/// How much a message from a member may raise the term: more than that member can have accepted
+/// from non-members.
 const MAX_TERM_JUMP: u64 = 1 << 48;
 
 /// The status of a server, for display.
@@ -64,13 +66,14 @@ impl Node {
         }
     }
 
-    /// The cluster's clock as this server knows it: it advances on the leader; on other servers it is the largest
-    /// value received.
+    /// The cluster's clock as this server knows it: it advances on the leader; on other servers it
+    /// is the largest value received.
     pub fn cluster_time(&self) -> ClusterTime {
         self.clock.at(self.now)
     }
 
-    /// The [cluster time](Self::cluster_time) at `now`, which must not be before the time of any earlier input.
+    /// The [cluster time](Self::cluster_time) at `now`, which must not be before the time of any
+    /// earlier input.
     pub fn cluster_time_at(&self, now: Time) -> ClusterTime {
         self.clock.at(self.now.max(now))
     }
@@ -89,26 +92,29 @@ impl Node {
         self.log.configuration()
     }
 
-    /// Whether `id` is a member in the newest configuration that is known to be committed or in one after it, or
-    /// the leader that this server follows.
+    /// Whether `id` is a member in the newest configuration that is known to be committed or in one
+    /// after it, or the leader that this server follows.
     pub fn knows(&self, id: NodeId) -> bool {
         self.leader_id() == Some(id)
             || self.log.uncommitted_configurations().any(|known| known.is_member(id))
     }
 
-    /// The term to adopt from a message of `from` with `term`; none if the message is to be ignored.
+    /// The term to adopt from a message of `from` with `term`; none if the message is to be
+    /// ignored.
     ///
-    /// Elections raise the term one by one. A server that sends a term far beyond ours is malicious or broken, and
-    /// following it a few times would use up all terms. A member may raise the term much more than a non-member: it may
-    /// have been partitioned together with malicious servers, and must be able to rejoin. A non-member may be the
-    /// leader of members that we do not know yet, so its term is followed in steps.
+    /// Elections raise the term one by one. A server that sends a term far beyond ours is malicious
+    /// or broken, and following it a few times would use up all terms. A member may raise the term
+    /// much more than a non-member: it may have been partitioned together with malicious servers,
+    /// and must be able to rejoin. A non-member may be the leader of members that we do not know
+    /// yet, so its term is followed in steps.
     pub fn believed_term(&self, from: NodeId, term: Term) -> Option<Term> {
         let current = self.current_term();
         let jump = term.0.saturating_sub(current.0);
         if term > Term::LIMIT || jump > MAX_TERM_JUMP {
             return None;
         }
-        // A server that joins must be able to reach the terms above the fence, and those after a restore.
+        // A server that joins must be able to reach the terms above the fence, and those after a
+        // restore.
         let fence = if self.options.inherits_log { Term::FENCE } else { Term(0) };
         let base = current.max(fence).max(self.options.min_term).max(self.options.plausible_term);
         let most = if self.knows(from) { term } else { Term(base.0 + MAX_UNKNOWN_PEER_TERM_JUMP) };
@@ -137,9 +143,9 @@ impl Node {
 
 /// Accessors for a leader's replication progress.
 impl Node {
-    /// The lowest index that any follower which still responds needs, so that the caller can keep the log that far back
-    /// for a while. A follower that receives a snapshot needs the first index after it. None if this server does not
-    /// lead, or no follower responds.
+    /// The lowest index that any follower which still responds needs, so that the caller can keep
+    /// the log that far back for a while. A follower that receives a snapshot needs the first index
+    /// after it. None if this server does not lead, or no follower responds.
     pub fn oldest_needed_index(&self) -> Option<Index> {
         let needed = self.responsive_followers().map(|progress| match &progress.state {
             ProgressState::Snapshot(stream) => stream.snapshot.last_included.index.next(),
@@ -150,8 +156,9 @@ impl Node {
         needed.min()
     }
 
-    /// The snapshots that are being sent to followers which still respond. The caller should keep each until it is
-    /// installed there: otherwise the transfer starts again, with a newer one. Empty on other servers.
+    /// The snapshots that are being sent to followers which still respond. The caller should keep
+    /// each until it is installed there: otherwise the transfer starts again, with a newer one.
+    /// Empty on other servers.
     pub fn snapshots_sent(&self) -> impl Iterator<Item = EntryId> + '_ {
         self.responsive_followers().filter_map(|progress| match &progress.state {
             ProgressState::Snapshot(stream) => Some(stream.snapshot.last_included),
@@ -177,13 +184,14 @@ impl Node {
             .map(|(&id, progress)| (id, progress))
     }
 
-    /// Whether a follower of this leader lacks at most the entries that were added during the last election timeout
-    /// (thesis §4.2.1). False on other servers.
+    /// Whether a follower of this leader lacks at most the entries that were added during the last
+    /// election timeout (thesis §4.2.1). False on other servers.
     pub fn is_caught_up(&self, id: NodeId) -> bool {
         self.leader().is_some_and(|leader| leader.is_caught_up(id, self.now, &self.options))
     }
 
-    /// The voter that can take over leadership soonest. None if there is no other voter, or this server does not lead.
+    /// The voter that can take over leadership soonest. None if there is no other voter, or this
+    /// server does not lead.
     pub fn best_successor(&self, now: Time) -> Option<NodeId> {
         self.leader()?.best_successor(self.configuration(), now, &self.options)
     }

@@ -1,8 +1,10 @@
-//! Conditions that must hold after every input, and between two inputs. Checked by the tests and the simulator.
+//! Conditions that must hold after every input, and between two inputs. Checked by the tests and
+//! the simulator.
 //!
-//! The chain of the log's pointers, stated once:
-//! `first ≤ snapshot + 1`, `snapshot ≤ applied ≤ applying ≤ commit ≤ last`, `applying ≤ persisted ≤ last`.
-//! `commit ≤ persisted` is *not* required: a quorum can commit what this server's disk has yet to finish.
+//! The chain of the log's pointers, stated once: `first ≤ snapshot + 1`,
+//! `snapshot ≤ applied ≤ applying ≤ commit ≤ last`, `applying ≤ persisted ≤ last`.
+//! `commit ≤ persisted` is *not* required: a quorum can commit what this server's disk has yet to
+//! finish.
 
 use crate::persistence::outbox::MAX_AFTER_DISK;
 use crate::replication::progress::{Progress, ProgressState};
@@ -96,8 +98,8 @@ pub fn check(node: &Node) {
     }
 }
 
-/// Panics if effects are left after [`Node::poll_effect`] has returned none: then a step would wait for the next input. Slow:
-/// it copies the node.
+/// Panics if effects are left after [`Node::poll_effect`] has returned none: then a step would wait
+/// for the next input. Slow: it copies the node.
 pub fn check_drained(node: &Node) {
     assert!(node.is_drained(), "one drain yields all effects of the inputs before it");
 }
@@ -158,7 +160,8 @@ pub fn check_step(before: &Summary, node: &Node) {
     }
 }
 
-/// A leader accepts commands while they fit, one larger command only if nothing else waits, and always its own entries.
+/// A leader accepts commands while they fit, one larger command only if nothing else waits, and
+/// always its own entries.
 fn check_taken(before: &Summary, node: &Node) {
     const OWN_BYTES: usize = 4 << 10;
     let limit = node.options.max_uncommitted_bytes.max(before.uncommitted_bytes);

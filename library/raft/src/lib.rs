@@ -2,11 +2,11 @@
 //!
 #![doc = include_str!("../README.md")]
 //!
-//! What this crate does not know: how messages travel and (without the feature `serde`) how they are encoded, what a
-//! disk is, what a command means, what a snapshot contains, what time it is.
+//! What this crate does not know: how messages travel and (without the feature `serde`) how they
+//! are encoded, what a disk is, what a command means, what a snapshot contains, what time it is.
 //!
-//! It follows "In Search of an Understandable Consensus Algorithm (Extended Version)" (cited as *paper*)
-//! and Ongaro's dissertation (*thesis*), and uses their terms.
+//! It follows "In Search of an Understandable Consensus Algorithm (Extended Version)" (cited as
+//! *paper*) and Ongaro's dissertation (*thesis*), and uses their terms.
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 

@@ -1,16 +1,18 @@
-//! The log as the core sees it: the position and term of each entry, and how far the log is durable and committed.
+//! The log as the core sees it: the position and term of each entry, and how far the log is durable
+//! and committed.
 //!
 //! ```text
 //!   start │ first ……… applied ……… commit ……… persisted ……… submitted ……… last
 //!         │ compacted below        (persisted and commit may stand either way round)
 //! ```
 //!
-//! Old entries are not kept in memory: beyond a size limit they are dropped once applied and durable, and read back by
-//! an effect when a slow follower needs them. The *terms* of the whole log are kept, as runs: a log has few terms, so
-//! the consistency check and fast backup never need a disk.
+//! Old entries are not kept in memory: beyond a size limit they are dropped once applied and
+//! durable, and read back by an effect when a slow follower needs them. The *terms* of the whole
+//! log are kept, as runs: a log has few terms, so the consistency check and fast backup never need
+//! a disk.
 //!
-//! The configuration is part of the log's state: appended with its entry, rolled back with it, carried by
-//! the snapshot (paper §6: "a server always uses the latest configuration in its log").
+//! The configuration is part of the log's state: appended with its entry, rolled back with it,
+//! carried by the snapshot (paper §6: "a server always uses the latest configuration in its log").
 
 use std::collections::VecDeque;
 
@@ -64,9 +66,9 @@ pub struct RaftLog {
 }
 
 impl RaftLog {
-    /// The log after a restart, with `snapshot` applied. Everything after the entry `start` is durable. For the first
-    /// part, up to the snapshot's last entry at most, `unread` has only the first entry of each term; then come
-    /// `entries`.
+    /// The log after a restart, with `snapshot` applied. Everything after the entry `start` is
+    /// durable. For the first part, up to the snapshot's last entry at most, `unread` has only the
+    /// first entry of each term; then come `entries`.
     ///
     /// # Panics
     /// If the parts do not fit together: the caller's recovery has a bug.
@@ -195,14 +197,14 @@ impl RaftLog {
         self.find(index).expect("an index between the log's start and its end")
     }
 
-    /// Whether the entry is in this log, with the same term: then all before it agree as well (the Log
-    /// Matching Property, paper §5.3).
+    /// Whether the entry is in this log, with the same term: then all before it agree as well (the
+    /// Log Matching Property, paper §5.3).
     pub fn matches(&self, id: EntryId) -> bool {
         self.term_at(id.index) == Some(id.term)
     }
 
-    /// The last entry that is not after `id` in index *or* in term: the last one that two logs can share if one of them
-    /// has `id`. None if it would be before the start of the log.
+    /// The last entry that is not after `id` in index *or* in term: the last one that two logs can
+    /// share if one of them has `id`. None if it would be before the start of the log.
     pub(crate) fn last_not_after(&self, id: EntryId) -> Option<EntryId> {
         let index = id.index.min(self.last_index);
         if index < self.start.index {
@@ -224,7 +226,8 @@ impl RaftLog {
             .map_or(&self.snapshot.configuration, |(_, configuration)| configuration)
     }
 
-    /// The index of the entry with the active configuration; for a configuration from a snapshot, the snapshot's last entry.
+    /// The index of the entry with the active configuration; for a configuration from a snapshot,
+    /// the snapshot's last entry.
     pub fn configuration_index(&self) -> Index {
         self.configurations.last().map_or(self.snapshot.last_included.index, |(at, _)| *at)
     }
@@ -249,7 +252,8 @@ impl RaftLog {
     pub(crate) fn append(&mut self, entry: Entry) {
         assert_eq!(entry.id.index, self.last_index.next(), "entries are appended without a hole");
         assert!(entry.id.term >= self.last().term, "terms in a log never decrease");
-        // An entry that a snapshot covers may come back from the disk; its time is before the snapshot's.
+        // An entry that a snapshot covers may come back from the disk; its time is before the
+        // snapshot's.
         let is_covered = entry.id.index <= self.snapshot.last_included.index;
         assert!(is_covered || entry.time >= self.last_time(), "times in a log never decrease");
         if self.terms.last().is_none_or(|run| run.term < entry.id.term) {
@@ -265,7 +269,8 @@ impl RaftLog {
         self.recent.push_back(entry);
     }
 
-    /// The time of the last entry. Entries that are not applied are in memory; applied entries cannot be truncated.
+    /// The time of the last entry. Entries that are not applied are in memory; applied entries
+    /// cannot be truncated.
     pub fn last_time(&self) -> ClusterTime {
         self.recent.back().map_or(self.applied_time, |entry| entry.time.max(self.applied_time))
     }
@@ -278,9 +283,9 @@ impl RaftLog {
         known.map_or(self.applied_time, |entry| entry.time)
     }
 
-    /// Makes the log agree with a leader's slice. Entries that are already there stay, and so do the entries after
-    /// them: an old or duplicated message must not delete what a later one brought (paper figure 2, AppendEntries 3:
-    /// only a *conflicting* entry deletes).
+    /// Makes the log agree with a leader's slice. Entries that are already there stay, and so do
+    /// the entries after them: an old or duplicated message must not delete what a later one
+    /// brought (paper figure 2, AppendEntries 3: only a *conflicting* entry deletes).
     pub(crate) fn splice(&mut self, slice: LogSlice) -> Splice {
         if !self.matches(slice.prev()) {
             return Splice::Missing;
@@ -292,7 +297,8 @@ impl RaftLog {
                 continue;
             }
             if entry.time < self.time_before(entry.id.index) {
-                // This slice is not from a leader: a leader's clock continues from the times in its log.
+                // This slice is not from a leader: a leader's clock continues from the times in its
+                // log.
                 return Splice::Missing;
             }
             if entry.id.index <= self.last_index {
@@ -331,10 +337,11 @@ impl RaftLog {
         self.submitted_index < self.last_index
     }
 
-    /// Returns committed and durable entries that were not yet passed to the caller to be applied: at most `max_bytes`,
-    /// but at least one entry.
+    /// Returns committed and durable entries that were not yet passed to the caller to be applied:
+    /// at most `max_bytes`, but at least one entry.
     ///
-    /// Applied ≤ persisted is our choice: the state never depends on entries that this server could still lose.
+    /// Applied ≤ persisted is our choice: the state never depends on entries that this server could
+    /// still lose.
     pub(crate) fn take_unapplied(&mut self, max_bytes: usize) -> Vec<Entry> {
         let end = self.commit_index.min(self.persisted_index);
         if self.applying_index >= end {
@@ -347,8 +354,8 @@ impl RaftLog {
         entries
     }
 
-    /// Entries from `first` on that are in memory, at most `max_bytes` (but at least one). None if they have been
-    /// dropped from memory.
+    /// Entries from `first` on that are in memory, at most `max_bytes` (but at least one). None if
+    /// they have been dropped from memory.
     pub(crate) fn recent_slice(&self, first: Index, max_bytes: usize) -> Option<Vec<Entry>> {
         (!self.has_dropped(first)).then(|| self.copy_recent(first, self.last_index, max_bytes))
     }
@@ -358,7 +365,8 @@ impl RaftLog {
         index.0 + self.recent.len() as u64 <= self.last_index.0
     }
 
-    /// The entries from `first` to `last`, which are in memory: at most `max_bytes`, but at least one.
+    /// The entries from `first` to `last`, which are in memory: at most `max_bytes`, but at least
+    /// one.
     fn copy_recent(&self, first: Index, last: Index, max_bytes: usize) -> Vec<Entry> {
         /// Of a long backlog only a few entries may fit.
         const USUAL_BATCH: usize = 64;
@@ -404,7 +412,8 @@ impl RaftLog {
         self.id_at(index)
     }
 
-    /// Drops applied and durable entries up to `last` from memory, oldest first, down to `max_bytes`.
+    /// Drops applied and durable entries up to `last` from memory, oldest first, down to
+    /// `max_bytes`.
     pub(crate) fn shrink(&mut self, last: Index, max_bytes: usize) {
         let droppable = last.min(self.last_applied).min(self.persisted_index);
         while self.recent_bytes > max_bytes

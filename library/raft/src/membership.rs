@@ -5,14 +5,14 @@
 //!         asked for           committed        committed: removed members may stop
 //! ```
 //!
-//! One change can replace any set of voters and learners by any other. Every configuration is in force from the moment
-//! it is appended, and is removed if its entry is truncated: the log does that
-//! ([`RaftLog::configuration`](crate::RaftLog::configuration)). The leader begins a change, finishes it whichever
-//! leader began it, and steps down if it is not a member afterwards.
+//! One change can replace any set of voters and learners by any other. Every configuration is in
+//! force from the moment it is appended, and is removed if its entry is truncated: the log does
+//! that ([`RaftLog::configuration`](crate::RaftLog::configuration)). The leader begins a change,
+//! finishes it whichever leader began it, and steps down if it is not a member afterwards.
 //!
-//! Only one change at a time, and none before the leader has committed an entry of its term. Otherwise two changes, of
-//! this leader and of an earlier one, could lead to majorities that do not overlap (Ongaro's message to raft-dev of
-//! July 2015 shows it for single-server changes).
+//! Only one change at a time, and none before the leader has committed an entry of its term.
+//! Otherwise two changes, of this leader and of an earlier one, could lead to majorities that do
+//! not overlap (Ongaro's message to raft-dev of July 2015 shows it for single-server changes).
 
 use crate::replication::leading::Leading;
 use crate::replication::progress::Progress;
@@ -61,11 +61,13 @@ pub enum ChangeError {
 }
 
 impl Node {
-    /// Changes the cluster to the members of `target`: appends C-old,new, or `target` itself if the voters stay the
-    /// same; the rest follows automatically. The change is done when a configuration with these voters and without old
-    /// ones is committed. Until then it may be lost if this server loses its leadership.
+    /// Changes the cluster to the members of `target`: appends C-old,new, or `target` itself if the
+    /// voters stay the same; the rest follows automatically. The change is done when a
+    /// configuration with these voters and without old ones is committed. Until then it may be lost
+    /// if this server loses its leadership.
     ///
-    /// A change is refused if the servers that respond would not be a quorum afterwards, unless `force` is set.
+    /// A change is refused if the servers that respond would not be a quorum afterwards, unless
+    /// `force` is set.
     pub fn change_membership(
         &mut self,
         now: Time,
@@ -147,8 +149,9 @@ impl Leading<'_> {
         id
     }
 
-    /// The steps of a change that a leader takes by itself. C-new follows when C-old,new is committed, whichever leader
-    /// began the change; and learners that are to be voters become voters. Returns whether it took a step.
+    /// The steps of a change that a leader takes by itself. C-new follows when C-old,new is
+    /// committed, whichever leader began the change; and learners that are to be voters become
+    /// voters. Returns whether it took a step.
     pub(crate) fn advance_change(&mut self) -> bool {
         if !self.is_configuration_committed() {
             return false;
@@ -163,8 +166,8 @@ impl Leading<'_> {
             && self.promote_learners()
     }
 
-    /// Promotes a learner that is to become a voter once it has caught up: earlier it could only delay the others
-    /// (thesis §4.2.1). Returns whether a change has begun.
+    /// Promotes a learner that is to become a voter once it has caught up: earlier it could only
+    /// delay the others (thesis §4.2.1). Returns whether a change has begun.
     fn promote_learners(&mut self) -> bool {
         let mut target = self.configuration().clone();
         for (&id, &learner) in &self.configuration().learners {
@@ -179,9 +182,9 @@ impl Leading<'_> {
         target.voters != self.configuration().voters && self.begin_change(&target, false).is_ok()
     }
 
-    /// Once a change is committed, its removed members are dropped. Returns whether this leader is one of them: it
-    /// has managed a cluster without itself until now. Then it asks the voter that can take over soonest to campaign
-    /// at once, and must step down (paper §6).
+    /// Once a change is committed, its removed members are dropped. Returns whether this leader is
+    /// one of them: it has managed a cluster without itself until now. Then it asks the voter that
+    /// can take over soonest to campaign at once, and must step down (paper §6).
     pub(crate) fn finish_change(&mut self) -> bool {
         let changed_at = Some(self.log.configuration_index());
         let is_finished = self.leader.finished_change == changed_at;
@@ -201,8 +204,8 @@ impl Leading<'_> {
         true
     }
 
-    /// A removed follower may not have acknowledged C-new yet, and its reply will be ignored. One append without
-    /// entries, after those that were sent before, tells it that C-new is committed.
+    /// A removed follower may not have acknowledged C-new yet, and its reply will be ignored. One
+    /// append without entries, after those that were sent before, tells it that C-new is committed.
     fn drop_removed_followers(&mut self) {
         let c_new = self.log.id_at(self.log.configuration_index());
         let configuration = self.log.configuration();

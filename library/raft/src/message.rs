@@ -1,8 +1,8 @@
 //! The messages between servers: one variant for each kind, with only its own fields.
 //!
-//! Every message is sent in an [`Envelope`] that names the sender's current term (paper §5.1). Unlike
-//! in the paper, Heartbeat is a message of its own,
-//! replies are enums, PreVote, ReadIndex and TimeoutNow come from the dissertation.
+//! Every message is sent in an [`Envelope`] that names the sender's current term (paper §5.1).
+//! Unlike in the paper, Heartbeat is a message of its own, replies are enums, PreVote, ReadIndex
+//! and TimeoutNow come from the dissertation.
 
 use std::fmt;
 
@@ -23,8 +23,8 @@ pub struct Envelope {
     pub message: Message,
 }
 
-/// Numbers a leader's rounds of heartbeats within its term. A response to round `r` proves that the sender
-/// still followed this leader after round `r` began.
+/// Numbers a leader's rounds of heartbeats within its term. A response to round `r` proves that the
+/// sender still followed this leader after round `r` began.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Round(pub u64);
@@ -45,8 +45,8 @@ pub enum Message {
         /// Its last entry.
         last: EntryId,
     },
-    /// The reply to PreVote. Its envelope contains the voter's term, so a refusal also tells the sender about a newer
-    /// term.
+    /// The reply to PreVote. Its envelope contains the voter's term, so a refusal also tells the
+    /// sender about a newer term.
     PreVoteReply {
         /// The term that was proposed.
         proposed_term: Term,
@@ -57,8 +57,8 @@ pub enum Message {
     RequestVote {
         /// The candidate's last entry.
         last: EntryId,
-        /// Set when the leader itself asked for this election (thesis §3.10): voters then ignore that they heard
-        /// from a leader recently.
+        /// Set when the leader itself asked for this election (thesis §3.10): voters then ignore
+        /// that they heard from a leader recently.
         leadership_transfer: bool,
     },
     /// The response to RequestVote.
@@ -77,7 +77,8 @@ pub enum Message {
     AppendEntriesReply(AppendReply),
     /// "I am the leader", sent in a lane that large appends do not delay.
     Heartbeat {
-        /// The highest committed index up to which the receiver is known to agree with the leader's log.
+        /// The highest committed index up to which the receiver is known to agree with the leader's
+        /// log.
         commit_index: Index,
         /// The leader's latest round.
         round: Round,
@@ -89,8 +90,8 @@ pub enum Message {
         /// The round of the heartbeat.
         round: Round,
     },
-    /// Carries the commit index when there are no entries to send it with. Never acknowledged: it may be lost, because
-    /// the next append or heartbeat contains the same.
+    /// Carries the commit index when there are no entries to send it with. Never acknowledged: it
+    /// may be lost, because the next append or heartbeat contains the same.
     CommitNotice {
         /// As in a heartbeat: no further than the receiver is known to agree with the leader's log.
         commit_index: Index,
@@ -109,9 +110,10 @@ pub enum Message {
         /// The progress of the transfer.
         reply: SnapshotReply,
     },
-    /// The reply to a vote request, an append, a heartbeat or a snapshot of an older term: the paper's "reply false if term <
-    /// currentTerm". Only the term of its envelope has an effect. Its receiver may be campaigning in that term by now, or leading
-    /// it, and would count any other reply as one to a current request.
+    /// The reply to a vote request, an append, a heartbeat or a snapshot of an older term: the
+    /// paper's "reply false if term < currentTerm". Only the term of its envelope has an effect.
+    /// Its receiver may be campaigning in that term by now, or leading it, and would count any
+    /// other reply as one to a current request.
     NewerTerm,
     /// "Campaign now": leadership is being transferred (thesis §3.10).
     TimeoutNow,
@@ -142,8 +144,8 @@ pub enum AppendReply {
     Rejected {
         /// The entry that it lacks.
         prev: EntryId,
-        /// The last entry of the follower that could agree with the leader's log: at or before `prev`, in index and in
-        /// term. One reply skips a whole term (paper §5.3).
+        /// The last entry of the follower that could agree with the leader's log: at or before
+        /// `prev`, in index and in term. One reply skips a whole term (paper §5.3).
         hint: EntryId,
     },
 }
@@ -174,8 +176,8 @@ pub enum SnapshotReply {
 }
 
 impl Message {
-    /// Whether a server may reply to this. Replies and notices never get a reply, so two servers cannot exchange
-    /// messages endlessly.
+    /// Whether a server may reply to this. Replies and notices never get a reply, so two servers
+    /// cannot exchange messages endlessly.
     pub fn is_request(&self) -> bool {
         match self {
             Message::PreVote { .. }
@@ -196,7 +198,8 @@ impl Message {
         }
     }
 
-    /// Whether a follower sends this to its leader as a reply, which shows that the follower is alive.
+    /// Whether a follower sends this to its leader as a reply, which shows that the follower is
+    /// alive.
     pub fn is_response_to_leader(&self) -> bool {
         matches!(
             self,
@@ -218,7 +221,8 @@ impl Message {
         )
     }
 
-    /// Whether it may wait behind large appends and snapshots; all other messages have a lane of their own.
+    /// Whether it may wait behind large appends and snapshots; all other messages have a lane of
+    /// their own.
     pub fn is_bulk(&self) -> bool {
         matches!(
             self,

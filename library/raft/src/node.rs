@@ -1,12 +1,12 @@
 //! One server of a Raft cluster: its state, its inputs, and the drain that turns both into effects.
 //!
-//! Inputs change the state and put messages into the outbox; [`Node::poll_effect`] returns what is to be sent, written
-//! and applied as effects. So entries proposed together go into one write and one append for each follower, without a
-//! timer: one drain is one batch.
+//! Inputs change the state and put messages into the outbox; [`Node::poll_effect`] returns what is
+//! to be sent, written and applied as effects. So entries proposed together go into one write and
+//! one append for each follower, without a timer: one drain is one batch.
 //!
-//! The rules of each chapter of the paper are in separate modules. Most of them hold only a view of the node:
-//! [`Leading`], [`Following`], or the replication to one follower. Only an election changes the role, so
-//! [`election`](crate::election) holds the whole node.
+//! The rules of each chapter of the paper are in separate modules. Most of them hold only a view of
+//! the node: [`Leading`], [`Following`], or the replication to one follower. Only an election
+//! changes the role, so [`election`](crate::election) holds the whole node.
 
 use bytes::Bytes;
 
@@ -25,8 +25,9 @@ use crate::{
 
 /// The persistent state that a server loads at startup.
 ///
-/// A new cluster begins with [`Restored::bootstrap`] on each of its servers. The default is an empty disk: a server
-/// that joins a cluster begins with it, and knows no members until a leader sends it the log.
+/// A new cluster begins with [`Restored::bootstrap`] on each of its servers. The default is an
+/// empty disk: a server that joins a cluster begins with it, and knows no members until a leader
+/// sends it the log.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub struct Restored {
     /// The term and vote.
@@ -35,18 +36,20 @@ pub struct Restored {
     pub snapshot: Snapshot,
     /// The entry that the durable log follows: at or below the snapshot's last.
     pub log_start: EntryId,
-    /// The first entry of each term in the part of the log that is not in `entries`. That part ends at the snapshot's
-    /// last entry at the latest. It is read from the disk if a follower needs it.
+    /// The first entry of each term in the part of the log that is not in `entries`. That part ends
+    /// at the snapshot's last entry at the latest. It is read from the disk if a follower needs it.
     pub unread: Vec<EntryId>,
     /// The rest of the durable log.
     pub entries: Vec<Entry>,
 }
 
 impl Restored {
-    /// The initial state of every server of a new cluster: no entries, and the cluster's first configuration.
+    /// The initial state of every server of a new cluster: no entries, and the cluster's first
+    /// configuration.
     ///
-    /// All servers must be given the same configuration, and each only once: a server that has lost its disk could vote
-    /// twice in a term. Such a server must be removed, and must join again under a new id.
+    /// All servers must be given the same configuration, and each only once: a server that has lost
+    /// its disk could vote twice in a term. Such a server must be removed, and must join again
+    /// under a new id.
     ///
     /// # Panics
     /// If `configuration` does not pass [`Configuration::check`].
@@ -120,8 +123,8 @@ pub struct Node {
 impl Node {
     /// Creates a node, for a first start or a restart. It begins as a follower (paper §5.2).
     ///
-    /// `seed` must differ between servers and between starts of the same server: election timeouts and
-    /// read ids come from it.
+    /// `seed` must differ between servers and between starts of the same server: election timeouts
+    /// and read ids come from it.
     ///
     /// # Panics
     /// If `options` do not pass [`Options::check`], or `restored` is inconsistent.
@@ -161,9 +164,10 @@ impl Node {
         self.random = Random::new(seed);
     }
 
-    // ---- Inputs -------------------------------------------------------------------------------------
+    // ---- Inputs ---------------------------------------------------------------------------------
 
-    /// Advances time and fires due timers. Call this no later than [`Node::next_deadline`]; calling it earlier does no harm.
+    /// Advances time and fires due timers. Call this no later than [`Node::next_deadline`]; calling
+    /// it earlier does no harm.
     pub fn on_time(&mut self, now: Time) {
         self.observe(now);
         match &self.role {
@@ -194,12 +198,13 @@ impl Node {
             return;
         }
         let Some(believed_term) = self.believed_term(envelope.from, envelope.term) else { return };
-        // A leader transfers leadership only to a member that has the whole log, and such a member knows its leader.
+        // A leader transfers leadership only to a member that has the whole log, and such a member
+        // knows its leader.
         if envelope.message == Message::TimeoutNow && !self.knows(envelope.from) {
             return;
         }
-        // A leader that was paused must notice that its lease is over before it acts on a message. But a follower's
-        // reply counts from its arrival, even if it was read late.
+        // A leader that was paused must notice that its lease is over before it acts on a message.
+        // But a follower's reply counts from its arrival, even if it was read late.
         if !envelope.message.is_response_to_leader() {
             self.check_leadership();
         }
@@ -207,8 +212,8 @@ impl Node {
             self.reply_to_stale(&envelope);
             return;
         }
-        // The exception to the rule below: while a leader is alive, a vote request is refused and does not raise our
-        // term (thesis §4.2.3).
+        // The exception to the rule below: while a leader is alive, a vote request is refused and
+        // does not raise our term (thesis §4.2.3).
         if self.leader_is_alive() && self.refuse_disturbance(&envelope) {
             return;
         }
@@ -220,8 +225,8 @@ impl Node {
         }
     }
 
-    /// Appends a command to the leader's log and returns its entry. The entry may still be lost if this server loses
-    /// its leadership. [`Pending`](crate::Pending) reports the outcome.
+    /// Appends a command to the leader's log and returns its entry. The entry may still be lost if
+    /// this server loses its leadership. [`Pending`](crate::Pending) reports the outcome.
     pub fn propose(&mut self, now: Time, command: Bytes) -> Result<EntryId, ProposeError> {
         let mut leading = self.take_proposal(now)?;
         let Options { max_command_bytes, max_uncommitted_bytes, .. } = *leading.options;
@@ -253,7 +258,8 @@ impl Node {
         }
     }
 
-    /// Reports that the write `token` and all writes before it are durable, and their messages have been sent.
+    /// Reports that the write `token` and all writes before it are durable, and their messages have
+    /// been sent.
     pub fn on_persisted(&mut self, now: Time, token: WriteToken) {
         self.observe(now);
         let Some(durable_index) = self.outbox.on_persisted(token) else { return };
@@ -273,9 +279,10 @@ impl Node {
         }
     }
 
-    /// Pauses apply, for example because the caller's state is corrupt. The caller drops all entries that it has not
-    /// applied. None are emitted until [`Node::resume_apply`], or until a snapshot is installed: meanwhile one is accepted even
-    /// if the log has its entries (see [`Node::send_snapshot`]).
+    /// Pauses apply, for example because the caller's state is corrupt. The caller drops all
+    /// entries that it has not applied. None are emitted until [`Node::resume_apply`], or until a
+    /// snapshot is installed: meanwhile one is accepted even if the log has its entries (see
+    /// [`Node::send_snapshot`]).
     pub fn pause_apply(&mut self, now: Time) {
         self.observe(now);
         (self.is_apply_paused, self.log.applying_index) = (true, self.log.last_applied);
@@ -292,7 +299,8 @@ impl Node {
         self.is_apply_paused = false;
     }
 
-    /// Drops applied entries from memory, unless a follower is known to lack them. That saves a busy member 12 MiB.
+    /// Drops applied entries from memory, unless a follower is known to lack them. That saves a
+    /// busy member 12 MiB.
     fn shrink_log(&mut self) {
         let lacked_after = match &self.role {
             Role::Leader(leader) => {
@@ -321,8 +329,8 @@ impl Node {
         }
     }
 
-    /// Reports that a message was not sent, because the caller's queue to its receiver is full. Its content is sent again
-    /// once the receiver has replied to any message.
+    /// Reports that a message was not sent, because the caller's queue to its receiver is full. Its
+    /// content is sent again once the receiver has replied to any message.
     pub fn on_not_sent(&mut self, now: Time, envelope: &Envelope) {
         self.observe(now);
         if envelope.term == self.current_term()
@@ -340,7 +348,7 @@ impl Node {
         }
     }
 
-    // ---- Outputs ------------------------------------------------------------------------------------
+    // ---- Outputs --------------------------------------------------------------------------------
 
     /// The next effect. Call this until it returns none, after one or more inputs.
     #[must_use]
@@ -353,7 +361,8 @@ impl Node {
         self.outbox.pop()
     }
 
-    /// Whether the effects gathered last were all: without another input there is nothing more to do.
+    /// Whether the effects gathered last were all: without another input there is nothing more to
+    /// do.
     pub(crate) fn is_drained(&self) -> bool {
         let mut node = self.clone();
         node.gather();
@@ -371,7 +380,7 @@ impl Node {
         }
     }
 
-    // ---- Internal -----------------------------------------------------------------------------------
+    // ---- Internal -------------------------------------------------------------------------------
 
     pub(crate) fn observe(&mut self, now: Time) {
         self.has_input = true;
@@ -409,7 +418,8 @@ impl Node {
         self.leading()?.follower(id)
     }
 
-    /// A message from the leader of our term makes this server its follower. None if the sender cannot be that leader.
+    /// A message from the leader of our term makes this server its follower. None if the sender
+    /// cannot be that leader.
     fn follow(&mut self, leader_id: NodeId) -> Option<Following<'_>> {
         match &mut self.role {
             Role::Follower(Follower { leader_id: Some(known), heard_at, .. })
@@ -418,7 +428,8 @@ impl Node {
                 *heard_at = Some(self.now);
                 self.reset_election_deadline();
             }
-            // At most one leader per term (paper §5.2): a second one means that the cluster is broken.
+            // At most one leader per term (paper §5.2): a second one means that the cluster is
+            // broken.
             Role::Leader(_) | Role::Follower(Follower { leader_id: Some(_), .. }) => return None,
             Role::Follower(Follower { leader_id: None, .. })
             | Role::PreCandidate(_)
@@ -436,7 +447,8 @@ impl Node {
         Some(Following { leader_id, options, clock, log, outbox, follower, is_installing })
     }
 
-    /// Handles a message of our term. Returns none if it is not meant for this role, and has no effect.
+    /// Handles a message of our term. Returns none if it is not meant for this role, and has no
+    /// effect.
     fn handle(&mut self, envelope: Envelope) -> Option<()> {
         let Envelope { from, message, .. } = envelope;
         match message {
@@ -477,7 +489,8 @@ impl Node {
 
     /// A message of an old term has no effect; the reply tells its sender our term (paper §5.1).
     ///
-    /// The sender may lead our term by now, and then takes the reply for a current one. So nothing in it may count.
+    /// The sender may lead our term by now, and then takes the reply for a current one. So nothing
+    /// in it may count.
     fn reply_to_stale(&mut self, envelope: &Envelope) {
         let reply = match &envelope.message {
             Message::PreVote { proposed_term, .. } => {

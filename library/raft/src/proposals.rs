@@ -1,9 +1,10 @@
 //! The outcome of proposals: three kinds, never mixed.
 //!
-//! A proposal is *committed* when its entry is applied. It is *certainly not committed* when an entry of
-//! another term is committed at its index. Everything else is *unknown*. Even if the leader stepped down, or
-//! the entry was truncated from its log, another server may still have the entry, win an election and commit
-//! it. The transcript `a_truncated_entry_comes_back_and_commits` shows that case.
+//! A proposal is *committed* when its entry is applied. It is *certainly not committed* when an
+//! entry of another term is committed at its index. Everything else is *unknown*. Even if the
+//! leader stepped down, or the entry was truncated from its log, another server may still have the
+//! entry, win an election and commit it. The transcript `a_truncated_entry_comes_back_and_commits`
+//! shows that case.
 
 use std::collections::BTreeMap;
 
@@ -45,8 +46,8 @@ impl<T> Pending<T> {
         self.proposals.insert(EntryIdByIndex { index: id.index, term: id.term }, proposal);
     }
 
-    /// Reports that the committed entry `id` is applied. Returns the outcomes that this decides, in order. Every applied
-    /// entry must be reported, in order.
+    /// Reports that the committed entry `id` is applied. Returns the outcomes that this decides, in
+    /// order. Every applied entry must be reported, in order.
     pub fn on_applied(&mut self, id: EntryId) -> Vec<(ProposalOutcome, T)> {
         let mut ends = Vec::new();
         while let Some(entry) = self.proposals.first_entry()
@@ -64,7 +65,8 @@ impl<T> Pending<T> {
         ends
     }
 
-    /// Reports that a snapshot up to `last_included` replaced the log. Returns the proposals it covers, whose outcome is unknown.
+    /// Reports that a snapshot up to `last_included` replaced the log. Returns the proposals it
+    /// covers, whose outcome is unknown.
     pub fn on_snapshot_installed(&mut self, last_included: Index) -> Vec<T> {
         let mut ends = Vec::new();
         while let Some(entry) = self.proposals.first_entry()

@@ -1,16 +1,17 @@
 //! Quorum calculations: pure functions of a configuration and of one value for each server.
 //!
-//! One function, [`quorum_value`], serves every decision that needs a quorum: the commit index (over match indexes,
-//! paper §5.3), check-quorum (over the times when each server last responded), ReadIndex (over the rounds that each has
-//! acknowledged), elections (over votes). For a joint configuration it is the minimum of both sets of voters (paper
-//! §6), so callers need not know about joint consensus.
+//! One function, [`quorum_value`], serves every decision that needs a quorum: the commit index
+//! (over match indexes, paper §5.3), check-quorum (over the times when each server last responded),
+//! ReadIndex (over the rounds that each has acknowledged), elections (over votes). For a joint
+//! configuration it is the minimum of both sets of voters (paper §6), so callers need not know
+//! about joint consensus.
 
 use std::collections::BTreeMap;
 
 use crate::{Configuration, NodeId, Quorum, Voters};
 
-/// The largest value that a quorum of every set of voters has reached: voters with a quorum of the votes have at least
-/// this value. Without voters it is the smallest value.
+/// The largest value that a quorum of every set of voters has reached: voters with a quorum of the
+/// votes have at least this value. Without voters it is the smallest value.
 pub fn quorum_value<T: Ord + Copy + Default>(
     configuration: &Configuration,
     quorum: Quorum,
@@ -36,7 +37,8 @@ fn half_value<T: Ord + Copy + Default>(
             sum >= quorum_votes
         })
     };
-    // For the few voters of a cluster this is faster than sorting the values, which needs an allocation.
+    // For the few voters of a cluster this is faster than sorting the values, which needs an
+    // allocation.
     let mut largest = None;
     for (id, _) in voters.iter() {
         let value = value_of(id);
@@ -58,8 +60,8 @@ pub enum VoteResult {
     Pending,
 }
 
-/// Counts votes. Servers that are not voters or have not responded do not count; each voter counts once, however often
-/// its reply arrived.
+/// Counts votes. Servers that are not voters or have not responded do not count; each voter counts
+/// once, however often its reply arrived.
 pub fn vote_result(configuration: &Configuration, votes: &BTreeMap<NodeId, bool>) -> VoteResult {
     let granted = quorum_value(configuration, Quorum::Election, |id| votes.get(&id) == Some(&true));
     let still_possible =

@@ -1,7 +1,7 @@
 //! The core's own randomness: a small generator that is a value, seeded in the constructor.
 //!
-//! SplitMix64 (Steele, Lea, Flood 2014). Only election timeouts and the first read id come from it, so its
-//! quality matters little; but it must be the same on every machine.
+//! SplitMix64 (Steele, Lea, Flood 2014). Only election timeouts and the first read id come from it,
+//! so its quality matters little; but it must be the same on every machine.
 
 /// A seeded generator.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

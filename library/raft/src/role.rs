@@ -1,5 +1,5 @@
-//! The four roles, each with the data that only it has (paper figure 4, with the pre-candidate of thesis
-//! §9.6).
+//! The four roles, each with the data that only it has (paper figure 4, with the pre-candidate of
+//! thesis §9.6).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,8 +50,8 @@ pub(crate) struct Follower {
     /// When the last message from the leader arrived; none after the connection to it broke.
     pub(crate) heard_at: Option<Time>,
     pub(crate) election_deadline: Time,
-    /// The highest commit index that the leader of this term has sent. It may come from an out-of-order append; it is
-    /// also valid for the entries that fill the gap.
+    /// The highest commit index that the leader of this term has sent. It may come from an
+    /// out-of-order append; it is also valid for the entries that fill the gap.
     pub(crate) leader_commit: Index,
     /// Appends that arrived before their predecessors.
     pub(crate) out_of_order: OutOfOrderAppends,
@@ -60,8 +60,8 @@ pub(crate) struct Follower {
 }
 
 impl Follower {
-    /// A follower without a leader, or one that has just received from `leader_id`. Its election deadline is not set
-    /// yet.
+    /// A follower without a leader, or one that has just received from `leader_id`. Its election
+    /// deadline is not set yet.
     pub(crate) fn new(now: Time, leader_id: Option<NodeId>) -> Follower {
         Follower {
             leader_id,
@@ -93,8 +93,8 @@ pub(crate) struct Leader {
     /// The state of every other member.
     pub(crate) progress: BTreeMap<NodeId, Progress>,
     pub(crate) heartbeat_deadline: Time,
-    /// A quorum has responded recently enough to lead until then at least: every reply postpones the deadline. A change
-    /// of the voters resets it.
+    /// A quorum has responded recently enough to lead until then at least: every reply postpones
+    /// the deadline. A change of the voters resets it.
     pub(crate) quorum_until: Time,
     /// The index of the no-op entry that began the term: reads wait until it is committed.
     pub(crate) first_index_of_term: Index,
@@ -106,7 +106,8 @@ pub(crate) struct Leader {
 }
 
 impl Leader {
-    /// The value that a commit quorum has reached: `own` is this server's, `of` returns that of a follower.
+    /// The value that a commit quorum has reached: `own` is this server's, `of` returns that of a
+    /// follower.
     pub(crate) fn reached_by_quorum<T: Ord + Copy + Default>(
         &self,
         configuration: &Configuration,
@@ -119,9 +120,9 @@ impl Leader {
         })
     }
 
-    /// The voter that can take over soonest, if there is another one. A follower that has been silent for two
-    /// heartbeats may be dead, and a broken connection turns a stream into a probe. Among the others, the one with the
-    /// longest log is chosen.
+    /// The voter that can take over soonest, if there is another one. A follower that has been
+    /// silent for two heartbeats may be dead, and a broken connection turns a stream into a probe.
+    /// Among the others, the one with the longest log is chosen.
     pub(crate) fn best_successor(
         &self,
         configuration: &Configuration,
@@ -137,7 +138,8 @@ impl Leader {
         best.map(|(&id, _)| id)
     }
 
-    /// Whether a follower lacks at most the entries that were added during the last election timeout (thesis §4.2.1).
+    /// Whether a follower lacks at most the entries that were added during the last election
+    /// timeout (thesis §4.2.1).
     pub(crate) fn is_caught_up(&self, id: NodeId, now: Time, options: &Options) -> bool {
         let limit_us = options.election_timeout_us;
         self.progress.get(&id).is_some_and(|progress| {

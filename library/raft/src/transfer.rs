@@ -22,8 +22,9 @@ pub enum TransferError {
 }
 
 impl Node {
-    /// Transfers leadership to `target`: no more proposals are accepted, the target is brought up to date, then told to
-    /// campaign at once. A transfer that takes longer than an election timeout is aborted.
+    /// Transfers leadership to `target`: no more proposals are accepted, the target is brought up
+    /// to date, then told to campaign at once. A transfer that takes longer than an election
+    /// timeout is aborted.
     pub fn transfer_leadership(&mut self, now: Time, target: NodeId) -> Result<(), TransferError> {
         self.observe(now);
         let leader_id = self.leader_id();
@@ -66,8 +67,8 @@ impl Leading<'_> {
         }
     }
 
-    /// Thesis §3.10: "If leadership transfer does not complete after about an election timeout, the prior
-    /// leader aborts the transfer and resumes accepting client requests."
+    /// Thesis §3.10: "If leadership transfer does not complete after about an election timeout, the
+    /// prior leader aborts the transfer and resumes accepting client requests."
     pub(crate) fn abort_late_transfer(&mut self) {
         if let Some(transfer) =
             self.leader.transfer.take_if(|transfer| transfer.deadline <= self.now)
@@ -76,9 +77,9 @@ impl Leading<'_> {
         }
     }
 
-    /// A leader steps down although its followers are healthy. The follower with the longest log campaigns at once, so
-    /// that the others need not wait for an election timeout. If that follower lacks entries, it is not elected, and
-    /// the timeout applies as usual.
+    /// A leader steps down although its followers are healthy. The follower with the longest log
+    /// campaigns at once, so that the others need not wait for an election timeout. If that
+    /// follower lacks entries, it is not elected, and the timeout applies as usual.
     pub(crate) fn name_successor(&mut self) {
         let configuration = self.log.configuration();
         let voters = self.leader.progress.iter().filter(|&(&id, _)| configuration.is_voter(id));

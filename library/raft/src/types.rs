@@ -1,14 +1,16 @@
 //! The terms of the paper as types: times, terms, indexes, servers, and the ids of entries.
 //!
-//! There is no logic here. Newtypes prevent using a term as an index, and `Option` is used where the paper uses zero
-//! for "none", except for [`EntryId::ZERO`], the position before the first entry (the paper's `prevLogIndex = 0`).
+//! There is no logic here. Newtypes prevent using a term as an index, and `Option` is used where
+//! the paper uses zero for "none", except for [`EntryId::ZERO`], the position before the first
+//! entry (the paper's `prevLogIndex = 0`).
 
 use std::fmt;
 use std::num::NonZeroU64;
 use std::ops::Add;
 use std::time::Duration;
 
-/// A point on the caller's clock, in microseconds. Any monotonic scale will do: only differences matter.
+/// A point on the caller's clock, in microseconds. Any monotonic scale will do: only differences
+/// matter.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct Time(pub u64);
 
@@ -41,8 +43,8 @@ impl Time {
 pub struct ClusterTime(pub u64);
 
 impl ClusterTime {
-    /// The largest valid time (more than a hundred thousand years). Messages with later times are ignored, so that a
-    /// later time always exists.
+    /// The largest valid time (more than a hundred thousand years). Messages with later times are
+    /// ignored, so that a later time always exists.
     pub const LIMIT: ClusterTime = ClusterTime(1 << 62);
 
     /// The point `duration_us` later.
@@ -77,20 +79,23 @@ impl fmt::Display for ClusterTime {
     }
 }
 
-/// A term: the logical clock that numbers leaders (paper §5.1). Term 0 is before the first election.
+/// A term: the logical clock that numbers leaders (paper §5.1). Term 0 is before the first
+/// election.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Term(pub u64);
 
 impl Term {
-    /// The largest valid term. Messages with later terms are ignored, so that the next term always exists.
+    /// The largest valid term. Messages with later terms are ignored, so that the next term always
+    /// exists.
     pub const LIMIT: Term = Term(1 << 62);
 
     /// The highest term in which a cluster may [begin](crate::Options::min_term).
     pub const MAX_START: Term = Term(1 << 47);
 
-    /// In an [inherited log](crate::Options::inherits_log), the predecessor leads the terms below this one. A power of ten, so that
-    /// its last term is still recognizable in the digits of later terms.
+    /// In an [inherited log](crate::Options::inherits_log), the predecessor leads the terms below
+    /// this one. A power of ten, so that its last term is still recognizable in the digits of later
+    /// terms.
     pub const FENCE: Term = Term(1_000_000_000);
 
     /// The term after this one.
@@ -112,7 +117,8 @@ impl fmt::Display for Term {
 pub struct Index(pub u64);
 
 impl Index {
-    /// The largest valid index. Snapshots with later indexes are ignored, so that the next index always exists.
+    /// The largest valid index. Snapshots with later indexes are ignored, so that the next index
+    /// always exists.
     pub const LIMIT: Index = Index(1 << 62);
 
     /// The position after this one.

@@ -1,8 +1,8 @@
 //! Applies committed entries: fast ones in the event loop, slow ones on a worker.
 //!
-//! One command may delete a million keys, and a member that applies it in its event loop sends no heartbeats meanwhile. So a
-//! slow command goes to a worker, with all entries behind it in its batch. The result does not depend on where an entry is
-//! applied.
+//! One command may delete a million keys, and a member that applies it in its event loop sends no
+//! heartbeats meanwhile. So a slow command goes to a worker, with all entries behind it in its
+//! batch. The result does not depend on where an entry is applied.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -36,8 +36,8 @@ pub(crate) struct Committed {
 /// The command of an entry and its proposal, if it has one.
 pub(crate) type Decoded<C> = Option<(ProposalId, Body<C>)>;
 
-/// An entry that this version cannot execute. The leader could, or it would not be in the log. Skipping it would make
-/// this member's state differ from the others'.
+/// An entry that this version cannot execute. The leader could, or it would not be in the log.
+/// Skipping it would make this member's state differ from the others'.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
     "entry {id} of the log was written by a newer version, or by one with other commands: {why}. Start this member with that version"
@@ -58,7 +58,8 @@ pub(crate) fn decode<M: StateMachine>(
     command::decode::<M>(bytes, level).map(Some).map_err(|why| NotUnderstood { id: entry.id, why })
 }
 
-/// Whether only the replica can tell if its state may get this entry: see [`settlement`](crate::settlement).
+/// Whether only the replica can tell if its state may get this entry: see
+/// [`settlement`](crate::settlement).
 fn needs_admission(entry: &Entry) -> bool {
     let Payload::Command(bytes) = &entry.payload else { return false };
     matches!(
@@ -67,7 +68,8 @@ fn needs_admission(entry: &Entry) -> bool {
     )
 }
 
-/// The members that a configuration removes, which follows the one `before`. (A joint one removes only learners.)
+/// The members that a configuration removes, which follows the one `before`. (A joint one removes
+/// only learners.)
 pub(crate) fn removed_between(
     before: &Configuration,
     configuration: &Configuration,
@@ -110,7 +112,8 @@ impl<M: StateMachine> State<M> {
         outcome
     }
 
-    /// The new state is a function of the old one and the entry alone (paper §2). After an error nothing has changed.
+    /// The new state is a function of the old one and the entry alone (paper §2). After an error
+    /// nothing has changed.
     fn apply_with<E>(
         &mut self,
         committed: &Committed,
@@ -162,7 +165,8 @@ impl<M: StateMachine> State<M> {
         // More often at the beginning: members may have begun with different states.
         let is_due = index.0.is_multiple_of(compare_entries)
             || index.0 < compare_entries && index.0.is_power_of_two();
-        // Inherited states are expected to differ until one is chosen, and a newer release may hash fields that the others lack.
+        // Inherited states are expected to differ until one is chosen, and a newer release may hash
+        // fields that the others lack.
         let is_compared = is_due && !self.is_unsettled() && !self.may_have_newer_fields();
         Ok(Outcome {
             id,
@@ -178,7 +182,8 @@ impl<M: StateMachine> State<M> {
         })
     }
 
-    /// Applies a command of the machine, if its conditions hold. None if the machine's own storage has it already.
+    /// Applies a command of the machine, if its conditions hold. None if the machine's own storage
+    /// has it already.
     fn execute<E>(
         &mut self,
         context: &mut Context<'_>,
@@ -285,8 +290,9 @@ impl<M: StateMachine> State<M> {
 
     /// Takes the machine from the cluster's level to a higher one.
     fn upgrade(&mut self, context: &mut Context<'_>, level: u8, schema: &Schema) {
-        // Each member has loaded a snapshot of the older level at another time, so whatever `apply` has done to new fields differs between
-        // them. Loading one now gives all the same. If that fails the state is unchanged, and stopping would not help: no rollback is left.
+        // Each member has loaded a snapshot of the older level at another time, so whatever `apply`
+        // has done to new fields differs between them. Loading one now gives all the same. If that
+        // fails the state is unchanged, and stopping would not help: no rollback is left.
         let mut bytes = Vec::new();
         if self
             .cluster
@@ -304,7 +310,8 @@ impl<M: StateMachine> State<M> {
         }
     }
 
-    /// Applies the next committed entry without a replica: for tools and checkers. `before` is the configuration in force before it.
+    /// Applies the next committed entry without a replica: for tools and checkers. `before` is the
+    /// configuration in force before it.
     pub fn replay(
         &mut self,
         entry: Entry,
@@ -352,7 +359,8 @@ pub enum ApplyError {
     /// The member must stop.
     #[error(transparent)]
     NotUnderstood(#[from] NotUnderstood),
-    /// [`SlowCommands::try_apply`](crate::capability::SlowCommands::try_apply) failed; it is tried again.
+    /// [`SlowCommands::try_apply`](crate::capability::SlowCommands::try_apply) failed; it is tried
+    /// again.
     #[error("the state machine cannot read what it needs for entry {id}: {why}")]
     Unreadable {
         /// The entry.
@@ -369,7 +377,8 @@ pub struct ApplyJob<M> {
     pub(crate) entries: VecDeque<Committed>,
     pub(crate) level: FeatureLevel,
     pub(crate) compare_entries: u64,
-    /// The job ends early at this many [unsaved bytes](crate::capability::Files::unsaved_bytes): a small entry may add many.
+    /// The job ends early at this many [unsaved bytes](crate::capability::Files::unsaved_bytes): a
+    /// small entry may add many.
     pub(crate) max_unsaved_bytes: u64,
 }
 

@@ -1,7 +1,7 @@
 //! The names of all files in a data directory.
 //!
-//! The log defines the names of its own files, and the disk those of the files that it uses itself (`lock`, `headroom`,
-//! `*.new`).
+//! The log defines the names of its own files, and the disk those of the files that it uses itself
+//! (`lock`, `headroom`, `*.new`).
 
 /// The directory of a member in its data directory. It contains the identity.
 pub const MEMBER_DIR: &str = "member";
@@ -13,7 +13,8 @@ pub const CHECKPOINT_DIR: &str = "snap";
 /// The [record](crate::identity::MemberRecord) of the member that the directory belongs to.
 pub const IDENTITY_FILE: &str = "identity";
 
-/// In the directory of the log: the rest of the name has the directory id and the boot of the last start with this log.
+/// In the directory of the log: the rest of the name has the directory id and the boot of the last
+/// start with this log.
 pub const LOG_OWNER_PREFIX: &str = "owner-";
 
 /// The part of a checkpoint that the one before it does not have.

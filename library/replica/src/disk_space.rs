@@ -1,9 +1,9 @@
 //! Whether there is space on the disks of this member and of the others.
 //!
-//! A member needs space for the next segment of its log and for its next checkpoint, which may have to be written
-//! completely. Both are reserved in advance. While one of them cannot be reserved, the member's disk is *short*. The
-//! member tells the others repeatedly, so that their information about a member that is gone expires. The consequences
-//! are decided where writes are accepted.
+//! A member needs space for the next segment of its log and for its next checkpoint, which may have
+//! to be written completely. Both are reserved in advance. While one of them cannot be reserved,
+//! the member's disk is *short*. The member tells the others repeatedly, so that their information
+//! about a member that is gone expires. The consequences are decided where writes are accepted.
 
 use std::collections::BTreeMap;
 
@@ -20,10 +20,11 @@ const BELIEVED_REPETITIONS: u64 = 4;
 pub(crate) struct DiskSpace {
     /// There was no space for the log's next segment.
     is_log_full: bool,
-    /// How much space is reserved for the next checkpoint; none if that is not known, or may have changed.
+    /// How much space is reserved for the next checkpoint; none if that is not known, or may have
+    /// changed.
     reserved_bytes: Option<u64>,
-    /// Whether the last reservation was less than requested. (A state that has outgrown the reservation does not prove a
-    /// lack of space: the worker may have been busy.)
+    /// Whether the last reservation was less than requested. (A state that has outgrown the
+    /// reservation does not prove a lack of space: the worker may have been busy.)
     is_refused: bool,
     /// After a failed attempt the next one waits until then.
     retry_at: Option<Time>,
@@ -71,8 +72,8 @@ impl DiskSpace {
         self.tolerated_until.take_if(|until| *until <= now).is_some()
     }
 
-    /// Whether a checkpoint should be taken so that the log can free a segment. If that does not help, it is repeated
-    /// only from time to time.
+    /// Whether a checkpoint should be taken so that the log can free a segment. If that does not
+    /// help, it is repeated only from time to time.
     pub(crate) fn is_urgent(&self, now: Time) -> bool {
         self.is_log_full && self.urgent_from <= now
     }
@@ -118,7 +119,8 @@ impl DiskSpace {
         (self.reserved_bytes, self.retry_at) = (None, None);
     }
 
-    /// The checkpoint worker has reserved this much. Returns whether other files should be given up for it.
+    /// The checkpoint worker has reserved this much. Returns whether other files should be given up
+    /// for it.
     pub(crate) fn on_reserved(
         &mut self,
         now: Time,
@@ -159,7 +161,8 @@ impl DiskSpace {
         std::mem::replace(&mut self.is_over_quota, is_over_quota) != is_over_quota
     }
 
-    /// Determines whether the disk is short if this much is needed. Returns whether that has changed.
+    /// Determines whether the disk is short if this much is needed. Returns whether that has
+    /// changed.
     pub(crate) fn reassess(&mut self, needed_bytes: u64) -> bool {
         let was_short = self.is_short;
         self.is_short = match self.reserved_bytes {

@@ -1,8 +1,9 @@
 //! Notices that the leader has fallen silent, before the election timeout does.
 //!
-//! A leader whose machine has stopped closes no connection. But if it has been punctual, a few missing heartbeats say nearly as
-//! much. The result is the same hint as a broken connection: it may be wrong, and it leads to an election only if a quorum
-//! has come to the same conclusion, each member by itself.
+//! A leader whose machine has stopped closes no connection. But if it has been punctual, a few
+//! missing heartbeats say nearly as much. The result is the same hint as a broken connection: it
+//! may be wrong, and it leads to an election only if a quorum has come to the same conclusion, each
+//! member by itself.
 
 use tenure_raft::{NodeId, Options, Time};
 
@@ -23,7 +24,8 @@ pub(crate) struct FailureDetector {
     timeout_us: u64,
     /// The leader, and when it was last heard.
     leader: Option<(NodeId, Time)>,
-    /// A leader that was suspected, and when it was last heard. If it is heard again soon, the suspicion was false.
+    /// A leader that was suspected, and when it was last heard. If it is heard again soon, the
+    /// suspicion was false.
     suspect: Option<(NodeId, Time)>,
     /// The longest recent silence, and until when it is recent.
     longest: (u64, Time),
@@ -34,7 +36,8 @@ pub(crate) struct FailureDetector {
 impl FailureDetector {
     pub(crate) fn new(options: &Options) -> FailureDetector {
         let timeout_us = options.election_timeout_us + options.election_spread_us;
-        // Three heartbeats must be missing. An operator who has raised the timeout wants more tolerance here too.
+        // Three heartbeats must be missing. An operator who has raised the timeout wants more
+        // tolerance here too.
         let least_us = (options.heartbeat_interval_us * 7 / 2).max(timeout_us / 3);
         FailureDetector {
             least_us,
@@ -58,8 +61,8 @@ impl FailureDetector {
     /// Something has arrived from a member.
     pub(crate) fn hear(&mut self, now: Time, from: NodeId) {
         let (heard_at, memory_us) = match &mut self.leader {
-            // Members are late while they replay their logs, which says little about the time after. So an early silence is soon
-            // forgotten, unless it has caused a false suspicion.
+            // Members are late while they replay their logs, which says little about the time
+            // after. So an early silence is soon forgotten, unless it has caused a false suspicion.
             Some((leader, heard_at)) if *leader == from => {
                 let uptime_us = now.since_us(self.started_at.unwrap_or(now));
                 (Some(std::mem::replace(heard_at, now)), MEMORY_US.min(uptime_us))

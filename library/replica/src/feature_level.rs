@@ -1,10 +1,11 @@
 //! What a member understands, as one number, and the level that the cluster has agreed to use.
 //!
-//! While a cluster is upgraded, one member after the other, members of two versions run side by side. All of them
-//! execute every entry, so none may be written that one of them cannot execute. Each member publishes the level that it
-//! understands. When all of them have published a level, the leader raises the cluster to it, by an entry; only then
-//! are commands of that level proposed. The cluster's level never falls: a member that does not understand it stops
-//! with a message. A new cluster begins with the level of its first leader, so its founders should have one version.
+//! While a cluster is upgraded, one member after the other, members of two versions run side by
+//! side. All of them execute every entry, so none may be written that one of them cannot execute.
+//! Each member publishes the level that it understands. When all of them have published a level,
+//! the leader raises the cluster to it, by an entry; only then are commands of that level proposed.
+//! The cluster's level never falls: a member that does not understand it stops with a message. A
+//! new cluster begins with the level of its first leader, so its founders should have one version.
 
 use std::fmt;
 
@@ -55,10 +56,10 @@ pub enum Incompatible {
 /// The paths of the opaque types in a machine's commands and state, such as `Command::Put.link`.
 ///
 /// A type is opaque if serde does not reveal its fields and variants: tagged and untagged enums,
-/// structs with a flattened field, dynamic values such as JSON, and strings and integers that accept
-/// only unusual values, such as an enum that is written as its name or number. So are the elements
-/// of a tuple after an opaque type, and types beyond 32 levels of nesting or 48 KiB of schema.
-/// See [`StateMachine::command_level`] for the effect on an upgrade.
+/// structs with a flattened field, dynamic values such as JSON, and strings and integers that
+/// accept only unusual values, such as an enum that is written as its name or number. So are the
+/// elements of a tuple after an opaque type, and types beyond 32 levels of nesting or 48 KiB of
+/// schema. See [`StateMachine::command_level`] for the effect on an upgrade.
 pub fn opaque_paths<M: StateMachine>() -> Vec<String> {
     [M::Command::shape().opaque_paths("Command"), M::state_shape().opaque_paths("Self")].concat()
 }
@@ -80,7 +81,8 @@ impl Release {
         Release { level, machine_level: M::FEATURE_LEVEL, schema }
     }
 
-    /// Whether it can be a member of a cluster with this level and schema. Level 0 is that of a cluster before its first leader.
+    /// Whether it can be a member of a cluster with this level and schema. Level 0 is that of a
+    /// cluster before its first leader.
     pub(crate) fn check(&self, level: u8, schema: &Schema) -> Result<(), Incompatible> {
         let cluster = FeatureLevel(level);
         if cluster > self.level {

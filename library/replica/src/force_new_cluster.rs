@@ -1,12 +1,13 @@
-//! A member that survives the loss of a majority, and becomes the only one of its cluster (`Options::forces_new_cluster`).
+//! A member that survives the loss of a majority, and becomes the only one of its cluster
+//! (`Options::forces_new_cluster`).
 //!
-//! It does what a new leader does, and keeps its whole log: the last entries may have been committed, and acknowledged to
-//! clients, without this member knowing. All of them are applied. The next place in the log is taken by a configuration
-//! with this member alone.
+//! It does what a new leader does, and keeps its whole log: the last entries may have been
+//! committed, and acknowledged to clients, without this member knowing. All of them are applied.
+//! The next place in the log is taken by a configuration with this member alone.
 //!
-//! The result is stored as a checkpoint that replaces the log, like one that another member has sent. Until its
-//! manifest is durable nothing has changed, and from then on the others are removed members: there is no moment at
-//! which this member would listen to them.
+//! The result is stored as a checkpoint that replaces the log, like one that another member has
+//! sent. Until its manifest is durable nothing has changed, and from then on the others are removed
+//! members: there is no moment at which this member would listen to them.
 
 use tenure_disk::Disk;
 use tenure_raft::{Configuration, Entry, EntryId, NodeId, Payload, Snapshot, Term};
@@ -18,8 +19,9 @@ use crate::state::State;
 use crate::timeline::first_term;
 use crate::{MemberInfo, RecoveryError, Start};
 
-/// How far the term is raised at least. The lost members may come back and elect leaders among themselves; none of their entries
-/// may have the index and the term of a different entry here. So it is more than the elections of any outage.
+/// How far the term is raised at least. The lost members may come back and elect leaders among
+/// themselves; none of their entries may have the index and the term of a different entry here. So
+/// it is more than the elections of any outage.
 const TERM_JUMP: u64 = 1 << 16;
 
 impl<D: Disk> Recovery<D> {
@@ -59,8 +61,8 @@ impl<D: Disk> Recovery<D> {
         Ok(())
     }
 
-    /// Applies the whole log to `state`, and removes all other members. Durable when it returns; the member is then recovered
-    /// again, and started.
+    /// Applies the whole log to `state`, and removes all other members. Durable when it returns;
+    /// the member is then recovered again, and started.
     pub fn force_new_cluster<M: StateMachine>(
         mut self,
         start: &Start,

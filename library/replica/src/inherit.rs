@@ -1,6 +1,8 @@
-//! The files of a member that continues the log of another Raft implementation (see [`tenure_raft::Options::inherits_log`]).
+//! The files of a member that continues the log of another Raft implementation (see
+//! [`tenure_raft::Options::inherits_log`]).
 //!
-//! Each function replaces what an earlier attempt has left, and is not atomic: the caller keeps the source until it has returned.
+//! Each function replaces what an earlier attempt has left, and is not atomic: the caller keeps the
+//! source until it has returned.
 
 use bytes::Bytes;
 use tenure_disk::Disk;
@@ -100,7 +102,8 @@ pub fn encode_command<M: StateMachine>(id: ProposalId, command: &M::Command) -> 
     command::encode::<M>(id, command, Conditions::default())
 }
 
-/// The payload of an entry that only the predecessor can execute. A member [rejects](crate::Rejection::UnknownEntry) its state there.
+/// The payload of an entry that only the predecessor can execute. A member
+/// [rejects](crate::Rejection::UnknownEntry) its state there.
 pub fn encode_unknown(id: ProposalId) -> Bytes {
     command::encode_for_cluster(id, ClusterCommand::Unknown)
 }

@@ -1,8 +1,8 @@
 //! What a member asks its environment to do, and the responses.
 //!
 //! There are two workers with a disk each (see [`LogWorker`](crate::LogWorker) and
-//! [`CheckpointWorker`](crate::CheckpointWorker)); each does its jobs in order and answers each. This crate does not
-//! know whether they run on threads or in simulated time.
+//! [`CheckpointWorker`](crate::CheckpointWorker)); each does its jobs in order and answers each.
+//! This crate does not know whether they run on threads or in simulated time.
 
 use tenure_raft::{Event, Index, NodeId};
 
@@ -30,7 +30,8 @@ pub enum Job<M: StateMachine> {
     Checkpoint(CheckpointJob<M>),
     /// For the worker that executes long commands. There is one such job at a time.
     Apply(ApplyJob<M>),
-    /// [Save](MemberRecord::update) the record, and then call [`on_record_saved`](crate::Replica::on_record_saved).
+    /// [Save](MemberRecord::update) the record, and then call
+    /// [`on_record_saved`](crate::Replica::on_record_saved).
     SaveRecord(Box<MemberRecord>),
     /// A value to drop on a background thread, because that is slow.
     Discard(Garbage),

@@ -1,8 +1,9 @@
 //! The queue of messages to one peer in one lane: in order, bounded in bytes and in age.
 //!
-//! A bound on the number of messages would not bound memory or time: four thousand appends are four gigabytes, and take
-//! minutes on a slow link. A message that finds no space is returned at once, so that its sender knows that it was not
-//! sent. A message that a later term has made useless is skipped when its turn comes.
+//! A bound on the number of messages would not bound memory or time: four thousand appends are four
+//! gigabytes, and take minutes on a slow link. A message that finds no space is returned at once,
+//! so that its sender knows that it was not sent. A message that a later term has made useless is
+//! skipped when its turn comes.
 //!
 //! The server's senders and the simulator's network both use this queue.
 
@@ -24,7 +25,8 @@ pub struct LaneBounds {
 impl LaneBounds {
     /// For heartbeats, votes, and all replies: they are small, and worthless when they are old.
     pub const URGENT: LaneBounds = LaneBounds { max_bytes: 4 << 20, max_age_us: 2_000_000 };
-    /// For entries, snapshot chunks and forwarded writes, which can take half a minute on a slow link.
+    /// For entries, snapshot chunks and forwarded writes, which can take half a minute on a slow
+    /// link.
     pub const BULK: LaneBounds = LaneBounds { max_bytes: 64 << 20, max_age_us: 30_000_000 };
 }
 
@@ -82,8 +84,8 @@ impl Lane {
         None
     }
 
-    /// Whether the message is an append or a snapshot of a leader that has been replaced since: no member would accept
-    /// it.
+    /// Whether the message is an append or a snapshot of a leader that has been replaced since: no
+    /// member would accept it.
     fn is_over(&self, message: &PeerMessage) -> bool {
         let PeerMessage::Raft(envelope) = message else { return false };
         let is_large = matches!(

@@ -24,14 +24,16 @@ pub enum PeerMessage {
     ChangeMembers(ChangeMembers),
     /// The result of such a change.
     MembersChanged(MembersChanged),
-    /// Whether the sender's disk is low on space. Sent when that changes, and repeatedly while the disk is short.
+    /// Whether the sender's disk is low on space. Sent when that changes, and repeatedly while the
+    /// disk is short.
     DiskSpace {
         /// Whether the disk is low on space.
         is_short: bool,
     },
     /// The last durable log index of each member.
     Acknowledged(Acknowledged),
-    /// What a follower has applied, for the leader. The leader returns it if its own log contradicts it.
+    /// What a follower has applied, for the leader. The leader returns it if its own log
+    /// contradicts it.
     LogHash(LogHash),
     /// The sender's state after an entry, for the leader.
     StateHash {
@@ -40,7 +42,8 @@ pub enum PeerMessage {
         /// The hash of the state.
         hash: u64,
     },
-    /// The state that the sender has inherited, for the leader; none if it is asked, and has no such state to compare.
+    /// The state that the sender has inherited, for the leader; none if it is asked, and has no
+    /// such state to compare.
     StateReport(Option<StateReport>),
     /// Asks for that report before a snapshot is sent.
     StateQuery(StateQuery),
@@ -91,14 +94,18 @@ pub struct StateQuery {
     pub data_hash: u64,
 }
 
-/// Help for a member with damaged or obsolete files. Each request is repeated as long as it is needed.
+/// Help for a member with damaged or obsolete files. Each request is repeated as long as it is
+/// needed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Repair {
-    /// From [`Repair::repair_request`](crate::capability::Repair::repair_request), for all other members.
+    /// From [`Repair::repair_request`](crate::capability::Repair::repair_request), for all other
+    /// members.
     Request(Bytes),
-    /// From [`Repair::serve_repair`](crate::capability::Repair::serve_repair); empty if the sender has none of the data.
+    /// From [`Repair::serve_repair`](crate::capability::Repair::serve_repair); empty if the sender
+    /// has none of the data.
     Response(Bytes),
-    /// For the leader: the sender cannot apply the entry at this index, and needs a snapshot that covers it.
+    /// For the leader: the sender cannot apply the entry at this index, and needs a snapshot that
+    /// covers it.
     NeedsSnapshot(Index),
     /// For the leader: the sender needs an entry after this index, to take a checkpoint at.
     NeedsEntry(Index),
@@ -115,8 +122,8 @@ pub struct LogHash {
     pub hash: u64,
 }
 
-/// Sent by a leader to all members from time to time. A member that comes back with less was restored from an older
-/// copy.
+/// Sent by a leader to all members from time to time. A member that comes back with less was
+/// restored from an older copy.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Acknowledged {
     /// The leader's term.
@@ -144,15 +151,16 @@ pub struct Archived {
 
 /// Writes that a follower received from clients, on their way to the leader.
 ///
-/// They are meant only for the leader *of `term`*. So once the sender has applied an entry of a later term, it knows
-/// that the writes not applied by then never will be, and may try again.
+/// They are meant only for the leader *of `term`*. So once the sender has applied an entry of a
+/// later term, it knows that the writes not applied by then never will be, and may try again.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Forward {
     /// The term of the leader that they are for.
     pub term: Term,
     /// The sender's boot number.
     pub boot: u64,
-    /// All attempts below this one are finished: the leader need not remember them, and does not take them again.
+    /// All attempts below this one are finished: the leader need not remember them, and does not
+    /// take them again.
     pub oldest_attempt: u64,
     /// The commands with their headers, ascending by attempt.
     pub commands: Vec<Bytes>,
@@ -180,8 +188,8 @@ pub enum ForwardRefusal {
     Overloaded,
     /// Too few members have space for the write on their disks.
     NoSpace,
-    /// The leader cannot read the command, or the command breaks a rule that the sender does not know: the two have
-    /// different versions.
+    /// The leader cannot read the command, or the command breaks a rule that the sender does not
+    /// know: the two have different versions.
     Unsupported,
 }
 
@@ -222,7 +230,9 @@ pub struct ChangeMembers {
     pub change: MemberChange,
     /// Make the change even if the reachable members would not be a quorum afterwards.
     pub force: bool,
-    /// For [`ClusterHooks::may_change_members`](crate::capability::ClusterHooks::may_change_members). Not empty.
+    /// For
+    /// [`ClusterHooks::may_change_members`](crate::capability::ClusterHooks::may_change_members).
+    /// Not empty.
     pub caller: Option<Bytes>,
 }
 
@@ -285,8 +295,9 @@ impl PeerMessage {
         FRAME_BYTES + body_bytes
     }
 
-    /// Whether it is a response to a message that its receiver sent as a leader. Such a message shows that its sender is
-    /// alive. It must be processed before a leader concludes that no quorum answers.
+    /// Whether it is a response to a message that its receiver sent as a leader. Such a message
+    /// shows that its sender is alive. It must be processed before a leader concludes that no
+    /// quorum answers.
     pub fn is_response(&self) -> bool {
         matches!(self, PeerMessage::Raft(envelope) if envelope.message.is_response_to_leader())
     }

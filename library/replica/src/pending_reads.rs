@@ -1,7 +1,8 @@
 //! Tracks clients' linearizable reads.
 //!
-//! Waiting reads share one read index request to the leader; reads that arrive while it is open share the
-//! next one, which overlaps it if it takes long. A read has no effect, so a request that was lost or refused is simply repeated.
+//! Waiting reads share one read index request to the leader; reads that arrive while it is open
+//! share the next one, which overlaps it if it takes long. A read has no effect, so a request that
+//! was lost or refused is simply repeated.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -60,9 +61,11 @@ impl PendingReads {
         self.count
     }
 
-    /// From when the leader should be asked: at once, or when the latest request has been in flight for the time of an overlap.
+    /// From when the leader should be asked: at once, or when the latest request has been in flight
+    /// for the time of an overlap.
     pub(crate) fn next_request_at(&self, options: &Options) -> Time {
-        // With more, the core would give up the oldest request for each new one, and none would ever complete.
+        // With more, the core would give up the oldest request for each new one, and none would
+        // ever complete.
         if self.waiting.is_empty()
             || self.in_flight.len() >= MAX_IN_FLIGHT.min(options.max_waiting_reads)
         {
@@ -79,7 +82,8 @@ impl PendingReads {
 
     /// The leader confirmed: the reads may be served once `index` is applied.
     pub(crate) fn on_ready(&mut self, read: ReadId, index: Index) {
-        // The reads of earlier requests arrived before this one was sent, so they need not wait for a response that may be lost.
+        // The reads of earlier requests arrived before this one was sent, so they need not wait for
+        // a response that may be lost.
         if let Some(at) = self.position(read) {
             let reads = self.in_flight.drain(..=at).flat_map(|batch| batch.reads);
             self.confirmed.entry(index).or_default().extend(reads);
@@ -121,7 +125,8 @@ impl PendingReads {
         if self.count == 0 { retry } else { self.next_deadline.unwrap_or(Time::NEVER).min(retry) }
     }
 
-    /// Cancels the requests that were open too long. Removes and returns the reads that have timed out.
+    /// Cancels the requests that were open too long. Removes and returns the reads that have timed
+    /// out.
     pub(crate) fn expire(&mut self, now: Time, retry_us: u64) -> Vec<RequestId> {
         while let Some(batch) =
             self.in_flight.pop_front_if(|batch| batch.asked_at.after(retry_us) <= now)

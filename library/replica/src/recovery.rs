@@ -1,11 +1,12 @@
 //! From a data directory to a member that can run.
 //!
 //! 1. The newest checkpoint gives the state and the last entry that it includes.
-//! 2. The log gives the term, the vote and the entries. Recovered entries are durable once the log is open.
-//! 3. If the log does not contain the checkpoint's last entry, the checkpoint came from another member and the crash
-//!    happened before the log was reset: it is reset now.
-//! 4. Raft receives the log after the checkpoint; entries are applied again when Raft says that they are committed.
-//!    Older entries, which are kept for followers, stay on the disk.
+//! 2. The log gives the term, the vote and the entries. Recovered entries are durable once the log
+//!    is open.
+//! 3. If the log does not contain the checkpoint's last entry, the checkpoint came from another
+//!    member and the crash happened before the log was reset: it is reset now.
+//! 4. Raft receives the log after the checkpoint; entries are applied again when Raft says that
+//!    they are committed. Older entries, which are kept for followers, stay on the disk.
 
 use tenure_disk::Disk;
 use tenure_raft::{
@@ -98,7 +99,8 @@ impl RecoveryError {
 /// The parameters for starting a replica.
 #[derive(Clone, Debug)]
 pub struct Start {
-    /// The member that the data belongs to, with this start [counted](MemberRecord::count_start) and saved.
+    /// The member that the data belongs to, with this start [counted](MemberRecord::count_start)
+    /// and saved.
     pub record: MemberRecord,
     /// The settings of the member.
     pub options: Options,
@@ -123,7 +125,8 @@ pub struct Started<M: StateMachine, D: Disk> {
 }
 
 impl<M: StateMachine, D: Disk> Started<M, D> {
-    /// The commands in the log after the checkpoint. They are applied when they are known to be committed.
+    /// The commands in the log after the checkpoint. They are applied when they are known to be
+    /// committed.
     pub fn unapplied_commands(&self) -> impl Iterator<Item = M::Command> {
         self.unapplied.iter().filter_map(|entry| {
             match apply::decode::<M>(entry, FeatureLevel::MAX) {
@@ -134,9 +137,9 @@ impl<M: StateMachine, D: Disk> Started<M, D> {
     }
 }
 
-/// To be called before a new record is saved. It creates the log of a new directory before its record, so that a record without a
-/// log means that the log was lost. A member without its log has forgotten which entries it acknowledged and how it voted, and must
-/// not start.
+/// To be called before a new record is saved. It creates the log of a new directory before its
+/// record, so that a record without a log means that the log was lost. A member without its log has
+/// forgotten which entries it acknowledged and how it voted, and must not start.
 pub fn prepare_log<D: Disk>(
     has_record: bool,
     log_disk: D,
@@ -163,8 +166,9 @@ pub fn prepare_log<D: Disk>(
     }
 }
 
-/// Gives a new member a state to begin with, as the result of entry 1. To be called before the first start, on every member of the
-/// new cluster, with the same arguments. `term` is that of the cluster that the state comes from, or 0.
+/// Gives a new member a state to begin with, as the result of entry 1. To be called before the
+/// first start, on every member of the new cluster, with the same arguments. `term` is that of the
+/// cluster that the state comes from, or 0.
 pub fn begin_with<M: StateMachine, D: Disk>(
     checkpoint_disk: D,
     machine: M,
@@ -206,7 +210,8 @@ pub(crate) fn take_checkpoint<M: StateMachine, D: Disk>(
     }
 }
 
-/// Recovers a member from its two directories. `machine` is in its initial state, or in the one that it has stored itself.
+/// Recovers a member from its two directories. `machine` is in its initial state, or in the one
+/// that it has stored itself.
 pub fn start<M: StateMachine, D: Disk>(
     start: Start,
     machine: M,
@@ -260,8 +265,9 @@ impl Start {
     }
 }
 
-/// The first half of [`start`]: reads the directories, finishes what a crash has interrupted, and loads the newest checkpoint into
-/// `state`. If the disk is full, it can be repeated with the same state.
+/// The first half of [`start`]: reads the directories, finishes what a crash has interrupted, and
+/// loads the newest checkpoint into `state`. If the disk is full, it can be repeated with the same
+/// state.
 pub fn recover<M: StateMachine, D: Disk>(
     start: &Start,
     state: &mut State<M>,
@@ -280,7 +286,8 @@ pub fn recover<M: StateMachine, D: Disk>(
         ..Snapshot::default()
     });
     let last_included = snapshot.last_included;
-    // Entries in the checkpoint are kept for followers: they may be far more than what is to be applied again.
+    // Entries in the checkpoint are kept for followers: they may be far more than what is to be
+    // applied again.
     let (mut wal, recovered) = Wal::open_behind(log_disk, *log_options, last_included.index.0)?;
     let recovered_hard_state = recovered.hard_state.map(|state| HardState {
         current_term: Term(state.current_term),
@@ -307,8 +314,8 @@ pub fn recover<M: StateMachine, D: Disk>(
             format!("the log begins after {log_start}, the checkpoint ends at {last_included}");
         return Err(RecoveryError::Mismatch(why));
     } else {
-        // The checkpoint may have become durable before the term in which it arrived. This member sent nothing in that
-        // term, so it did not vote.
+        // The checkpoint may have become durable before the term in which it arrived. This member
+        // sent nothing in that term, so it did not vote.
         if hard_state.current_term < last_included.term {
             hard_state = HardState { current_term: last_included.term, voted_for: None };
             let record =

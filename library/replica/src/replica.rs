@@ -1,9 +1,9 @@
 //! One member: consensus, the state machine, and the requests that connect them.
 //!
-//! All decisions are made here or in the submodules; work that takes time is returned as a [`Job`]. A write: `write →
-//! propose (batched) → Log ∥ Send → quorum → apply → Reply`. A linearizable read: `read → read index (one round for all
-//! that wait) → applied ≥ index → Reply with a snapshot`. A follower does the same, but forwards writes to the leader
-//! and asks it for the read index.
+//! All decisions are made here or in the submodules; work that takes time is returned as a [`Job`].
+//! A write: `write → propose (batched) → Log ∥ Send → quorum → apply → Reply`. A linearizable read:
+//! `read → read index (one round for all that wait) → applied ≥ index → Reply with a snapshot`. A
+//! follower does the same, but forwards writes to the leader and asks it for the read index.
 
 mod acknowledged;
 mod applying;
@@ -117,7 +117,8 @@ pub struct Replica<M: StateMachine> {
     comparison: ConsistencyCheck,
     settling: Settling,
     applying: ApplyQueue,
-    /// See [`Incremental::forget_changes`](crate::capability::Incremental::forget_changes). A fork that comes back from the worker must forget them too.
+    /// See [`Incremental::forget_changes`](crate::capability::Incremental::forget_changes). A fork
+    /// that comes back from the worker must forget them too.
     forgotten_through: u128,
     publication: Publication,
     peers: Peers,
@@ -226,9 +227,10 @@ impl<M: StateMachine> Replica<M> {
         replica
     }
 
-    // ---- Clients ------------------------------------------------------------------------------------
+    // ---- Clients --------------------------------------------------------------------------------
 
-    /// Proposes a command, through the leader if that is another member. Always followed by a [`Job::Reply`].
+    /// Proposes a command, through the leader if that is another member. Always followed by a
+    /// [`Job::Reply`].
     pub fn propose(&mut self, now: Time, command: &M::Command) -> RequestId {
         self.propose_if(now, command, Conditions::default())
     }
@@ -263,8 +265,8 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Changes the configuration, if this member leads: see [`Node::change_membership`]. It is done when the
-    /// configuration is committed. For clients there is [`Replica::change_members`].
+    /// Changes the configuration, if this member leads: see [`Node::change_membership`]. It is done
+    /// when the configuration is committed. For clients there is [`Replica::change_members`].
     pub fn change_membership(
         &mut self,
         now: Time,
@@ -281,7 +283,7 @@ impl<M: StateMachine> Replica<M> {
         self.node.allow_switch(self.now, is_allowed);
     }
 
-    // ---- Time and workers ---------------------------------------------------------------------------
+    // ---- Time and workers -----------------------------------------------------------------------
 
     /// Advances the clock, and handles expired timeouts.
     pub fn on_time(&mut self, now: Time) {
@@ -392,7 +394,7 @@ impl<M: StateMachine> Replica<M> {
         self.jobs.pop_front()
     }
 
-    // ---- Inspection ---------------------------------------------------------------------------------
+    // ---- Inspection -----------------------------------------------------------------------------
 
     /// The identity in its data directory.
     pub fn identity(&self) -> &Identity {
@@ -409,8 +411,9 @@ impl<M: StateMachine> Replica<M> {
         &self.node
     }
 
-    /// The state machine. None while a worker has it, which happens only to one without a [fork](StateMachine::fork). Until the
-    /// member [has caught up](Self::has_caught_up), it may be older than it was before a restart.
+    /// The state machine. None while a worker has it, which happens only to one without a
+    /// [fork](StateMachine::fork). Until the member [has caught up](Self::has_caught_up), it may be
+    /// older than it was before a restart.
     pub fn machine(&self) -> Option<&M> {
         self.slot.machine()
     }
@@ -436,13 +439,14 @@ impl<M: StateMachine> Replica<M> {
         self.space.is_short()
     }
 
-    // ---- Internal -----------------------------------------------------------------------------------
+    // ---- Internal -------------------------------------------------------------------------------
 
     fn observe(&mut self, now: Time) {
         self.now = self.now.max(now);
     }
 
-    /// The id of proposals for which no client waits. The attempts of the others are counted from one.
+    /// The id of proposals for which no client waits. The attempts of the others are counted from
+    /// one.
     fn own_proposal(&self) -> ProposalId {
         ProposalId { member: self.identity.member_id, boot: self.identity.boot, attempt: 0 }
     }

@@ -11,8 +11,9 @@ pub struct RequestId(pub u64);
 pub enum Reply<O> {
     /// To [`Replica::propose`](crate::Replica::propose): the output of the state machine.
     Write(Result<O, Failure>),
-    /// To [`Replica::read`](crate::Replica::read). If it succeeds, [`Replica::machine`](crate::Replica::machine) is present
-    /// until the next job is polled, and contains every write that completed before the read began. Also to
+    /// To [`Replica::read`](crate::Replica::read). If it succeeds,
+    /// [`Replica::machine`](crate::Replica::machine) is present until the next job is polled, and
+    /// contains every write that completed before the read began. Also to
     /// [`Replica::extend_timers`](crate::Replica::extend_timers), which promises neither.
     Read(Result<(), Failure>),
     /// To [`Replica::change_members`](crate::Replica::change_members).
@@ -43,7 +44,8 @@ impl From<Failure> for ChangeFailure {
     }
 }
 
-/// Why a request failed. "Not executed" and "outcome unknown" are never mixed: only the former may be retried blindly.
+/// Why a request failed. "Not executed" and "outcome unknown" are never mixed: only the former may
+/// be retried blindly.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Failure {
@@ -85,7 +87,8 @@ pub enum Failure {
     /// Outcome unknown: the member stopped while the request was in flight.
     #[error("the member stopped while the request was in flight")]
     Interrupted,
-    /// Not executed now, but perhaps earlier: the session has expired, or has gone on to a later sequence number.
+    /// Not executed now, but perhaps earlier: the session has expired, or has gone on to a later
+    /// sequence number.
     #[error("the session has expired, or has already executed a later command")]
     SessionExpired,
     /// Executed earlier: its session has no output for it that this release can decode.

@@ -1,7 +1,8 @@
 //! A new cluster that begins with the checkpoint of another.
 //!
-//! The old cluster went on after its backup, and applications have used its later indexes and terms as ids and fencing tokens. So the new
-//! one continues far above them. Its clock continues at the backup's time, so that timers keep what was left of them.
+//! The old cluster went on after its backup, and applications have used its later indexes and terms
+//! as ids and fencing tokens. So the new one continues far above them. Its clock continues at the
+//! backup's time, so that timers keep what was left of them.
 
 use tenure_disk::Disk;
 use tenure_raft::{Configuration, Entry, EntryId, Index, Payload, Snapshot};
@@ -13,7 +14,8 @@ use crate::machine::StateMachine;
 use crate::recovery::{RecoveryError, check_understood, take_checkpoint};
 use crate::state::State;
 
-/// A restore in progress, into the checkpoint directory of a member that has never run. Nothing is durable before it is finished.
+/// A restore in progress, into the checkpoint directory of a member that has never run. Nothing is
+/// durable before it is finished.
 pub struct Restore<M, D: Disk> {
     checkpoints: CheckpointWorker<D>,
     state: State<M>,
@@ -62,7 +64,8 @@ impl<M: StateMachine, D: Disk> Restore<M, D> {
     }
 }
 
-/// The state of a backup, to which later entries of its log can be applied. No clock runs, and no timer fires.
+/// The state of a backup, to which later entries of its log can be applied. No clock runs, and no
+/// timer fires.
 pub struct Replay<M, D: Disk> {
     checkpoints: CheckpointWorker<D>,
     state: State<M>,
@@ -110,8 +113,9 @@ impl<M: StateMachine, D: Disk> Replay<M, D> {
         Ok(())
     }
 
-    /// Takes a checkpoint if that frees at least so many [unsaved bytes](crate::capability::Files::unsaved_bytes). It is one of the old
-    /// cluster, so this is only for a directory that no member will start from.
+    /// Takes a checkpoint if that frees at least so many [unsaved
+    /// bytes](crate::capability::Files::unsaved_bytes). It is one of the old cluster, so this is
+    /// only for a directory that no member will start from.
     pub fn limit_memory(mut self, max_unsaved_bytes: u64) -> Result<Self, RecoveryError> {
         if (M::CAPABILITIES.unsaved_bytes)(&self.state.machine) >= max_unsaved_bytes.max(1) {
             self.state = take_checkpoint(&mut self.checkpoints, self.snapshot.clone(), self.state)?;

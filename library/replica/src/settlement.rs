@@ -1,11 +1,12 @@
 //! Which state a cluster goes on with after it has [inherited](crate::inherit) its log.
 //!
-//! Each member has imported a database of its own, and has re-executed some of the predecessor's entries, so the states may differ.
-//! Before any command follows the inherited entries, each voter reports a [`Digest`] of its state, and the leader chooses one by the
-//! function here. A member with another state replaces it by a snapshot.
+//! Each member has imported a database of its own, and has re-executed some of the predecessor's
+//! entries, so the states may differ. Before any command follows the inherited entries, each voter
+//! reports a [`Digest`] of its state, and the leader chooses one by the function here. A member
+//! with another state replaces it by a snapshot.
 //!
-//! A snapshot copies a state with all its faults. So each state names the member whose database it descends from, and states of the same
-//! origin count as one witness.
+//! A snapshot copies a state with all its faults. So each state names the member whose database it
+//! descends from, and states of the same origin count as one witness.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,12 +28,13 @@ pub struct StateReport {
 pub(crate) struct Choice {
     /// A member that has it: the leader, if possible.
     pub(crate) source: NodeId,
-    /// Whether its data overrules a member with other data. If not, such a member is evidence that it is wrong.
+    /// Whether its data overrules a member with other data. If not, such a member is evidence that
+    /// it is wrong.
     pub(crate) is_confirmed: bool,
 }
 
-/// Chooses from the reports so far, which include the leader's. None if further ones are needed. `has_waited` says that the voters that
-/// run have had time to report.
+/// Chooses from the reports so far, which include the leader's. None if further ones are needed.
+/// `has_waited` says that the voters that run have had time to report.
 pub(crate) fn choose(
     reports: &BTreeMap<NodeId, StateReport>,
     configuration: &Configuration,
@@ -78,8 +80,9 @@ mod tests {
         NodeId::new(number).expect("not 0")
     }
 
-    /// The source that member 1 of three voters chooses, and whether it is confirmed. Member 4 is no voter. The reports are those of the
-    /// members from 1 on: the origin, the data, and the rest, which is also the rank.
+    /// The source that member 1 of three voters chooses, and whether it is confirmed. Member 4 is
+    /// no voter. The reports are those of the members from 1 on: the origin, the data, and the
+    /// rest, which is also the rank.
     fn chosen(reports: &[(u64, u64, u64)], has_waited: bool) -> Option<(u64, bool)> {
         let report = |&(origin, data_hash, rest): &(u64, u64, u64)| StateReport {
             origin: id(origin),

@@ -21,7 +21,8 @@ pub struct State<M> {
     pub(crate) is_fork: bool,
 }
 
-/// Where a state is in the history of its cluster. It is the same on all members after the same entry.
+/// Where a state is in the history of its cluster. It is the same on all members after the same
+/// entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Position {
     /// A restore and a forced new cluster each begin another history.
@@ -30,14 +31,16 @@ pub struct Position {
     pub index: Index,
     /// A hash of all entries of the history up to it.
     pub log_hash: u64,
-    /// See [`Incremental::cursor`](crate::capability::Incremental::cursor); 0 for other state machines.
+    /// See [`Incremental::cursor`](crate::capability::Incremental::cursor); 0 for other state
+    /// machines.
     pub cursor: u128,
     /// See [`StateMachine::state_hash`]. None while releases may differ in it.
     pub state_hash: Option<u64>,
 }
 
 impl<M: StateMachine> State<M> {
-    /// None until the first leader has given the history its id, and the members agree on the state.
+    /// None until the first leader has given the history its id, and the members agree on the
+    /// state.
     pub fn position(&self) -> Option<Position> {
         let is_compared =
             !self.may_have_newer_fields() && !self.has_stored(self.applied_index.next());
@@ -66,7 +69,8 @@ impl<M: StateMachine> State<M> {
         &self.machine
     }
 
-    /// Whether it was inherited from a predecessor, and has not been compared with those of the other members.
+    /// Whether it was inherited from a predecessor, and has not been compared with those of the
+    /// other members.
     pub fn is_unsettled(&self) -> bool {
         matches!(self.cluster.inheritance, Inheritance::Unsettled { .. })
     }
@@ -159,7 +163,8 @@ impl<M: StateMachine> Slot<M> {
         self.machine().map_or(0, M::CAPABILITIES.unsaved_bytes)
     }
 
-    /// The state for a worker: a fork if the machine has one, else the state itself. None if it is lent already.
+    /// The state for a worker: a fork if the machine has one, else the state itself. None if it is
+    /// lent already.
     pub(crate) fn lend(&mut self) -> Option<Box<State<M>>> {
         let state = self.state()?;
         let cluster = state.cluster.clone();

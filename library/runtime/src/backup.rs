@@ -31,7 +31,8 @@ const PREFIX: &[u8; 12] = b"TENUREBK\x01\0\0\0";
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct BackupInfo {
-    /// Drawn at random for each backup. Members that were restored from backups with different ids refuse each other.
+    /// Drawn at random for each backup. Members that were restored from backups with different ids
+    /// refuse each other.
     pub id: u64,
     /// The last entry that it includes.
     pub index: Index,
@@ -59,11 +60,13 @@ pub enum BackupError {
 }
 
 impl<M: StateMachine> Member<M> {
-    /// Writes a consistent, checksummed backup to `out`, and flushes it. It contains every command whose proposal completed before this
-    /// call, and the sessions. [`restore`] makes a new cluster from it.
+    /// Writes a consistent, checksummed backup to `out`, and flushes it. It contains every command
+    /// whose proposal completed before this call, and the sessions. [`restore`] makes a new cluster
+    /// from it.
     ///
-    /// The member takes a snapshot as it regularly does, and streams that from its disk, a mebibyte at a time: a slow writer delays nothing
-    /// else. Backups on one member run one after the other. To make a file durable, sync it afterwards.
+    /// The member takes a snapshot as it regularly does, and streams that from its disk, a mebibyte
+    /// at a time: a slow writer delays nothing else. Backups on one member run one after the other.
+    /// To make a file durable, sync it afterwards.
     ///
     /// ```
     /// # use tenure_runtime::{Member, StateMachine};
@@ -102,7 +105,8 @@ impl<M: StateMachine> Member<M> {
         Ok(info)
     }
 
-    /// Begins to read a checkpoint with every command whose proposal completed before this call. There is one reader at a time.
+    /// Begins to read a checkpoint with every command whose proposal completed before this call.
+    /// There is one reader at a time.
     #[doc(hidden)]
     pub async fn read_checkpoint(&self) -> Result<CheckpointReader<'_, M>, Failure> {
         let turn = self.shared.backup_turn.lock().await;
@@ -110,7 +114,8 @@ impl<M: StateMachine> Member<M> {
         Ok(CheckpointReader { member: self, min_index, offset: 0, hold: Arc::new(()), _turn: turn })
     }
 
-    /// Reads applied entries from `first` on, up to about 1 MiB. The result may be empty. Returns `None` if they were compacted.
+    /// Reads applied entries from `first` on, up to about 1 MiB. The result may be empty. Returns
+    /// `None` if they were compacted.
     #[doc(hidden)]
     pub async fn read_log(&self, first: Index, last: Index) -> Result<Option<Vec<Entry>>, Failure> {
         self.request(|reply| Request::Entries(Box::new(EntriesRequest { first, last, reply })))
@@ -149,13 +154,15 @@ impl<M: StateMachine> CheckpointReader<'_, M> {
     }
 }
 
-/// Makes the data directory of one member of a new cluster from a [backup](Member::backup). Restore the same backup on every member in
-/// [`Options::initial_cluster`](field@Options::initial_cluster), and then start them as usual. `machine` is in its initial state.
+/// Makes the data directory of one member of a new cluster from a [backup](Member::backup). Restore
+/// the same backup on every member in [`Options::initial_cluster`](field@Options::initial_cluster),
+/// and then start them as usual. `machine` is in its initial state.
 ///
-/// The cluster's clock continues at the backup's time. Indexes continue at least 2³² above the backup's, so that the ids that the old
-/// cluster issued after the backup are not issued again. Terms begin at a value that is taken from the wall clock, so fencing tokens also
-/// rise when one backup is restored twice. The cluster has the backup's feature level,
-/// which then rises as in an upgrade.
+/// The cluster's clock continues at the backup's time. Indexes continue at least 2³² above the
+/// backup's, so that the ids that the old cluster issued after the backup are not issued again.
+/// Terms begin at a value that is taken from the wall clock, so fencing tokens also rise when one
+/// backup is restored twice. The cluster has the backup's feature level, which then rises as in an
+/// upgrade.
 ///
 /// ```
 /// # use tenure_runtime::{Member, Options, StateMachine};
@@ -168,8 +175,9 @@ impl<M: StateMachine> CheckpointReader<'_, M> {
 ///
 /// # Errors
 ///
-/// [`StartError::Backup`] if the backup is damaged, incomplete or of another state machine; [`StartError::NotEmpty`] if a member has its
-/// data in the directory; and the errors of a start. The member cannot be started then, and the restore can be repeated.
+/// [`StartError::Backup`] if the backup is damaged, incomplete or of another state machine;
+/// [`StartError::NotEmpty`] if a member has its data in the directory; and the errors of a start.
+/// The member cannot be started then, and the restore can be repeated.
 pub async fn restore<M: StateMachine>(
     options: &Options,
     machine: M,

@@ -25,7 +25,8 @@ pub enum ProposeError {
         /// The details, with the path of the field or variant.
         reason: String,
     },
-    /// The command may have been applied, or may be applied later. Proposing it again may apply it twice.
+    /// The command may have been applied, or may be applied later. Proposing it again may apply it
+    /// twice.
     #[error("outcome unknown: {0}")]
     Unknown(Failure),
 }
@@ -239,7 +240,8 @@ pub enum StopError {
         /// The data directory.
         data_dir: PathBuf,
     },
-    /// A peer has shown that the data directory is no longer valid for this member. It cannot be started again.
+    /// A peer has shown that the data directory is no longer valid for this member. It cannot be
+    /// started again.
     #[error(transparent)]
     Refused(IdentityFault),
     /// The disk, the state machine or another essential part has failed. The text says what to do.

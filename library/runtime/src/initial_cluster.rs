@@ -1,5 +1,5 @@
-//! The first members of a cluster, from `Options::initial_cluster`, and the ids computed from it: the same on every member
-//! without any communication, as in etcd.
+//! The first members of a cluster, from `Options::initial_cluster`, and the ids computed from it:
+//! the same on every member without any communication, as in etcd.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -59,8 +59,9 @@ impl InitialCluster {
         self.members.iter().filter(|(name, _)| **name != self.own_name).flat_map(|(_, urls)| urls)
     }
 
-    /// Whether this member advertises the peer URLs that the cluster has for it. A name matches the addresses that it
-    /// resolves to. Resolution is retried for a while, since names may not exist yet when members are started together.
+    /// Whether this member advertises the peer URLs that the cluster has for it. A name matches the
+    /// addresses that it resolves to. Resolution is retried for a while, since names may not exist
+    /// yet when members are started together.
     pub(crate) async fn check_advertised(&self, advertised: &[Url]) -> Result<(), OptionsError> {
         let own = self.own_urls();
         let advertised = sorted(advertised);
@@ -110,7 +111,8 @@ impl InitialCluster {
         first_word(&hash.finalize())
     }
 
-    /// The first configuration of the cluster: all members have a vote, and their names and addresses are known.
+    /// The first configuration of the cluster: all members have a vote, and their names and
+    /// addresses are known.
     pub(crate) fn configuration(&self) -> Configuration {
         let context = self.members.iter().map(|(name, urls)| {
             let peer_urls = urls.iter().map(Url::to_string).collect();
@@ -124,8 +126,8 @@ impl InitialCluster {
     }
 }
 
-/// Parses `name=url,name=url` as etcd does: a member with several URLs is listed once for each, empty items between
-/// commas are skipped, and a name is taken literally, including spaces.
+/// Parses `name=url,name=url` as etcd does: a member with several URLs is listed once for each,
+/// empty items between commas are skipped, and a name is taken literally, including spaces.
 fn parse(text: &str) -> Result<BTreeMap<String, Vec<Url>>, String> {
     let mut members: BTreeMap<String, Vec<Url>> = BTreeMap::new();
     for member in text.split(',').filter(|member| !member.is_empty()) {

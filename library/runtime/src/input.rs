@@ -1,5 +1,5 @@
-//! The inputs of the event loop, and the reasons why a member stops: the messages between its tasks and
-//! threads.
+//! The inputs of the event loop, and the reasons why a member stops: the messages between its tasks
+//! and threads.
 
 use std::sync::Arc;
 
@@ -43,7 +43,8 @@ pub(crate) enum HandshakeStep {
     Greet { to: NodeId, done: oneshot::Sender<Hello> },
     /// A peer has connected to this member.
     Greeted { hello: Hello, done: oneshot::Sender<HandshakeReply> },
-    /// The process at the address of `peer` has replied. The result is why the connection must not be used.
+    /// The process at the address of `peer` has replied. The result is why the connection must not
+    /// be used.
     Replied { peer: NodeId, reply: HandshakeReply, done: oneshot::Sender<Result<(), String>> },
 }
 

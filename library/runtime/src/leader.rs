@@ -15,11 +15,14 @@ pub struct Leader<M: StateMachine> {
 impl<M: StateMachine> Member<M> {
     /// Runs `task` whenever this member becomes the leader. It returns when the member has stopped.
     ///
-    /// - The task starts once this member has applied all entries of earlier terms, so its reads see all that an earlier leader's task did.
-    /// - Its future is dropped when the member learns that it no longer leads, and before the next one is made. So within one call it never
-    ///   overlaps itself, but what it has spawned is not cancelled. If it ends by itself, it runs again in the next term that the member leads.
-    /// - A member that is cut off or paused learns late that it was deposed, so two *members* may run the task at the same time.
-    ///   [`Leader::propose`] is safe against that. For effects outside the cluster, pass [`Leader::term`] along as a fencing token.
+    /// - The task starts once this member has applied all entries of earlier terms, so its reads
+    ///   see all that an earlier leader's task did.
+    /// - Its future is dropped when the member learns that it no longer leads, and before the next
+    ///   one is made. So within one call it never overlaps itself, but what it has spawned is not
+    ///   cancelled. If it ends by itself, it runs again in the next term that the member leads.
+    /// - A member that is cut off or paused learns late that it was deposed, so two *members* may
+    ///   run the task at the same time. [`Leader::propose`] is safe against that. For effects
+    ///   outside the cluster, pass [`Leader::term`] along as a fencing token.
     ///
     /// ```
     /// # use tenure_runtime::{Member, StateMachine};
@@ -54,7 +57,8 @@ impl<M: StateMachine> Member<M> {
 }
 
 impl<M: StateMachine> Leader<M> {
-    /// The term. It is higher than that of every earlier leader, also across a restore, so it serves as a fencing token.
+    /// The term. It is higher than that of every earlier leader, also across a restore, so it
+    /// serves as a fencing token.
     pub fn term(&self) -> u64 {
         self.term
     }
@@ -64,12 +68,13 @@ impl<M: StateMachine> Leader<M> {
         &self.member
     }
 
-    /// Like [`Member::propose`], but the command is applied as an entry of this term, or never. So it cannot come after anything that the
-    /// task of a later leader has read or proposed.
+    /// Like [`Member::propose`], but the command is applied as an entry of this term, or never. So
+    /// it cannot come after anything that the task of a later leader has read or proposed.
     ///
     /// # Errors
     ///
-    /// Those of [`Member::propose`], with [`Failure::LeaderChanged`](crate::Failure::LeaderChanged) once the term is over.
+    /// Those of [`Member::propose`], with [`Failure::LeaderChanged`](crate::Failure::LeaderChanged)
+    /// once the term is over.
     pub async fn propose(&self, command: M::Command) -> Result<M::Output, ProposeError> {
         self.member
             .propose_if(command, Conditions { term: Some(Term(self.term)), session: None })

@@ -21,8 +21,9 @@ use crate::view::{Changes, ClusterMember, Leadership};
 
 /// A running member of a cluster that replicates the state machine `M`.
 ///
-/// Every method works on every member: requests are forwarded to the leader, and wait through an election. Clones are cheap and
-/// refer to the same member, which stops when the last one is dropped.
+/// Every method works on every member: requests are forwarded to the leader, and wait through an
+/// election. Clones are cheap and refer to the same member, which stops when the last one is
+/// dropped.
 pub struct Member<M: StateMachine> {
     pub(crate) shared: Arc<Shared<M>>,
 }
@@ -58,12 +59,13 @@ impl<M: StateMachine> std::fmt::Debug for Member<M> {
 }
 
 impl<M: StateMachine> Member<M> {
-    // ---- Commands and reads -------------------------------------------------------------------------
+    // ---- Commands and reads ---------------------------------------------------------------------
 
-    /// Replicates a command, and returns its output once it is durable on a quorum and applied on this member.
+    /// Replicates a command, and returns its output once it is durable on a quorum and applied on
+    /// this member.
     ///
-    /// The command is applied at most once, also if the leader changes. Dropping the future does not withdraw it. Concurrent
-    /// proposals are batched, and may be applied in any order.
+    /// The command is applied at most once, also if the leader changes. Dropping the future does
+    /// not withdraw it. Concurrent proposals are batched, and may be applied in any order.
     ///
     /// ```
     /// # use tenure_runtime::{Member, ProposeError, StateMachine};
@@ -79,14 +81,14 @@ impl<M: StateMachine> Member<M> {
     ///
     /// # Errors
     ///
-    /// [`ProposeError`] says whether the command may have been applied. Without a quorum it fails after the
-    /// [request timeout](field@crate::Options::request_timeout).
+    /// [`ProposeError`] says whether the command may have been applied. Without a quorum it fails
+    /// after the [request timeout](field@crate::Options::request_timeout).
     pub async fn propose(&self, command: M::Command) -> Result<M::Output, ProposeError> {
         self.request(|reply| Request::Propose(command, Proposer { reply, guard: None })).await?
     }
 
-    /// Like [`Self::propose`], for admission control: `guard`, such as a semaphore's permit, is dropped when the proposal has ended,
-    /// whether or not the future is still polled.
+    /// Like [`Self::propose`], for admission control: `guard`, such as a semaphore's permit, is
+    /// dropped when the proposal has ended, whether or not the future is still polled.
     #[doc(hidden)]
     pub async fn propose_guarded(
         &self,
@@ -106,20 +108,23 @@ impl<M: StateMachine> Member<M> {
         self.request(|reply| Request::ProposeIf(command, Box::new(conditions), reply)).await?
     }
 
-    /// Proposes a command that extends timers, without waiting for a disk write: see [`Replica::extend_timers`].
+    /// Proposes a command that extends timers, without waiting for a disk write: see
+    /// [`Replica::extend_timers`].
     #[doc(hidden)]
     pub async fn extend_timers(&self, command: M::Command) -> Result<(), Failure> {
         self.query(|query| Request::ExtendTimers(command, query), |_| ()).await
     }
 
-    /// A linearizable read: `read` sees every command whose proposal completed, on any member, before this call (ReadIndex, thesis
-    /// §6.4). It needs a quorum, and no write to the log.
+    /// A linearizable read: `read` sees every command whose proposal completed, on any member,
+    /// before this call (ReadIndex, thesis §6.4). It needs a quorum, and no write to the log.
     ///
-    /// `read` runs in the event loop: it should copy out what it needs, and must not block or panic.
+    /// `read` runs in the event loop: it should copy out what it needs, and must not block or
+    /// panic.
     ///
     /// # Errors
     ///
-    /// Without a quorum it fails after the [request timeout](field@crate::Options::request_timeout). It is always safe to repeat.
+    /// Without a quorum it fails after the [request
+    /// timeout](field@crate::Options::request_timeout). It is always safe to repeat.
     pub async fn read<T: Send + 'static>(
         &self,
         read: impl FnOnce(&M) -> T + Send + 'static,
@@ -130,8 +135,9 @@ impl<M: StateMachine> Member<M> {
         .await
     }
 
-    /// A read of this member's state, which may be stale, but is never older than one that this member has shown before. So
-    /// after a restart it fails with [`Failure::NotCaughtUp`] until the member has replayed its log, for which it needs a quorum.
+    /// A read of this member's state, which may be stale, but is never older than one that this
+    /// member has shown before. So after a restart it fails with [`Failure::NotCaughtUp`] until the
+    /// member has replayed its log, for which it needs a quorum.
     ///
     /// # Errors
     ///
@@ -163,13 +169,14 @@ impl<M: StateMachine> Member<M> {
         self.query(Request::Inspect, inspect).await
     }
 
-    /// Reports that a file of the state machine could not be read. A snapshot is taken soon, in which the machine finds it marked as
-    /// [damaged](crate::FileInfo::is_damaged). Under overload the report may be dropped.
+    /// Reports that a file of the state machine could not be read. A snapshot is taken soon, in
+    /// which the machine finds it marked as [damaged](crate::FileInfo::is_damaged). Under overload
+    /// the report may be dropped.
     pub fn report_damage(&self, id: FileId) {
         let _ = self.shared.inputs.try_send(Input::Damaged(id));
     }
 
-    // ---- The cluster --------------------------------------------------------------------------------
+    // ---- The cluster ----------------------------------------------------------------------------
 
     /// This member's id.
     pub fn id(&self) -> NodeId {
@@ -202,21 +209,25 @@ impl<M: StateMachine> Member<M> {
         Changes::new(self.leadership(), self.shared.members.clone())
     }
 
-    /// Adds a member with this peer URL, and returns its id. Start it with [`joins_existing`](field@crate::Options::joins_existing). It
-    /// is a learner until it has caught up, and then becomes a voter by itself (thesis §4.2.1).
+    /// Adds a member with this peer URL, and returns its id. Start it with
+    /// [`joins_existing`](field@crate::Options::joins_existing). It is a learner until it has
+    /// caught up, and then becomes a voter by itself (thesis §4.2.1).
     ///
     /// # Errors
     ///
-    /// [`ChangeFailure::Refused`] with the reason. After [`ChangeFailure::Failed`] the change may have been made: see [`Member::members`].
+    /// [`ChangeFailure::Refused`] with the reason. After [`ChangeFailure::Failed`] the change may
+    /// have been made: see [`Member::members`].
     pub async fn add_member(&self, peer_url: &str) -> Result<NodeId, ChangeFailure> {
         self.add(peer_url, Learner::Joins { votes: 1 }).await
     }
 
-    /// Like [`Self::add_member`], but the member stays a learner until it is [promoted](Member::promote).
+    /// Like [`Self::add_member`], but the member stays a learner until it is
+    /// [promoted](Member::promote).
     ///
     /// # Errors
     ///
-    /// [`ChangeFailure::Refused`] with the reason. After [`ChangeFailure::Failed`] the change may have been made: see [`Member::members`].
+    /// [`ChangeFailure::Refused`] with the reason. After [`ChangeFailure::Failed`] the change may
+    /// have been made: see [`Member::members`].
     pub async fn add_learner(&self, peer_url: &str) -> Result<NodeId, ChangeFailure> {
         self.add(peer_url, Learner::Waits).await
     }
@@ -225,23 +236,27 @@ impl<M: StateMachine> Member<M> {
     ///
     /// # Errors
     ///
-    /// [`ChangeFailure::Refused`] with the reason. After [`ChangeFailure::Failed`] the change may have been made: see [`Member::members`].
+    /// [`ChangeFailure::Refused`] with the reason. After [`ChangeFailure::Failed`] the change may
+    /// have been made: see [`Member::members`].
     pub async fn promote(&self, id: NodeId) -> Result<(), ChangeFailure> {
         self.change_members(MemberChange::Promote { id, votes: None, replaces: None }, false, None)
             .await
     }
 
-    /// Removes a member for good, unless the reachable ones would not be a quorum. It stops with [`StopError::Removed`].
+    /// Removes a member for good, unless the reachable ones would not be a quorum. It stops with
+    /// [`StopError::Removed`].
     ///
     /// # Errors
     ///
-    /// [`ChangeFailure::Refused`] with the reason. After [`ChangeFailure::Failed`] the change may have been made: see [`Member::members`].
+    /// [`ChangeFailure::Refused`] with the reason. After [`ChangeFailure::Failed`] the change may
+    /// have been made: see [`Member::members`].
     pub async fn remove_member(&self, id: NodeId) -> Result<(), ChangeFailure> {
         self.change_members(MemberChange::Remove { id }, false, None).await
     }
 
-    /// Applies any membership change. With `force` it is made even if the reachable members would not be a quorum afterwards. The leader
-    /// passes `credentials` to the state machine's `may_change_members`.
+    /// Applies any membership change. With `force` it is made even if the reachable members would
+    /// not be a quorum afterwards. The leader passes `credentials` to the state machine's
+    /// `may_change_members`.
     #[doc(hidden)]
     pub async fn change_members(
         &self,
@@ -255,8 +270,8 @@ impl<M: StateMachine> Member<M> {
         self.request(request).await?.map(drop)
     }
 
-    /// Begins to transfer leadership to `target`, or to the most up-to-date voter (thesis §3.10). Only the leader can.
-    /// [`Member::leadership`] shows the outcome.
+    /// Begins to transfer leadership to `target`, or to the most up-to-date voter (thesis §3.10).
+    /// Only the leader can. [`Member::leadership`] shows the outcome.
     ///
     /// # Errors
     ///
@@ -265,8 +280,9 @@ impl<M: StateMachine> Member<M> {
         Ok(self.request(|reply| Request::Transfer(target, reply)).await??)
     }
 
-    /// The cluster's [feature level](StateMachine::FEATURE_LEVEL), as of the last entry that this member has applied. It is 0 until the
-    /// member has applied the entry that sets it, also after a restart.
+    /// The cluster's [feature level](StateMachine::FEATURE_LEVEL), as of the last entry that this
+    /// member has applied. It is 0 until the member has applied the entry that sets it, also after
+    /// a restart.
     pub fn feature_level(&self) -> u8 {
         self.shared.metrics.feature_level.get() as u8
     }
@@ -290,7 +306,7 @@ impl<M: StateMachine> Member<M> {
         &self.shared.metrics
     }
 
-    // ---- Stopping -----------------------------------------------------------------------------------
+    // ---- Stopping -------------------------------------------------------------------------------
 
     /// Stops gracefully: [`Member::resign`], then [`Member::stop`].
     ///
@@ -302,7 +318,8 @@ impl<M: StateMachine> Member<M> {
         self.stop(None).await
     }
 
-    /// If this member leads, transfers leadership, and waits up to an election timeout for the new leader.
+    /// If this member leads, transfers leadership, and waits up to an election timeout for the new
+    /// leader.
     pub async fn resign(&self) {
         let mut leadership = self.leadership();
         let has_successor =
@@ -319,8 +336,8 @@ impl<M: StateMachine> Member<M> {
         }
     }
 
-    /// Stops at once, with `error` as the result if the application has found a fault. Requests in flight fail. When it returns,
-    /// the ports and the data directory are free.
+    /// Stops at once, with `error` as the result if the application has found a fault. Requests in
+    /// flight fail. When it returns, the ports and the data directory are free.
     ///
     /// # Errors
     ///
@@ -335,7 +352,8 @@ impl<M: StateMachine> Member<M> {
         self.stopped().await
     }
 
-    /// Waits until the member has stopped. An error is the reason why it had to: a program should report it, and exit.
+    /// Waits until the member has stopped. An error is the reason why it had to: a program should
+    /// report it, and exit.
     pub async fn stopped(&self) -> Result<(), StopError> {
         let mut end = self.shared.end.clone();
         let end = end.wait_for(Option::is_some).await.ok().and_then(|end| end.clone());
@@ -344,7 +362,7 @@ impl<M: StateMachine> Member<M> {
         })
     }
 
-    // ---- Internal -----------------------------------------------------------------------------------
+    // ---- Internal -------------------------------------------------------------------------------
 
     async fn add(&self, peer_url: &str, learner: Learner) -> Result<NodeId, ChangeFailure> {
         let refused = |why: String| ChangeFailure::Refused(ChangeRefusal::Unsafe { why });
@@ -367,7 +385,8 @@ impl<M: StateMachine> Member<M> {
         self.request(|reply| kind(Box::new(Closure::new(function, reply)))).await?
     }
 
-    /// Queues a request at once if there is space, so that the future of the usual request does not hold it.
+    /// Queues a request at once if there is space, so that the future of the usual request does not
+    /// hold it.
     pub(crate) fn request<T>(
         &self,
         request: impl FnOnce(oneshot::Sender<T>) -> Request<M>,

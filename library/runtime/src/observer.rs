@@ -1,4 +1,5 @@
-//! Hooks into the event loop, for services that derive something from every change of the state, such as watches.
+//! Hooks into the event loop, for services that derive something from every change of the state,
+//! such as watches.
 
 use tenure_replica::{Garbage, Notice, Replica, StateMachine};
 use tokio::sync::mpsc::UnboundedSender;
@@ -6,7 +7,8 @@ use tokio::sync::mpsc::UnboundedSender;
 /// Called by the event loop, which sends no heartbeats meanwhile: the methods must not block.
 #[expect(unused_variables, reason = "the defaults ignore their arguments")]
 pub trait Observer<M: StateMachine>: Send + 'static {
-    /// A batch of inputs is about to be processed. Until now the state was as at the last [`Observer::after_batch`].
+    /// A batch of inputs is about to be processed. Until now the state was as at the last
+    /// [`Observer::after_batch`].
     fn before_batch(&mut self) {}
 
     /// The state machine has called [`Context::notify`](crate::Context::notify).

@@ -21,7 +21,8 @@ const _: () =
 /// Member and cluster ids are derived as in etcd, so this is its default too.
 const DEFAULT_TOKEN: &str = "etcd-cluster";
 
-/// The settings of a member. Begin with [`Options::new`]; each further field can be assigned, or set by the method of its name.
+/// The settings of a member. Begin with [`Options::new`]; each further field can be assigned, or
+/// set by the method of its name.
 ///
 /// ```
 /// # use std::time::Duration;
@@ -38,10 +39,12 @@ pub struct Options {
     pub name: String,
     /// Where it keeps its log and its snapshots. Created if it does not exist.
     pub data_dir: PathBuf,
-    /// A separate directory for the WAL, such as on a dedicated disk. It must be given at every start.
+    /// A separate directory for the WAL, such as on a dedicated disk. It must be given at every
+    /// start.
     pub log_dir: Option<PathBuf>,
-    /// The members of the cluster as `name=URL,name=URL`, with the schemes `http`, `https`, `unix` or `unixs`. (The protocol is
-    /// not HTTP; the scheme only selects TLS.) None for this member alone. After the first start the log knows the members.
+    /// The members of the cluster as `name=URL,name=URL`, with the schemes `http`, `https`, `unix`
+    /// or `unixs`. (The protocol is not HTTP; the scheme only selects TLS.) None for this member
+    /// alone. After the first start the log knows the members.
     pub initial_cluster: Option<String>,
     /// Distinguishes clusters that have the same addresses.
     pub initial_cluster_token: Option<String>,
@@ -51,14 +54,15 @@ pub struct Options {
     pub listen_peer_urls: Option<Vec<Url>>,
     /// Addresses of the application, which are published in the member list.
     pub client_urls: Vec<String>,
-    /// Whether the cluster exists, and has [added](crate::Member::add_member) this member. It then joins the members in
-    /// `initial_cluster` instead of bootstrapping a cluster with them.
+    /// Whether the cluster exists, and has [added](crate::Member::add_member) this member. It then
+    /// joins the members in `initial_cluster` instead of bootstrapping a cluster with them.
     pub joins_existing: bool,
-    /// Disaster recovery after a quorum is lost for good: this member becomes the only one, with all that its log contains.
-    /// It acts once, and again only after a start without it.
+    /// Disaster recovery after a quorum is lost for good: this member becomes the only one, with
+    /// all that its log contains. It acts once, and again only after a start without it.
     pub forces_new_cluster: bool,
-    /// Certificates for `https` and `unixs`, which need the Cargo feature `tls`. With a trusted CA, members authenticate each other (mTLS). Without TLS, anybody
-    /// who can reach the peer port can read and change the state.
+    /// Certificates for `https` and `unixs`, which need the Cargo feature `tls`. With a trusted CA,
+    /// members authenticate each other (mTLS). Without TLS, anybody who can reach the peer port can
+    /// read and change the state.
     pub tls: TlsSettings,
     /// TLS versions and cipher suites.
     pub tls_protocol: TlsProtocol,
@@ -66,48 +70,57 @@ pub struct Options {
     pub reuses_port: bool,
     /// How often a leader sends heartbeats; 100 ms by default.
     pub heartbeat_interval: Duration,
-    /// The longest that a follower waits for its leader; 1 s by default, and at least five heartbeat intervals. Requests time
-    /// out after twice this, plus `request_timeout`.
+    /// The longest that a follower waits for its leader; 1 s by default, and at least five
+    /// heartbeat intervals. Requests time out after twice this, plus `request_timeout`.
     pub election_timeout: Duration,
     /// The base timeout of proposals and reads (see `election_timeout`); 5 s by default.
     pub request_timeout: Duration,
     /// Whether a follower starts an election early when regular heartbeats stop.
     pub suspects_silent_leader: bool,
-    /// Whether a member that has just started waits only one or two heartbeat intervals for a leader.
+    /// Whether a member that has just started waits only one or two heartbeat intervals for a
+    /// leader.
     pub campaigns_at_start: bool,
     /// The largest encoded command, in bytes; 16 MiB by default, and at most 48 MiB.
     pub max_command_bytes: usize,
     /// How many learners may wait for a manual promotion; 1 by default.
     pub max_learners: usize,
-    /// Commands that need space are refused while [`Space::size_bytes`](crate::capability::Space::size_bytes) is above this.
+    /// Commands that need space are refused while
+    /// [`Space::size_bytes`](crate::capability::Space::size_bytes) is above this.
     pub quota_bytes: Option<u64>,
     /// After how many entries a snapshot is taken, give or take an eighth; 10,000 by default.
     pub snapshot_entries: u64,
     /// How many entries before a snapshot are kept for followers that lag; 5,000 by default.
     pub catch_up_entries: u64,
-    /// How much of the log is kept for a continuous backup (the crate `tenure-backup`) until it is uploaded, in bytes. Beyond that, or on
-    /// a full disk, the backup gets a gap. 0 by default.
+    /// How much of the log is kept for a continuous backup (the crate `tenure-backup`) until it is
+    /// uploaded, in bytes. Beyond that, or on a full disk, the backup gets a gap. 0 by default.
     pub max_unarchived_bytes: u64,
-    /// A snapshot is also taken at this many [unsaved bytes](crate::capability::Files::unsaved_bytes). Default: 32 MiB.
+    /// A snapshot is also taken at this many [unsaved
+    /// bytes](crate::capability::Files::unsaved_bytes). Default: 32 MiB.
     pub max_unsaved_bytes: u64,
-    /// The size that the files of the log grow to, in bytes; 24 MiB by default. Disk space for two of them is reserved from the start.
+    /// The size that the files of the log grow to, in bytes; 24 MiB by default. Disk space for two
+    /// of them is reserved from the start.
     pub log_segment_bytes: u64,
-    /// The disk space that is reserved for the next snapshot, in bytes, besides what [`Space`](crate::capability::Space) asks for; 16 MiB by
-    /// default.
+    /// The disk space that is reserved for the next snapshot, in bytes, besides what
+    /// [`Space`](crate::capability::Space) asks for; 16 MiB by default.
     pub disk_reserve_bytes: u64,
-    /// The time between two passes of the scrub, which verifies the files of the newest snapshot at up to 20 MiB/s; zero for never.
-    /// The first pass begins ten seconds after the start. Default: 6 hours.
+    /// The time between two passes of the scrub, which verifies the files of the newest snapshot at
+    /// up to 20 MiB/s; zero for never. The first pass begins ten seconds after the start. Default:
+    /// 6 hours.
     pub scrub_interval: Duration,
-    /// A limit on [`StateMachine::FEATURE_LEVEL`](crate::StateMachine::FEATURE_LEVEL). While one member has it at the previous release's
-    /// level, the cluster's level does not rise, and every member can be rolled back. No limit by default.
+    /// A limit on [`StateMachine::FEATURE_LEVEL`](crate::StateMachine::FEATURE_LEVEL). While one
+    /// member has it at the previous release's level, the cluster's level does not rise, and every
+    /// member can be rolled back. No limit by default.
     pub max_feature_level: u8,
-    /// How far a [subscriber](crate::Member::subscribe) may fall behind, in events of all types; 4,096 by default. Rounded up to a power of two.
+    /// How far a [subscriber](crate::Member::subscribe) may fall behind, in events of all types;
+    /// 4,096 by default. Rounded up to a power of two.
     pub max_queued_events: usize,
-    /// How many connections may be open from servers that are not known to be members; 32 by default.
+    /// How many connections may be open from servers that are not known to be members; 32 by
+    /// default.
     pub max_unknown_peers: usize,
     /// How many connections may be in their handshake; 64 by default.
     pub max_handshakes: usize,
-    /// Where the member runs: on the operating system by default, or in a [simulation](crate::simulation).
+    /// Where the member runs: on the operating system by default, or in a
+    /// [simulation](crate::simulation).
     pub host: Host,
 }
 
@@ -158,7 +171,8 @@ impl Options {
 }
 
 impl Options {
-    /// The defaults, for the member `name` of `initial_cluster`, which is like `a=http://10.0.0.1:7000,b=http://10.0.0.2:7000`.
+    /// The defaults, for the member `name` of `initial_cluster`, which is like
+    /// `a=http://10.0.0.1:7000,b=http://10.0.0.2:7000`.
     pub fn new(name: &str, data_dir: impl Into<PathBuf>, initial_cluster: &str) -> Options {
         Options {
             name: name.to_owned(),
@@ -197,12 +211,15 @@ impl Options {
         }
     }
 
-    /// Makes this a member of the group `name`, which shares its peer port and its threads with other [`Groups`]. Every member of the group
-    /// needs the same name, of at most 255 bytes, at every start. Each group needs a data directory of its own.
+    /// Makes this a member of the group `name`, which shares its peer port and its threads with
+    /// other [`Groups`]. Every member of the group needs the same name, of at most 255 bytes, at
+    /// every start. Each group needs a data directory of its own.
     ///
-    /// It replaces [`host`](field@Self::host), and makes the name the [token](field@Self::initial_cluster_token). It lowers
-    /// [`log_segment_bytes`](field@Self::log_segment_bytes) and [`disk_reserve_bytes`](field@Self::disk_reserve_bytes), so that an empty group takes
-    /// about 4 MiB of disk: raise them afterwards for a busy one.
+    /// It replaces [`host`](field@Self::host), and makes the name the
+    /// [token](field@Self::initial_cluster_token). It lowers
+    /// [`log_segment_bytes`](field@Self::log_segment_bytes) and
+    /// [`disk_reserve_bytes`](field@Self::disk_reserve_bytes), so that an empty group takes about 4
+    /// MiB of disk: raise them afterwards for a busy one.
     #[must_use]
     pub fn in_group(self, groups: &Groups, name: &str) -> Options {
         let host = groups.host_of(name);
@@ -216,7 +233,8 @@ impl Options {
         }
     }
 
-    /// Checks the settings without touching the disk or the network. [`Member::start`](crate::Member::start) does it too.
+    /// Checks the settings without touching the disk or the network.
+    /// [`Member::start`](crate::Member::start) does it too.
     ///
     /// # Errors
     ///
@@ -275,9 +293,11 @@ impl Options {
         if self.is_bootstrapped() { Ok(()) } else { self.founders().map(drop) }
     }
 
-    /// Whether the member was started or restored before. Then its data directory says which cluster it belongs to.
+    /// Whether the member was started or restored before. Then its data directory says which
+    /// cluster it belongs to.
     pub fn is_bootstrapped(&self) -> bool {
-        // A directory that cannot be read must not pass for an empty one. Opening it reports the error.
+        // A directory that cannot be read must not pass for an empty one. Opening it reports the
+        // error.
         self.host.exists(&self.data_dir.join(MEMBER_DIR).join(IDENTITY_FILE)) != Some(false)
     }
 
@@ -346,8 +366,9 @@ impl Options {
     }
 }
 
-/// A member's own interval between checkpoints, within an eighth of the given one. With equal intervals all members write theirs
-/// at the same moment, and no quorum is quick then: the p99 of 64 clients' puts was a tenth higher.
+/// A member's own interval between checkpoints, within an eighth of the given one. With equal
+/// intervals all members write theirs at the same moment, and no quorum is quick then: the p99 of
+/// 64 clients' puts was a tenth higher.
 fn staggered(entries: u64, id: NodeId) -> u64 {
     let spread = entries / 8;
     (entries - spread).saturating_add(id.as_u64() % (2 * spread + 1))

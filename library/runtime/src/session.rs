@@ -14,10 +14,12 @@ const BACKOFF: Duration = Duration::from_millis(20);
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SessionError {
-    /// The session has expired, or has gone on to a later sequence number. An earlier attempt may have been applied.
+    /// The session has expired, or has gone on to a later sequence number. An earlier attempt may
+    /// have been applied.
     #[error("the session has expired, or has already executed a later command")]
     Expired,
-    /// The command was applied, once, but its output is not available: another release stored it, and this one cannot decode that.
+    /// The command was applied, once, but its output is not available: another release stored it,
+    /// and this one cannot decode that.
     #[error("the command was applied, but its stored output cannot be decoded")]
     OutputLost,
     /// This attempt was not applied because of its content: see [`ProposeError::Rejected`].
@@ -28,14 +30,15 @@ pub enum SessionError {
         /// The details, with the path of the field or variant.
         reason: String,
     },
-    /// Retrying on this member would not help now. The command may be retried with the same session and sequence number, on any member.
+    /// Retrying on this member would not help now. The command may be retried with the same session
+    /// and sequence number, on any member.
     #[error(transparent)]
     Failed(Failure),
 }
 
 impl<M: StateMachine<Command: Clone>> Member<M> {
-    /// Opens a session, which can be used on every member. It costs as much as a linearizable read, and retries like
-    /// [`Member::propose_once`]. The 65,536 most recently used sessions are kept.
+    /// Opens a session, which can be used on every member. It costs as much as a linearizable read,
+    /// and retries like [`Member::propose_once`]. The 65,536 most recently used sessions are kept.
     ///
     /// # Errors
     ///
@@ -46,11 +49,13 @@ impl<M: StateMachine<Command: Clone>> Member<M> {
         Ok(SessionId::new(applied, self.host().random()))
     }
 
-    /// Applies a command exactly once, however often it is called with the same `session` and `sequence`, on any member. Sequence numbers
-    /// ascend, and a session has one command in flight at a time: concurrent requests need a session each.
+    /// Applies a command exactly once, however often it is called with the same `session` and
+    /// `sequence`, on any member. Sequence numbers ascend, and a session has one command in flight
+    /// at a time: concurrent requests need a session each.
     ///
-    /// It retries through elections and timeouts for as long as there is no quorum; use `tokio::time::timeout` to bound that. It compiles
-    /// only for a machine that [has sessions](crate::Capabilities::with_sessions).
+    /// It retries through elections and timeouts for as long as there is no quorum; use
+    /// `tokio::time::timeout` to bound that. It compiles only for a machine that [has
+    /// sessions](crate::Capabilities::with_sessions).
     ///
     /// ```
     /// # use tenure_runtime::{Member, StateMachine};
@@ -96,7 +101,8 @@ impl<M: StateMachine<Command: Clone>> Member<M> {
     }
 }
 
-/// Repeats a request that is safe to repeat, for as long as it fails for want of a leader or a quorum.
+/// Repeats a request that is safe to repeat, for as long as it fails for want of a leader or a
+/// quorum.
 pub(crate) async fn retry<T, F>(mut request: impl FnMut() -> F) -> Result<T, Failure>
 where
     F: Future<Output = Result<T, Failure>>,

@@ -38,10 +38,12 @@ const BULK_THREAD: &str = "peer-bulk";
 const HANDSHAKE_THREAD: &str = "peer-handshakes";
 
 impl<M: StateMachine> Member<M> {
-    /// Starts a member: bootstraps or joins a cluster the first time, and recovers from its data directory afterwards. `machine` is
-    /// in its initial state, which must be the same on all members, or in the one that it has stored itself.
+    /// Starts a member: bootstraps or joins a cluster the first time, and recovers from its data
+    /// directory afterwards. `machine` is in its initial state, which must be the same on all
+    /// members, or in the one that it has stored itself.
     ///
-    /// It needs a tokio runtime with I/O and time. The disk is read on a thread for blocking work. It does not wait for a quorum.
+    /// It needs a tokio runtime with I/O and time. The disk is read on a thread for blocking work.
+    /// It does not wait for a quorum.
     ///
     /// # Errors
     ///
@@ -56,7 +58,8 @@ impl<M: StateMachine> Member<M> {
     }
 }
 
-/// A member that has read its data directory and bound its ports, and does not run yet: [`Member::start`] in two steps.
+/// A member that has read its data directory and bound its ports, and does not run yet:
+/// [`Member::start`] in two steps.
 pub struct Recovered<M: StateMachine> {
     options: Options,
     opened: Opened<M>,
@@ -72,7 +75,8 @@ impl<M: StateMachine> Recovered<M> {
         options.check()?;
         let urls = options.listen_urls()?;
         let tls = Tls::for_urls(&options.tls, &options.tls_protocol, &urls)?;
-        // First, so that members that are all started with `Options::forces_new_cluster` find each other.
+        // First, so that members that are all started with `Options::forces_new_cluster` find each
+        // other.
         let mut listeners = Vec::new();
         for url in &urls {
             let bound = options.host.bind(url, Some(&tls), options.reuses_port).await;
@@ -120,7 +124,8 @@ impl<M: StateMachine> Recovered<M> {
         self.http = Some(handler);
     }
 
-    /// Sets the transport that a member needs while it [follows a predecessor](tenure_raft::Node::follows_predecessor).
+    /// Sets the transport that a member needs while it [follows a
+    /// predecessor](tenure_raft::Node::follows_predecessor).
     pub fn follow(&mut self, predecessor: Box<dyn Predecessor<M>>) {
         self.predecessor = Some(predecessor);
     }
@@ -152,7 +157,8 @@ impl<M: StateMachine> Recovered<M> {
         let metrics = Metrics::new(identity.member_id);
         let (inputs, queue) = mpsc::channel(MAX_WAITING);
         let (ends, ended) = mpsc::unbounded_channel();
-        // A thread of its own, whatever the number of cores: the application must never delay a heartbeat.
+        // A thread of its own, whatever the number of cores: the application must never delay a
+        // heartbeat.
         let runtime = host.executor(Work::EventLoop, EVENT_LOOP_THREAD)?;
         let bulk = host.executor(Work::Bulk, BULK_THREAD)?;
         let (publish_leadership, leadership) = watch::channel(Leadership::default());
@@ -231,7 +237,8 @@ fn accept_peers(
 ) -> io::Result<JoinSet<()>> {
     let mut tasks = JoinSet::new();
     for listener in listeners {
-        // A TLS handshake takes milliseconds of CPU time, and anybody can begin one: it must not delay the event loop.
+        // A TLS handshake takes milliseconds of CPU time, and anybody can begin one: it must not
+        // delay the event loop.
         let own = if listener.tls.is_some() {
             transport.host.executor(Work::Bulk, HANDSHAKE_THREAD)?
         } else {
@@ -309,7 +316,8 @@ impl Supervisor {
                     "the disk does not respond: stopped without closing the log".to_owned(),
                 ));
             }
-            // A checkpoint is written completely or does not count, and the log still has its entries.
+            // A checkpoint is written completely or does not count, and the log still has its
+            // entries.
             tracing::info!("stopping without waiting for background work");
         }
         first

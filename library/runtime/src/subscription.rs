@@ -1,6 +1,7 @@
 //! Following the state: a value, and the events after it.
 //!
-//! A subscriber listens before it reads. The read returns the index that it has seen, and events up to that index are skipped.
+//! A subscriber listens before it reads. The read returns the index that it has seen, and events up
+//! to that index are skipped.
 
 use std::any::Any;
 use std::marker::PhantomData;
@@ -12,7 +13,8 @@ use tokio::sync::broadcast::{self, error::RecvError};
 
 use crate::member::Member;
 
-/// The events of type `E` after a value of type `T`: see [`Member::subscribe`]. It keeps its member running, like a clone of it.
+/// The events of type `E` after a value of type `T`: see [`Member::subscribe`]. It keeps its member
+/// running, like a clone of it.
 pub struct Subscription<M: StateMachine, T, E> {
     member: Member<M>,
     view: Arc<dyn Fn(&M) -> T + Send + Sync>,
@@ -27,17 +29,20 @@ pub struct Subscription<M: StateMachine, T, E> {
 pub enum Update<T, E> {
     /// The next event, in the order of the log.
     Event(E),
-    /// Events were missed, because the subscriber fell behind or the member got its state from a snapshot. This is the value as of now, and
-    /// the events continue right after it.
+    /// Events were missed, because the subscriber fell behind or the member got its state from a
+    /// snapshot. This is the value as of now, and the events continue right after it.
     Reset(T),
 }
 
 impl<M: StateMachine> Member<M> {
-    /// Reads a value like [`Member::read`], and subscribes to the events after it: none is missed, and none is part of the value already.
-    /// The events are the values of type `E` that `apply` passes to [`Context::notify`](crate::Context::notify).
+    /// Reads a value like [`Member::read`], and subscribes to the events after it: none is missed,
+    /// and none is part of the value already. The events are the values of type `E` that `apply`
+    /// passes to [`Context::notify`](crate::Context::notify).
     ///
-    /// A slow subscriber never delays the member. One that is more than [`max_queued_events`](field@crate::Options::max_queued_events) behind gets
-    /// an [`Update::Reset`]. A member that is cut off from the cluster gets no events until it is back.
+    /// A slow subscriber never delays the member. One that is more than
+    /// [`max_queued_events`](field@crate::Options::max_queued_events) behind gets an
+    /// [`Update::Reset`]. A member that is cut off from the cluster gets no events until it is
+    /// back.
     ///
     /// ```
     /// # use tenure_runtime::{Member, StateMachine, Update};
@@ -74,13 +79,15 @@ impl<M: StateMachine> Member<M> {
         Ok((value, subscription))
     }
 
-    /// The index of the last entry that this member has applied. After a restart it begins at that of the last snapshot.
+    /// The index of the last entry that this member has applied. After a restart it begins at that
+    /// of the last snapshot.
     pub fn applied_index(&self) -> Index {
         *self.shared.applied.borrow()
     }
 
-    /// Waits until this member has applied the entry at `index`, for as long as that takes. With the [`Context::index`](crate::Context::index)
-    /// of a command in its output, a client can read its own write from any member with [`Member::read_local`].
+    /// Waits until this member has applied the entry at `index`, for as long as that takes. With
+    /// the [`Context::index`](crate::Context::index) of a command in its output, a client can read
+    /// its own write from any member with [`Member::read_local`].
     ///
     /// # Errors
     ///

@@ -1,7 +1,7 @@
 //! Real [`Member`]s on [simulated](crate::simulation) machines, for a test of a whole service.
 //!
-//! They use no files, ports or threads. In a `#[tokio::test(start_paused = true)]`, which needs tokio's feature `test-util`, waiting for a
-//! timeout takes no time.
+//! They use no files, ports or threads. In a `#[tokio::test(start_paused = true)]`, which needs
+//! tokio's feature `test-util`, waiting for a timeout takes no time.
 //!
 //! ```
 //! use tenure_runtime::testing::Cluster;
@@ -44,8 +44,8 @@ use crate::member::Member;
 use crate::options::Options;
 use crate::simulation::{Machine, Simulation};
 
-/// The machines of a cluster whose members are numbered from 0. It only provides their options and their faults, so each start may have
-/// another release, other options or a restored backup.
+/// The machines of a cluster whose members are numbered from 0. It only provides their options and
+/// their faults, so each start may have another release, other options or a restored backup.
 #[derive(Clone)]
 pub struct Cluster {
     simulation: Simulation,
@@ -53,7 +53,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// A cluster that is founded by `size` members, none of which runs yet. Further numbers are for members that join.
+    /// A cluster that is founded by `size` members, none of which runs yet. Further numbers are for
+    /// members that join.
     pub fn new(seed: u64, size: u8) -> Cluster {
         Cluster { simulation: Simulation::new(seed), size }
     }
@@ -68,7 +69,8 @@ impl Cluster {
         format!("http://{}:7000", self.machine(number).address())
     }
 
-    /// The options of a new process on a member's machine. It kills the one that runs there. The data directory is `/data`.
+    /// The options of a new process on a member's machine. It kills the one that runs there. The
+    /// data directory is `/data`.
     pub fn options(&self, number: u8) -> Options {
         let members: Vec<_> = (0..self.size.max(number.saturating_add(1)))
             .map(|n| format!("m{n}={}", self.url(n)))
@@ -110,7 +112,8 @@ impl Cluster {
         Ok(members)
     }
 
-    /// Cuts the power of a member's machine: any part of what it has not synced is lost. Its [`Member`] stops with an error.
+    /// Cuts the power of a member's machine: any part of what it has not synced is lost. Its
+    /// [`Member`] stops with an error.
     pub fn crash(&self, number: u8) {
         self.machine(number).crash(Crash::Power);
     }

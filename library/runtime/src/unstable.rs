@@ -1,4 +1,5 @@
-//! What only Tenure's own server needs. It may change in any release, like everything else that is hidden from the documentation.
+//! What only Tenure's own server needs. It may change in any release, like everything else that is
+//! hidden from the documentation.
 
 pub use tenure_replica::{ClusterEvent, MemberChange, Notice, Replica};
 

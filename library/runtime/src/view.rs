@@ -4,7 +4,8 @@ use tenure_raft::{Configuration, NodeId};
 use tenure_replica::MemberInfo;
 use tokio::sync::watch;
 
-/// The leader as known to this member. It may be stale: a deposed leader finds out up to an election timeout later.
+/// The leader as known to this member. It may be stale: a deposed leader finds out up to an
+/// election timeout later.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
 pub struct Leadership {
@@ -60,8 +61,8 @@ pub enum Change {
     Members(Vec<ClusterMember>),
 }
 
-/// A stream of changes of the leader and the members. It begins with the current values. A reader that falls behind gets only
-/// the latest ones.
+/// A stream of changes of the leader and the members. It begins with the current values. A reader
+/// that falls behind gets only the latest ones.
 pub struct Changes {
     leadership: watch::Receiver<Leadership>,
     members: watch::Receiver<Vec<ClusterMember>>,

@@ -1,7 +1,8 @@
 //! Checks a run against the [references](crate::reference) of its releases.
 //!
-//! The log says in which order the operations took effect, so linearizability needs no search: it holds if every response is the
-//! reference's at its index, and indexes follow the order in real time (Herlihy and Wing, 1990).
+//! The log says in which order the operations took effect, so linearizability needs no search: it
+//! holds if every response is the reference's at its index, and indexes follow the order in real
+//! time (Herlihy and Wing, 1990).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -139,7 +140,8 @@ impl<'a, Old: Testable, New: Testable> Checker<'a, Old, New> {
         *self.credit.entry(self.key(command)).or_default() += times;
     }
 
-    /// A proposal that began when `floor` was acknowledged has returned the output of the entry at `index`.
+    /// A proposal that began when `floor` was acknowledged has returned the output of the entry at
+    /// `index`.
     pub(crate) fn on_output(
         &mut self,
         floor: Index,

@@ -1,8 +1,9 @@
 //! The only source of randomness: a small generator that is a value.
 //!
-//! SplitMix64 (Steele, Lea and Flood, "Fast splittable pseudorandom number generators", OOPSLA 2014). Only
-//! integers are used, so that a seed means the same on every machine. Each part of the world has its own
-//! generator, split off at the start: an additional draw in one part does not affect the others.
+//! SplitMix64 (Steele, Lea and Flood, "Fast splittable pseudorandom number generators", OOPSLA
+//! 2014). Only integers are used, so that a seed means the same on every machine. Each part of the
+//! world has its own generator, split off at the start: an additional draw in one part does not
+//! affect the others.
 
 /// A seeded generator.
 #[derive(Clone, Debug)]
@@ -59,8 +60,9 @@ impl Random {
         of[self.below(of.len() as u64) as usize]
     }
 
-    /// The time to the next event, if events are `mean` apart: exponentially distributed, to within a few
-    /// percent. −ln u is computed as −log₂ u · ln 2, with the logarithm's fraction taken as linear.
+    /// The time to the next event, if events are `mean` apart: exponentially distributed, to within
+    /// a few percent. −ln u is computed as −log₂ u · ln 2, with the logarithm's fraction taken as
+    /// linear.
     #[inline]
     pub fn exponential(&mut self, mean: u64) -> u64 {
         const LN_2_Q16: u128 = 45_426;

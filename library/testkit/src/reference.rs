@@ -14,7 +14,8 @@ use crate::report::{Violation, diff};
 /// After every so many entries the reference is saved and loaded.
 const ROUND_TRIP_ENTRIES: u64 = 16;
 
-/// A state machine with `Debug` commands and outputs, and comparable outputs. Implemented automatically.
+/// A state machine with `Debug` commands and outputs, and comparable outputs. Implemented
+/// automatically.
 pub trait Testable: StateMachine<Command: Debug, Output: PartialEq + Debug> {}
 
 impl<M: StateMachine<Command: Debug, Output: PartialEq + Debug>> Testable for M {}
@@ -127,7 +128,8 @@ impl<'a, M: Testable> Reference<'a, M> {
         &*self.steps[index.0 as usize].view
     }
 
-    /// Whether a snapshot of `writer` gives the state of this reference. The error is a diff, or that of `save` or `load`.
+    /// Whether a snapshot of `writer` gives the state of this reference. The error is a diff, or
+    /// that of `save` or `load`.
     pub(crate) fn check_snapshot_of<W: Testable>(
         &self,
         writer: &Reference<'_, W>,
@@ -204,7 +206,8 @@ impl<'a, M: Testable> Reference<'a, M> {
             .is_some_and(|at| self.steps.last().is_some_and(|last| at <= last.time))
     }
 
-    /// The command for the timer of `newer`, if this release has a timer too and could not get that command.
+    /// The command for the timer of `newer`, if this release has a timer too and could not get that
+    /// command.
     pub(crate) fn refused_timer_of<N: Testable>(
         &self,
         newer: &Reference<'_, N>,

@@ -43,7 +43,8 @@ impl Report {
     }
 }
 
-/// A rule that a run has broken. An `entry` gives its index and its command; a `diff` is a unified diff of two values.
+/// A rule that a run has broken. An `entry` gives its index and its command; a `diff` is a unified
+/// diff of two values.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Violation {

@@ -12,14 +12,16 @@ use crate::random::Random;
 use crate::reference::{Subject, Testable, View};
 use crate::report::{Report, Violation, diff};
 
-/// Simulated runs of the state machine `M`; after [`upgrade_to`](Self::upgrade_to), of an upgrade from `Old` to it.
+/// Simulated runs of the state machine `M`; after [`upgrade_to`](Self::upgrade_to), of an upgrade
+/// from `Old` to it.
 pub struct Simulation<M: StateMachine, Old: StateMachine = M> {
     subject: Subject<M>,
     old: Option<Subject<Old>>,
 }
 
 impl<M: Testable> Simulation<M> {
-    /// `new` makes a machine in its initial state. `generate` makes a command, given the latest committed state.
+    /// `new` makes a machine in its initial state. `generate` makes a command, given the latest
+    /// committed state.
     pub fn new(
         new: impl Fn() -> M + 'static,
         generate: impl Fn(&mut Random, &M) -> M::Command + 'static,
@@ -48,8 +50,9 @@ impl<M: Testable> Simulation<M> {
 
     /// A rolling upgrade from this release to the `next` one, under the same faults.
     ///
-    /// The cluster begins with this release. Members are upgraded and rolled back at random while `max_feature_level` holds the level
-    /// down. Then all are upgraded, one after the other, and the level rises.
+    /// The cluster begins with this release. Members are upgraded and rolled back at random while
+    /// `max_feature_level` holds the level down. Then all are upgraded, one after the other, and
+    /// the level rises.
     pub fn upgrade_to<New: Testable>(self, next: Simulation<New>) -> Simulation<New, M> {
         Simulation { subject: next.subject, old: Some(self.subject) }
     }
@@ -63,7 +66,8 @@ impl<M: Testable, Old: Testable> Simulation<M, Old> {
         self
     }
 
-    /// Runs these seeds, or the one in the environment variable `TENURE_SEED`. Panics at the first violation, with its seed.
+    /// Runs these seeds, or the one in the environment variable `TENURE_SEED`. Panics at the first
+    /// violation, with its seed.
     #[track_caller]
     pub fn run(&self, seeds: Range<u64>) -> Report {
         let chosen = std::env::var("TENURE_SEED")

@@ -1,4 +1,5 @@
-//! `verify CA_FILE CHAIN_FILE…` prints whether each chain (PEM, the client's certificate first) is accepted by default, and strictly.
+//! `verify CA_FILE CHAIN_FILE…` prints whether each chain (PEM, the client's certificate first) is
+//! accepted by default, and strictly.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! A parsed X.509 certificate (RFC 5280), with the fields that Go's `crypto/x509` verifies. Its bytes may come from anybody.
+//! A parsed X.509 certificate (RFC 5280), with the fields that Go's `crypto/x509` verifies. Its
+//! bytes may come from anybody.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -21,7 +22,8 @@ pub struct Certificate {
     /// The signed part.
     pub(crate) signed: Vec<u8>,
     pub(crate) signature: Vec<u8>,
-    /// The error names an algorithm that is not accepted. That does not matter in a trusted certificate.
+    /// The error names an algorithm that is not accepted. That does not matter in a trusted
+    /// certificate.
     pub(crate) algorithm: Result<Algorithm, String>,
     pub(crate) issuer: Vec<u8>,
     pub(crate) subject: Vec<u8>,
@@ -65,7 +67,8 @@ impl Certificate {
         if parsed.raw_serial().first().is_some_and(|&byte| byte >= 0x80) {
             return Err("the certificate has a negative serial number".to_owned());
         }
-        // Of several common names Go takes the last, the most specific one: `CN=Users, CN=ann` is ann.
+        // Of several common names Go takes the last, the most specific one: `CN=Users, CN=ann` is
+        // ann.
         let common_name =
             parsed.subject().iter_common_name().last().map(|name| text(name.attr_value()));
         let is_version_3 = parsed.version() == X509Version::V3;
@@ -87,7 +90,8 @@ impl Certificate {
         })
     }
 
-    /// The subject in the form of RFC 2253, as Java writes it: `CN=ann,O=Example`. ZooKeeper uses it as the client's identity.
+    /// The subject in the form of RFC 2253, as Java writes it: `CN=ann,O=Example`. ZooKeeper uses
+    /// it as the client's identity.
     pub fn distinguished_name(&self) -> String {
         let Ok((_, name)) = X509Name::from_der(&self.subject) else { return String::new() };
         let relative =
@@ -196,7 +200,8 @@ impl Extensions {
 
     /// Returns whether all of an extension was understood; none if it is invalid.
     fn take(&mut self, id: &str, extension: &ParsedExtension<'_>) -> Option<bool> {
-        /// Key usage, alternative names, basic constraints, name constraints, policy constraints, extended key usage.
+        /// Key usage, alternative names, basic constraints, name constraints, policy constraints,
+        /// extended key usage.
         const RESTRICTING: [&str; 6] =
             ["2.5.29.15", "2.5.29.17", "2.5.29.19", "2.5.29.30", "2.5.29.36", "2.5.29.37"];
         match extension {

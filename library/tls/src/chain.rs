@@ -1,9 +1,10 @@
 //! Finds a chain from a certificate to a trusted one (RFC 5280, §6).
 //!
-//! webpki goes first. It follows the rules of the public web, which many private PKIs break, so a fallback looks for a chain that Go's
-//! `crypto/x509` would accept: a certificate may be of version 1, a CA may be a server or a client too, and a certificate that is itself
-//! trusted needs no issuer. Either chain must also meet the restrictions that Go has and webpki lacks: a trusted certificate has to be
-//! valid like any other, and an issuer's key usage counts.
+//! webpki goes first. It follows the rules of the public web, which many private PKIs break, so a
+//! fallback looks for a chain that Go's `crypto/x509` would accept: a certificate may be of version
+//! 1, a CA may be a server or a client too, and a certificate that is itself trusted needs no
+//! issuer. Either chain must also meet the restrictions that Go has and webpki lacks: a trusted
+//! certificate has to be valid like any other, and an issuer's key usage counts.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -16,7 +17,8 @@ use webpki::{
 
 use crate::certificate::Certificate;
 
-/// How many signatures are checked for one chain, as in Go. The other side chooses the intermediates.
+/// How many signatures are checked for one chain, as in Go. The other side chooses the
+/// intermediates.
 const MAX_SIGNATURES: usize = 100;
 /// webpki accepts no longer chain.
 const MAX_WEBPKI_INTERMEDIATES: usize = 6;
@@ -29,7 +31,8 @@ const MAX_COMPARISONS: usize = 250_000;
 #[derive(Default)]
 struct Work {
     steps: usize,
-    /// Whether one certificate has signed another, by their positions among the trusted ones, the leaf and the intermediates.
+    /// Whether one certificate has signed another, by their positions among the trusted ones, the
+    /// leaf and the intermediates.
     signatures: BTreeMap<(usize, usize), bool>,
     comparisons: usize,
     /// Why the first chain was given up, if more can be said than that a signature does not match.
@@ -130,7 +133,8 @@ impl<'a> Search<'a> {
         path.map(drop).map_err(|error| work.take().error.unwrap_or_else(|| refused(error)))
     }
 
-    /// One candidate for each step up from the leaf. webpki gets only these, so that the other side does not choose how much work it does.
+    /// One candidate for each step up from the leaf. webpki gets only these, so that the other side
+    /// does not choose how much work it does.
     fn issuers_of(&self, leaf: &Certificate) -> Vec<&'a Certificate> {
         let mut issuers: Vec<&'a Certificate> = Vec::new();
         while issuers.len() < MAX_WEBPKI_INTERMEDIATES {
@@ -145,8 +149,9 @@ impl<'a> Search<'a> {
         issuers
     }
 
-    /// The fallback. It builds chains from the trusted certificates down. So the key, the names and the constraints of an intermediate, which the other
-    /// side chooses, cause no work until its own signature has been verified.
+    /// The fallback. It builds chains from the trusted certificates down. So the key, the names and
+    /// the constraints of an intermediate, which the other side chooses, cause no work until its
+    /// own signature has been verified.
     fn search(&self, leaf: &'a Certificate, work: &mut Work) -> Result<(), String> {
         let all: Vec<&Certificate> =
             self.trusted.iter().chain([leaf]).chain(self.intermediates).collect();
@@ -158,7 +163,8 @@ impl<'a> Search<'a> {
         Err(work.error.take().unwrap_or_else(|| about(leaf, "is signed by an unknown authority")))
     }
 
-    /// Whether a path of positions in `all` leads on to the leaf, in a valid chain. An error is too much work.
+    /// Whether a path of positions in `all` leads on to the leaf, in a valid chain. An error is too
+    /// much work.
     fn extend(
         &self,
         all: &[&Certificate],

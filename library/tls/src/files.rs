@@ -24,7 +24,8 @@ fn blocks(file: &Path) -> Result<Vec<Block>, TlsError> {
 
 /// All certificates of a file, at least one.
 pub(crate) fn certificates(file: &Path) -> Result<Vec<Certificate>, TlsError> {
-    // Also `X509 CERTIFICATE` and `TRUSTED CERTIFICATE`. One with trust settings is invalid, as for etcd.
+    // Also `X509 CERTIFICATE` and `TRUSTED CERTIFICATE`. One with trust settings is invalid, as for
+    // etcd.
     let is_certificate = |block: &Block| block.label.ends_with("CERTIFICATE");
     let blocks = blocks(file)?.into_iter().filter(is_certificate);
     let all: Result<Vec<_>, _> = blocks.map(|block| Certificate::parse(&block.contents)).collect();
@@ -96,9 +97,11 @@ pub fn identity(certificate_file: &Path, key_file: &Path) -> Result<Arc<Certifie
     )))
 }
 
-/// The [serial numbers](Certificate::serial_number) in the revocation lists of a file: any number, in DER or PEM.
+/// The [serial numbers](Certificate::serial_number) in the revocation lists of a file: any number,
+/// in DER or PEM.
 pub fn revoked_serial_numbers(file: &Path) -> Result<BTreeSet<Vec<u8>>, TlsError> {
-    /// How a list in DER begins: a SEQUENCE with a length in the long form, since it has a signature. No text has these bytes.
+    /// How a list in DER begins: a SEQUENCE with a length in the long form, since it has a
+    /// signature. No text has these bytes.
     const fn begins_der(bytes: &[u8]) -> bool {
         matches!(bytes, [0x30, 0x81..=0x84, ..])
     }
@@ -114,7 +117,8 @@ pub fn revoked_serial_numbers(file: &Path) -> Result<BTreeSet<Vec<u8>>, TlsError
         count += 1;
         Ok::<_, TlsError>(der.len() - rest.len())
     };
-    // A list that is overlooked would admit revoked certificates, so files may be concatenated in any format.
+    // A list that is overlooked would admit revoked certificates, so files may be concatenated in
+    // any format.
     let mut text = Vec::new();
     let mut rest = &bytes[..];
     while let Some(&byte) = rest.first() {

@@ -1,4 +1,5 @@
-//! Subject alternative names: which hosts they match, and which of them a CA's name constraints allow.
+//! Subject alternative names: which hosts they match, and which of them a CA's name constraints
+//! allow.
 
 use std::net::IpAddr;
 
@@ -21,8 +22,8 @@ pub(crate) enum Constraint {
 }
 
 impl Name {
-    /// Whether it stands for this host name or IP address. As in Go, a wildcard is the whole first label, and needs only one
-    /// more: `*.etcd` is common in container networks.
+    /// Whether it stands for this host name or IP address. As in Go, a wildcard is the whole first
+    /// label, and needs only one more: `*.etcd` is common in container networks.
     pub(crate) fn matches(&self, host: &str) -> bool {
         let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
         match (self, bare.parse::<IpAddr>()) {
@@ -44,8 +45,8 @@ impl Name {
         }
     }
 
-    /// Whether a CA with these constraints may certify it. Constraints on other kinds of names do not concern it, except
-    /// that under any constraint all names must be well formed, as in Go.
+    /// Whether a CA with these constraints may certify it. Constraints on other kinds of names do
+    /// not concern it, except that under any constraint all names must be well formed, as in Go.
     pub(crate) fn is_allowed(&self, permitted: &[Constraint], excluded: &[Constraint]) -> bool {
         if permitted.len() + excluded.len() > 0 && !self.is_well_formed() {
             return false;
@@ -64,8 +65,8 @@ impl Name {
         }
     }
 
-    /// None if the constraint is of another kind. A name that lies partly in it, or cannot be read, is in an exclusion and
-    /// not in a permission.
+    /// None if the constraint is of another kind. A name that lies partly in it, or cannot be read,
+    /// is in an exclusion and not in a permission.
     fn is_in(&self, constraint: &Constraint, is_exclusion: bool) -> Option<bool> {
         Some(match (self, constraint) {
             (Name::Dns(name), Constraint::Dns(domain)) => {
@@ -111,7 +112,8 @@ fn is_domain(name: &str) -> bool {
         .all(|label| !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_graphic()))
 }
 
-/// The local part of an address, without its quotes and escapes, and the domain in lower case (RFC 2821, §4.1.2).
+/// The local part of an address, without its quotes and escapes, and the domain in lower case (RFC
+/// 2821, §4.1.2).
 fn mailbox_of(address: &str) -> Option<(String, String)> {
     let (local, domain) = address.rsplit_once('@').filter(|(_, domain)| is_domain(domain))?;
     let quoted = local.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
@@ -130,7 +132,8 @@ fn mailbox_of(address: &str) -> Option<(String, String)> {
         .then(|| (plain, domain.to_ascii_lowercase()))
 }
 
-/// Whether a name is a domain or below it. A domain that begins with a dot stands only for the names below it.
+/// Whether a name is a domain or below it. A domain that begins with a dot stands only for the
+/// names below it.
 fn is_under(name: &str, domain: &str) -> bool {
     let name = name.trim_end_matches('.').as_bytes();
     let Some(at) = name.len().checked_sub(domain.len()) else { return false };

@@ -1,4 +1,5 @@
-//! PEM blocks, found as by Go. Operators retire a CA in a bundle by commenting out its first line, so no other block may count.
+//! PEM blocks, found as by Go. Operators retire a CA in a bundle by commenting out its first line,
+//! so no other block may count.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

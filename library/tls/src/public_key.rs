@@ -65,7 +65,8 @@ impl Algorithm {
         SCHEMES.into_iter().find_map(|(known, algorithm, _)| (known == scheme).then_some(algorithm))
     }
 
-    /// The algorithm of a certificate's signature (RFC 4055, RFC 5758, RFC 8410). The error describes one that is not accepted.
+    /// The algorithm of a certificate's signature (RFC 4055, RFC 5758, RFC 8410). The error
+    /// describes one that is not accepted.
     pub(crate) fn of_certificate(
         identifier: &AlgorithmIdentifier<'_>,
     ) -> Result<Algorithm, String> {
@@ -151,7 +152,8 @@ impl PublicKey {
         SCHEMES.iter().any(|&(known, _, kind)| (known, kind) == (scheme, self.kind))
     }
 
-    /// Whether this key [matches](Self::is_for) the scheme, and the signature is valid. ECDSA signatures are in DER.
+    /// Whether this key [matches](Self::is_for) the scheme, and the signature is valid. ECDSA
+    /// signatures are in DER.
     pub fn verifies(&self, scheme: SignatureScheme, message: &[u8], signature: &[u8]) -> bool {
         let algorithm = Algorithm::of_scheme(scheme).filter(|_| self.is_for(scheme));
         algorithm.is_some_and(|algorithm| self.has_signed(algorithm, message, signature))

@@ -17,7 +17,8 @@ use crate::chain::{Purpose, Search};
 use crate::public_key::{self, Algorithm};
 use crate::{Certificate, PublicKey, TlsError, files};
 
-/// The CAs of the system, or those in `SSL_CERT_FILE` and `SSL_CERT_DIR`. Read when they are first needed.
+/// The CAs of the system, or those in `SSL_CERT_FILE` and `SSL_CERT_DIR`. Read when they are first
+/// needed.
 static SYSTEM: LazyLock<Vec<Certificate>> = LazyLock::new(|| {
     let found = rustls_native_certs::load_native_certs().certs;
     found.iter().filter_map(|certificate| Certificate::parse(certificate).ok()).collect()
@@ -59,13 +60,14 @@ impl Verifier {
         Verifier { trust: Trust::System, is_strict: false, policy: None, hints: Vec::new() }
     }
 
-    /// Accepts every certificate: the connection is encrypted, but the other side is not authenticated.
+    /// Accepts every certificate: the connection is encrypted, but the other side is not
+    /// authenticated.
     pub fn insecure() -> Verifier {
         Verifier { trust: Trust::Anybody, is_strict: false, policy: None, hints: Vec::new() }
     }
 
-    /// With `true`, accepts only chains that webpki accepts, by the rules of the public web. By default there is a fallback for what Go
-    /// accepts beyond those.
+    /// With `true`, accepts only chains that webpki accepts, by the rules of the public web. By
+    /// default there is a fallback for what Go accepts beyond those.
     #[must_use]
     pub fn strict(self, is_strict: bool) -> Verifier {
         Verifier { is_strict, ..self }
@@ -114,7 +116,8 @@ impl Verifier {
 #[error("{0}")]
 struct Rejected(String);
 
-/// The reason is logged, and quotes names that the other side has chosen. So the middle of a long one is left out.
+/// The reason is logged, and quotes names that the other side has chosen. So the middle of a long
+/// one is left out.
 fn rejected(mut why: String) -> Error {
     const KEPT_BYTES: usize = 200;
     if why.len() > 3 * KEPT_BYTES {
@@ -126,7 +129,8 @@ fn rejected(mut why: String) -> Error {
     CertificateError::Other(OtherError(Arc::new(Rejected(why)))).into()
 }
 
-/// Gives a handshake error a human-readable reason if a certificate was rejected, or the other side does not use TLS.
+/// Gives a handshake error a human-readable reason if a certificate was rejected, or the other side
+/// does not use TLS.
 pub fn in_words(error: io::Error) -> io::Error {
     match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(Error::InvalidCertificate(CertificateError::Other(why))) => {

@@ -1,5 +1,6 @@
-//! What the log costs on a real disk, for batches of 1, 64 and 1,024 entries: `cargo bench -p tenure-wal`. The files are in
-//! the directory for temporary files: `TMPDIR=/var/lib/tenure` measures another disk.
+//! What the log costs on a real disk, for batches of 1, 64 and 1,024 entries:
+//! `cargo bench -p tenure-wal`. The files are in the directory for temporary files:
+//! `TMPDIR=/var/lib/tenure` measures another disk.
 
 use bytes::Bytes;
 use divan::Bencher;

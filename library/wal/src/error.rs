@@ -1,7 +1,7 @@
 //! What can go wrong outside the program: the one error type of this crate.
 //!
-//! Bugs of the caller (a gap in the log, a term that decreases) are not included: they panic with the rule that was
-//! broken.
+//! Bugs of the caller (a gap in the log, a term that decreases) are not included: they panic with
+//! the rule that was broken.
 
 use std::io;
 use std::path::PathBuf;
@@ -36,7 +36,8 @@ pub enum WalError {
         /// The newest version known here.
         supported: u32,
     },
-    /// An operation on the disk failed. If it was a write or a sync, the log is poisoned from now on.
+    /// An operation on the disk failed. If it was a write or a sync, the log is poisoned from now
+    /// on.
     #[error("cannot {op} {}: {source}", path.display())]
     Io {
         /// The operation.
@@ -46,8 +47,8 @@ pub enum WalError {
         /// The system's error.
         r#source: io::Error,
     },
-    /// There is no space for the next segment, or too many files are open. Nothing was written and nothing is lost: the
-    /// call can be repeated when there is space.
+    /// There is no space for the next segment, or too many files are open. Nothing was written and
+    /// nothing is lost: the call can be repeated when there is space.
     #[error(
         "no space for the next log segment {} of {needed_bytes} bytes ({source}): free some space on its volume",
         path.display()
@@ -76,13 +77,15 @@ pub enum WalError {
         /// The last entry that exists.
         last_index: u64,
     },
-    /// An earlier write or sync failed. What is on the disk is unknown until the log is opened again.
+    /// An earlier write or sync failed. What is on the disk is unknown until the log is opened
+    /// again.
     #[error("an earlier write or sync of the log failed: the member must stop")]
     Poisoned,
 }
 
 impl WalError {
-    /// Whether the state of the disk is unknown after this error, so that nothing more must be written.
+    /// Whether the state of the disk is unknown after this error, so that nothing more must be
+    /// written.
     pub(crate) fn is_final(&self) -> bool {
         match self {
             Self::Io { .. }

@@ -1,8 +1,8 @@
 //! The bytes on the disk: segment headers and batch records.
 //!
-//! Everything that is read is parsed here and verified before it is used; a length is compared with the
-//! available data before memory is allocated for it. All numbers are little-endian. The meaning of a sequence
-//! of valid records is defined in `replay`.
+//! Everything that is read is parsed here and verified before it is used; a length is compared with
+//! the available data before memory is allocated for it. All numbers are little-endian. The meaning
+//! of a sequence of valid records is defined in `replay`.
 
 use std::num::NonZeroU64;
 
@@ -15,7 +15,8 @@ pub const FORMAT_VERSION: u32 = 2;
 /// The largest batch that one record may hold, headers included.
 pub const MAX_BATCH_BYTES: u64 = 64 << 20;
 
-/// A whole block, so that no sector (of up to 4096 bytes) contains both the header and later records.
+/// A whole block, so that no sector (of up to 4096 bytes) contains both the header and later
+/// records.
 pub(crate) const SEGMENT_HEADER_BYTES: usize = 4096;
 pub(crate) const BATCH_HEADER_BYTES: usize = 88;
 pub(crate) const ENTRY_HEADER_BYTES: usize = 24;
@@ -54,7 +55,8 @@ pub(crate) struct SegmentHeader {
     /// The length of the file, which never changes while it is a segment.
     pub(crate) len_bytes: u64,
     pub(crate) epoch: u64,
-    /// Where the records of the previous segment end; all of them were synced before this header was written.
+    /// Where the records of the previous segment end; all of them were synced before this header
+    /// was written.
     pub(crate) previous_end: u64,
     /// The checksum of the previous segment's last record (or of its header, if it has no records).
     pub(crate) chain: u32,
@@ -150,7 +152,8 @@ impl BatchKind {
     }
 }
 
-/// The header of a record. It has its own checksum, so that it is still valid evidence if its body is torn.
+/// The header of a record. It has its own checksum, so that it is still valid evidence if its body
+/// is torn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BatchHeader {
     pub(crate) kind: BatchKind,
@@ -161,7 +164,8 @@ pub(crate) struct BatchHeader {
     /// Where in the segment this record begins.
     pub(crate) offset: u64,
     pub(crate) epoch: u64,
-    /// Everything before this offset in the segment was known to be synced when this record was written.
+    /// Everything before this offset in the segment was known to be synced when this record was
+    /// written.
     pub(crate) synced_offset: u64,
     /// The hard state after this record.
     pub(crate) hard_state: Option<HardState>,
@@ -190,16 +194,17 @@ impl BatchHeader {
         bytes.extend_from_slice(&checksum.to_le_bytes());
     }
 
-    /// The header at the start of `bytes` (at least `BATCH_HEADER_BYTES` of them), which were read at
-    /// `offset` of `segment`, and its checksum. `None` if it is not a header that was written at this place.
+    /// The header at the start of `bytes` (at least `BATCH_HEADER_BYTES` of them), which were read
+    /// at `offset` of `segment`, and its checksum. `None` if it is not a header that was written at
+    /// this place.
     pub(crate) fn parse(
         bytes: &[u8],
         seed: Seed,
         segment: u64,
         offset: u64,
     ) -> Option<(Self, u32)> {
-        // The address first: this check is cheap, and fails for nearly everything that is not a record of
-        // this place, such as the old content of a recycled file.
+        // The address first: this check is cheap, and fails for nearly everything that is not a
+        // record of this place, such as the old content of a recycled file.
         if u64_at(bytes, 16) != segment || u64_at(bytes, 24) != offset {
             return None;
         }
@@ -292,8 +297,8 @@ pub(crate) struct BatchBuffer {
 const KEPT_BUFFER_BYTES: usize = 4 << 20;
 
 impl BatchBuffer {
-    /// Builds the record of `entries` with this header, and fills in its counts, length and body checksum.
-    /// Returns its bytes and its checksum.
+    /// Builds the record of `entries` with this header, and fills in its counts, length and body
+    /// checksum. Returns its bytes and its checksum.
     pub(crate) fn encode(
         &mut self,
         header: BatchHeader,

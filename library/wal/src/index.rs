@@ -1,8 +1,8 @@
-//! The position of each entry of the log in the files: a list of spans, one for each run of entries that
-//! share a record and a term.
+//! The position of each entry of the log in the files: a list of spans, one for each run of entries
+//! that share a record and a term.
 //!
-//! It also defines the effect of an append, a truncation, a compaction or a reset, both for the open log and
-//! for recovery, so these rules exist only once.
+//! It also defines the effect of an append, a truncation, a compaction or a reset, both for the
+//! open log and for recovery, so these rules exist only once.
 
 use std::collections::VecDeque;
 

@@ -1,9 +1,9 @@
 //! Reading the log back: which records are valid, and how a torn tail is distinguished from damage.
 //!
-//! The records of a segment are read one after another; each must refer to the checksum of the one before it.
-//! Where that ends in the newest segment, a write was either never completed or was damaged later. It is
-//! damage if anything after that point proves that everything up to it had been synced. Nothing is
-//! changed on the disk here.
+//! The records of a segment are read one after another; each must refer to the checksum of the one
+//! before it. Where that ends in the newest segment, a write was either never completed or was
+//! damaged later. It is damage if anything after that point proves that everything up to it had
+//! been synced. Nothing is changed on the disk here.
 
 use std::io;
 
@@ -26,7 +26,8 @@ pub(crate) struct Found {
     pub(crate) torn_tail: Option<TornTail>,
 }
 
-/// Reads all segments, of which there is at least one. Keeps the entries after `held_behind` in memory.
+/// Reads all segments, of which there is at least one. Keeps the entries after `held_behind` in
+/// memory.
 pub(crate) fn recover<D: Disk>(
     segments: &Segments<D>,
     held_behind: u64,
@@ -74,8 +75,8 @@ fn check_none_missing<D: Disk>(segments: &Segments<D>) -> Result<(), WalError> {
     Ok(())
 }
 
-/// Replays records up to `end`, which is recorded in the next segment, or as far as there are valid ones.
-/// Returns where they end.
+/// Replays records up to `end`, which is recorded in the next segment, or as far as there are valid
+/// ones. Returns where they end.
 fn replay_segment<D: Disk>(
     segments: &Segments<D>,
     reader: &mut SegmentReader<'_, D::File>,
@@ -122,7 +123,8 @@ fn read_record<F: DiskFile>(
     Ok(body.map(|body| (header, checksum, Bytes::copy_from_slice(body))))
 }
 
-/// Determines what the end of the records in the newest segment is: damage, a torn tail, or just the end.
+/// Determines what the end of the records in the newest segment is: damage, a torn tail, or just
+/// the end.
 fn classify_end<D: Disk>(
     segments: &Segments<D>,
     reader: &mut SegmentReader<'_, D::File>,
@@ -158,10 +160,10 @@ struct Traces {
 }
 
 impl Traces {
-    /// Checks every place where a record could begin, from `from` to the end of the segment. A header is
-    /// accepted if its checksum is valid and it contains this segment and this offset. Its body and its chain
-    /// may be torn, and its epoch may be older. But what it says was synced had been synced, and synced bytes
-    /// are never written again.
+    /// Checks every place where a record could begin, from `from` to the end of the segment. A
+    /// header is accepted if its checksum is valid and it contains this segment and this offset.
+    /// Its body and its chain may be torn, and its epoch may be older. But what it says was synced
+    /// had been synced, and synced bytes are never written again.
     fn find<F: DiskFile>(
         reader: &mut SegmentReader<'_, F>,
         sequence: u64,

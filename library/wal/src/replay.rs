@@ -1,8 +1,8 @@
-//! The meaning of a sequence of records: the resulting log, and the rules for each record after the previous
-//! one.
+//! The meaning of a sequence of records: the resulting log, and the rules for each record after the
+//! previous one.
 //!
-//! The headers of the records have been checked already. A record that breaks a rule was written by a program
-//! with a bug, or was changed later; in both cases the log is not used.
+//! The headers of the records have been checked already. A record that breaks a rule was written by
+//! a program with a bug, or was changed later; in both cases the log is not used.
 
 use bytes::Bytes;
 
@@ -22,8 +22,8 @@ pub(crate) struct Replay {
     pub(crate) chain: u32,
     /// The largest synced offset in any record of this segment.
     pub(crate) synced_offset: u64,
-    /// Whether a record has defined where the log begins. Until then `index.start` is only the end of the
-    /// entries in the removed segments, some of which may have been truncated later.
+    /// Whether a record has defined where the log begins. Until then `index.start` is only the end
+    /// of the entries in the removed segments, some of which may have been truncated later.
     start_is_known: bool,
 }
 
@@ -54,8 +54,8 @@ impl Replay {
         self.epoch
     }
 
-    /// The header that must follow a segment with `header` that ends at `end_offset`, for a segment of
-    /// `len_bytes`.
+    /// The header that must follow a segment with `header` that ends at `end_offset`, for a segment
+    /// of `len_bytes`.
     pub(crate) fn header_of_next(
         &self,
         header: &SegmentHeader,
@@ -93,8 +93,8 @@ impl Replay {
             return Err(Rejected::NotNext);
         }
         let Some(entries) = header.parse_body(body, seed) else { return Err(Rejected::NotNext) };
-        // In one epoch every location is written only once. So this is not an old record, and the record before
-        // it is not the one that was there when this one was written.
+        // In one epoch every location is written only once. So this is not an old record, and the
+        // record before it is not the one that was there when this one was written.
         if header.chain != self.chain {
             return Err(Rejected::Impossible("the record does not continue the one before it"));
         }
@@ -137,7 +137,8 @@ impl Replay {
                 self.start_is_known = true;
                 Ok(())
             }
-            // If there is a next segment, its header says where this one ends, and this record is not read.
+            // If there is a next segment, its header says where this one ends, and this record is
+            // not read.
             BatchKind::Full => Err("the segment that follows this one is missing"),
         }
     }
@@ -145,7 +146,8 @@ impl Replay {
     fn append(&mut self, header: &BatchHeader, entries: Vec<Record>) -> Result<(), &'static str> {
         let previous = header.position;
         if previous.index < self.index.start().index && !self.start_is_known {
-            // It overwrites entries of removed segments, and so replaces the entries before them too.
+            // It overwrites entries of removed segments, and so replaces the entries before them
+            // too.
             self.index.reset(previous);
             self.entries.clear();
         }
@@ -199,8 +201,8 @@ pub(crate) fn check_succession(old: HardState, new: Option<HardState>) -> Result
     Ok(())
 }
 
-/// Terms never decrease along the log, and no entry has a later term than the hard state: otherwise the
-/// member could have forgotten that term, and could follow an old leader.
+/// Terms never decrease along the log, and no entry has a later term than the hard state: otherwise
+/// the member could have forgotten that term, and could follow an old leader.
 pub(crate) fn check_entry_terms(
     hard_state: Option<HardState>,
     previous: Position,

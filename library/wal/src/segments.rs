@@ -1,11 +1,12 @@
-//! The files of the log: which ones exist, how a new one is taken into use and an old one is retired.
+//! The files of the log: which ones exist, how a new one is taken into use and an old one is
+//! retired.
 //!
-//! A live segment is called `segment-` and its sequence number; a file kept for reuse `spare-` and any
-//! number. A file gets its header while it is still a spare, and is renamed when that header is durable: so a segment
-//! with an invalid header is damaged, never incomplete.
+//! A live segment is called `segment-` and its sequence number; a file kept for reuse `spare-` and
+//! any number. A file gets its header while it is still a spare, and is renamed when that header is
+//! durable: so a segment with an invalid header is damaged, never incomplete.
 //!
-//! Segments start small and grow up to the full size. From the start, the log holds the disk space of two full-size
-//! segments: on a full disk it continues in those, and reuses them in turn.
+//! Segments start small and grow up to the full size. From the start, the log holds the disk space
+//! of two full-size segments: on a full disk it continues in those, and reuses them in turn.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,8 +23,8 @@ const RESERVED_PREFIX: &str = "reserved-";
 /// The length of a segment is a multiple of this.
 const BLOCK_BYTES: u64 = 4096;
 
-/// How many full-size segments are reserved while segments are smaller. One would not do: the newest segment cannot be
-/// retired, so a compaction would free nothing.
+/// How many full-size segments are reserved while segments are smaller. One would not do: the
+/// newest segment cannot be retired, so a compaction would free nothing.
 const RESERVED_SEGMENTS: u64 = 2;
 
 /// The maximum number in a name, so that one may be added to any.
@@ -74,8 +75,9 @@ pub(crate) struct Segments<D: Disk> {
     max_spares: usize,
     /// How many reserved spares are known to hold their space. Only meaningful while segments grow.
     reserved: u64,
-    /// Nothing more can be done now for the next segment: a spare is ready, or there was no space for one. Stored,
-    /// because it is checked whenever the disk is idle, and the disk should not be asked each time.
+    /// Nothing more can be done now for the next segment: a spare is ready, or there was no space
+    /// for one. Stored, because it is checked whenever the disk is idle, and the disk should not be
+    /// asked each time.
     is_prepared: bool,
     /// Whether the last attempt to create a spare found no space.
     lacks_space: bool,
@@ -134,7 +136,8 @@ impl<D: Disk> Segments<D> {
         Ok(names.iter().any(|name| parse_name(name, SEGMENT_PREFIX).is_some()))
     }
 
-    /// Removes the spares from this disk, but only one of the reserved ones. Returns whether there were any.
+    /// Removes the spares from this disk, but only one of the reserved ones. Returns whether there
+    /// were any.
     pub(crate) fn remove_spares(disk: &D) -> Result<bool, WalError> {
         let io = |op, name: &str, source| WalError::Io { op, path: disk.path_of(name), source };
         let names = disk.list().map_err(|source| io("list", "", source))?;
@@ -253,8 +256,9 @@ impl<D: Disk> Segments<D> {
         }
     }
 
-    /// Begins a segment that has space for `needed_bytes` of records, with this header except for its length. Returns
-    /// the header's checksum. The segment and its name are durable when this returns.
+    /// Begins a segment that has space for `needed_bytes` of records, with this header except for
+    /// its length. Returns the header's checksum. The segment and its name are durable when this
+    /// returns.
     pub(crate) fn begin(
         &mut self,
         header: SegmentHeader,
@@ -281,15 +285,16 @@ impl<D: Disk> Segments<D> {
         Ok(checksum)
     }
 
-    /// Does up to `max_bytes` of the work for the next segment; returns whether everything possible is done.
+    /// Does up to `max_bytes` of the work for the next segment; returns whether everything possible
+    /// is done.
     pub(crate) fn prepare(&mut self, max_bytes: u64) -> Result<bool, WalError> {
         if self.is_prepared {
             return Ok(true);
         }
         let (spare, file) = match self.next_spare(0, max_bytes) {
             Ok(found) => found,
-            // There may be space again before it is needed, and the current segment still has some. Trying again before
-            // anything has changed would fill up the disk again and again.
+            // There may be space again before it is needed, and the current segment still has some.
+            // Trying again before anything has changed would fill up the disk again and again.
             Err(WalError::NoSpace { .. }) => {
                 self.is_prepared = true;
                 return Ok(true);
@@ -333,8 +338,8 @@ impl<D: Disk> Segments<D> {
         Ok(())
     }
 
-    /// Provides the spare for a next segment of at least `needed_bytes`; it may be extended by up to
-    /// `max_growth_bytes` for that.
+    /// Provides the spare for a next segment of at least `needed_bytes`; it may be extended by up
+    /// to `max_growth_bytes` for that.
     fn next_spare(
         &mut self,
         needed_bytes: u64,
@@ -347,7 +352,8 @@ impl<D: Disk> Segments<D> {
                 self.reserved += 1;
             }
             match self.ensure_spare(needed_bytes.max(self.next_bytes), max_growth_bytes) {
-                // The disk is full: continue in the reserved space, like a log whose segments have their full size.
+                // The disk is full: continue in the reserved space, like a log whose segments have
+                // their full size.
                 Err(WalError::NoSpace { source, .. }) if self.reserved > 0 && is_full(&source) => {
                     self.grow_to(self.full_bytes);
                 }
@@ -379,7 +385,8 @@ impl<D: Disk> Segments<D> {
         }
     }
 
-    /// Provides a spare of at least `len_bytes`; it may be extended by up to `max_growth_bytes` for that.
+    /// Provides a spare of at least `len_bytes`; it may be extended by up to `max_growth_bytes` for
+    /// that.
     fn ensure_spare(
         &mut self,
         len_bytes: u64,
@@ -401,8 +408,9 @@ impl<D: Disk> Segments<D> {
         Err(WalError::NoSpace { path: self.disk.path_of(&name), needed_bytes: len_bytes, source })
     }
 
-    /// Frees what was allocated for a spare that found no space. If that fails too, the file stays as a short spare, and
-    /// is extended when it is needed. If the file only cannot be opened at the moment, it is still usable.
+    /// Frees what was allocated for a spare that found no space. If that fails too, the file stays
+    /// as a short spare, and is extended when it is needed. If the file only cannot be opened at
+    /// the moment, it is still usable.
     fn abandon_spare(&mut self, spare: Spare, cause: &io::Error) {
         if is_full(cause) && self.disk.remove(&spare.name()).is_ok() {
             self.spares.remove(&spare);
@@ -429,12 +437,14 @@ impl<D: Disk> Segments<D> {
         let mut file = self.open_spare(spare, name)?;
         let old_bytes = file.len_bytes().map_err(failed("open"))?;
         if old_bytes < len_bytes {
-            // Reserve everything before writing the first part: if there is too little space, this takes none from
-            // others meanwhile (for example from a checkpoint that is being written).
+            // Reserve everything before writing the first part: if there is too little space, this
+            // takes none from others meanwhile (for example from a checkpoint that is being
+            // written).
             file.reserve(len_bytes).map_err(failed("reserve space for"))?;
             let filled_bytes = len_bytes.min(old_bytes.saturating_add(max_growth_bytes));
             file.allocate(filled_bytes).map_err(failed("allocate"))?;
-            // Not needed for safety, which `begin` ensures, but so that its sync has little left to write.
+            // Not needed for safety, which `begin` ensures, but so that its sync has little left to
+            // write.
             file.sync().map_err(failed("sync"))?;
         }
         Ok(file)
@@ -458,7 +468,8 @@ impl<D: Disk> Segments<D> {
         } else {
             self.disk.remove(&name).map_err(|source| self.io("remove", &name, source))?;
         }
-        // One at a time: segments must disappear from the old end, otherwise a crash could leave a gap.
+        // One at a time: segments must disappear from the old end, otherwise a crash could leave a
+        // gap.
         self.sync_directory()
     }
 

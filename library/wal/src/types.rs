@@ -21,8 +21,8 @@ pub struct Record {
     pub index: u64,
     /// The term of the leader that created it.
     pub term: u64,
-    /// When the leader created it, in microseconds by a clock of the caller. The log only derives the write rate
-    /// from it, to size its segments.
+    /// When the leader created it, in microseconds by a clock of the caller. The log only derives
+    /// the write rate from it, to size its segments.
     pub time: u64,
     /// The kind of the caller's data; not interpreted here.
     pub kind: u8,
@@ -77,16 +77,17 @@ pub struct TornTail {
 /// The layout of a log.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// The size of the first segments of a new log. Each segment that fills up quickly doubles the size of later ones.
+    /// The size of the first segments of a new log. Each segment that fills up quickly doubles the
+    /// size of later ones.
     pub first_segment_bytes: u64,
-    /// The full size of a segment, at which they stop growing. The log reserves disk space for two of these from the
-    /// start. A batch that needs more gets a segment of its own size.
+    /// The full size of a segment, at which they stop growing. The log reserves disk space for two
+    /// of these from the start. A batch that needs more gets a segment of its own size.
     pub segment_bytes: u64,
     /// How many segments that are no longer needed are kept for reuse.
     pub max_spares: usize,
-    /// A random number that outsiders cannot guess, mixed into every checksum of a new log. Without it, a
-    /// client could write a value that looks like a record, and a torn write of that value could look like
-    /// damage. An existing log keeps its original number.
+    /// A random number that outsiders cannot guess, mixed into every checksum of a new log. Without
+    /// it, a client could write a value that looks like a record, and a torn write of that value
+    /// could look like damage. An existing log keeps its original number.
     pub salt: u64,
 }
 

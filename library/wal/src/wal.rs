@@ -26,16 +26,17 @@ const MAX_SMALL_SEGMENTS: usize = 8;
 
 /// A durable log of entries, and of the hard state.
 ///
-/// Appended data becomes durable with the next [`sync`](Self::sync), and not before. A batch is recovered completely or
-/// not at all. After a crash the remaining batches are the oldest ones, without gaps. After a failed write or sync
-/// every call returns [`WalError::Poisoned`].
+/// Appended data becomes durable with the next [`sync`](Self::sync), and not before. A batch is
+/// recovered completely or not at all. After a crash the remaining batches are the oldest ones,
+/// without gaps. After a failed write or sync every call returns [`WalError::Poisoned`].
 pub struct Wal<D: Disk> {
     segments: Segments<D>,
     index: LogIndex,
     hard_state: Option<HardState>,
     salt: u64,
     seed: Seed,
-    /// Grows each time the log is opened, so that records left by an earlier one are not taken for new ones.
+    /// Grows each time the log is opened, so that records left by an earlier one are not taken for
+    /// new ones.
     epoch: u64,
     tail: Tail,
     buffer: BatchBuffer,
@@ -58,7 +59,8 @@ struct Tail {
     vouched_offset: u64,
     /// The checksum of the last record, or of the segment header.
     chain: u32,
-    /// The time of an entry at the beginning of this segment, if one was written since the log was opened.
+    /// The time of an entry at the beginning of this segment, if one was written since the log was
+    /// opened.
     began_at: Option<u64>,
 }
 
@@ -90,8 +92,8 @@ impl<D: Disk> Wal<D> {
         Segments::any(disk)
     }
 
-    /// Removes the spares of a log that is not open, including the space for one full-size segment. Returns whether there were
-    /// any.
+    /// Removes the spares of a log that is not open, including the space for one full-size segment.
+    /// Returns whether there were any.
     pub fn remove_spares(disk: &D) -> Result<bool, WalError> {
         Segments::remove_spares(disk)
     }
@@ -101,12 +103,14 @@ impl<D: Disk> Wal<D> {
         Segments::remove_all(disk)
     }
 
-    /// Opens the log on this disk, or creates one if there is none. Everything that is returned is durable.
+    /// Opens the log on this disk, or creates one if there is none. Everything that is returned is
+    /// durable.
     pub fn open(disk: D, options: Options) -> Result<(Self, Recovered), WalError> {
         Self::open_behind(disk, options, 0)
     }
 
-    /// Like [`Self::open`], but only the entries after `index` are returned and kept in memory; the others are only checked.
+    /// Like [`Self::open`], but only the entries after `index` are returned and kept in memory; the
+    /// others are only checked.
     pub fn open_behind(
         disk: D,
         options: Options,
@@ -150,11 +154,11 @@ impl<D: Disk> Wal<D> {
         Ok((wal, recovered))
     }
 
-    /// After a crash of the process alone, the page cache still shows data that the next power failure would lose.
-    /// After a failed sync even another sync would not help, because the system considers those pages clean. So
-    /// everything that no record proves to be synced is written again and synced before it is used. Then a record is
-    /// added that proves all of it to be synced. It begins a new epoch, in which no old record after the end can ever
-    /// be read again.
+    /// After a crash of the process alone, the page cache still shows data that the next power
+    /// failure would lose. After a failed sync even another sync would not help, because the system
+    /// considers those pages clean. So everything that no record proves to be synced is written
+    /// again and synced before it is used. Then a record is added that proves all of it to be
+    /// synced. It begins a new epoch, in which no old record after the end can ever be read again.
     fn make_recovered_durable(&mut self) -> Result<(), WalError> {
         self.segments.sync_directory()?;
         self.rewrite_tail()
@@ -180,11 +184,12 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// Writes one batch: optionally a new hard state, and entries, which replace all entries from their first index
-    /// on. Durable only after the next [`sync`](Self::sync).
+    /// Writes one batch: optionally a new hard state, and entries, which replace all entries from
+    /// their first index on. Durable only after the next [`sync`](Self::sync).
     ///
-    /// Panics, because of a bug in the caller, if the entries leave a gap, overwrite compacted ones, have a later
-    /// term than the hard state or decreasing terms, or if the hard state goes back.
+    /// Panics, because of a bug in the caller, if the entries leave a gap, overwrite compacted
+    /// ones, have a later term than the hard state or decreasing terms, or if the hard state goes
+    /// back.
     pub fn append(
         &mut self,
         hard_state: Option<HardState>,
@@ -223,7 +228,8 @@ impl<D: Disk> Wal<D> {
         Position { index, term }
     }
 
-    /// Makes everything appended so far durable: with one `fdatasync`, or none if there is nothing new.
+    /// Makes everything appended so far durable: with one `fdatasync`, or none if there is nothing
+    /// new.
     pub fn sync(&mut self) -> Result<(), WalError> {
         self.guarded(Self::sync_tail)
     }
@@ -239,8 +245,8 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// The entries from `first_index` to `last_index`, inclusive, as many as fit into `max_bytes` of data, but at least
-    /// one. They are read from the disk and checked again.
+    /// The entries from `first_index` to `last_index`, inclusive, as many as fit into `max_bytes`
+    /// of data, but at least one. They are read from the disk and checked again.
     pub fn read(
         &self,
         first_index: u64,
@@ -299,8 +305,8 @@ impl<D: Disk> Wal<D> {
         })
     }
 
-    /// Removes the entries up to `through`, which must be an entry of the log, and reuses the segments that are no
-    /// longer needed.
+    /// Removes the entries up to `through`, which must be an entry of the log, and reuses the
+    /// segments that are no longer needed.
     pub fn compact(&mut self, through: Position) -> Result<(), WalError> {
         self.guarded(|wal| wal.try_compact(through))
     }
@@ -318,8 +324,8 @@ impl<D: Disk> Wal<D> {
         self.retire_unneeded()
     }
 
-    /// Removes all entries and continues after `start`, the last entry of a snapshot. The hard state stays. Durable
-    /// when this returns.
+    /// Removes all entries and continues after `start`, the last entry of a snapshot. The hard
+    /// state stays. Durable when this returns.
     pub fn reset(&mut self, start: Position) -> Result<(), WalError> {
         self.guarded(|wal| wal.try_reset(start))
     }
@@ -334,15 +340,15 @@ impl<D: Disk> Wal<D> {
         self.retire_unneeded()
     }
 
-    /// Preallocates up to `max_bytes` of the next segment, and returns whether everything possible is done. To be
-    /// called when the disk is idle: otherwise the append that begins a segment does the work. A full disk is not an
-    /// error here: there may be space again at that append.
+    /// Preallocates up to `max_bytes` of the next segment, and returns whether everything possible
+    /// is done. To be called when the disk is idle: otherwise the append that begins a segment does
+    /// the work. A full disk is not an error here: there may be space again at that append.
     pub fn prepare(&mut self, max_bytes: u64) -> Result<bool, WalError> {
         self.guarded(|wal| wal.segments.prepare(max_bytes))
     }
 
-    /// Whether there was no space for another full-size segment at the last attempt: when the current one is full,
-    /// appends may be refused with [`WalError::NoSpace`].
+    /// Whether there was no space for another full-size segment at the last attempt: when the
+    /// current one is full, appends may be refused with [`WalError::NoSpace`].
     pub fn lacks_space(&self) -> bool {
         self.segments.lacks_space()
     }
@@ -357,8 +363,8 @@ impl<D: Disk> Wal<D> {
         self.guarded(|wal| wal.segments.release_spares())
     }
 
-    /// Closes the log cleanly: syncs, and adds an empty record that proves all others to be synced, so that any later
-    /// damage to them will be noticed when the log is opened.
+    /// Closes the log cleanly: syncs, and adds an empty record that proves all others to be synced,
+    /// so that any later damage to them will be noticed when the log is opened.
     pub fn close(mut self) -> Result<(), WalError> {
         self.sync()?;
         let last = self.index.last();
@@ -391,7 +397,8 @@ impl<D: Disk> Wal<D> {
         self.index.term_at(index)
     }
 
-    /// The entries of the log up to `last_index`, as runs of entries that were written together and have the same term.
+    /// The entries of the log up to `last_index`, as runs of entries that were written together and
+    /// have the same term.
     pub fn runs(&self, last_index: u64) -> impl Iterator<Item = Run> + '_ {
         let spans = self.index.spans_from(0).take_while(move |span| span.first_index <= last_index);
         spans.map(move |span| Run {
@@ -421,13 +428,14 @@ impl<D: Disk> Wal<D> {
         self.synced_bytes
     }
 
-    /// The size of the part of the newest segment, from its beginning, that a durable record proves to be synced: if
-    /// any of it is lost, that will be noticed when the log is opened.
+    /// The size of the part of the newest segment, from its beginning, that a durable record proves
+    /// to be synced: if any of it is lost, that will be noticed when the log is opened.
     pub fn vouched_bytes(&self) -> u64 {
         self.tail.vouched_offset
     }
 
-    /// Writes one record at the tail, and then updates the index accordingly. The log changes only by this function.
+    /// Writes one record at the tail, and then updates the index accordingly. The log changes only
+    /// by this function.
     fn write_record(
         &mut self,
         kind: BatchKind,
@@ -441,8 +449,8 @@ impl<D: Disk> Wal<D> {
         }
         check_entry_terms(hard_state, position, entries)
             .unwrap_or_else(|rule| panic!("broken rule of terms: {rule}"));
-        // Leave space for the record that says that the segment is full; and for a compaction, so that a log without
-        // space for another segment can still free some.
+        // Leave space for the record that says that the segment is full; and for a compaction, so
+        // that a log without space for another segment can still free some.
         let reserved_headers = match kind {
             BatchKind::Compact | BatchKind::Reset => 1,
             BatchKind::Open | BatchKind::Append | BatchKind::Full => 2,
@@ -512,8 +520,8 @@ impl<D: Disk> Wal<D> {
         Ok((Location { segment, offset, length }, checksum))
     }
 
-    /// Continues in a new segment. The old one is synced first: the existence of the new one proves that all of the old
-    /// one was synced.
+    /// Continues in a new segment. The old one is synced first: the existence of the new one proves
+    /// that all of the old one was synced.
     fn begin_segment(&mut self, needed_bytes: u64) -> Result<(), WalError> {
         self.sync_tail()?;
         let header = SegmentHeader {
@@ -527,8 +535,8 @@ impl<D: Disk> Wal<D> {
             hard_state: self.hard_state,
         };
         let checksum = self.segments.begin(header, needed_bytes)?;
-        // If the new segment is ever deleted by mistake, this record shows that it existed. It need not be synced:
-        // after a power failure the new segment is still there.
+        // If the new segment is ever deleted by mistake, this record shows that it existed. It need
+        // not be synced: after a power failure the new segment is still there.
         self.write_at_tail(BatchKind::Full, self.epoch, header.last, self.hard_state, &[])?;
         let offset = SEGMENT_HEADER_BYTES as u64;
         self.tail = Tail {
@@ -547,16 +555,17 @@ impl<D: Disk> Wal<D> {
     fn retire_unneeded(&mut self) -> Result<(), WalError> {
         let first_needed = self.index.oldest_segment().unwrap_or(self.tail.segment);
         while self.segments.oldest().is_some_and(|oldest| oldest < first_needed) {
-            // The record that makes a segment unneeded (a compaction, or overwritten entries) must be durable before
-            // the segment is removed.
+            // The record that makes a segment unneeded (a compaction, or overwritten entries) must
+            // be durable before the segment is removed.
             self.sync_tail()?;
             self.segments.retire_oldest()?;
         }
         Ok(())
     }
 
-    /// Runs a change, and prevents all later ones if it leaves the disk in an unknown state. A failed sync is not
-    /// repeated: the next one would report success without having written the lost data.
+    /// Runs a change, and prevents all later ones if it leaves the disk in an unknown state. A
+    /// failed sync is not repeated: the next one would report success without having written the
+    /// lost data.
     fn guarded<T>(
         &mut self,
         change: impl FnOnce(&mut Self) -> Result<T, WalError>,

@@ -1,13 +1,14 @@
 //! The one table of errors: what a client of etcd v3 receives when a request fails.
 //!
-//! Clients distinguish errors by the text, not only by the code (clientv3 looks up the whole text in a map,
-//! others search for parts of it), so both are exactly etcd's. Clients retry a write that is refused with
-//! [`ApiError::LeaderChanged`] or [`ApiError::NoLeader`]: use these two only if the write was certainly not
-//! executed, and a timeout or [`ApiError::Stopped`] if that is not known.
+//! Clients distinguish errors by the text, not only by the code (clientv3 looks up the whole text
+//! in a map, others search for parts of it), so both are exactly etcd's. Clients retry a write that
+//! is refused with [`ApiError::LeaderChanged`] or [`ApiError::NoLeader`]: use these two only if the
+//! write was certainly not executed, and a timeout or [`ApiError::Stopped`] if that is not known.
 //!
 //! Texts that begin with `tenure: ` are ours, for conditions in which etcd does not answer at all.
 //!
-//! Source: etcd 3.7.3, `api/v3rpc/rpctypes/error.go`; `tests/etcd_3_7_3_errors.tsv` was taken from there.
+//! Source: etcd 3.7.3, `api/v3rpc/rpctypes/error.go`; `tests/etcd_3_7_3_errors.tsv` was taken from
+//! there.
 
 use tonic::{Code, Status};
 
@@ -149,8 +150,8 @@ impl From<ApiError> for Status {
     }
 }
 
-/// The response metadata key for a detailed reason, if etcd's text is not specific enough. The text itself
-/// remains etcd's, since clients match it exactly.
+/// The response metadata key for a detailed reason, if etcd's text is not specific enough. The text
+/// itself remains etcd's, since clients match it exactly.
 pub const REASON: &str = "tenure-reason";
 
 #[cfg(test)]

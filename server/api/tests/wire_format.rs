@@ -1,5 +1,6 @@
-//! The .proto files agree with etcd's: every declared message and service has all of its fields and calls,
-//! with etcd's numbers, names and types. `etcd_3_7_3_fields.tsv` was extracted from etcd's own files.
+//! The .proto files agree with etcd's: every declared message and service has all of its fields and
+//! calls, with etcd's numbers, names and types. `etcd_3_7_3_fields.tsv` was extracted from etcd's
+//! own files.
 
 use std::collections::{BTreeMap, BTreeSet};
 

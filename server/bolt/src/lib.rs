@@ -1,7 +1,7 @@
 //! Files of bbolt, the database in which etcd keeps its data: `*.db`, and snapshots.
 //!
-//! A file is a sequence of pages of 4,096 bytes. Each *bucket* is a B+ tree of pairs. The names of the buckets are themselves a
-//! tree, whose values say where each bucket's tree begins.
+//! A file is a sequence of pages of 4,096 bytes. Each *bucket* is a B+ tree of pairs. The names of
+//! the buckets are themselves a tree, whose values say where each bucket's tree begins.
 //!
 //! ```text
 //! file    = meta meta freelist page…
@@ -12,8 +12,9 @@
 //! leaf    = (flags:u32 position:u32 key_bytes:u32 value_bytes:u32)… (key value)…
 //! ```
 //!
-//! All numbers are little endian. [`File`] writes a whole file from its first byte to its last, with little memory. [`read`]
-//! reads a bucket, and [`read_all`] all of them; they check every number before they use it.
+//! All numbers are little endian. [`File`] writes a whole file from its first byte to its last,
+//! with little memory. [`read`] reads a bucket, and [`read_all`] all of them; they check every
+//! number before they use it.
 
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]

@@ -12,7 +12,8 @@ use crate::{
 /// A tree of more levels than any file can need.
 const MAX_DEPTH: usize = 32;
 
-/// A page with its overflow is no longer than this: it has two pairs or a few more, and no request is nearly as large.
+/// A page with its overflow is no longer than this: it has two pairs or a few more, and no request
+/// is nearly as large.
 const MAX_PAGE_BYTES: usize = 1 << 30;
 
 /// The file is not a bbolt database, or is corrupt.
@@ -66,8 +67,8 @@ pub fn len_bytes(file: &dyn Source) -> Result<u64, BoltError> {
     Ok(Pages::open(file)?.len_bytes)
 }
 
-/// Gives the name of each bucket to `take`, by itself and then with each of its pairs, in the order of the names and the keys.
-/// What was taken before an error must not be used.
+/// Gives the name of each bucket to `take`, by itself and then with each of its pairs, in the order
+/// of the names and the keys. What was taken before an error must not be used.
 pub fn read_all(
     file: &dyn Source,
     mut take: impl FnMut(&Bytes, Option<(Bytes, Bytes)>),
@@ -89,8 +90,8 @@ pub fn read_all(
     Ok(())
 }
 
-/// Gives all pairs of a bucket to `take`, in the order of the keys; none if there is no such bucket. What was taken before an error
-/// must not be used.
+/// Gives all pairs of a bucket to `take`, in the order of the keys; none if there is no such
+/// bucket. What was taken before an error must not be used.
 pub fn read(
     file: &dyn Source,
     bucket: &str,
@@ -136,7 +137,8 @@ fn u64_at(bytes: &[u8], at: usize) -> Option<u64> {
 }
 
 impl<'a> Pages<'a> {
-    /// Finds the newer of the valid metas. The second one is at the end of the first page, whose size only the first one says.
+    /// Finds the newer of the valid metas. The second one is at the end of the first page, whose
+    /// size only the first one says.
     fn open(file: &'a dyn Source) -> Result<Pages<'a>, BoltError> {
         let sizes = [PAGE_BYTES, 1 << 13, 1 << 14, 1 << 15, 1 << 16];
         let starts = [0].into_iter().chain(sizes);
@@ -157,7 +159,8 @@ impl<'a> Pages<'a> {
         Ok(Pages { file, page_bytes, len_bytes, root })
     }
 
-    /// The pairs of a bucket, from the value that describes it. Those of a small one stand in the value itself.
+    /// The pairs of a bucket, from the value that describes it. Those of a small one stand in the
+    /// value itself.
     fn walk_bucket(
         &self,
         (bucket, offset): &(Bytes, u64),
@@ -175,8 +178,8 @@ impl<'a> Pages<'a> {
         }
     }
 
-    /// Visits a tree. `seen` counts the bytes of its pages, which cannot be more than those of the file: in a damaged one, pages
-    /// may overlap, or be a circle.
+    /// Visits a tree. `seen` counts the bytes of its pages, which cannot be more than those of the
+    /// file: in a damaged one, pages may overlap, or be a circle.
     fn walk(
         &self,
         id: u64,
@@ -224,7 +227,8 @@ fn kind_and_count(page: &[u8]) -> Option<(u16, usize)> {
     Some((word as u16, (word >> 16) as usize))
 }
 
-/// Visits the pairs of a leaf; `None` if it is damaged. Pairs that overlap could be many times as large as their page.
+/// Visits the pairs of a leaf; `None` if it is damaged. Pairs that overlap could be many times as
+/// large as their page.
 fn leaf(page: &Bytes, offset: u64, take: Take<'_>) -> Option<()> {
     let (kind, count) = kind_and_count(page)?;
     (kind == LEAF).then_some(())?;

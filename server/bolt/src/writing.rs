@@ -1,5 +1,5 @@
-//! Writes a whole file in one pass. The pages at its beginning say where the last ones are, so the trees are laid out twice:
-//! first without writing anything.
+//! Writes a whole file in one pass. The pages at its beginning say where the last ones are, so the
+//! trees are laid out twice: first without writing anything.
 
 use std::convert::Infallible;
 
@@ -98,7 +98,8 @@ struct Gathered {
     /// The first key.
     first: Bytes,
     count: usize,
-    /// The elements, with the positions of their data in `data`; these become positions from the element.
+    /// The elements, with the positions of their data in `data`; these become positions from the
+    /// element.
     elements: Vec<([u32; 4], u64)>,
     data: Vec<u8>,
 }
@@ -174,8 +175,8 @@ impl<E, S: FnMut(&[u8]) -> Result<(), E>> Pages<S> {
             let mut above = Vec::new();
             let mut gathered = Gathered::default();
             for (remaining, (key, child)) in (1..=level.len()).rev().zip(level) {
-                // A branch has two children at least, however long their keys are: otherwise the levels would not shrink, and
-                // bbolt could not rebalance it.
+                // A branch has two children at least, however long their keys are: otherwise the
+                // levels would not shrink, and bbolt could not rebalance it.
                 if gathered.is_full(&key, &[]) && gathered.count >= 2 && remaining >= 2 {
                     above.push(self.put(BRANCH, std::mem::take(&mut gathered))?);
                 }

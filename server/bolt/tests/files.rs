@@ -1,4 +1,5 @@
-//! What is written is read again, and a damaged file is an error or has other pairs, but never a panic.
+//! What is written is read again, and a damaged file is an error or has other pairs, but never a
+//! panic.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -87,12 +88,14 @@ proptest! {
     }
 }
 
-/// All values are made to last until the end of their page: together they are then far larger than the file.
+/// All values are made to last until the end of their page: together they are then far larger than
+/// the file.
 #[test]
 fn overlapping_pairs_are_reported_as_corruption() {
     let pairs = (0..30_u8).map(|number| (vec![number], vec![7; 100]));
     let mut file = written(&pairs.collect(), &Contents::new()).to_vec();
-    // A page has its kind and the number of its elements at 8, the elements from 16 on: flags, position, lengths of key and value.
+    // A page has its kind and the number of its elements at 8, the elements from 16 on: flags,
+    // position, lengths of key and value.
     let mut pages = file.chunks_exact_mut(4096);
     let page = pages.find(|page| page[8..12] == [2, 0, 30, 0]).expect("the leaf of the pairs");
     for element in (16..).step_by(16).take(30) {

@@ -1,4 +1,5 @@
-//! The chain of another system's replicas: each process joins at the tail, and all agree on the order.
+//! The chain of another system's replicas: each process joins at the tail, and all agree on the
+//! order.
 //!
 //! Start `tenure dev`, then this in three shells, and stop one after the other.
 

@@ -1,4 +1,5 @@
-//! A counter: several processes add to it, and no addition is lost or applied twice, whichever members die.
+//! A counter: several processes add to it, and no addition is lost or applied twice, whichever
+//! members die.
 //!
 //! Start `tenure dev`, then this in two shells at once; both together add 200.
 

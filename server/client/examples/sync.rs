@@ -1,6 +1,7 @@
 //! Sync: a read on one member sees earlier writes on another.
 //!
-//! Start `tenure dev`, then this in two shells. Each writes to one member, and reads from a different one.
+//! Start `tenure dev`, then this in two shells. Each writes to one member, and reads from a
+//! different one.
 
 use std::time::Duration;
 

@@ -1,8 +1,9 @@
 //! A double barrier: several processes enter together, and leave together.
 //!
-//! Each session has a key, whose value records whether it has entered or left. A session's key remains until all
-//! sessions have left. So a process that was disconnected for a while can determine from the keys alone that the
-//! barrier has opened, even if the events have been compacted.
+//! Each session has a key, whose value records whether it has entered or left. A session's key
+//! remains until all sessions have left. So a process that was disconnected for a while can
+//! determine from the keys alone that the barrier has opened, even if the events have been
+//! compacted.
 
 use std::collections::BTreeMap;
 
@@ -48,7 +49,8 @@ impl Barrier {
         .await
     }
 
-    /// Waits until all sessions have left. A session that has expired or was revoked counts as having left.
+    /// Waits until all sessions have left. A session that has expired or was revoked counts as
+    /// having left.
     pub async fn leave(&self, session: &Session) -> Result<(), ClientError> {
         let leave = self.put(session, LEFT);
         let look = self.look(session);
@@ -71,8 +73,8 @@ impl Barrier {
         Operation::RequestRange(RangeRequest { key: self.key(session), ..RangeRequest::default() })
     }
 
-    /// Executes one of the operations on the session's key, depending on whether it has entered. Returns the key's mod
-    /// revision, or `None` if it does not exist. So a step is idempotent.
+    /// Executes one of the operations on the session's key, depending on whether it has entered.
+    /// Returns the key's mod revision, or `None` if it does not exist. So a step is idempotent.
     async fn step(
         &self,
         session: &Session,

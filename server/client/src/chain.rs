@@ -1,8 +1,9 @@
-//! The order of another system's replicas, as chain replication needs it (van Renesse and Schneider, 2004).
+//! The order of another system's replicas, as chain replication needs it (van Renesse and
+//! Schneider, 2004).
 //!
-//! The head accepts writes, each replica forwards them to its successor, and the tail responds. All replicas must agree
-//! on the membership and order of the chain. Here each replica holds its position for as long as its session lasts, so
-//! the keys at one revision determine the chain.
+//! The head accepts writes, each replica forwards them to its successor, and the tail responds. All
+//! replicas must agree on the membership and order of the chain. Here each replica holds its
+//! position for as long as its session lasts, so the keys at one revision determine the chain.
 
 use bytes::Bytes;
 
@@ -26,8 +27,8 @@ pub struct Replica {
 /// The chain at one revision.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Replicas {
-    /// The revision of the read: larger for a later chain. A replica rejects messages that carry an older epoch; their
-    /// sender then reads the chain again.
+    /// The revision of the read: larger for a later chain. A replica rejects messages that carry an
+    /// older epoch; their sender then reads the chain again.
     pub epoch: i64,
     /// From the head, which is the oldest replica, to the tail.
     pub replicas: Vec<Replica>,
@@ -74,7 +75,8 @@ impl Chain {
         }
     }
 
-    /// The revision of the read is the epoch: two reads of different chains never have the same one.
+    /// The revision of the read is the epoch: two reads of different chains never have the same
+    /// one.
     async fn replicas(&self, client: &Client) -> Result<(Replicas, i64), ClientError> {
         let (pairs, epoch) = client.get_all(self.prefix.clone()).await?;
         let replica =

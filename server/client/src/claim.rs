@@ -1,11 +1,12 @@
 //! A position in a wait queue, on which locks and elections are both built.
 //!
-//! Each contending session puts its own key under a common prefix. The oldest key is the holder. Every other session
-//! watches the key just before its own, so that a release wakes one process, and not a thundering herd.
+//! Each contending session puts its own key under a common prefix. The oldest key is the holder.
+//! Every other session watches the key just before its own, so that a release wakes one process,
+//! and not a thundering herd.
 //!
-//! A session that retries keeps its position, but rewrites its key. Only the attempt that wrote the key last may
-//! withdraw it, and a successful attempt makes sure that it is the last writer. So no attempt can release what another
-//! has acquired.
+//! A session that retries keeps its position, but rewrites its key. Only the attempt that wrote the
+//! key last may withdraw it, and a successful attempt makes sure that it is the last writer. So no
+//! attempt can release what another has acquired.
 
 use bytes::Bytes;
 use tenure_api::pb::etcdserverpb::request_op::Request as Operation;
@@ -53,8 +54,8 @@ impl Claim {
         }
     }
 
-    /// The fencing token: larger than that of every earlier holder. Pass it to every resource that the lock protects,
-    /// and have the resource reject smaller tokens.
+    /// The fencing token: larger than that of every earlier holder. Pass it to every resource that
+    /// the lock protects, and have the resource reject smaller tokens.
     pub fn token(&self) -> i64 {
         self.token
     }
@@ -106,7 +107,8 @@ impl Claim {
     }
 }
 
-/// An attempt to acquire a claim. If it is cancelled, its claim is withdrawn, unless a later attempt has rewritten it.
+/// An attempt to acquire a claim. If it is cancelled, its claim is withdrawn, unless a later
+/// attempt has rewritten it.
 struct Attempt {
     claim: Option<Claim>,
     /// The common prefix of all claims to the name.
@@ -126,7 +128,8 @@ impl Attempt {
         value: Bytes,
     ) -> Result<Attempt, ClientError> {
         let (response, attempt) = oneshot::channel();
-        // In a task: if the caller cancels meanwhile, the key must still be withdrawn when the attempt is dropped.
+        // In a task: if the caller cancels meanwhile, the key must still be withdrawn when the
+        // attempt is dropped.
         tokio::spawn(async move {
             let _ = response.send(Attempt::write(session, prefix, key, value).await);
         });

@@ -44,7 +44,8 @@ pub struct KeyValue {
     pub key: Bytes,
     /// The value.
     pub value: Bytes,
-    /// The revision at which the key was created: a fencing token, if the key represents a lock or a leadership.
+    /// The revision at which the key was created: a fencing token, if the key represents a lock or
+    /// a leadership.
     pub create_revision: i64,
     /// The revision of its last change.
     pub mod_revision: i64,
@@ -58,8 +59,8 @@ impl From<mvccpb::KeyValue> for KeyValue {
 }
 
 impl Client {
-    /// A client of the members at these addresses: `host:port`, `http://host:port`, `https://host:port` or, for Unix
-    /// sockets, `unix://path`. It connects lazily.
+    /// A client of the members at these addresses: `host:port`, `http://host:port`,
+    /// `https://host:port` or, for Unix sockets, `unix://path`. It connects lazily.
     pub fn new<T: AsRef<str>>(
         endpoints: impl IntoIterator<Item = T>,
     ) -> Result<Client, ClientError> {
@@ -112,7 +113,8 @@ impl Client {
         Client { attempt_timeout, ..self }
     }
 
-    /// Sets how long a call may take across all members, before it fails with [`ClientError::NoResponse`]; a minute by default.
+    /// Sets how long a call may take across all members, before it fails with
+    /// [`ClientError::NoResponse`]; a minute by default.
     #[must_use]
     pub fn with_call_timeout(self, call_timeout: Duration) -> Client {
         Client { call_timeout, ..self }
@@ -124,23 +126,25 @@ impl Client {
         Client::new(endpoints.as_deref().unwrap_or(DEV_ENDPOINTS).split(','))
     }
 
-    /// Waits until this client's member has applied every write that completed before this call, from any client.
-    /// Returns its revision: from now on [`Client::get_local`] sees at least that revision, until the client fails over
-    /// to another member.
+    /// Waits until this client's member has applied every write that completed before this call,
+    /// from any client. Returns its revision: from now on [`Client::get_local`] sees at least that
+    /// revision, until the client fails over to another member.
     pub async fn sync(&self) -> Result<i64, ClientError> {
         let request =
             RangeRequest { key: "\0".into(), count_only: true, ..RangeRequest::default() };
         Ok(self.range(request).await?.header.map_or(0, |header| header.revision))
     }
 
-    /// A serializable read of a key: it is served from one member's local state, which may be stale.
+    /// A serializable read of a key: it is served from one member's local state, which may be
+    /// stale.
     pub async fn get_local(&self, key: impl Into<Bytes>) -> Result<Option<KeyValue>, ClientError> {
         let request =
             RangeRequest { key: key.into(), serializable: true, ..RangeRequest::default() };
         Ok(self.range(request).await?.kvs.into_iter().next().map(KeyValue::from))
     }
 
-    /// A linearizable read of a key, if it exists: it sees every write that completed before this call.
+    /// A linearizable read of a key, if it exists: it sees every write that completed before this
+    /// call.
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<KeyValue>, ClientError> {
         let request = RangeRequest { key: key.into(), ..RangeRequest::default() };
         Ok(self.range(request).await?.kvs.into_iter().next().map(KeyValue::from))
@@ -182,7 +186,8 @@ impl Client {
         self.get_oldest(prefix, 0, 0).await
     }
 
-    /// Like [`Self::get_all`], with at most `limit` key-values and at a given revision; 0 means no limit, and the current revision.
+    /// Like [`Self::get_all`], with at most `limit` key-values and at a given revision; 0 means no
+    /// limit, and the current revision.
     pub(crate) async fn get_oldest(
         &self,
         prefix: impl Into<Bytes>,
@@ -286,7 +291,8 @@ impl Client {
         (at, self.connections[at % self.connections.len()].clone())
     }
 
-    /// The member of this connection does not respond. Fails over to the next one, unless another call already has.
+    /// The member of this connection does not respond. Fails over to the next one, unless another
+    /// call already has.
     pub(crate) fn go_on(&self, at: usize) {
         let _ = self.current.compare_exchange(at, at + 1, Ordering::Relaxed, Ordering::Relaxed);
     }

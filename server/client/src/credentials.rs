@@ -53,7 +53,8 @@ impl Credentials {
 /// A connection whose requests carry the user's token.
 pub(crate) type Connection = InterceptedService<Channel, SignedIn>;
 
-/// The user's authentication state. Shared by all connections, since a token is valid on every member.
+/// The user's authentication state. Shared by all connections, since a token is valid on every
+/// member.
 #[derive(Clone, Debug)]
 pub(crate) struct SignedIn {
     credentials: Arc<Credentials>,
@@ -105,8 +106,8 @@ impl SignedIn {
         Ok(())
     }
 
-    /// Whether a call was rejected because its token has expired, or because authentication has been enabled since:
-    /// then it can be retried.
+    /// Whether a call was rejected because its token has expired, or because authentication has
+    /// been enabled since: then it can be retried.
     pub(crate) fn has_ended(&self, status: &Status) -> bool {
         let errors = [ApiError::InvalidAuthToken, ApiError::AuthOldRevision, ApiError::UserEmpty];
         let has_ended =

@@ -1,4 +1,5 @@
-//! Leader election among processes: one leads, the others wait, and any client can observe the leader.
+//! Leader election among processes: one leads, the others wait, and any client can observe the
+//! leader.
 
 use bytes::Bytes;
 
@@ -17,8 +18,8 @@ impl Election {
         Election { name: name.into() }
     }
 
-    /// Waits until the session is the leader, and publishes `value` (its address, for example) to observers. The
-    /// claim's token is the leader's term: see [`Claim::token`].
+    /// Waits until the session is the leader, and publishes `value` (its address, for example) to
+    /// observers. The claim's token is the leader's term: see [`Claim::token`].
     pub async fn campaign(
         &self,
         session: &Session,

@@ -16,15 +16,16 @@ pub enum ClientError {
     /// The cluster rejected the request.
     #[error("refused: {0}")]
     Refused(Status),
-    /// The session has expired or was revoked, and its locks and leaderships are lost. A write that was in flight may
-    /// have been executed.
+    /// The session has expired or was revoked, and its locks and leaderships are lost. A write that
+    /// was in flight may have been executed.
     #[error("the session has ended")]
     SessionEnded,
-    /// The lock or the leadership is no longer held, or another process has published settings first: nothing was written.
+    /// The lock or the leadership is no longer held, or another process has published settings
+    /// first: nothing was written.
     #[error("fenced: the claim was lost, or another process wrote first")]
     Fenced,
-    /// The write was executed (for a transaction, one of its branches), but its response was lost in transit, and was
-    /// too large for the cluster to cache.
+    /// The write was executed (for a transaction, one of its branches), but its response was lost
+    /// in transit, and was too large for the cluster to cache.
     #[error("the write was applied at revision {revision}, but its response was lost")]
     ResponseLost {
         /// The revision after the write.

@@ -16,11 +16,12 @@ impl Lock {
         Lock { name: name.into() }
     }
 
-    /// Waits until the session holds the lock. Ownership is per session: two tasks that share a session both get it, so use a
-    /// session for each holder.
+    /// Waits until the session holds the lock. Ownership is per session: two tasks that share a
+    /// session both get it, so use a session for each holder.
     ///
-    /// A process that is paused for longer than its session's TTL does not know that it has lost the lock, so what it
-    /// guards must be protected by the claim: [`Claim::put`], or [`Claim::token`].
+    /// A process that is paused for longer than its session's TTL does not know that it has lost
+    /// the lock, so what it guards must be protected by the claim: [`Claim::put`], or
+    /// [`Claim::token`].
     pub async fn acquire(&self, session: &Session) -> Result<Claim, ClientError> {
         Claim::acquire(session, &self.name, Bytes::new()).await
     }

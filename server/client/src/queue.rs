@@ -28,14 +28,17 @@ impl Queue {
         session: &Session,
         value: impl Into<Bytes>,
     ) -> Result<(), ClientError> {
-        // Revisions determine the order. The name only has to be unique: a session has no concurrent writes.
+        // Revisions determine the order. The name only has to be unique: a session has no
+        // concurrent writes.
         let name = format!("{:x}-{:x}", session.lease(), session.next_name());
         session.put([&self.prefix[..], name.as_bytes()].concat(), value).await.map(drop)
     }
 
-    /// Removes and returns the oldest value, and waits for one if there is none. No other consumer receives it.
+    /// Removes and returns the oldest value, and waits for one if there is none. No other consumer
+    /// receives it.
     ///
-    /// If this is cancelled, or fails with [`ClientError::NoResponse`], a value may have been removed and lost.
+    /// If this is cancelled, or fails with [`ClientError::NoResponse`], a value may have been
+    /// removed and lost.
     pub async fn pop(&self, session: &Session) -> Result<Bytes, ClientError> {
         tokio::select! {
             value = self.take(session) => value,

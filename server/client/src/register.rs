@@ -24,8 +24,8 @@ impl Register {
         Ok(client.get(self.key.clone()).await?.map(|pair| pair.value))
     }
 
-    /// Sets it to `new` if it is `expected`; `None` is a register without a value. Returns whether it was
-    /// set.
+    /// Sets it to `new` if it is `expected`; `None` is a register without a value. Returns whether
+    /// it was set.
     pub async fn test_and_set(
         &self,
         session: &Session,

@@ -30,8 +30,9 @@ const ATTEMPTS: u32 = 2;
 
 /// A session: a lease that this process keeps alive, and exactly-once writes.
 ///
-/// Its writes are sequential. When it expires or is revoked, for example because this process has died, the cluster
-/// deletes all keys attached to its lease. Dropping it only stops the renewal; [`Session::end`] revokes it immediately.
+/// Its writes are sequential. When it expires or is revoked, for example because this process has
+/// died, the cluster deletes all keys attached to its lease. Dropping it only stops the renewal;
+/// [`Session::end`] revokes it immediately.
 #[derive(Clone, Debug)]
 pub struct Session {
     client: Client,
@@ -41,7 +42,8 @@ pub struct Session {
 
 #[derive(Debug)]
 struct Inner {
-    /// The serial number of the last write. Locked during a write, so that the session makes one write at a time.
+    /// The serial number of the last write. Locked during a write, so that the session makes one
+    /// write at a time.
     serial: Mutex<u64>,
     /// A counter for the names of keys that the session creates.
     names: AtomicU64,
@@ -56,14 +58,14 @@ impl Drop for Inner {
 }
 
 impl Session {
-    /// Begins a session. If this process dies, the session expires about `ttl` later (in whole seconds; the server has
-    /// a minimum).
+    /// Begins a session. If this process dies, the session expires about `ttl` later (in whole
+    /// seconds; the server has a minimum).
     pub async fn begin(client: &Client, ttl: Duration) -> Result<Session, ClientError> {
         let asked = Instant::now();
         let ttl_s = ttl.as_secs().max(1);
-        // The server chooses the id. With a client-chosen id, a delayed duplicate of the request could recreate the
-        // session after it has ended, with no record of its writes. If a response is lost, a lease is left that is
-        // never renewed.
+        // The server chooses the id. With a client-chosen id, a delayed duplicate of the request
+        // could recreate the session after it has ended, with no record of its writes. If a
+        // response is lost, a lease is left that is never renewed.
         let request = LeaseGrantRequest { ttl: ttl_s as i64, id: 0 };
         let granted = client
             .call(|channel| async move { LeaseClient::new(channel).lease_grant(request).await });
@@ -91,7 +93,8 @@ impl Session {
         self.inner.names.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Waits until the session has ended, or may have: from then on other sessions can acquire its locks.
+    /// Waits until the session has ended, or may have: from then on other sessions can acquire its
+    /// locks.
     pub async fn ended(&self) {
         let mut is_over = self.inner.is_over.clone();
         // If the renewal task has exited, the session is over.
@@ -111,7 +114,7 @@ impl Session {
         }
     }
 
-    // ---- Writes that are executed once --------------------------------------------------------------
+    // ---- Writes that are executed once ----------------------------------------------------------
 
     /// Puts a key-value that outlives the session. Returns the revision.
     pub async fn put(
@@ -123,8 +126,8 @@ impl Session {
         Ok(revision(&self.txn(Vec::new(), vec![Operation::RequestPut(put)], Vec::new()).await?))
     }
 
-    /// Puts a key-value if the key does not exist, attached to the session's lease. Returns the revision, or `None` if
-    /// the key exists.
+    /// Puts a key-value if the key does not exist, attached to the session's lease. Returns the
+    /// revision, or `None` if the key exists.
     pub async fn create(
         &self,
         key: impl Into<Bytes>,
@@ -161,7 +164,8 @@ impl Session {
         let txn =
             TxnRequest { compare, success: operations(success), failure: operations(failure) };
         let session = self.clone();
-        // In a task: a cancelled write must complete before the next one begins, or it could be executed after it.
+        // In a task: a cancelled write must complete before the next one begins, or it could be
+        // executed after it.
         let response = tokio::spawn(async move { session.execute(txn).await }).await;
         response.unwrap_or_else(|_| {
             Err(ClientError::NoResponse(Status::cancelled("the runtime has ended")))
@@ -227,9 +231,9 @@ fn is(status: &Status, error: ApiError) -> bool {
     ApiError::from_message(status.message()) == Some(error)
 }
 
-/// Whether a rejection also applies to the earlier attempts of a write: it is the session's cached result, or it
-/// reports the state of the session. Any other one, such as a lack of space or of permissions, concerns only this
-/// attempt.
+/// Whether a rejection also applies to the earlier attempts of a write: it is the session's cached
+/// result, or it reports the state of the session. Any other one, such as a lack of space or of
+/// permissions, concerns only this attempt.
 fn covers_all_attempts(status: &Status) -> bool {
     const KEPT: [ApiError; 11] = [
         ApiError::EmptyKey,
@@ -281,7 +285,8 @@ fn compare(key: Bytes, target: CompareTarget, given: TargetUnion) -> Compare {
     }
 }
 
-/// Renews a lease until it has expired, or may have: the TTL counts from when the last acknowledged renewal was sent.
+/// Renews a lease until it has expired, or may have: the TTL counts from when the last acknowledged
+/// renewal was sent.
 async fn renew(
     client: Client,
     lease: i64,

@@ -1,7 +1,8 @@
-//! A set of values that change atomically: a reader sees all of the new ones, or all of the old ones.
+//! A set of values that change atomically: a reader sees all of the new ones, or all of the old
+//! ones.
 //!
-//! A transaction has a limited size, so the new values are first written beside the old ones. Then one write sets the
-//! flag that names the current version, and deletes the others.
+//! A transaction has a limited size, so the new values are first written beside the old ones. Then
+//! one write sets the flag that names the current version, and deletes the others.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +35,8 @@ impl Settings {
         [&self.prefix[..], &parts.concat()].concat().into()
     }
 
-    /// Replaces all values. Fails with [`ClientError::Fenced`] if another process has published meanwhile.
+    /// Replaces all values. Fails with [`ClientError::Fenced`] if another process has published
+    /// meanwhile.
     pub async fn publish(
         &self,
         session: &Session,
@@ -42,7 +44,8 @@ impl Settings {
     ) -> Result<i64, ClientError> {
         let ready = self.key(&[b"ready"]);
         let before = session.client().get(ready.clone()).await?.map_or(0, |flag| flag.mod_revision);
-        // Each publication has a unique name, so the leftovers of an interrupted one are never read.
+        // Each publication has a unique name, so the leftovers of an interrupted one are never
+        // read.
         let version = format!("{:x}-{:x}", session.lease(), session.next_name());
         let values: Vec<_> = values.iter().collect();
         for chunk in values.chunks(CHUNK) {

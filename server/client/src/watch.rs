@@ -42,7 +42,8 @@ pub struct Changes {
     told: VecDeque<Change>,
 }
 
-/// A watch stream to one member. etcd closes it when the request stream ends, so the sender is kept.
+/// A watch stream to one member. etcd closes it when the request stream ends, so the sender is
+/// kept.
 #[derive(Debug)]
 struct Open {
     at: usize,
@@ -75,7 +76,8 @@ impl Changes {
             if let Some(change) = self.told.pop_front() {
                 return Ok(change);
             }
-            // The stream stays in `self`, for cancel safety: the caller may cancel at any time, and call again.
+            // The stream stays in `self`, for cancel safety: the caller may cancel at any time, and
+            // call again.
             let open = match &mut self.stream {
                 Some(open) => open,
                 None => self.stream.insert(self.open().await?),
@@ -117,7 +119,8 @@ impl Changes {
                 let (requests, queue) = mpsc::unbounded_channel();
                 requests.send(create).expect("the queue is open");
                 let mut request = Request::new(UnboundedReceiverStream::new(queue));
-                // A member that has lost its leader cancels the watch, which then resumes on the next member.
+                // A member that has lost its leader cancels the watch, which then resumes on the
+                // next member.
                 request.metadata_mut().insert("hasleader", AsciiMetadataValue::from_static("true"));
                 let mut service = WatchClient::new(channel).max_decoding_message_size(usize::MAX);
                 let responses = service.watch(request).await?;

@@ -50,7 +50,8 @@ pub(super) fn find(path: &str) -> Option<Call> {
 }
 
 impl Call {
-    /// All calls of the gateway are POSTs with JSON; the others are for scrapers and load balancers.
+    /// All calls of the gateway are POSTs with JSON; the others are for scrapers and load
+    /// balancers.
     pub(super) fn method(self) -> http::Method {
         if self.path.starts_with("/v3/") { http::Method::POST } else { http::Method::GET }
     }

@@ -15,7 +15,8 @@ use super::connections::Connections;
 
 /// The size limit for responses that are buffered here instead of being streamed through.
 const MAX_READ_BYTES: usize = 4 << 20;
-/// The one option of etcd's calls that the page needs: which voter a promoted learner replaces. etcd ignores it.
+/// The one option of etcd's calls that the page needs: which voter a promoted learner replaces.
+/// etcd ignores it.
 const OPTION: &str = "grpc-metadata-tenure-replaces";
 
 /// A response to the page.

@@ -13,15 +13,16 @@ use super::calls::Kind;
 
 type Connection = SendRequest<Body>;
 
-/// The open connections, by endpoint. One whose response is still being read stays in the pool until it is ready.
+/// The open connections, by endpoint. One whose response is still being read stays in the pool
+/// until it is ready.
 #[derive(Default)]
 pub(super) struct Connections(Mutex<HashMap<String, Vec<Connection>>>);
 
 impl Connections {
     /// Sends a request. An error is the reason why there is no response.
     ///
-    /// A member may close a connection at the moment when a request is sent on it, and then its outcome is unknown. So
-    /// only idempotent requests are sent on a reused connection.
+    /// A member may close a connection at the moment when a request is sent on it, and then its
+    /// outcome is unknown. So only idempotent requests are sent on a reused connection.
     pub(super) async fn send(
         &self,
         endpoint: &str,

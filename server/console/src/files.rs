@@ -1,4 +1,5 @@
-//! The files of the page. They are stored with the laboratory's, because the two share modules and have no build step.
+//! The files of the page. They are stored with the laboratory's, because the two share modules and
+//! have no build step.
 
 macro_rules! files {
     ($($name:literal)*) => {

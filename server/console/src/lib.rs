@@ -1,12 +1,12 @@
 //! `tenure console`: a running cluster, as a page on this machine.
 //!
-//! The page (`lab/lab/page/console`) queries the members itself, over their JSON gateway and `/metrics`, so it works
-//! with etcd too. This crate serves it, and proxies its calls: it adds authentication and TLS, which a page cannot do,
-//! and allows only the calls that the page makes.
+//! The page (`lab/lab/page/console`) queries the members itself, over their JSON gateway and
+//! `/metrics`, so it works with etcd too. This crate serves it, and proxies its calls: it adds
+//! authentication and TLS, which a page cannot do, and allows only the calls that the page makes.
 //!
-//! Anyone who can use it has the permissions of its user, so being on this machine is not enough: each call must
-//! contain a secret. It is in the fragment of the printed URL, after the `#`, and so never in a request for the page,
-//! nor in a log. (ADR 29)
+//! Anyone who can use it has the permissions of its user, so being on this machine is not enough:
+//! each call must contain a secret. It is in the fragment of the printed URL, after the `#`, and so
+//! never in a request for the page, nor in a log. (ADR 29)
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 

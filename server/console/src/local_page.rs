@@ -1,6 +1,8 @@
-//! Shared by the servers of the laboratory and the console: which requests they accept, and what their pages may load.
+//! Shared by the servers of the laboratory and the console: which requests they accept, and what
+//! their pages may load.
 //!
-//! A request must name this server as its host (against DNS rebinding), and must not be cross-origin.
+//! A request must name this server as its host (against DNS rebinding), and must not be
+//! cross-origin.
 
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};

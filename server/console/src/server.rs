@@ -21,8 +21,8 @@ const JSON: &str = "application/json";
 /// Values are bounded by a member's request size limit, and are larger in JSON.
 const MAX_REQUEST_BYTES: usize = 4 << 20;
 
-/// Reads the znode at a path for the page: an object with `data`, `stat`, `children` and `more`, or with `error`. The program
-/// supplies it, since the console knows nothing of ZooKeeper's protocol.
+/// Reads the znode at a path for the page: an object with `data`, `stat`, `children` and `more`, or
+/// with `error`. The program supplies it, since the console knows nothing of ZooKeeper's protocol.
 pub type ReadZnode =
     Box<dyn Fn(String) -> Pin<Box<dyn Future<Output = serde_json::Value> + Send>> + Send + Sync>;
 

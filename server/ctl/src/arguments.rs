@@ -1,6 +1,6 @@
-//! Rewrites what etcdctl's parser (pflag) accepts into what clap accepts: options before the command
-//! (`--endpoints x get k`), values that look like options (`--limit -1`), and flags with an explicit value
-//! (`--prefix=true`), of which the last one counts.
+//! Rewrites what etcdctl's parser (pflag) accepts into what clap accepts: options before the
+//! command (`--endpoints x get k`), values that look like options (`--limit -1`), and flags with an
+//! explicit value (`--prefix=true`), of which the last one counts.
 
 use std::ffi::{OsStr, OsString};
 use std::vec;
@@ -101,14 +101,16 @@ fn option<'a>(command: &'a Command, word: &OsStr) -> Option<&'a Arg> {
     command.get_arguments().find(found)
 }
 
-/// Whether the option's value is the next word: it is not attached by `=` or to a short name (`-wjson`).
+/// Whether the option's value is the next word: it is not attached by `=` or to a short name
+/// (`-wjson`).
 fn takes_next_word(argument: &Arg, word: &OsStr) -> bool {
     let word = word.as_encoded_bytes();
     let attached = if word.starts_with(b"--") { word.contains(&b'=') } else { word.len() > 2 };
     argument.get_action().takes_values() && !argument.is_require_equals_set() && !attached
 }
 
-/// The option and its value as one word: pflag uses the next word as the value, whatever it looks like.
+/// The option and its value as one word: pflag uses the next word as the value, whatever it looks
+/// like.
 fn with_value(mut option: OsString, value: Option<OsString>) -> OsString {
     if let Some(value) = value {
         option.push("=");
@@ -117,7 +119,8 @@ fn with_value(mut option: OsString, value: Option<OsString>) -> OsString {
     option
 }
 
-/// `--flag=true` becomes `--flag`; `--flag=false` cancels an earlier one; anything else is unchanged.
+/// `--flag=true` becomes `--flag`; `--flag=false` cancels an earlier one; anything else is
+/// unchanged.
 fn push_flag(plain: &mut Vec<OsString>, command: &Command, flag: &Arg, word: OsString) {
     match word.to_str().and_then(|word| word.split_once('=')) {
         Some((name, "true" | "True" | "TRUE" | "t" | "T" | "1")) => plain.push(name.into()),

@@ -1,9 +1,11 @@
-//! Boolean flags as Go parses them: `--flag`, `--flag=true` or `--flag=false`, and never with the value as the next word.
+//! Boolean flags as Go parses them: `--flag`, `--flag=true` or `--flag=false`, and never with the
+//! value as the next word.
 
 use clap::builder::BoolishValueParser;
 use clap::{Arg, ArgAction};
 
-/// Allows `#[arg(long, go_bool = DEFAULT)]`. A flag needs it if leaving it out can mean true: by default, or by an environment variable.
+/// Allows `#[arg(long, go_bool = DEFAULT)]`. A flag needs it if leaving it out can mean true: by
+/// default, or by an environment variable.
 pub trait GoBool {
     /// Makes the argument such a flag.
     #[must_use]

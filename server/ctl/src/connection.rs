@@ -25,8 +25,8 @@ use super::{Failure, exit};
 
 /// How long to wait before all endpoints are tried again.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// grpc-go's minimum, which applies to etcdctl. etcd closes a connection with pings that are less than 5 s apart, and a waiting `lock`
-/// then loses its position in the queue.
+/// grpc-go's minimum, which applies to etcdctl. etcd closes a connection with pings that are less
+/// than 5 s apart, and a waiting `lock` then loses its position in the queue.
 const MIN_PING_INTERVAL: Duration = Duration::from_secs(10);
 
 mod lasting;
@@ -85,8 +85,8 @@ pub(crate) async fn open(options: &Options, endpoint: &str) -> Result<Connection
     with_deadline(options.command_timeout, sign_in(options, channel)).await
 }
 
-/// A call whose response goes elsewhere. With it, connecting, authenticating and retrying are compiled once, not for
-/// each command.
+/// A call whose response goes elsewhere. With it, connecting, authenticating and retrying are
+/// compiled once, not for each command.
 type Call<'a> = dyn Fn(Connection) -> Pin<Box<dyn Future<Output = Result<(), Status>> + 'a>> + 'a;
 
 /// The [`Call`] that leaves the response of `call` in `response`.
@@ -127,8 +127,8 @@ async fn try_endpoints(options: &Options, kind: Kind, call: &Call<'_>) -> Result
     Err(Failure::new(exit::ERROR, nobody_answers(&failures)))
 }
 
-/// Makes a call without a timeout, on one endpoint after another while they are unavailable. It fails only if no
-/// endpoint was ever reached.
+/// Makes a call without a timeout, on one endpoint after another while they are unavailable. It
+/// fails only if no endpoint was ever reached.
 pub(crate) async fn persist<T>(
     options: &Options,
     mut call: impl AsyncFnMut(Connection) -> Result<T, Status>,

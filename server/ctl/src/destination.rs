@@ -32,7 +32,8 @@ pub(crate) struct DestinationOptions {
 }
 
 impl DestinationOptions {
-    /// The options for requests to the destination: the timeouts and limits are those of the source.
+    /// The options for requests to the destination: the timeouts and limits are those of the
+    /// source.
     pub(crate) fn options(self, endpoints: &str, source: &Options) -> Options {
         Options {
             endpoints: endpoints.split(',').map(str::to_owned).collect(),

@@ -93,7 +93,8 @@ fn explain(error: io::Error) -> io::Error {
 }
 
 impl Address {
-    /// The host, as certificates name it. For a Unix socket, as in etcd, the file's name up to a colon.
+    /// The host, as certificates name it. For a Unix socket, as in etcd, the file's name up to a
+    /// colon.
     fn host(&self) -> &str {
         match self {
             Address::Network(authority) => authority.host().trim_matches(['[', ']']),
@@ -105,8 +106,8 @@ impl Address {
     }
 }
 
-/// The address of an endpoint, and whether it uses TLS: `host:port`, `http://host:port`, `https://host:port`,
-/// `unix://path` or `unixs://path`.
+/// The address of an endpoint, and whether it uses TLS: `host:port`, `http://host:port`,
+/// `https://host:port`, `unix://path` or `unixs://path`.
 fn place(endpoint: &str, is_tls_wanted: bool) -> Result<(Address, bool), String> {
     let endpoint = endpoint.trim();
     for (scheme, is_encrypted) in [("unix:", false), ("unixs:", true)] {

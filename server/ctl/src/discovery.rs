@@ -10,7 +10,8 @@ use crate::boolean::GoBool;
 /// The options of DNS discovery.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct DiscoveryOptions {
-    /// Take the endpoints from the SRV records _etcd-client-ssl._tcp and _etcd-client._tcp of this domain
+    /// Take the endpoints from the SRV records _etcd-client-ssl._tcp and _etcd-client._tcp of this
+    /// domain
     #[arg(
         id = "discovery_srv",
         long = "discovery-srv",
@@ -29,7 +30,8 @@ pub(crate) struct DiscoveryOptions {
         hide_default_value = true
     )]
     service: String,
-    /// Also accept plaintext endpoints, and trust certificates for the hosts in the records instead of the domain
+    /// Also accept plaintext endpoints, and trust certificates for the hosts in the records instead
+    /// of the domain
     #[arg(id = "insecure_discovery", long = "insecure-discovery", go_bool = false)]
     is_insecure: bool,
     /// The cached result of the lookup.

@@ -1,4 +1,5 @@
-//! Durations in Go's notation, which the options of etcd and etcdctl use: `5s`, `1m30s`, `1.5h`, `300ms`.
+//! Durations in Go's notation, which the options of etcd and etcdctl use: `5s`, `1m30s`, `1.5h`,
+//! `300ms`.
 
 use std::time::Duration;
 

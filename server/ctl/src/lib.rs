@@ -1,10 +1,13 @@
-//! The client commands, with etcdctl's arguments, output and exit codes: `put get del txn compact`, `watch lease lock elect`,
-//! `status members hash endpoint member move-leader`, `alarm defrag snapshot`, `check make-mirror`, `auth user role`.
+//! The client commands, with etcdctl's arguments, output and exit codes: `put get del txn compact`,
+//! `watch lease lock elect`, `status members hash endpoint member move-leader`,
+//! `alarm defrag snapshot`, `check make-mirror`, `auth user role`.
 //!
-//! They work with any server of the etcd v3 API. Two things differ from etcdctl: an endpoint without a listening server is
-//! reported at once instead of after the command's timeout, and errors say what to do next.
+//! They work with any server of the etcd v3 API. Two things differ from etcdctl: an endpoint
+//! without a listening server is reported at once instead of after the command's timeout, and
+//! errors say what to do next.
 //!
-//! This crate does not know the server: a change there does not rebuild it, and it is compiled for size (ADR 34).
+//! This crate does not know the server: a change there does not rebuild it, and it is compiled for
+//! size (ADR 34).
 
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]

@@ -1,5 +1,5 @@
-//! The operations `put`, `get` and `del`, as commands and in transactions: from etcdctl's arguments to
-//! requests.
+//! The operations `put`, `get` and `del`, as commands and in transactions: from etcdctl's arguments
+//! to requests.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -21,8 +21,8 @@ pub(super) const NO_END: &[u8] = b"\0";
     override_usage = "tenure put [OPTIONS] <KEY> <VALUE>\n       tenure put [OPTIONS] <KEY> < FILE"
 )]
 pub struct PutArguments {
-    /// The key, and the value, which is read from standard input if it is not given; put -- before a value that
-    /// begins with -
+    /// The key, and the value, which is read from standard input if it is not given; put -- before
+    /// a value that begins with -
     #[arg(value_name = "KEY VALUE")]
     pub key_and_value: Vec<OsString>,
     /// Attach the key to this lease (id in hexadecimal)
@@ -253,7 +253,8 @@ fn sort(order: Option<Order>, sort_by: Option<SortBy>) -> (SortOrder, SortTarget
     };
     let order = match order {
         None => SortOrder::None,
-        // The default order of keys: if it were sent, a server would fetch all keys before applying the limit.
+        // The default order of keys: if it were sent, a server would fetch all keys before applying
+        // the limit.
         Some(Order::Ascend) if target == SortTarget::Key => SortOrder::None,
         Some(Order::Ascend) => SortOrder::Ascend,
         Some(Order::Descend) => SortOrder::Descend,

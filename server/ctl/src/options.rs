@@ -72,7 +72,8 @@ pub struct Options {
     /// Timeout for a request, once connected
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = duration::parse)]
     pub command_timeout: Duration,
-    /// Send a ping on an idle connection after this time, but no earlier than after 10s; 0 for never
+    /// Send a ping on an idle connection after this time, but no earlier than after 10s; 0 for
+    /// never
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration::parse)]
     pub(crate) keepalive_time: Duration,
     /// Close a connection if a ping is not acknowledged within this time
@@ -104,8 +105,8 @@ impl Options {
         Ok(if discovered.is_empty() { &self.endpoints } else { discovered })
     }
 
-    /// The user name and password to authenticate with; `None` if no user is named. Prompts once for a missing
-    /// password.
+    /// The user name and password to authenticate with; `None` if no user is named. Prompts once
+    /// for a missing password.
     pub fn credentials(&self) -> Option<(&str, &str)> {
         let Options { user, password, asked_password, .. } = self;
         if user.is_empty() {

@@ -1,5 +1,5 @@
-//! Quoted strings as Go formats and parses them (`strconv.Quote`, `strconv.Unquote`): keys and values in
-//! the `fields` format and in transactions typed by hand.
+//! Quoted strings as Go formats and parses them (`strconv.Quote`, `strconv.Unquote`): keys and
+//! values in the `fields` format and in transactions typed by hand.
 
 use std::fmt::Write;
 
@@ -37,14 +37,15 @@ fn push_number(quoted: &mut String, kind: char, digits: usize, number: u32) {
     write!(quoted, "\\{kind}{number:0digits$x}").expect("a String takes everything");
 }
 
-/// The standard library does not expose its table of printable characters, but its debug format uses it.
-/// (A combining mark is escaped only at the start: hence the letter.)
+/// The standard library does not expose its table of printable characters, but its debug format
+/// uses it. (A combining mark is escaped only at the start: hence the letter.)
 fn is_printable(c: char) -> bool {
     let text = String::from_iter(['a', c]);
     text.escape_debug().eq(text.chars()) || c == '\''
 }
 
-/// Parses a quoted string at the start of `text`: returns its bytes, and the text after the closing quote.
+/// Parses a quoted string at the start of `text`: returns its bytes, and the text after the closing
+/// quote.
 pub(crate) fn unquote_prefix(text: &str) -> Option<(Vec<u8>, &str)> {
     let mut rest = text.strip_prefix('"')?.chars();
     let mut bytes = Vec::new();

@@ -8,8 +8,8 @@ use crate::commands::kv::client;
 use crate::connection::Lasting;
 use crate::options::Options;
 
-/// Passes the key-values of a range to `take`, in pages of the request's limit. All are read at one revision, which is
-/// returned.
+/// Passes the key-values of a range to `take`, in pages of the request's limit. All are read at one
+/// revision, which is returned.
 pub(super) async fn read_pages(
     source: &Options,
     mut request: RangeRequest,

@@ -1,8 +1,9 @@
-//! The client side of etcd's v3 discovery protocol: the members of a new cluster find each other through keys in
-//! another cluster.
+//! The client side of etcd's v3 discovery protocol: the members of a new cluster find each other
+//! through keys in another cluster.
 //!
-//! An operator puts the size into `/_etcd/registry/TOKEN/_config/size`. Each member puts its entry of
-//! `--initial-cluster` into `/_etcd/registry/TOKEN/members/ID`. The first entries by create revision are the cluster.
+//! An operator puts the size into `/_etcd/registry/TOKEN/_config/size`. Each member puts its entry
+//! of `--initial-cluster` into `/_etcd/registry/TOKEN/members/ID`. The first entries by create
+//! revision are the cluster.
 
 use std::time::Duration;
 
@@ -50,11 +51,12 @@ pub struct Registration<'a> {
 }
 
 impl Registration<'_> {
-    /// Registers the member, and waits for the others. Returns the value for `--initial-cluster`. Failed requests are
-    /// retried indefinitely; `report` is notified of them, and of the progress.
+    /// Registers the member, and waits for the others. Returns the value for `--initial-cluster`.
+    /// Failed requests are retried indefinitely; `report` is notified of them, and of the progress.
     ///
     /// # Errors
-    /// If the service has no valid size for the token, or the cluster is complete without this member.
+    /// If the service has no valid size for the token, or the cluster is complete without this
+    /// member.
     pub async fn join(&self, service: Service, report: &dyn Fn(String)) -> Result<String, String> {
         let options = service.options();
         let prefix = format!("/_etcd/registry/{}", self.token.trim_matches('/'));

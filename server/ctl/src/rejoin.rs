@@ -1,4 +1,5 @@
-//! How a server with an empty data directory adds itself to its cluster, where no operator does that: in a StatefulSet, for example.
+//! How a server with an empty data directory adds itself to its cluster, where no operator does
+//! that: in a StatefulSet, for example.
 
 use std::time::Duration;
 
@@ -23,14 +24,15 @@ pub struct Applicant<'a> {
     pub peer_urls: &'a [String],
     /// Whether it bootstraps a new cluster if none responds. Otherwise it waits.
     pub may_bootstrap: bool,
-    /// Whether a member with its URLs is known to have lost its data, though it may not have published its client URLs.
+    /// Whether a member with its URLs is known to have lost its data, though it may not have
+    /// published its client URLs.
     pub has_lost_data: bool,
 }
 
 impl Applicant<'_> {
-    /// Has the cluster add this server, after it has removed the member that the server was before. Returns the value for
-    /// `--initial-cluster`; none if it is to bootstrap a cluster. Failed requests are retried indefinitely; `report` is notified of
-    /// them, and of each change.
+    /// Has the cluster add this server, after it has removed the member that the server was before.
+    /// Returns the value for `--initial-cluster`; none if it is to bootstrap a cluster. Failed
+    /// requests are retried indefinitely; `report` is notified of them, and of each change.
     pub async fn join(&self, service: Service, report: &dyn Fn(String)) -> Option<String> {
         let options = service.options();
         let mut may_bootstrap = self.may_bootstrap;

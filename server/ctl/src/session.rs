@@ -17,7 +17,8 @@ pub(super) struct Session<'a> {
     options: &'a Options,
     pub(super) lease: i64,
     ttl_s: i64,
-    /// When the grant was requested. The lease lasts at least its TTL from then: the cluster started counting later.
+    /// When the grant was requested. The lease lasts at least its TTL from then: the cluster
+    /// started counting later.
     asked: Instant,
 }
 
@@ -51,10 +52,11 @@ impl Session<'_> {
         Ok(Session { options, lease: granted.id, ttl_s: granted.ttl, asked })
     }
 
-    /// Runs an operation while the lease is renewed, then revokes the lease, which deletes all keys attached to it. Returns how
-    /// the operation has ended, and whether the lease was revoked.
+    /// Runs an operation while the lease is renewed, then revokes the lease, which deletes all keys
+    /// attached to it. Returns how the operation has ended, and whether the lease was revoked.
     ///
-    /// The operation fails when the lease has expired, or may have: from then on others can acquire its locks.
+    /// The operation fails when the lease has expired, or may have: from then on others can acquire
+    /// its locks.
     pub(super) async fn during<T>(
         self,
         action: impl Future<Output = Result<T, Failure>>,
@@ -80,8 +82,9 @@ impl Session<'_> {
         }
     }
 
-    /// Renews the lease at the first endpoint that responds. Returns when it will expire, unless it already has: the
-    /// TTL counts from when the renewal was sent. An endpoint that hangs uses only its share of the remaining time.
+    /// Renews the lease at the first endpoint that responds. Returns when it will expire, unless it
+    /// already has: the TTL counts from when the renewal was sent. An endpoint that hangs uses only
+    /// its share of the remaining time.
     async fn renewed(&self, ends: Instant) -> Option<Instant> {
         let endpoints = self.options.endpoints().ok()?;
         loop {

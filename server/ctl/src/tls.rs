@@ -41,7 +41,8 @@ pub(crate) struct TlsOptions {
         hide_default_value = true
     )]
     pub(crate) key: String,
-    /// Skip server certificate verification: the connection is encrypted, but the server is not authenticated
+    /// Skip server certificate verification: the connection is encrypted, but the server is not
+    /// authenticated
     #[arg(id = "tls_insecure_skip_tls_verify", long = "insecure-skip-tls-verify", go_bool = false)]
     pub(crate) trusts_anybody: bool,
     /// Allow plain text for endpoints without a scheme, if no certificates are given

@@ -1,5 +1,5 @@
-//! Discovery by DNS, with etcd's SRV records: a domain lists the members of a new cluster, and the endpoints for
-//! clients. Records of TLS addresses have names of their own.
+//! Discovery by DNS, with etcd's SRV records: a domain lists the members of a new cluster, and the
+//! endpoints for clients. Records of TLS addresses have names of their own.
 
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]

@@ -4,8 +4,9 @@ use std::net::{SocketAddr, ToSocketAddrs};
 
 use crate::{Domain, Record, Resolver};
 
-/// The members, as `--initial-cluster` lists them. This one is found by its peer URLs (`scheme://host:port`). The
-/// others have the addresses in their records as names, until they have started and published their own.
+/// The members, as `--initial-cluster` lists them. This one is found by its peer URLs
+/// (`scheme://host:port`). The others have the addresses in their records as names, until they have
+/// started and published their own.
 pub fn initial_cluster(
     resolver: &Resolver,
     domain: Domain<'_>,
@@ -38,7 +39,8 @@ pub fn initial_cluster(
     ))
 }
 
-/// Resolves `host:port` as the server resolves its own URLs: of several addresses, the first IPv4 one.
+/// Resolves `host:port` as the server resolves its own URLs: of several addresses, the first IPv4
+/// one.
 fn look_up(address: &str) -> Option<SocketAddr> {
     let addresses: Vec<_> = address.to_socket_addrs().ok()?.collect();
     addresses.iter().find(|address| address.is_ipv4()).or(addresses.first()).copied()

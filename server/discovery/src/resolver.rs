@@ -1,5 +1,5 @@
-//! Queries the DNS servers of `/etc/resolv.conf` for SRV records (RFC 2782), which the system's resolver functions do
-//! not look up.
+//! Queries the DNS servers of `/etc/resolv.conf` for SRV records (RFC 2782), which the system's
+//! resolver functions do not look up.
 
 use std::cmp::Reverse;
 use std::fs;
@@ -60,7 +60,8 @@ impl Resolver {
         Ok(Resolver { servers: tests_server().map_or(servers, |server| vec![server]), settings })
     }
 
-    /// The records of a name: those with the best priority first, then those with the highest weight.
+    /// The records of a name: those with the best priority first, then those with the highest
+    /// weight.
     pub(crate) fn look_up(&self, name: &str) -> Result<Vec<Record>, String> {
         let mut why = String::new();
         for name in self.full_names(name) {

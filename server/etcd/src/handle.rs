@@ -105,8 +105,8 @@ impl Handle {
         self.responder_now().header(revision)
     }
 
-    /// The checks that etcd makes before every call: that this member is not a learner, that the client's
-    /// metadata is valid, and that there is a leader if the client requires one.
+    /// The checks that etcd makes before every call: that this member is not a learner, that the
+    /// client's metadata is valid, and that there is a leader if the client requires one.
     pub(crate) fn admit<T>(&self, request: &Request<T>) -> Result<(), Status> {
         if self.service.leadership().borrow().is_learner {
             return Err(ApiError::NotSupportedForLearner.into());

@@ -11,7 +11,8 @@ pub(crate) enum Rule {
     AnyUser,
     /// A user with the role `root`.
     Root,
-    /// That depends on the request: its handler, or the entry that executes it, decides (`store/tables/access.rs`).
+    /// That depends on the request: its handler, or the entry that executes it, decides
+    /// (`store/tables/access.rs`).
     Request,
 }
 
@@ -24,7 +25,8 @@ pub(crate) enum Kind {
     Waiting,
     /// It may read this member's state, so an operator may try it without a quorum.
     Local,
-    /// Like `Local`, but it shows no keys and ends at once, so the users in the member's own log suffice to authorize it.
+    /// Like `Local`, but it shows no keys and ends at once, so the users in the member's own log
+    /// suffice to authorize it.
     Status,
     /// The member list, for which those users suffice too.
     Members,
@@ -43,8 +45,9 @@ pub(crate) struct Method {
     pub(crate) kind: Kind,
 }
 
-/// Passes the table to another macro. A row has the path, the JSON paths, the [`Rule`] and the [`Kind`]; then the shape of the response
-/// and the handler, unless the requests are a stream or a library serves them.
+/// Passes the table to another macro. A row has the path, the JSON paths, the [`Rule`] and the
+/// [`Kind`]; then the shape of the response and the handler, unless the requests are a stream or a
+/// library serves them.
 macro_rules! with_table {
     ($consumer:ident) => {
         $consumer! {

@@ -19,7 +19,8 @@ pub struct Options {
     pub is_certificate_a_user: bool,
     /// The web pages that may read answers over HTTP (`--cors`); all if there are none.
     pub cors: Vec<Url>,
-    /// The names by which a member without a certificate can be called over HTTP; all if there are none.
+    /// The names by which a member without a certificate can be called over HTTP; all if there are
+    /// none.
     pub host_whitelist: Vec<String>,
     /// Whether the port for clients also serves calls as JSON over HTTP.
     pub is_json_served: bool,

@@ -12,7 +12,8 @@ pub(crate) const STORAGE_VERSION: &str = "3.7.0";
 /// The cluster version as numbers.
 pub(crate) const CLUSTER_VERSION: ApiVersion = ApiVersion { major: 3, minor: 7 };
 
-/// What is reported as the version of the cluster and the storage: an announced downgrade counts as done.
+/// What is reported as the version of the cluster and the storage: an announced downgrade counts as
+/// done.
 pub(crate) fn storage_version(downgrade: Option<ApiVersion>) -> String {
     let ApiVersion { major, minor } = downgrade.unwrap_or(CLUSTER_VERSION);
     format!("{major}.{minor}.0")

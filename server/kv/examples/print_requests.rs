@@ -1,7 +1,9 @@
-//! Prints the requests in the most up-to-date log of some data directories, for etcd's robustness suite
-//! (tests/upstream/README.md): one line for each, with etcd's `InternalRaftRequest` in hexadecimal.
+//! Prints the requests in the most up-to-date log of some data directories, for etcd's robustness
+//! suite (tests/upstream/README.md): one line for each, with etcd's `InternalRaftRequest` in
+//! hexadecimal.
 //!
-//! Only the fields that the suite reads are written. The members may be running: their logs are copied first.
+//! Only the fields that the suite reads are written. The members may be running: their logs are
+//! copied first.
 
 use std::error::Error;
 use std::fs;

@@ -6,7 +6,8 @@
 //! | 2 | leases, sessions, users, alarms |
 //! | 3 | znodes |
 //!
-//! No release had a level below 3. They exist so that rolling upgrades are tested with real commands.
+//! No release had a level below 3. They exist so that rolling upgrades are tested with real
+//! commands.
 
 use std::io;
 

@@ -1,4 +1,5 @@
-//! The key-value store as a [`StateMachine`](tenure_replica::StateMachine): what the server runs, and the simulator checks.
+//! The key-value store as a [`StateMachine`](tenure_replica::StateMachine): what the server runs,
+//! and the simulator checks.
 //!
 //! What this crate does not know: sockets, threads, clocks, protobuf, gRPC.
 #![forbid(unsafe_code)]

@@ -1,13 +1,15 @@
-//! The queue behind locks and elections, as transactions and reads (etcd's recipe, `client/v3/concurrency`). The caller executes
-//! them, and does the waiting.
+//! The queue behind locks and elections, as transactions and reads (etcd's recipe,
+//! `client/v3/concurrency`). The caller executes them, and does the waiting.
 //!
-//! A claim is the key `NAME/LEASE`, attached to that lease. The oldest claim holds the lock or leads the election. Each of the
-//! others watches only its predecessor, so that a release wakes one client (behaviour Z3). The create revision grows from holder to
-//! holder: it is the fencing token (behaviour Z4).
+//! A claim is the key `NAME/LEASE`, attached to that lease. The oldest claim holds the lock or
+//! leads the election. Each of the others watches only its predecessor, so that a release wakes one
+//! client (behaviour Z3). The create revision grows from holder to holder: it is the fencing token
+//! (behaviour Z4).
 //!
-//! A client may retry its call, on any member, and keeps its claim. Only the call that wrote the claim last may withdraw it. So a
-//! call that reaches the front and finds that another call has written the claim writes it again before it responds: a cancelled
-//! call cannot take away a lock that a client was granted.
+//! A client may retry its call, on any member, and keeps its claim. Only the call that wrote the
+//! claim last may withdraw it. So a call that reaches the front and finds that another call has
+//! written the claim writes it again before it responds: a cancelled call cannot take away a lock
+//! that a client was granted.
 
 use bytes::Bytes;
 use tenure_store::{
@@ -85,7 +87,8 @@ pub struct Claim {
     pub fencing_token: i64,
     /// Its mod revision, until another call with the same lease writes it.
     written_at: i64,
-    /// No client can have been granted it, unless another call writes it: it did not exist before, or it had to wait.
+    /// No client can have been granted it, unless another call writes it: it did not exist before,
+    /// or it had to wait.
     is_unheld: bool,
 }
 
@@ -96,7 +99,8 @@ pub enum Step {
     Enqueue,
     /// Wait until this key or the claim itself is deleted, and then read again.
     WaitFor(Bytes),
-    /// Execute this, and pass its revision to [`Claim::on_rewritten`]. If it succeeds, grant the lock; otherwise enqueue again.
+    /// Execute this, and pass its revision to [`Claim::on_rewritten`]. If it succeeds, grant the
+    /// lock; otherwise enqueue again.
     Rewrite(TxnRequest),
     /// Grant the lock.
     Grant,
@@ -115,7 +119,8 @@ impl Claim {
         Claim { key, lease, fencing_token: create_revision, written_at: revision, is_unheld }
     }
 
-    /// Decides by the claim's key and its [`predecessor`], both read from one state that is no older than this call's last write.
+    /// Decides by the claim's key and its [`predecessor`], both read from one state that is no
+    /// older than this call's last write.
     pub fn next_step(&mut self, own: Option<KeyValue>, predecessor: Option<KeyValue>) -> Step {
         let Some(own) = own.filter(|own| own.create_revision == self.fencing_token) else {
             return Step::Enqueue;
@@ -143,7 +148,8 @@ impl Claim {
         self.written_at = revision;
     }
 
-    /// Whether a cancelled call may withdraw the claim. If not, it still may if a linearizable read finds a [`predecessor`].
+    /// Whether a cancelled call may withdraw the claim. If not, it still may if a linearizable read
+    /// finds a [`predecessor`].
     pub fn is_unheld(&self) -> bool {
         self.is_unheld
     }

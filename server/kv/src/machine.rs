@@ -49,8 +49,8 @@ pub struct Written {
     pub revision: i64,
 }
 
-/// A [notice](Context::notify) that the history was compacted. Watches may still need what was removed, and etcd's API has a
-/// hash of it.
+/// A [notice](Context::notify) that the history was compacted. Watches may still need what was
+/// removed, and etcd's API has a hash of it.
 #[derive(Debug)]
 pub struct Compacted {
     /// The state before.
@@ -82,7 +82,8 @@ impl Kv {
         .with_values(ValueOptions::default())
     }
 
-    /// A state machine with a store from a backup, whose values are in `source` until its first checkpoint.
+    /// A state machine with a store from a backup, whose values are in `source` until its first
+    /// checkpoint.
     pub fn restored(mut store: Store, source: Arc<dyn ValueFile>) -> Kv {
         let storage = Storage::new(ValueOptions::default(), Some(source));
         storage.attach(&mut store);
@@ -109,8 +110,8 @@ impl Kv {
         Kv { keep_leases, ..self }
     }
 
-    /// Makes the machine apply commands whose values are lost. Its state may then differ from that of other members, so it is only good
-    /// for [`Self::salvaged`].
+    /// Makes the machine apply commands whose values are lost. Its state may then differ from that
+    /// of other members, so it is only good for [`Self::salvaged`].
     #[must_use]
     pub fn salvaging(self) -> Kv {
         Kv { salvage: Some(Salvage::default()), ..self }
@@ -125,7 +126,8 @@ impl Kv {
         self.storage.damaged()
     }
 
-    /// Checks the store, and that no value is missing unnoticed. It reads the whole index, and is for tests.
+    /// Checks the store, and that no value is missing unnoticed. It reads the whole index, and is
+    /// for tests.
     ///
     /// # Panics
     ///
@@ -197,13 +199,15 @@ impl Kv {
             let Applied { result, revision, .. } = self.store.apply_lazily(index, command);
             return Written { result, revision };
         }
-        // Only the member that took the request makes the response, which may be many times as large as the state.
+        // Only the member that took the request makes the response, which may be many times as
+        // large as the state.
         let applied = self.store.apply_without_response(index, command);
         Written { result: applied.result.map(|()| Response::Cluster), revision: applied.revision }
     }
 
     fn write(&self, writer: Writer, since: i64, out: &mut dyn Write) -> io::Result<()> {
-        // Otherwise an unreadable snapshot would be noticed only at the next start, by all members at once.
+        // Otherwise an unreadable snapshot would be noticed only at the next start, by all members
+        // at once.
         let mut verifier = Verifier::new(self.store.snapshot(), since);
         let unreadable = |why| {
             io::Error::other(format!(
@@ -345,7 +349,8 @@ impl Files for Kv {
         self.storage.save(&mut self.store, files)
     }
 
-    /// A file that is missing or damaged does not stop the member: its values are repaired from the others.
+    /// A file that is missing or damaged does not stop the member: its values are repaired from the
+    /// others.
     fn open_files(&mut self, files: &dyn SnapshotFiles) -> io::Result<()> {
         self.storage.open(&mut self.store, files);
         Ok(())
@@ -402,14 +407,16 @@ impl Space for Kv {
 }
 
 impl ClusterHooks for Kv {
-    /// After a disagreement the alarm CORRUPT refuses writes until an operator disarms it, as in etcd.
+    /// After a disagreement the alarm CORRUPT refuses writes until an operator disarms it, as in
+    /// etcd.
     fn advance(&mut self, context: &mut Context<'_>, event: ClusterEvent<'_>) {
         let index = context.index.0;
         self.store.set_time(context.time.0);
         self.store.set_term(context.term.0);
         let alarm = match event {
             ClusterEvent::NoOp => return self.store.apply_nothing(index),
-            // Only entries from etcd's log have no time, and etcd keeps the alarms of a removed member.
+            // Only entries from etcd's log have no time, and etcd keeps the alarms of a removed
+            // member.
             ClusterEvent::Removed(_) if context.time.0 == 0 => {
                 return self.store.apply_nothing(index);
             }
@@ -433,7 +440,8 @@ impl ClusterHooks for Kv {
         if !self.keep_leases {
             self.store.fence_leases();
         }
-        // A restored member that is forced at its first start has begun a timeline in this term already.
+        // A restored member that is forced at its first start has begun a timeline in this term
+        // already.
         if self.store.revision() == term.0 as i64 {
             return;
         }
@@ -447,15 +455,16 @@ impl ClusterHooks for Kv {
         tenure_store::check(command, &Limits::NONE).is_ok()
     }
 
-    /// Keys are the data. Of two sets of users, the one with the higher auth revision has seen more changes.
+    /// Keys are the data. Of two sets of users, the one with the higher auth revision has seen more
+    /// changes.
     fn digest(&self) -> Digest {
         let hash = self.store.state_hash().0;
         let data_hash = self.store.keys_hash();
         Digest { hash, data_hash, rank: self.store.users().revision() }
     }
 
-    /// The leader's quota is the one that all members enforce when they apply an entry. The checks before a write is proposed
-    /// cannot know what the writes in flight will add.
+    /// The leader's quota is the one that all members enforce when they apply an entry. The checks
+    /// before a write is proposed cannot know what the writes in flight will add.
     fn leader_command(&self, quota_bytes: Option<u64>) -> Option<Proposal> {
         let differs = self.store.quota_bytes() != quota_bytes;
         differs.then_some(Proposal(Command::Cluster(ClusterCommand::SetQuota(quota_bytes))))

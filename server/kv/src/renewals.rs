@@ -1,7 +1,7 @@
 //! Batches lease renewals: those that arrive within a short time share one entry of the log.
 //!
-//! Clients renew leases far more often than they write. So while one entry with renewals is in flight, and for a little longer,
-//! others are collected for the next.
+//! Clients renew leases far more often than they write. So while one entry with renewals is in
+//! flight, and for a little longer, others are collected for the next.
 
 use std::collections::BTreeSet;
 
@@ -59,7 +59,8 @@ impl<W> Renewals<W> {
         }
     }
 
-    /// The next batch, if it is due. The caller proposes it, and passes its outcome to [`Renewals::finish`].
+    /// The next batch, if it is due. The caller proposes it, and passes its outcome to
+    /// [`Renewals::finish`].
     pub fn begin(&mut self, now: Time) -> Option<Proposal> {
         if self.next_deadline() > now {
             return None;

@@ -65,7 +65,8 @@ pub trait KvReplica {
     /// Its value files.
     fn value_status(&self) -> ValueStatus;
 
-    /// The revisions of the values that it cannot read, and that no member has supplied for some seconds.
+    /// The revisions of the values that it cannot read, and that no member has supplied for some
+    /// seconds.
     fn lost_values(&self) -> BTreeSet<Revision>;
 
     /// A snapshot of the store.

@@ -1,5 +1,5 @@
-//! Starts members as child processes, for `tenure dev`, benchmarks and tests. The flags are etcd's, so the server can
-//! be either. Scripts use `tests/members` instead.
+//! Starts members as child processes, for `tenure dev`, benchmarks and tests. The flags are etcd's,
+//! so the server can be either. Scripts use `tests/members` instead.
 
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
@@ -13,7 +13,8 @@ use std::{env, io};
 pub use rustix::process::Signal;
 use rustix::process::{Pid, WaitId, WaitIdOptions, kill_process, waitid};
 
-/// A command without standard input, and without the environment variables that configure a server or a client.
+/// A command without standard input, and without the environment variables that configure a server
+/// or a client.
 pub fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     for (variable, _) in env::vars_os() {

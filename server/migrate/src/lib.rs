@@ -5,7 +5,8 @@
 //! - `format`: etcd's WAL, snapshot files, member records and peer messages.
 //! - `translate`: etcd's entries as ours, and our proposals as etcd's.
 //! - `directory`: takes over a data directory, and exports one.
-//! - `bridge`: a replica among etcd's members, without I/O. It decides when to switch to Tenure's protocol.
+//! - `bridge`: a replica among etcd's members, without I/O. It decides when to switch to Tenure's
+//!   protocol.
 //! - `peers`: etcd's peer protocol over HTTP.
 //!
 //! Only the server's wiring and the command line know this crate.

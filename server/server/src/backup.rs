@@ -1,4 +1,5 @@
-//! The continuous backup of the key-value store: its settings, and the states that can be recovered from it.
+//! The continuous backup of the key-value store: its settings, and the states that can be recovered
+//! from it.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Seek, Write};
@@ -32,7 +33,8 @@ pub fn revision_target(revision: i64) -> Target {
     Target::Cursor { first: cursor(0), last: cursor(i64::MAX) }
 }
 
-/// A state from an archive. Its large values are in a temporary directory, which is removed with it.
+/// A state from an archive. Its large values are in a temporary directory, which is removed with
+/// it.
 pub struct Recovered {
     replay: Replay<Kv, RealDisk>,
     /// Where it is in the archive.

@@ -1,6 +1,7 @@
 //! The settings with which a member is started, validated.
 //!
-//! The names are those of etcd's flags. The binary reads them from the command line and the environment.
+//! The names are those of etcd's flags. The binary reads them from the command line and the
+//! environment.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -15,7 +16,8 @@ use tenure_runtime::{Host, Options, OptionsError};
 use tenure_service::{AutoCompaction, Jwt, JwtSettings};
 use tenure_zookeeper::Address;
 
-/// The largest request of either protocol becomes a shorter command. It is no setting, because the leader must accept what any member does.
+/// The largest request of either protocol becomes a shorter command. It is no setting, because the
+/// leader must accept what any member does.
 const MAX_COMMAND_BYTES: usize = 48 << 20;
 
 /// The settings of a member.
@@ -42,15 +44,17 @@ pub struct Config {
     pub advertise_client_urls: Vec<Url>,
     /// The peer URLs that this member advertises; etcd's default if not given.
     pub initial_advertise_peer_urls: Option<Vec<Url>>,
-    /// The members of a new cluster and their peer URLs, as they were written; this member alone if not given. Only
-    /// a new member reads it; it is ignored at later starts, so it cannot be invalid then.
+    /// The members of a new cluster and their peer URLs, as they were written; this member alone if
+    /// not given. Only a new member reads it; it is ignored at later starts, so it cannot be
+    /// invalid then.
     pub initial_cluster: Option<String>,
     /// Distinguishes clusters that would otherwise have the same ids; etcd's default if not given.
     pub initial_cluster_token: Option<String>,
-    /// Whether the cluster exists already and has added this member: then the member joins it instead of creating
-    /// one.
+    /// Whether the cluster exists already and has added this member: then the member joins it
+    /// instead of creating one.
     pub is_cluster_existing: bool,
-    /// Whether to restart as a one-member cluster after a permanent loss of quorum. Takes effect only once.
+    /// Whether to restart as a one-member cluster after a permanent loss of quorum. Takes effect
+    /// only once.
     pub forces_new_cluster: bool,
     /// Whether leases can still be renewed in a cluster that was forced.
     pub keep_leases: bool,
@@ -62,7 +66,8 @@ pub struct Config {
     pub election_timeout_ms: u64,
     /// Whether a follower campaigns early when the leader's heartbeats were regular and then stop.
     pub suspects_silent_leader: bool,
-    /// Whether a member that has just started waits only one or two heartbeat intervals for a leader.
+    /// Whether a member that has just started waits only one or two heartbeat intervals for a
+    /// leader.
     pub campaigns_at_start: bool,
     /// The largest request, in bytes.
     pub max_request_bytes: usize,
@@ -74,13 +79,15 @@ pub struct Config {
     pub memory_budget_bytes: Option<u64>,
     /// How much history is kept when the leader compacts it from time to time.
     pub auto_compaction: AutoCompaction,
-    /// How often the whole state is checked for damaged memory and files. If it is zero, only the files are, every six hours.
+    /// How often the whole state is checked for damaged memory and files. If it is zero, only the
+    /// files are, every six hours.
     pub corrupt_check_interval: Duration,
     /// The cost of hashing a password (bcrypt); each step doubles the time.
     pub bcrypt_cost: u32,
     /// How long a client's token lasts if it is not used.
     pub auth_token_ttl: Duration,
-    /// Whether passwords and tokens are accepted. If not, users are known only by their certificates.
+    /// Whether passwords and tokens are accepted. If not, users are known only by their
+    /// certificates.
     pub uses_tokens: bool,
     /// How tokens are signed, if not with a secret of the cluster. The same on all members.
     pub jwt: Option<JwtSettings>,
@@ -110,7 +117,8 @@ pub struct Config {
     pub are_calls_timed: bool,
     /// A request that takes longer is logged.
     pub slow_request: Duration,
-    /// After how many entries a checkpoint is taken, give or take an eighth: each member has its own interval.
+    /// After how many entries a checkpoint is taken, give or take an eighth: each member has its
+    /// own interval.
     pub snapshot_count: u64,
     /// How many entries before a checkpoint are kept for followers that are a little behind.
     pub snapshot_catchup_entries: u64,
@@ -122,7 +130,8 @@ pub struct Config {
     pub zookeeper: tenure_zookeeper::Options,
     /// The continuous backup, if there is one.
     pub backup: Option<crate::backup::BackupConfig>,
-    /// The highest feature level that the member admits to, for tests of upgrades; `None` for no limit.
+    /// The highest feature level that the member admits to, for tests of upgrades; `None` for no
+    /// limit.
     pub max_feature_level: Option<u8>,
     /// Where it runs: on the operating system, or in a simulation.
     pub host: Host,
@@ -323,7 +332,8 @@ impl Config {
         check_authorities(&self.peer_tls, "peer-trusted-ca-file", PEER_REQUIREMENTS)
     }
 
-    /// Fails if the data directory exists but cannot be read. It would look empty, and the member would try to join as a new one.
+    /// Fails if the data directory exists but cannot be read. It would look empty, and the member
+    /// would try to join as a new one.
     pub fn check_access(&self) -> Result<(), MigrateError> {
         if matches!(self.data_dir.try_exists(), Ok(false)) {
             Ok(())
@@ -332,13 +342,14 @@ impl Config {
         }
     }
 
-    /// Whether the member was started before, by Tenure or by etcd. Then the flags that describe a new cluster are ignored, and may be invalid, as
-    /// in etcd.
+    /// Whether the member was started before, by Tenure or by etcd. Then the flags that describe a
+    /// new cluster are ignored, and may be invalid, as in etcd.
     pub fn has_begun(&self) -> bool {
         self.layout().is_tenures() || self.layout().is_etcds()
     }
 
-    /// Whether the member was bootstrapped by mistake: a peer knows it by an earlier data directory, so it cannot start again.
+    /// Whether the member was bootstrapped by mistake: a peer knows it by an earlier data
+    /// directory, so it cannot start again.
     pub fn has_lost_data(&self) -> bool {
         let file =
             std::fs::read(self.data_dir.join(MEMBER_DIR).join(IDENTITY_FILE)).unwrap_or_default();
@@ -349,7 +360,8 @@ impl Config {
     pub fn set_data_aside(&self) -> std::io::Result<()> {
         let suffix =
             format!("disowned-{}", std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());
-        // The directory of the log may be a mount point. It comes first: the other one has the record.
+        // The directory of the log may be a mount point. It comes first: the other one has the
+        // record.
         if let Some(wal_dir) = self.wal_dir.as_ref().filter(|it| it.exists()) {
             let entries = wal_dir.read_dir()?.collect::<Result<Vec<_>, _>>()?;
             std::fs::create_dir_all(wal_dir.join(&suffix))?;
@@ -379,7 +391,8 @@ impl Config {
         Ok(self.member_options().check()?)
     }
 
-    /// The id that this member gets as one of the first members of a cluster, whatever the others are.
+    /// The id that this member gets as one of the first members of a cluster, whatever the others
+    /// are.
     pub fn founder_id(&self) -> u64 {
         let options =
             self.member_options().initial_advertise_peer_urls(Some(self.advertised_peer_urls()));
@@ -435,7 +448,8 @@ impl Config {
         tenure_zookeeper::Options { has_certificates, ..self.zookeeper.clone() }
     }
 
-    /// The address for ZooKeeper's clients. One that stands for all interfaces gets the host that etcd's clients are told.
+    /// The address for ZooKeeper's clients. One that stands for all interfaces gets the host that
+    /// etcd's clients are told.
     pub(crate) fn advertised_zookeeper_address(&self) -> Option<Address> {
         let first = self.listen_zookeeper_urls.first()?;
         if self.advertise_zookeeper_url.is_some()
@@ -489,15 +503,16 @@ impl Config {
     }
 }
 
-/// Upgrade tests use this to make a member behave like an older version. No release has this switch.
+/// Upgrade tests use this to make a member behave like an older version. No release has this
+/// switch.
 fn pretended_level() -> Option<u8> {
     let level =
         std::env::var("TENURE_TEST_FEATURE_LEVEL").ok().filter(|_| cfg!(debug_assertions))?;
     Some(level.parse().expect("a test names a level"))
 }
 
-/// Refuses requirements of certificates without CAs: they would let everybody in. On a port that is not encrypted they
-/// have no effect, as in etcd.
+/// Refuses requirements of certificates without CAs: they would let everybody in. On a port that is
+/// not encrypted they have no effect, as in etcd.
 fn check_authorities(
     tls: &TlsSettings,
     authorities: &'static str,

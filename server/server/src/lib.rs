@@ -1,7 +1,8 @@
-//! The wiring of a Tenure server: from one configuration to a member of [`tenure_runtime`], the [`tenure_service`] on top of it, and
-//! the front ends [`tenure_etcd`] and [`tenure_zookeeper`].
+//! The wiring of a Tenure server: from one configuration to a member of [`tenure_runtime`], the
+//! [`tenure_service`] on top of it, and the front ends [`tenure_etcd`] and [`tenure_zookeeper`].
 //!
-//! What this crate does not know: any request, any file format, how a process gets its flags and its log.
+//! What this crate does not know: any request, any file format, how a process gets its flags and
+//! its log.
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 

@@ -8,7 +8,8 @@ use rustix::process::{Resource, getrlimit};
 /// `ulimit -d` also counts memory that is mapped and not used: stacks, and the allocator's arenas.
 const IDLE_DATA_BYTES: u64 = 160 << 20;
 
-/// The least of the machine's memory, the limits of its cgroup and those above it, and `ulimit -d`; none if none is known.
+/// The least of the machine's memory, the limits of its cgroup and those above it, and `ulimit -d`;
+/// none if none is known.
 pub fn available_memory_bytes() -> Option<u64> {
     let read = |path: &Path| fs::read_to_string(path).ok();
     let machine = read(Path::new("/proc/meminfo")).and_then(|text| total_bytes(&text));
@@ -24,7 +25,8 @@ fn total_bytes(meminfo: &str) -> Option<u64> {
     line.trim().strip_suffix(" kB")?.parse::<u64>().ok()?.checked_mul(1024)
 }
 
-/// A container may see its own cgroup as the root, whatever its path is said to be. So every ancestor is tried.
+/// A container may see its own cgroup as the root, whatever its path is said to be. So every
+/// ancestor is tried.
 fn cgroup_limit(membership: &str, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let limit_of = |line: &str| {
         let (controllers, path) = line.split_once(':')?.1.split_once(':')?;

@@ -12,8 +12,8 @@ use tenure_runtime::{Options, StartError};
 
 use crate::error::ServeError;
 
-/// Writes a snapshot to the new file `output`, with the member's state after its whole log, but without the values that it cannot
-/// read.
+/// Writes a snapshot to the new file `output`, with the member's state after its whole log, but
+/// without the values that it cannot read.
 pub fn salvage(
     data_dir: &Path,
     wal_dir: Option<&Path>,

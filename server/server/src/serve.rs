@@ -40,8 +40,8 @@ pub fn serve(
     on_phase: OnPhase,
     on_log_level: OnLogLevel,
 ) -> Pin<Box<dyn Future<Output = Result<(), ServeError>>>> {
-    // An `async fn` is compiled in the crate that polls it, with all that it spawns. Boxed, the server is compiled
-    // once, here, with this crate's optimization level (ADR 34).
+    // An `async fn` is compiled in the crate that polls it, with all that it spawns. Boxed, the
+    // server is compiled once, here, with this crate's optimization level (ADR 34).
     Box::pin(run(config, shutdown, on_phase, on_log_level))
 }
 
@@ -247,7 +247,8 @@ async fn stop(
             );
         }
     }
-    // When the event loop has stopped, all waiting requests get an error; sending the responses takes a moment.
+    // When the event loop has stopped, all waiting requests get an error; sending the responses
+    // takes a moment.
     let (end, _) = tokio::join!(
         member.stop(error),
         tokio::time::timeout(CLIENTS_GRACE_PERIOD, all(&mut clients))
@@ -256,8 +257,8 @@ async fn stop(
     Ok(end.map(|()| then)?)
 }
 
-/// Makes the data directory of a new member from a snapshot. The settings say which cluster the member belongs to; all its members
-/// must be restored from the same file, with the same options.
+/// Makes the data directory of a new member from a snapshot. The settings say which cluster the
+/// member belongs to; all its members must be restored from the same file, with the same options.
 pub fn restore(
     config: &Config,
     file: File,

@@ -1,4 +1,5 @@
-//! What the service needs of etcd's leader during a migration, besides its log: leases are timed there, and tokens are made by entries.
+//! What the service needs of etcd's leader during a migration, besides its log: leases are timed
+//! there, and tokens are made by entries.
 
 use std::pin::Pin;
 

@@ -54,8 +54,8 @@ pub struct Options {
     pub max_txn_ops: usize,
     /// The member's election timeout. The shortest lease follows from it.
     pub election_timeout: Duration,
-    /// The memory that this member may use, in bytes; none for no limit. Two thirds are for the index, at most an eighth for clients,
-    /// and a thirty-second for the cache of values.
+    /// The memory that this member may use, in bytes; none for no limit. Two thirds are for the
+    /// index, at most an eighth for clients, and a thirty-second for the cache of values.
     pub memory_budget_bytes: Option<u64>,
     /// How much history the leader keeps when it compacts by itself.
     pub auto_compaction: AutoCompaction,
@@ -67,7 +67,8 @@ pub struct Options {
     pub auth_token_ttl: Duration,
     /// Signs tokens, instead of the cluster's secret.
     pub jwt: Option<Jwt>,
-    /// Whether passwords and tokens are accepted. If not, users are known only by their certificates.
+    /// Whether passwords and tokens are accepted. If not, users are known only by their
+    /// certificates.
     pub uses_tokens: bool,
     /// How often idle watches that asked for it get progress notifications.
     pub watch_progress_notify_interval: Duration,
@@ -211,7 +212,8 @@ impl Running {
         &self.service
     }
 
-    /// Everything that is applied to the znodes from the start on. It queues up until it is taken, once; drop it if it is not needed.
+    /// Everything that is applied to the znodes from the start on. It queues up until it is taken,
+    /// once; drop it if it is not needed.
     pub fn take_tree_updates(&mut self) -> mpsc::UnboundedReceiver<TreeUpdate> {
         self.tree_updates.take().expect("there is one reader")
     }

@@ -87,7 +87,8 @@ pub enum AuthReadiness {
     NotYet,
     /// It has no leader, and calls are refused.
     NotWhileAlone,
-    /// It has no leader, and knows all users that its own log has. The cluster may have enabled authentication since.
+    /// It has no leader, and knows all users that its own log has. The cluster may have enabled
+    /// authentication since.
     OfOwnLog,
     /// It knows all users that its own log has, and may never catch up, because it has lost values.
     Blocked,
@@ -118,7 +119,7 @@ impl Service {
         Service { shared: Arc::new(shared), caller: None }
     }
 
-    // ---- Callers ------------------------------------------------------------------------------------
+    // ---- Callers --------------------------------------------------------------------------------
 
     /// The same service, in the name of another caller.
     #[must_use]
@@ -156,7 +157,7 @@ impl Service {
         *self.shared.auth_readiness.borrow() == AuthReadiness::Yes
     }
 
-    // ---- Requests -----------------------------------------------------------------------------------
+    // ---- Requests -------------------------------------------------------------------------------
 
     /// Checks a request that took `size_bytes` on the wire, and has the cluster execute it.
     pub fn execute<R: Operation>(
@@ -167,7 +168,8 @@ impl Service {
         self.execute_once(request, size_bytes, None)
     }
 
-    /// Like [`Self::execute`]. A request with a serial number is executed once, however often it is repeated.
+    /// Like [`Self::execute`]. A request with a serial number is executed once, however often it is
+    /// repeated.
     pub fn execute_once<R: Operation>(
         &self,
         request: R,
@@ -178,7 +180,8 @@ impl Service {
         self.propose(
             self.check(request.into(), size_bytes, serial),
             |Written { result, revision }| {
-                // A session that gives two requests one serial number gets the response to the first of them.
+                // A session that gives two requests one serial number gets the response to the
+                // first of them.
                 Ok(Executed {
                     response: R::output(result?).ok_or(Rejection::InvalidSerial)?,
                     revision,
@@ -204,7 +207,8 @@ impl Service {
         Ok(())
     }
 
-    /// The one way from a client of any protocol to the log: admission control, the proposal, and the NOSPACE alarm.
+    /// The one way from a client of any protocol to the log: admission control, the proposal, and
+    /// the NOSPACE alarm.
     #[expect(
         clippy::manual_async_fn,
         reason = "the future of an `async fn` has each argument twice"
@@ -257,8 +261,8 @@ impl Service {
         Ok((Proposal(command), cost))
     }
 
-    /// Refuses a proposal that needs a value which this member can neither read nor repair. If no member has that value, none could
-    /// apply the entry, or any later one.
+    /// Refuses a proposal that needs a value which this member can neither read nor repair. If no
+    /// member has that value, none could apply the entry, or any later one.
     async fn check_values(&self, proposal: Proposal) -> Result<Proposal, Error> {
         // A state that is behind will do: the values that it lacks come with the log.
         let state = match self.state().await {
@@ -285,7 +289,8 @@ impl Service {
         self.shared.reads.read(&self.shared.member).await.map_err(|failure| self.failed(failure))
     }
 
-    /// A serializable read: this member's state and term. It may be stale, but is never older than one that it has shown.
+    /// A serializable read: this member's state and term. It may be stale, but is never older than
+    /// one that it has shown.
     pub async fn state(&self) -> Result<(Snapshot, u64), Error> {
         if let Some(state) = self.shared.state.get() {
             return Ok(state);
@@ -328,7 +333,7 @@ impl Service {
         Error::Overloaded(Limit::Proposals)
     }
 
-    // ---- Parts --------------------------------------------------------------------------------------
+    // ---- Parts ----------------------------------------------------------------------------------
 
     /// How many requests each limit has refused.
     pub fn refusals(&self) -> Vec<(Limit, u64)> {
@@ -359,7 +364,8 @@ impl Service {
         &self.shared.member
     }
 
-    /// Where the member runs. Front ends take random numbers and the time of day from it, so that they can be simulated.
+    /// Where the member runs. Front ends take random numbers and the time of day from it, so that
+    /// they can be simulated.
     pub fn host(&self) -> &Host {
         self.member().host()
     }

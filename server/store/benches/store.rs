@@ -1,4 +1,5 @@
-//! What the store costs: `cargo bench -p tenure-store`. Every figure is for one command or one read, at two sizes of the state.
+//! What the store costs: `cargo bench -p tenure-store`. Every figure is for one command or one
+//! read, at two sizes of the state.
 
 use bytes::Bytes;
 use divan::{Bencher, black_box};
@@ -44,7 +45,8 @@ impl Applied {
 
     fn put(&mut self) {
         self.index += 1;
-        // As an entry arrives: its bytes were decoded, and the key and the value share their memory.
+        // As an entry arrives: its bytes were decoded, and the key and the value share their
+        // memory.
         let command = put(self.index, self.keys);
         let _ = black_box(self.store.apply_without_response(self.index, &command));
     }

@@ -10,8 +10,8 @@ pub struct Applied {
     pub result: Result<Response, Rejection>,
     /// The store's revision after the command; after the first time, if a session has repeated it.
     pub revision: i64,
-    /// How many keys the command changed, all in `revision` (except that a command that ends several leases has a
-    /// revision for each); [`crate::Snapshot::changes`] reads them.
+    /// How many keys the command changed, all in `revision` (except that a command that ends
+    /// several leases has a revision for each); [`crate::Snapshot::changes`] reads them.
     pub changes: u32,
 }
 

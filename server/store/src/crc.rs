@@ -1,7 +1,8 @@
 //! The CRC32C of a concatenation, from the checksums of its parts.
 //!
-//! A CRC is a remainder of polynomials, so appending `n` bytes multiplies it by x^(8n). The function for this in the `crc32c` crate
-//! builds matrices for each call, which takes longer than reading the value would.
+//! A CRC is a remainder of polynomials, so appending `n` bytes multiplies it by x^(8n). The
+//! function for this in the `crc32c` crate builds matrices for each call, which takes longer than
+//! reading the value would.
 
 /// The Castagnoli polynomial. In this form the highest bit is the coefficient of x^0.
 const POLYNOMIAL: u32 = 0x82f6_3b78;

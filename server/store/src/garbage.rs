@@ -3,8 +3,8 @@
 use std::any::Any;
 use std::fmt;
 
-/// Memory that is freed when this is dropped, which may happen on any thread. Freeing a hundred thousand records takes
-/// some tens of milliseconds.
+/// Memory that is freed when this is dropped, which may happen on any thread. Freeing a hundred
+/// thousand records takes some tens of milliseconds.
 pub struct Garbage {
     unused: Vec<Box<dyn Any + Send>>,
 }

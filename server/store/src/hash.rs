@@ -1,15 +1,17 @@
 //! Hashes of parts of the state, which are very cheap to update.
 //!
 //! The hash of a set of records is the sum of the records' hashes, so that adding or removing one
-//! is an addition or a subtraction. It protects against bugs and bad memory, but not against deliberate collisions,
-//! because it has no secret key. It must never depend on the version of a library or of the compiler, because members
-//! of different builds compare it; hence our own few lines.
+//! is an addition or a subtraction. It protects against bugs and bad memory, but not against
+//! deliberate collisions, because it has no secret key. It must never depend on the version of a
+//! library or of the compiler, because members of different builds compare it; hence our own few
+//! lines.
 
 use std::fmt;
 
 /// Equal on all members that have applied the same entries.
 ///
-/// It covers every table. Members of different versions compare it, so another way to compute it needs a new feature level.
+/// It covers every table. Members of different versions compare it, so another way to compute it
+/// needs a new feature level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StateHash(pub u64);
 
@@ -27,17 +29,19 @@ pub(crate) struct Hasher(u64);
 const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 
 impl Hasher {
-    /// `domain` separates the hashes of different kinds of data in one table; tables are distinguished by their
-    /// numbers.
+    /// `domain` separates the hashes of different kinds of data in one table; tables are
+    /// distinguished by their numbers.
     pub(crate) fn new(domain: u64) -> Self {
         Self(MULTIPLIER).word(domain)
     }
 
-    /// Multiplies to 128 bits and folds the halves, so that every input bit reaches every output bit.
+    /// Multiplies to 128 bits and folds the halves, so that every input bit reaches every output
+    /// bit.
     #[must_use]
     pub(crate) fn word(self, word: u64) -> Self {
         let product = u128::from(self.0 ^ word) * u128::from(MULTIPLIER);
-        // The rotation prevents the state from staying at zero, which the product alone would cause.
+        // The rotation prevents the state from staying at zero, which the product alone would
+        // cause.
         Self((product as u64 ^ (product >> 64) as u64).rotate_left(23).wrapping_add(MULTIPLIER))
     }
 

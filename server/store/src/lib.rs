@@ -1,22 +1,27 @@
 //! The state machine of Tenure: a multi-version key-value store with revisions, transactions and
 //! compaction, as etcd's v3 API has them.
 //!
-//! [`Store::apply`] is a function of the state and the entry: members that apply the same entries in the
-//! same order have the same state, down to [`Store::state_hash`]. Reads are done on a [`Snapshot`], which is very cheap
-//! to take and never blocks `apply`.
+//! [`Store::apply`] is a function of the state and the entry: members that apply the same entries
+//! in the same order have the same state, down to [`Store::state_hash`]. Reads are done on a
+//! [`Snapshot`], which is very cheap to take and never blocks `apply`.
 //!
-//! While a snapshot exists, the next writes copy what they change (`docs/internals/adr/0003-in-memory-map.md`), so take one when
-//! a reader waits rather than after every batch. A compaction is done at once, in one pass over the history;
-//! [`Store::take_garbage`] returns the memory to be freed, which can be dropped on another thread.
+//! While a snapshot exists, the next writes copy what they change
+//! (`docs/internals/adr/0003-in-memory-map.md`), so take one when a reader waits rather than after
+//! every batch. A compaction is done at once, in one pass over the history; [`Store::take_garbage`]
+//! returns the memory to be freed, which can be dropped on another thread.
 //!
-//! What it does *not* know: Raft, disks, clocks, threads, protobuf, the network. It is in memory, except for large [`Value`]s; the log and
-//! [`checkpoint`]s make it durable. It writes and reads the bytes of checkpoints; their files are up to the caller.
+//! What it does *not* know: Raft, disks, clocks, threads, protobuf, the network. It is in memory,
+//! except for large [`Value`]s; the log and [`checkpoint`]s make it durable. It writes and reads
+//! the bytes of checkpoints; their files are up to the caller.
 //!
-//! The state is a list of tables, each in its own directory: see `tables`, which also explains how to add one.
+//! The state is a list of tables, each in its own directory: see `tables`, which also explains how
+//! to add one.
 //!
-//! Reading order: `table` (the interface of every table), `tables` (the list), `tables/keys`, `tables/leases`, `tables/sessions`,
-//! `tables/users`, `tables/cluster` and [`znodes`] (the tables), `tables/access` (who may do what), `state`, `store` and `snapshot` (access to the state), [`checkpoint`] (the state as
-//! bytes), [`watch`] (notifications of changes); `wire`, `hash`, `revision` and `garbage` are used by the others.
+//! Reading order: `table` (the interface of every table), `tables` (the list), `tables/keys`,
+//! `tables/leases`, `tables/sessions`, `tables/users`, `tables/cluster` and [`znodes`] (the
+//! tables), `tables/access` (who may do what), `state`, `store` and `snapshot` (access to the
+//! state), [`checkpoint`] (the state as bytes), [`watch`] (notifications of changes); `wire`,
+//! `hash`, `revision` and `garbage` are used by the others.
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 

@@ -1,7 +1,7 @@
 //! Rejections, which are answers too.
 //!
-//! A [`Rejection`] of an applied command is a replicated result: every member that applies the entry rejects it in the
-//! same way and changes nothing.
+//! A [`Rejection`] of an applied command is a replicated result: every member that applies the
+//! entry rejects it in the same way and changes nothing.
 
 use thiserror::Error;
 
@@ -13,7 +13,8 @@ pub enum Rejection {
     /// A key is empty.
     #[error("a key is empty")]
     EmptyKey,
-    /// `ignore_value` or `ignore_lease` is set for a missing key, or an operation of a transaction is unset.
+    /// `ignore_value` or `ignore_lease` is set for a missing key, or an operation of a transaction
+    /// is unset.
     #[error("the key does not exist")]
     KeyNotFound,
     /// A value is provided although `ignore_value` is set.
@@ -46,7 +47,8 @@ pub enum Rejection {
     /// A sort order or a sort target is unknown.
     #[error("the sort option is unknown")]
     InvalidSortOption,
-    /// The session does not exist, or has ended. Nothing was executed now; whether an earlier attempt was is unknown.
+    /// The session does not exist, or has ended. Nothing was executed now; whether an earlier
+    /// attempt was is unknown.
     #[error("the session does not exist")]
     SessionNotFound,
     /// The serial number is 0, or the request is of a kind that sessions do not support.
@@ -73,8 +75,8 @@ pub enum Rejection {
     /// So many responses are kept for all sessions that there is no space for another.
     #[error("too many stored session responses")]
     TooManyResponses,
-    /// This member cannot read a value that it needs. Unlike the others this is never the result of a command: see
-    /// [`Store::try_apply`](crate::Store::try_apply).
+    /// This member cannot read a value that it needs. Unlike the others this is never the result of
+    /// a command: see [`Store::try_apply`](crate::Store::try_apply).
     #[error("cannot read the value of revision {}: {}", .0.value.revision.main, .0)]
     Unreadable(ValueError),
 }

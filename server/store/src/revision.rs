@@ -9,7 +9,8 @@ pub struct Revision {
     pub sub: u32,
 }
 
-/// A position in the history of the whole state, after which a part of a checkpoint begins. The default is before everything.
+/// A position in the history of the whole state, after which a part of a checkpoint begins. The
+/// default is before everything.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Cursor {
     /// The revision of the keys.

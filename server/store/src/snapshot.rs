@@ -22,8 +22,8 @@ use crate::{
     StateHash, StoredValue, TxnRequest, TxnResponse, Users, Value, Values, check,
 };
 
-/// The state at one moment. Cheap to take and to clone, and may be sent to another thread; later changes of the store
-/// do not affect it. It keeps the memory of its state alive.
+/// The state at one moment. Cheap to take and to clone, and may be sent to another thread; later
+/// changes of the store do not affect it. It keeps the memory of its state alive.
 #[derive(Debug, Clone)]
 pub struct Snapshot {
     state: Arc<State>,
@@ -35,8 +35,8 @@ impl Snapshot {
         Self { state: Arc::new(state), time_us }
     }
 
-    /// The time of the last entry, by the cluster's clock, in microseconds; 0 if none was applied since the state was
-    /// loaded.
+    /// The time of the last entry, by the cluster's clock, in microseconds; 0 if none was applied
+    /// since the state was loaded.
     pub fn time_us(&self) -> u64 {
         self.time_us
     }
@@ -56,8 +56,8 @@ impl Snapshot {
         self.state.keys()
     }
 
-    /// Reads a range. The request must have passed [`crate::check_range`]. Values stay in their files, and no read waits for a disk
-    /// unless it sorts by value.
+    /// Reads a range. The request must have passed [`crate::check_range`]. Values stay in their
+    /// files, and no read waits for a disk unless it sorts by value.
     pub fn range(&self, request: &RangeRequest) -> Result<RangeResponse, Rejection> {
         range::range(self.keys(), self.keys().revision(), request, Extent::Whole)
     }
@@ -77,8 +77,9 @@ impl Snapshot {
         range::select(self.keys(), self.keys().revision(), request, Extent::Whole, budget)
     }
 
-    /// The pairs of a range up to the request's limit, and whether there are more. If sorted by key, it takes time in
-    /// proportion to the limit, whereas [`Snapshot::range`] counts to the end of the range.
+    /// The pairs of a range up to the request's limit, and whether there are more. If sorted by
+    /// key, it takes time in proportion to the limit, whereas [`Snapshot::range`] counts to the end
+    /// of the range.
     pub fn page(&self, request: &RangeRequest) -> Result<(Vec<KeyValue>, bool), Rejection> {
         let response = range::range(self.keys(), self.keys().revision(), request, Extent::Limit)?;
         Ok((response.kvs, response.more))
@@ -93,8 +94,8 @@ impl Snapshot {
         Ok(plan.execute(&mut Writer::new(&mut scratch, Responses::All))?)
     }
 
-    /// Like [`Self::read_txn`], with large reads deferred as in [`crate::Store::apply_lazily`]. None if the comparisons of the
-    /// transaction look at more than `max_compared_keys` keys.
+    /// Like [`Self::read_txn`], with large reads deferred as in [`crate::Store::apply_lazily`].
+    /// None if the comparisons of the transaction look at more than `max_compared_keys` keys.
     pub fn read_txn_lazily(
         &self,
         request: &TxnRequest,
@@ -111,25 +112,27 @@ impl Snapshot {
         Ok(Some(plan.execute(&mut Writer::new(&mut scratch, Responses::Small))?))
     }
 
-    /// Whether [`Snapshot::read_txn_lazily`] may wait for a disk, because it compares or sorts by values. Takes time in proportion
-    /// to `keys` at most.
+    /// Whether [`Snapshot::read_txn_lazily`] may wait for a disk, because it compares or sorts by
+    /// values. Takes time in proportion to `keys` at most.
     pub fn reads_from_disk(&self, request: &TxnRequest, keys: usize) -> bool {
         command::reads_from_disk(self.keys(), request, keys)
     }
 
-    /// Whether applying the command to this state may read from a disk: see [`Store::is_heavy`](crate::Store::is_heavy).
+    /// Whether applying the command to this state may read from a disk: see
+    /// [`Store::is_heavy`](crate::Store::is_heavy).
     pub fn is_heavy(&self, command: &Command, keys: usize) -> bool {
         self.state.tables.is_heavy(command, keys, false)
     }
 
-    /// The values in files that applying the command may read, in this state or after a few more commands. It does no I/O, but may
-    /// take as long as the comparisons of a transaction.
+    /// The values in files that applying the command may read, in this state or after a few more
+    /// commands. It does no I/O, but may take as long as the comparisons of a transaction.
     pub fn needed_values(&self, command: &Command) -> Vec<StoredValue> {
         self.state.tables.needed_values(command)
     }
 
-    /// Applies the command to a copy of this state, and returns the value that it cannot read, if any. That finds what
-    /// [`Self::needed_values`] misses: a value that a transaction's own writes bring into a range, or that is beyond its bound.
+    /// Applies the command to a copy of this state, and returns the value that it cannot read, if
+    /// any. That finds what [`Self::needed_values`] misses: a value that a transaction's own writes
+    /// bring into a range, or that is beyond its bound.
     pub fn unreadable_value(&self, command: &Command) -> Option<StoredValue> {
         let mut state = State::clone(&self.state);
         let result = check(command, &Limits::NONE).and_then(|()| {
@@ -139,13 +142,14 @@ impl Snapshot {
         if let Value::Stored(stored) = self.values().get(error.value) { Some(stored) } else { None }
     }
 
-    /// The puts at these revisions that this state has, oldest first. Takes time proportional to the state.
+    /// The puts at these revisions that this state has, oldest first. Takes time proportional to
+    /// the state.
     pub fn lost_values(&self, revisions: &BTreeSet<Revision>) -> Vec<LostValue> {
         self.keys().lost_values(revisions)
     }
 
-    /// This state without its [lost values](Self::lost_values), for a backup: the keys that have them are deleted in a new revision,
-    /// and the history is compacted as far as needed.
+    /// This state without its [lost values](Self::lost_values), for a backup: the keys that have
+    /// them are deleted in a new revision, and the history is compacted as far as needed.
     #[must_use]
     pub fn without_values(&self, lost: &[LostValue]) -> Snapshot {
         let mut state = State::clone(&self.state);
@@ -158,14 +162,15 @@ impl Snapshot {
         &self.keys().values
     }
 
-    /// The hash that etcd would return for the same history; see [`HashKv`]. Takes time proportional to the state. A
-    /// `revision` of 0 is the latest.
+    /// The hash that etcd would return for the same history; see [`HashKv`]. Takes time
+    /// proportional to the state. A `revision` of 0 is the latest.
     pub fn hash_kv(&self, revision: i64) -> Result<HashKv, Rejection> {
         hash_kv::hash_kv(self.keys(), revision)
     }
 
-    /// The hash that etcd computes when it compacts this state at `revision`. etcd remembers it for some time, and
-    /// returns it for exactly that revision. The compaction must be possible. Takes time proportional to the state.
+    /// The hash that etcd computes when it compacts this state at `revision`. etcd remembers it for
+    /// some time, and returns it for exactly that revision. The compaction must be possible. Takes
+    /// time proportional to the state.
     pub fn hash_kv_at_compaction(&self, revision: i64) -> HashKv {
         assert!(
             (self.keys().compact_revision() + 1..=self.keys().revision()).contains(&revision),
@@ -188,15 +193,15 @@ impl Snapshot {
         self.keys().changes()
     }
 
-    /// Everything that clients can read, oldest first: the changes since the compact revision, and before them the puts that it
-    /// has left. With each change its revision.
+    /// Everything that clients can read, oldest first: the changes since the compact revision, and
+    /// before them the puts that it has left. With each change its revision.
     pub fn records(&self) -> impl Iterator<Item = (Revision, Event)> + use<> {
         let values = self.values().clone();
         records(self.keys().clone()).map(move |record| (record.revision(), event(&record, &values)))
     }
 
-    /// The revision of a record whose bytes are not those that were written, if memory has damaged one. Takes time proportional
-    /// to the state.
+    /// The revision of a record whose bytes are not those that were written, if memory has damaged
+    /// one. Takes time proportional to the state.
     pub fn damaged_record(&self) -> Option<i64> {
         let damaged = records(self.keys().clone()).find(|record| !record.is_intact());
         damaged.map(|record| record.revision().main)
@@ -257,8 +262,8 @@ impl Snapshot {
         self.state.users()
     }
 
-    /// Whether a caller may do something; without a caller the request has named no user. Commands are checked when they are
-    /// applied.
+    /// Whether a caller may do something; without a caller the request has named no user. Commands
+    /// are checked when they are applied.
     pub fn permit(&self, caller: Option<&Caller>, access: Access<'_>) -> Result<(), Rejection> {
         self.state.tables.permit(caller, access)
     }
@@ -278,21 +283,22 @@ impl Snapshot {
         self.keys().live_bytes()
     }
 
-    /// Whether [`checkpoint::Writer::part`](crate::checkpoint::Writer::part) can write the changes after `since`: it
-    /// can if all later deletes that the part must contain are still known.
+    /// Whether [`checkpoint::Writer::part`](crate::checkpoint::Writer::part) can write the changes
+    /// after `since`: it can if all later deletes that the part must contain are still known.
     pub fn can_build_on(&self, since: impl Into<Cursor>) -> bool {
         let since = since.into().revision;
         (1..=self.revision()).contains(&since)
             && self.keys().compacted_tombstones().reaches_back_to(since, self.compact_revision())
     }
 
-    /// The approximate size of a part after `since`, in bytes. Takes time in proportion to the size, if nothing was
-    /// compacted since.
+    /// The approximate size of a part after `since`, in bytes. Takes time in proportion to the
+    /// size, if nothing was compacted since.
     pub fn part_bytes(&self, since: impl Into<Cursor>) -> u64 {
         self.state.part_bytes(since.into())
     }
 
-    /// The approximate size of a checkpoint of one part, in bytes; an overestimate rather than an underestimate.
+    /// The approximate size of a checkpoint of one part, in bytes; an overestimate rather than an
+    /// underestimate.
     pub fn checkpoint_bytes(&self) -> u64 {
         self.state.checkpoint_bytes()
     }

@@ -33,8 +33,8 @@ use crate::{
 #[derive(Clone, Debug)]
 pub struct Store {
     state: State,
-    /// The time of the following entries, by the cluster's clock, in microseconds. Each entry has its own, so this is
-    /// not part of the state.
+    /// The time of the following entries, by the cluster's clock, in microseconds. Each entry has
+    /// its own, so this is not part of the state.
     time_us: u64,
     /// Memory to be freed after the last entry.
     garbage: Option<Garbage>,
@@ -71,7 +71,8 @@ impl Store {
         self.time_us = time_us;
     }
 
-    /// Sets the term of the next entry, after its time. It must be called for the first entry of each term.
+    /// Sets the term of the next entry, after its time. It must be called for the first entry of
+    /// each term.
     pub fn set_term(&mut self, term: u64) {
         if self.state.tables.cluster.awaits_timeline {
             self.begin_timeline(term);
@@ -79,19 +80,24 @@ impl Store {
         self.state.tables.tree.on_term(term, self.time_us);
     }
 
-    /// Continues after writes may have been lost, by a restore or a forced new cluster, so that clients notice it.
+    /// Continues after writes may have been lost, by a restore or a forced new cluster, so that
+    /// clients notice it.
     ///
-    /// `term` was taken from the wall clock, and is above every revision that the lost cluster, or an earlier restore, can have reached.
-    /// It becomes the revision, and zxids rise in proportion. The history is compacted, so that watches end instead of missing events.
-    /// All leases get their full TTL, since a renewal may be among the lost writes. ZooKeeper
-    /// sessions cannot be resumed, and keep their ephemeral znodes for one more timeout.
+    /// `term` was taken from the wall clock, and is above every revision that the lost cluster, or
+    /// an earlier restore, can have reached. It becomes the revision, and zxids rise in proportion.
+    /// The history is compacted, so that watches end instead of missing events. All leases get
+    /// their full TTL, since a renewal may be among the lost writes. ZooKeeper sessions cannot be
+    /// resumed, and keep their ephemeral znodes for one more timeout.
     pub fn begin_timeline(&mut self, term: u64) {
-        /// The least jump, if the clock has not been set. It is the one that etcd's documentation recommends.
+        /// The least jump, if the clock has not been set. It is the one that etcd's documentation
+        /// recommends.
         const MIN_JUMP: u64 = 1_000_000_000;
-        /// An import from ZooKeeper has its epoch in the high half of a zxid, which has to stay below too.
+        /// An import from ZooKeeper has its epoch in the high half of a zxid, which has to stay
+        /// below too.
         const ZXIDS_PER_REVISION: i64 = 1 << 12;
         const MAX_NUMBER: i64 = 1 << 61;
-        // A number that is ahead of the clock, after a manual bump, still gets another one from each restore.
+        // A number that is ahead of the clock, after a manual bump, still gets another one from
+        // each restore.
         let jump = |number: i64, clock: i64| {
             if number < clock { clock } else { (number + clock).min(MAX_NUMBER).max(number + 1) }
         };
@@ -111,30 +117,33 @@ impl Store {
 
     /// Applies the command of the entry at `index`, which must be the one after the last.
     ///
-    /// A function of the state and the command alone, so that members that apply the same entries stay
-    /// equal (behaviour M1). A rejected command changes only the applied index; so does a command that should not be in
-    /// the log at all (see [`check()`](crate::check())).
+    /// A function of the state and the command alone, so that members that apply the same entries
+    /// stay equal (behaviour M1). A rejected command changes only the applied index; so does a
+    /// command that should not be in the log at all (see [`check()`](crate::check())).
     ///
-    /// It never reads from a disk. If values are in files, [heavy](Self::is_heavy) commands need [`Self::try_apply`].
+    /// It never reads from a disk. If values are in files, [heavy](Self::is_heavy) commands need
+    /// [`Self::try_apply`].
     pub fn apply(&mut self, index: u64, command: &Command) -> Applied {
         self.run(index, command, Responses::All)
     }
 
-    /// Like [`Self::apply`], but large reads of a transaction are deferred ([`crate::ResponseOp::Deferred`]): a large response must not
-    /// delay the following entries.
+    /// Like [`Self::apply`], but large reads of a transaction are deferred
+    /// ([`crate::ResponseOp::Deferred`]): a large response must not delay the following entries.
     pub fn apply_lazily(&mut self, index: u64, command: &Command) -> Applied {
         self.run(index, command, Responses::Small)
     }
 
-    /// Like [`Self::apply`], but without creating a response. Almost all entries are applied this way: by the members that did not take
-    /// the request, and at a restart. The resulting state is the same.
+    /// Like [`Self::apply`], but without creating a response. Almost all entries are applied this
+    /// way: by the members that did not take the request, and at a restart. The resulting state is
+    /// the same.
     pub fn apply_without_response(&mut self, index: u64, command: &Command) -> AppliedSummary {
         let Applied { result, revision, changes } = self.run(index, command, Responses::None);
         AppliedSummary { result: result.map(drop), revision, changes }
     }
 
-    /// Like [`Self::apply_lazily`] if the response `is_awaited`; otherwise it is incomplete. It may wait for a disk. If a value
-    /// cannot be read, nothing has changed: another member would have had another result.
+    /// Like [`Self::apply_lazily`] if the response `is_awaited`; otherwise it is incomplete. It may
+    /// wait for a disk. If a value cannot be read, nothing has changed: another member would have
+    /// had another result.
     pub fn try_apply(
         &mut self,
         index: u64,
@@ -171,13 +180,14 @@ impl Store {
         Applied { result, revision, changes: applying.changes }
     }
 
-    /// Skips the entry at `index`, which has no command: a new leader's no-op entry, or a configuration that removes no
-    /// member.
+    /// Skips the entry at `index`, which has no command: a new leader's no-op entry, or a
+    /// configuration that removes no member.
     pub fn apply_nothing(&mut self, index: u64) {
         self.state.advance_applied_index(index);
     }
 
-    /// Applies the configuration in the entry at `index`, which removes the members `removed`: their alarms end.
+    /// Applies the configuration in the entry at `index`, which removes the members `removed`:
+    /// their alarms end.
     pub fn apply_removal(&mut self, index: u64, removed: &[u64]) {
         self.state.advance_applied_index(index);
         for &id in removed {
@@ -189,7 +199,8 @@ impl Store {
         self.state
     }
 
-    /// A fork: another store with the same state, which changes independently. It only costs a few counters.
+    /// A fork: another store with the same state, which changes independently. It only costs a few
+    /// counters.
     #[must_use]
     pub fn fork(&self) -> Store {
         Self {
@@ -206,14 +217,15 @@ impl Store {
         Garbage::new(vec![Box::new(self.state)])
     }
 
-    /// Whether applying the command may take more work than `keys` small keys do, besides that for its own bytes, or may read
-    /// from a disk.
+    /// Whether applying the command may take more work than `keys` small keys do, besides that for
+    /// its own bytes, or may read from a disk.
     pub fn is_heavy(&self, command: &Command, keys: usize) -> bool {
         self.state.tables.is_heavy(command, keys, false)
     }
 
-    /// Memory to be freed after the last entry, if it is much: a compaction leaves some hundred megabytes. The caller
-    /// can drop it in the background; otherwise it is freed with the next entry.
+    /// Memory to be freed after the last entry, if it is much: a compaction leaves some hundred
+    /// megabytes. The caller can drop it in the background; otherwise it is freed with the next
+    /// entry.
     pub fn take_garbage(&mut self) -> Option<Garbage> {
         self.garbage.take()
     }
@@ -228,13 +240,14 @@ impl Store {
         std::mem::take(&mut self.operations)
     }
 
-    /// Panics with a message if an invariant is violated; for tests and simulations. Computes every sum from scratch,
-    /// so it takes time in proportion to the state.
+    /// Panics with a message if an invariant is violated; for tests and simulations. Computes every
+    /// sum from scratch, so it takes time in proportion to the state.
     pub fn check_invariants(&self) {
         self.state.check_invariants();
     }
 
-    /// The current state, for readers. It only costs a few counters, and later changes do not affect it.
+    /// The current state, for readers. It only costs a few counters, and later changes do not
+    /// affect it.
     pub fn snapshot(&self) -> Snapshot {
         Snapshot::new(self.state.clone(), self.time_us)
     }
@@ -255,14 +268,14 @@ impl Store {
         self.state.leases().len()
     }
 
-    /// The history of changes, for watches. It only costs a few counters. Unlike a snapshot it does not make later
-    /// writes more expensive.
+    /// The history of changes, for watches. It only costs a few counters. Unlike a snapshot it does
+    /// not make later writes more expensive.
     pub fn changes(&self) -> Changes {
         self.state.keys().changes()
     }
 
-    /// Discards the compacted tombstones up to `revision`: no further part of a checkpoint will begin before it. Does
-    /// not change the state that members compare.
+    /// Discards the compacted tombstones up to `revision`: no further part of a checkpoint will
+    /// begin before it. Does not change the state that members compare.
     pub fn forget_compacted_tombstones(&mut self, revision: i64) {
         self.state.tables.keys.compacted_tombstones_mut().forget_through(revision);
     }
@@ -298,7 +311,8 @@ impl Store {
         self.state.keys().compact_revision()
     }
 
-    /// A hash that is equal on all members with the same applied index. It costs a few instructions.
+    /// A hash that is equal on all members with the same applied index. It costs a few
+    /// instructions.
     pub fn state_hash(&self) -> StateHash {
         self.state.hash()
     }
@@ -338,7 +352,8 @@ impl Store {
         &self.state.keys().values
     }
 
-    /// The locations of values, to move them. Each must stay in memory or in a file as long as [`Self::puts`] has it.
+    /// The locations of values, to move them. Each must stay in memory or in a file as long as
+    /// [`Self::puts`] has it.
     pub fn values_mut(&mut self) -> &mut Values {
         &mut self.state.tables.keys.values
     }
@@ -352,8 +367,8 @@ impl Store {
             .map(|record| (record.revision(), record.value()))
     }
 
-    /// The size without the values that [may be in files](crate::is_movable): about what has to be in memory,
-    /// with room for a tombstone of each key. The same on all members.
+    /// The size without the values that [may be in files](crate::is_movable): about what has to be
+    /// in memory, with room for a tombstone of each key. The same on all members.
     pub fn index_bytes(&self) -> u64 {
         self.state.tables.index_bytes()
     }
@@ -378,12 +393,14 @@ impl Store {
         self.state.size_bytes()
     }
 
-    /// The approximate size of a checkpoint of one part without the values in files, in bytes; an overestimate rather than an underestimate.
+    /// The approximate size of a checkpoint of one part without the values in files, in bytes; an
+    /// overestimate rather than an underestimate.
     pub fn checkpoint_bytes(&self) -> u64 {
         self.state.checkpoint_bytes()
     }
 
-    /// The approximate size of the present pairs alone: what would be left if all history were compacted.
+    /// The approximate size of the present pairs alone: what would be left if all history were
+    /// compacted.
     pub fn live_bytes(&self) -> u64 {
         self.state.keys().live_bytes()
     }

@@ -1,7 +1,7 @@
 //! The interface of all tables of the state.
 //!
-//! The tables are listed in [`crate::tables`]. How a table stores its data is private to its directory: the state hash,
-//! checkpoints and invariants use this trait, one table after another.
+//! The tables are listed in [`crate::tables`]. How a table stores its data is private to its
+//! directory: the state hash, checkpoints and invariants use this trait, one table after another.
 
 use crate::checkpoint::error::CheckpointError;
 use crate::checkpoint::part::{Header, Progress};
@@ -12,18 +12,21 @@ use crate::{Cursor, Rejection};
 
 /// A table of the state. A clone only costs a few counters, and later changes do not affect it.
 pub(crate) trait Table {
-    /// Covers everything that members compare. Costs a few instructions, whatever the size of the table.
+    /// Covers everything that members compare. Costs a few instructions, whatever the size of the
+    /// table.
     fn hash(&self) -> u64;
 
-    /// The approximate size of the table in memory. The same on all members, and shown to clients as the size of the
-    /// database.
+    /// The approximate size of the table in memory. The same on all members, and shown to clients
+    /// as the size of the database.
     fn size_bytes(&self) -> u64;
 
-    /// The approximate size of the table's items in a checkpoint part with the changes after `since`, in bytes.
+    /// The approximate size of the table's items in a checkpoint part with the changes after
+    /// `since`, in bytes.
     fn part_bytes(&self, since: Cursor) -> u64;
 
-    /// The approximate size of the table's items in a checkpoint of one part, in bytes; an overestimate rather than an
-    /// underestimate. Costs a few instructions if the table can be large.
+    /// The approximate size of the table's items in a checkpoint of one part, in bytes; an
+    /// overestimate rather than an underestimate. Costs a few instructions if the table can be
+    /// large.
     fn checkpoint_bytes(&self) -> u64;
 
     /// The table's items in a checkpoint part with the changes after `since`.
@@ -32,11 +35,13 @@ pub(crate) trait Table {
     /// The number of these items, if it is known without iterating over them.
     fn item_count(&self) -> Option<u64>;
 
-    /// A part of a checkpoint is about to be applied to the table: drops what the part does not build on.
+    /// A part of a checkpoint is about to be applied to the table: drops what the part does not
+    /// build on.
     fn begin_part(&mut self, header: &Header);
 
-    /// Restores one item of a part. An incomplete item is an error ([`DecodeError::Truncated`](crate::DecodeError))
-    /// that changes nothing; the item is passed again when more of it has arrived.
+    /// Restores one item of a part. An incomplete item is an error
+    /// ([`DecodeError::Truncated`](crate::DecodeError)) that changes nothing; the item is passed
+    /// again when more of it has arrived.
     fn restore(
         &mut self,
         item: &mut Reader<'_>,
@@ -48,11 +53,13 @@ pub(crate) trait Table {
         Ok(())
     }
 
-    /// Compares one item with the table that it was written from, and makes the checks of [`Table::restore`].
+    /// Compares one item with the table that it was written from, and makes the checks of
+    /// [`Table::restore`].
     fn verify(&self, item: &mut Reader<'_>, progress: &mut Progress)
     -> Result<(), CheckpointError>;
 
-    /// Panics with a message if an invariant of the table is violated. Computes every sum from scratch.
+    /// Panics with a message if an invariant of the table is violated. Computes every sum from
+    /// scratch.
     fn check_invariants(&self);
 }
 
@@ -73,7 +80,8 @@ pub(crate) enum Responses {
     None,
 }
 
-/// A command that is being applied: which responses are needed, and its results besides the response.
+/// A command that is being applied: which responses are needed, and its results besides the
+/// response.
 #[derive(Debug)]
 pub(crate) struct Applying {
     pub(crate) responses: Responses,
@@ -86,7 +94,8 @@ pub(crate) struct Applying {
     /// How many keys were changed. (Each lease that an entry ends has a revision of its own.)
     pub(crate) changes: u32,
     pub(crate) operations: crate::OperationCounts,
-    /// The store's revision after the command, if that was executed before and is not executed again.
+    /// The store's revision after the command, if that was executed before and is not executed
+    /// again.
     pub(crate) done_at: Option<i64>,
     /// Memory that takes a while to be freed.
     pub(crate) garbage: Option<Garbage>,
@@ -109,8 +118,9 @@ impl Applying {
         }
     }
 
-    /// Whether the quota allows puts that copy this many bytes from the state. The last write may cross the quota by
-    /// what its entry contains, which raises the alarm; but never by more, since a copy takes ten bytes in the log.
+    /// Whether the quota allows puts that copy this many bytes from the state. The last write may
+    /// cross the quota by what its entry contains, which raises the alarm; but never by more, since
+    /// a copy takes ten bytes in the log.
     pub(crate) fn admit_puts(&self, copied_bytes: u64) -> Result<(), Rejection> {
         if self.space_bytes.is_some_and(|space| copied_bytes <= space) {
             Ok(())

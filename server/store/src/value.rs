@@ -1,7 +1,8 @@
 //! A value, in memory or in a file.
 //!
-//! A record has a large value only by reference. Its address is its revision, which is the same on all members and does not change
-//! when the value moves to another file. The store does no I/O: the caller implements [`ValueFiles`].
+//! A record has a large value only by reference. Its address is its revision, which is the same on
+//! all members and does not change when the value moves to another file. The store does no I/O: the
+//! caller implements [`ValueFiles`].
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Debug};
@@ -14,11 +15,13 @@ use crate::Revision;
 
 /// Values of at least this size are large: they go to files.
 pub const LARGE_VALUE_BYTES: usize = 512;
-/// Values of at least this size go to files too once the state is large, unless they have a lease. A shorter one would hardly free memory.
+/// Values of at least this size go to files too once the state is large, unless they have a lease.
+/// A shorter one would hardly free memory.
 pub const MOVABLE_VALUE_BYTES: usize = 128;
 
-/// Whether a value may go to a file. Then it does not count toward the [index](crate::Store::index_bytes), which is the same on all
-/// members, whichever values each of them keeps in memory.
+/// Whether a value may go to a file. Then it does not count toward the
+/// [index](crate::Store::index_bytes), which is the same on all members, whichever values each of
+/// them keeps in memory.
 pub fn is_movable(len: usize, has_lease: bool) -> bool {
     len >= if has_lease { LARGE_VALUE_BYTES } else { MOVABLE_VALUE_BYTES }
 }
@@ -134,7 +137,8 @@ impl PartialEq for StoredValue {
 
 impl Eq for StoredValue {}
 
-/// The value in a response. A front end loads it before it sends it: see [`HasValues`](crate::HasValues).
+/// The value in a response. A front end loads it before it sends it: see
+/// [`HasValues`](crate::HasValues).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Value {
     /// In memory.
@@ -239,7 +243,8 @@ impl From<ValueRef> for ValueView<'_> {
 
 /// A response that may have values in files.
 pub trait HasValues {
-    /// Calls `visit` for each value that is [stored](Value::Stored), and perhaps for others. Deferred reads are left out.
+    /// Calls `visit` for each value that is [stored](Value::Stored), and perhaps for others.
+    /// Deferred reads are left out.
     fn for_each_value(&mut self, visit: &mut dyn FnMut(&mut Value));
 
     /// Replaces each stored value by what `read` returns for it, until the first error.

@@ -1,5 +1,5 @@
-//! The elements of our encodings: variable-length numbers, byte strings, and a reader that does not trust its
-//! input.
+//! The elements of our encodings: variable-length numbers, byte strings, and a reader that does not
+//! trust its input.
 
 use bytes::Bytes;
 use thiserror::Error;
@@ -164,8 +164,8 @@ pub(crate) fn put_list<T>(list: &[T], out: &mut Vec<u8>, put: impl Fn(&T, &mut V
     }
 }
 
-/// Reads a count and that many elements. No memory is allocated for the count, which may be wrong; each
-/// element takes at least one byte.
+/// Reads a count and that many elements. No memory is allocated for the count, which may be wrong;
+/// each element takes at least one byte.
 pub(crate) fn take_list<T>(
     reader: &mut Reader<'_>,
     mut take: impl FnMut(&mut Reader<'_>) -> Result<T, DecodeError>,

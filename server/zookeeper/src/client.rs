@@ -1,4 +1,5 @@
-//! A client for the command line: one request at a time, on one connection, without watches. It works with ZooKeeper too.
+//! A client for the command line: one request at a time, on one connection, without watches. It
+//! works with ZooKeeper too.
 
 use std::io;
 use std::time::Duration;

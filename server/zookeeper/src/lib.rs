@@ -1,8 +1,9 @@
-//! The ZooKeeper front end of [`tenure_service`]: the client protocol of ZooKeeper 3.10, authentication and the four-letter words. Also
-//! a small [`Client`], and the [`import`] of ZooKeeper's files.
+//! The ZooKeeper front end of [`tenure_service`]: the client protocol of ZooKeeper 3.10,
+//! authentication and the four-letter words. Also a small [`Client`], and the [`import`] of
+//! ZooKeeper's files.
 //!
-//! This crate translates. What a request does is decided by [`tenure_store::znodes`], and when by [`tenure_kv::zookeeper`], both of
-//! which the simulator runs.
+//! This crate translates. What a request does is decided by [`tenure_store::znodes`], and when by
+//! [`tenure_kv::zookeeper`], both of which the simulator runs.
 //!
 //! What this crate does not know: etcd's API, keys, flags, the data directory.
 #![forbid(unsafe_code)]

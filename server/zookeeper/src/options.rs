@@ -41,7 +41,8 @@ impl fmt::Display for Address {
     }
 }
 
-/// The four-letter words that health checks and monitoring need. They reveal no paths and no session ids.
+/// The four-letter words that health checks and monitoring need. They reveal no paths and no
+/// session ids.
 pub const DEFAULT_WORDS: &str = "ruok,isro,srvr,stat,mntr,conf,envi";
 
 /// The settings. The defaults are ZooKeeper's, except that it allows no word but `srvr`.

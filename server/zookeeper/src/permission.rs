@@ -13,7 +13,8 @@ const LETTERS: [(char, i32); 5] = [
     ('a', perms::ADMIN),
 ];
 
-/// An ACL entry of any scheme. Its text is zkCli's: `SCHEME:ID:LETTERS`, as in `world:anyone:cdrwa`.
+/// An ACL entry of any scheme. Its text is zkCli's: `SCHEME:ID:LETTERS`, as in
+/// `world:anyone:cdrwa`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Permission {
     pub(crate) perms: i32,

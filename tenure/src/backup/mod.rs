@@ -1,4 +1,5 @@
-//! `tenure backup`: what the continuous backup has, and restores from it. Only `restore --prefix` needs a cluster.
+//! `tenure backup`: what the continuous backup has, and restores from it. Only `restore --prefix`
+//! needs a cluster.
 
 mod changes;
 mod list;
@@ -48,7 +49,8 @@ pub(crate) enum BackupCommand {
         #[arg(long, value_name = "TIME")]
         from: Option<Timestamp>,
     },
-    /// Point-in-time restore: to a new data directory, to a snapshot file, or a key prefix into the running cluster
+    /// Point-in-time restore: to a new data directory, to a snapshot file, or a key prefix into the
+    /// running cluster
     Restore(Box<RestoreArguments>),
 }
 
@@ -64,7 +66,8 @@ pub(crate) struct Source {
     /// Use only this timeline. Each restore, --force-new-cluster and rollback starts a new one
     #[arg(long, value_name = "ID")]
     timeline: Option<Timeline>,
-    /// Where a replay keeps its temporary files, which are up to twice as large as the state [default: beside the output, or else $TMPDIR]
+    /// Where a replay keeps its temporary files, which are up to twice as large as the state
+    /// [default: beside the output, or else $TMPDIR]
     #[arg(long, value_name = "DIR")]
     work_dir: Option<PathBuf>,
 }

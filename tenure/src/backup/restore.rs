@@ -1,4 +1,5 @@
-//! `tenure backup restore`. A data directory is made from a snapshot file, so both kinds of restore treat clients alike.
+//! `tenure backup restore`. A data directory is made from a snapshot file, so both kinds of restore
+//! treat clients alike.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -24,7 +25,8 @@ const PAGE_KEYS: i64 = 256;
 #[command(group = ArgGroup::new("of_keys").multiple(true).args(["apply", "only_missing", "prune"]).conflicts_with_all(["data_dir", "output"]))]
 #[command(group = ArgGroup::new("of_member").multiple(true).args(["keep_revisions", "keep_leases", "wal_dir", "initial_cluster"]).conflicts_with_all(["prefix", "output"]))]
 pub(crate) struct RestoreArguments {
-    /// A time like 2026-12-28T14:05:00Z, a revision, `latest`, or TIMELINE@INDEX as printed by an earlier restore
+    /// A time like 2026-12-28T14:05:00Z, a revision, `latest`, or TIMELINE@INDEX as printed by an
+    /// earlier restore
     #[arg(long, value_name = "TARGET", value_parser = target)]
     to: Target,
     #[command(flatten)]
@@ -34,7 +36,8 @@ pub(crate) struct RestoreArguments {
     output: Option<PathBuf>,
     #[command(flatten, next_help_heading = "A new data directory")]
     member: MemberArguments,
-    /// Restore the keys with this prefix into the cluster at --endpoints (a dry run without --apply)
+    /// Restore the keys with this prefix into the cluster at --endpoints (a dry run without
+    /// --apply)
     #[arg(long, value_name = "PREFIX", help_heading = "Restore into a live cluster")]
     prefix: Option<OsString>,
     #[command(flatten, next_help_heading = "Restore into a live cluster")]
@@ -111,7 +114,8 @@ pub(super) async fn restore(arguments: RestoreArguments) -> Result<(), String> {
     print(&format!("restore the other members with --to {}\n", moment.point))
 }
 
-/// The path itself if it is a directory, or else the closest one above it. A data directory may be the only writable volume.
+/// The path itself if it is a directory, or else the closest one above it. A data directory may be
+/// the only writable volume.
 fn nearest_directory(path: &Path) -> PathBuf {
     path.ancestors().find(|path| path.is_dir()).unwrap_or(Path::new(".")).to_owned()
 }

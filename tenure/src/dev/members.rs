@@ -1,7 +1,7 @@
 //! The members as processes: start, monitoring, stop.
 //!
-//! The standard input of each member is a pipe, and this process holds the other end. When that is closed,
-//! on purpose or because this process is gone, the member stops cleanly.
+//! The standard input of each member is a pipe, and this process holds the other end. When that is
+//! closed, on purpose or because this process is gone, the member stops cleanly.
 
 use std::env;
 use std::fs::File;
@@ -81,8 +81,8 @@ impl<'a> Members<'a> {
             ])
             .args(["--initial-cluster", &self.initial_cluster])
             .args(["--initial-cluster-token", "tenure-dev"])
-            // Ctrl-C in the terminal is meant only for this process; the members are stopped through their
-            // pipes.
+            // Ctrl-C in the terminal is meant only for this process; the members are stopped
+            // through their pipes.
             .process_group(0)
             .kill_on_drop(true)
             .stdin(Stdio::piped())

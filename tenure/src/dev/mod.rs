@@ -1,8 +1,8 @@
 //! `tenure dev`: a cluster of three members on this machine, for trying things out.
 //!
-//! The members are separate processes, started as `tenure serve`, so that you can kill one and watch. This
-//! process starts them, shows their status, and stops them. It is not a supervisor for production: three
-//! processes on one machine do not survive a failure of that machine.
+//! The members are separate processes, started as `tenure serve`, so that you can kill one and
+//! watch. This process starts them, shows their status, and stops them. It is not a supervisor for
+//! production: three processes on one machine do not survive a failure of that machine.
 
 mod members;
 mod plan;
@@ -35,7 +35,8 @@ pub(crate) struct DevArguments {
     /// Where the members keep their data and logs
     #[arg(long, value_name = "DIR", default_value = "./tenure-data")]
     data: PathBuf,
-    /// The first of nine ports: for each member, one each for etcd's clients, peers and ZooKeeper's clients
+    /// The first of nine ports: for each member, one each for etcd's clients, peers and ZooKeeper's
+    /// clients
     #[arg(long, value_name = "PORT", default_value_t = 22379,
           value_parser = clap::value_parser!(u16).range(1..=i64::from(plan::LAST_BASE_PORT)))]
     base_port: u16,

@@ -1,5 +1,5 @@
-//! The status of the cluster, in one line of less than 80 characters: the leader, the term, the commit
-//! index, its growth, and the members that do not answer.
+//! The status of the cluster, in one line of less than 80 characters: the leader, the term, the
+//! commit index, its growth, and the members that do not answer.
 
 use std::fmt;
 use std::io::{self, IsTerminal, Write};
@@ -15,7 +15,8 @@ use super::plan::Plan;
 
 /// A member that does not answer within this time is shown as silent.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
-/// The minimum interval between lines if the output is not a terminal and only numbers have changed.
+/// The minimum interval between lines if the output is not a terminal and only numbers have
+/// changed.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Polls the members' status.

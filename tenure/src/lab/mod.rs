@@ -1,6 +1,7 @@
 //! `tenure lab`: the laboratory, as a page on this machine, as a directory, or one run as a file.
 //!
-//! The engine is `tenure-lab`, which plays scenes in the simulator. This module adds the socket and the files.
+//! The engine is `tenure-lab`, which plays scenes in the simulator. This module adds the socket and
+//! the files.
 
 mod server;
 
@@ -46,7 +47,8 @@ pub(crate) struct LabArguments {
     /// Print a text description of a run
     #[arg(long, value_name = "SCENE|SEED", conflicts_with = "record")]
     tell: Option<String>,
-    /// Branch a failing run at many points with new seeds, and print the share of branches that fail
+    /// Branch a failing run at many points with new seeds, and print the share of branches that
+    /// fail
     #[arg(long, value_name = "SCENE|SEED", conflicts_with_all = ["record", "tell"])]
     decide: Option<String>,
     /// Interventions for these runs, such as "900 crash n1, 1500 start n1"

@@ -1,7 +1,8 @@
 //! The page and its data, over HTTP, for browsers on this machine.
 //!
-//! Pages of other origins can neither read nor start anything ([`local_page`](tenure_console::local_page)). Only the page itself may be
-//! opened from anywhere, because links to it are made to be sent.
+//! Pages of other origins can neither read nor start anything
+//! ([`local_page`](tenure_console::local_page)). Only the page itself may be opened from anywhere,
+//! because links to it are made to be sent.
 
 use std::sync::{Arc, OnceLock};
 

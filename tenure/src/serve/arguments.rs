@@ -1,9 +1,10 @@
 //! Rewrites what etcd's parser (Go's `flag`) and the environment accept into what clap accepts.
 //!
-//! `-name x`, `--name x`, `--name=x` are equivalent; a boolean flag never takes the next word; the last of repeated
-//! flags counts. A variable `ETCD_…` or `TENURE_…` replaces a missing flag; both together are an error, since one of
-//! them must be a mistake. A variable that matches no flag only causes a warning, since Kubernetes sets variables
-//! that begin with `ETCD_CLIENT_` for a service named `etcd-client`.
+//! `-name x`, `--name x`, `--name=x` are equivalent; a boolean flag never takes the next word; the
+//! last of repeated flags counts. A variable `ETCD_…` or `TENURE_…` replaces a missing flag; both
+//! together are an error, since one of them must be a mistake. A variable that matches no flag only
+//! causes a warning, since Kubernetes sets variables that begin with `ETCD_CLIENT_` for a service
+//! named `etcd-client`.
 //!
 //! [`etcd_flags`] says how flags of etcd that Tenure does not have are treated.
 
@@ -58,7 +59,8 @@ impl Incarnation {
     }
 }
 
-/// Rewrites the words after `serve`; `is_elsewhere` recognises the variables that belong to other commands.
+/// Rewrites the words after `serve`; `is_elsewhere` recognises the variables that belong to other
+/// commands.
 pub(crate) fn rewrite(
     serve: &mut Command,
     words: impl IntoIterator<Item = OsString>,
@@ -223,7 +225,8 @@ impl Parser<'_> {
             settings.map_err(|why| self.error(ErrorKind::Io, &format!("{path}: {why}")))?;
         for (name, value) in flags {
             match self.standing(&name) {
-                // A file is often shared with etcd or generated, so a missing feature does not stop the member here.
+                // A file is often shared with etcd or generated, so a missing feature does not stop
+                // the member here.
                 Incarnation::Etcds(_) => ignored.push(name),
                 _ => self.flag(&name, &value, &format!("{name} in {path}"))?,
             }

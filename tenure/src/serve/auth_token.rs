@@ -1,4 +1,5 @@
-//! `--auth-token`: the kind of the tokens that users get, and for `jwt` the keys, in etcd's notation.
+//! `--auth-token`: the kind of the tokens that users get, and for `jwt` the keys, in etcd's
+//! notation.
 
 use std::path::PathBuf;
 use std::str::FromStr;

@@ -15,11 +15,12 @@ const MAX_DAYS: u64 = 36_500;
 #[command(next_help_heading = "Continuous backup")]
 #[expect(clippy::struct_field_names, reason = "they are the names of the flags")]
 pub(super) struct BackupArguments {
-    /// Backup destination: s3://BUCKET/PREFIX (configured by the AWS_* variables), or a file:///DIRECTORY that all members share
-    /// [default: none]
+    /// Backup destination: s3://BUCKET/PREFIX (configured by the AWS_* variables), or a
+    /// file:///DIRECTORY that all members share [default: none]
     #[arg(long, value_name = "URL", default_value = "", hide_default_value = true)]
     backup_url: String,
-    /// A file with the key that encrypts the backup, as from `openssl rand -hex 32`. Further lines are older keys
+    /// A file with the key that encrypts the backup, as from `openssl rand -hex 32`. Further lines
+    /// are older keys
     #[arg(long, value_name = "FILE", conflicts_with = "backup_unencrypted")]
     backup_key_file: Option<PathBuf>,
     /// Upload without encryption, including password hashes and the secret that signs tokens
@@ -31,13 +32,15 @@ pub(super) struct BackupArguments {
     /// How often new writes are uploaded
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = |text: &str| duration(text, Duration::from_millis(100)))]
     backup_interval: Duration,
-    /// How much of the log is kept while the bucket is unreachable, in bytes; beyond that the backup gets a gap
+    /// How much of the log is kept while the bucket is unreachable, in bytes; beyond that the
+    /// backup gets a gap
     #[arg(long, value_name = "BYTES", default_value_t = 1 << 30, value_parser = byte_count)]
     backup_max_log_bytes: u64,
 }
 
 impl BackupArguments {
-    /// None without a URL. It reads the key, and does not contact the bucket: a member must start while that is down.
+    /// None without a URL. It reads the key, and does not contact the bucket: a member must start
+    /// while that is down.
     pub(super) fn config(&self) -> Result<Option<BackupConfig>, String> {
         if self.backup_url.is_empty() {
             let is_meant = self.backup_key_file.is_some() || self.backup_unencrypted;

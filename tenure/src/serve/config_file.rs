@@ -1,7 +1,8 @@
 //! `--config-file`: translates etcd's configuration file into flags.
 //!
-//! Most keys are the names of flags; some flags are in nested blocks instead, and some cannot be set in a file. As in etcd, the
-//! case of a key does not matter and an unknown key is no error. Here it causes a warning.
+//! Most keys are the names of flags; some flags are in nested blocks instead, and some cannot be
+//! set in a file. As in etcd, the case of a key does not matter and an unknown key is no error.
+//! Here it causes a warning.
 
 use super::etcd_flags::{DROPPED, EtcdFlag, Kind};
 use super::yaml::{self, Value};
@@ -65,7 +66,8 @@ const ONLY_FLAGS: [&str; 6] = [
     "version",
 ];
 
-/// Precedes each name in a list of allowed names, which may be empty or contain a comma. No command line can contain it.
+/// Precedes each name in a list of allowed names, which may be empty or contain a comma. No command
+/// line can contain it.
 pub(super) const EXACT_ITEM: char = '\0';
 
 /// What a file says.

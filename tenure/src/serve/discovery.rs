@@ -1,5 +1,5 @@
-//! Finds the members of a new cluster without `--initial-cluster`: in DNS, or in another cluster (etcd's v3 discovery). Or has
-//! a running cluster add this member.
+//! Finds the members of a new cluster without `--initial-cluster`: in DNS, or in another cluster
+//! (etcd's v3 discovery). Or has a running cluster add this member.
 
 use std::time::Duration;
 
@@ -16,20 +16,25 @@ use tenure_server::{Config, ConfigError};
 #[command(next_help_heading = "Discovery")]
 #[expect(clippy::struct_field_names, reason = "each is named after its flag")]
 pub(super) struct DiscoveryArguments {
-    /// Take the members of a new cluster from the SRV records _etcd-server-ssl._tcp and _etcd-server._tcp of this domain
+    /// Take the members of a new cluster from the SRV records _etcd-server-ssl._tcp and
+    /// _etcd-server._tcp of this domain
     #[arg(long, value_name = "DOMAIN", default_value = "", hide_default_value = true)]
     discovery_srv: String,
     /// Suffix of the SRV service name: _etcd-server-NAME._tcp
     #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
     discovery_srv_name: String,
-    /// Register at this cluster (the discovery service), and wait there for the other members; separated by commas
+    /// Register at this cluster (the discovery service), and wait there for the other members;
+    /// separated by commas
     #[arg(long, value_name = "ADDRESSES")]
     discovery_endpoints: Option<String>,
-    /// If the data directory is empty, join the cluster at these endpoints. Removes a member with the same peer URLs that has run before.
-    /// If the cluster has no quorum, --initial-cluster-state says whether to bootstrap one or to wait. It connects as to a discovery service
+    /// If the data directory is empty, join the cluster at these endpoints. Removes a member with
+    /// the same peer URLs that has run before. If the cluster has no quorum,
+    /// --initial-cluster-state says whether to bootstrap one or to wait. It connects as to a
+    /// discovery service
     #[arg(long, value_name = "ADDRESSES", default_value = "", hide_default_value = true)]
     discovery_join_endpoints: String,
-    /// Name of the new cluster at the discovery service, which has its size in /_etcd/registry/TOKEN/_config/size
+    /// Name of the new cluster at the discovery service, which has its size in
+    /// /_etcd/registry/TOKEN/_config/size
     #[arg(long, value_name = "TOKEN", default_value = "", hide_default_value = true)]
     discovery_token: String,
     /// Dial timeout for the discovery service
@@ -149,8 +154,9 @@ impl DiscoveryArguments {
                 members,
                 "found the initial cluster by DNS discovery"
             );
-            // Anybody can get a certificate of a public CA for some host, and DNS responses can be forged. As in etcd, the
-            // members that they name must prove that they belong to the domain.
+            // Anybody can get a certificate of a public CA for some host, and DNS responses can be
+            // forged. As in etcd, the members that they name must prove that they belong to the
+            // domain.
             if config.peer_tls.trusted_ca_file.is_none() {
                 config.peer_tls.server_name = Some(self.discovery_srv.clone());
             }

@@ -1,9 +1,11 @@
-//! The flags of etcd 3.4 to 3.7, with the formats of their values, and how Tenure treats those that it does not have itself.
+//! The flags of etcd 3.4 to 3.7, with the formats of their values, and how Tenure treats those that
+//! it does not have itself.
 //!
-//! A flag without effect in Tenure is accepted, so that existing manifests work; its value is still checked, since a
-//! typing error is an error with either server. A flag for a missing feature (distributed tracing, say) is refused with
-//! any value that asks for the feature: a member that starts without it would be worse than one that does not start. It
-//! is accepted with a value that asks for nothing, or for what Tenure does anyway.
+//! A flag without effect in Tenure is accepted, so that existing manifests work; its value is still
+//! checked, since a typing error is an error with either server. A flag for a missing feature
+//! (distributed tracing, say) is refused with any value that asks for the feature: a member that
+//! starts without it would be worse than one that does not start. It is accepted with a value that
+//! asks for nothing, or for what Tenure does anyway.
 
 use super::go;
 use super::log_outputs::{self, DEFAULT_OUTPUTS, DEFAULT_ROTATION};
@@ -260,8 +262,8 @@ pub(crate) fn current_name(name: &str) -> &str {
 const V2_STAGES: &[&str] =
     &["not-yet", "write-only", "write-only-skip-check", "write-only-drop-data", "gone"];
 
-/// The feature gates of etcd 3.7. One of them has a visible effect; the others choose between equivalent implementations,
-/// or enable checks that Tenure always makes.
+/// The feature gates of etcd 3.7. One of them has a visible effect; the others choose between
+/// equivalent implementations, or enable checks that Tenure always makes.
 const FEATURES: [&str; 11] = [
     "AllAlpha",
     "AllBeta",

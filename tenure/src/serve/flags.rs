@@ -1,4 +1,5 @@
-//! The flags of `serve`, with etcd's names, defaults and texts, and their conversion to the settings of a member.
+//! The flags of `serve`, with etcd's names, defaults and texts, and their conversion to the
+//! settings of a member.
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
@@ -21,8 +22,8 @@ const DEFAULT_TOKEN_TTL_S: u64 = 300;
 /// etcd's default addresses for clients and peers.
 const DEFAULT_CLIENT_URL: &str = "http://localhost:2379";
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";
-/// No limit, as in etcd: clients queue further requests behind it, so long-lived streams would block them forever. The
-/// memory limit for clients bounds the requests of a connection.
+/// No limit, as in etcd: clients queue further requests behind it, so long-lived streams would
+/// block them forever. The memory limit for clients bounds the requests of a connection.
 const DEFAULT_CONCURRENT_STREAMS: u32 = u32::MAX;
 
 /// What 0 stands for, as in etcd.
@@ -41,20 +42,22 @@ pub(crate) struct ServeArguments {
     /// Path to the data directory [default: NAME.etcd]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
-    /// A separate directory for the WAL, such as on a dedicated disk [default: member/wal in the data directory]
+    /// A separate directory for the WAL, such as on a dedicated disk [default: member/wal in the
+    /// data directory]
     #[arg(long, value_name = "DIR", default_value = "", hide_default_value = true)]
     wal_dir: String,
     /// URLs to listen on for client traffic, separated by commas [default: http://localhost:2379]
     #[arg(long, value_name = "URLS")]
     listen_client_urls: Option<Urls>,
-    /// The client URLs that this member advertises; required if --listen-client-urls is set [default:
-    /// http://localhost:2379]
+    /// The client URLs that this member advertises; required if --listen-client-urls is set
+    /// [default: http://localhost:2379]
     #[arg(long, value_name = "URLS")]
     advertise_client_urls: Option<Urls>,
     /// URLs for HTTP and JSON only, separated by commas; --listen-client-urls then serves only gRPC
     #[arg(long, value_name = "URLS")]
     listen_client_http_urls: Option<Urls>,
-    /// URLs for metrics and health probes only (/metrics, /health, /livez, /readyz), separated by commas
+    /// URLs for metrics and health probes only (/metrics, /health, /livez, /readyz), separated by
+    /// commas
     #[arg(long, value_name = "URLS")]
     listen_metrics_urls: Option<Urls>,
     /// URLs to listen on for peer traffic
@@ -64,22 +67,27 @@ pub(crate) struct ServeArguments {
     #[arg(long)]
     #[expect(clippy::doc_markdown, reason = "it is help text")]
     socket_reuse_port: bool,
-    /// The peer URLs that this member advertises, read at its first start [default: http://localhost:2380]
+    /// The peer URLs that this member advertises, read at its first start [default:
+    /// http://localhost:2380]
     #[arg(long, value_name = "URLS")]
     initial_advertise_peer_urls: Option<Urls>,
-    /// All members of a new cluster, the same on each of them: name=url,name=url [default: this member alone]
+    /// All members of a new cluster, the same on each of them: name=url,name=url [default: this
+    /// member alone]
     #[arg(long, value_name = "MEMBERS")]
     initial_cluster: Option<String>,
     /// Distinguishes clusters with the same members [default: etcd-cluster]
     #[arg(long, value_name = "TOKEN")]
     initial_cluster_token: Option<String>,
-    /// Whether to bootstrap a new cluster, or join an existing one that has added this member (see `member add`)
+    /// Whether to bootstrap a new cluster, or join an existing one that has added this member (see
+    /// `member add`)
     #[arg(long, value_name = "STATE", default_value = "new")]
     initial_cluster_state: ClusterState,
-    /// Disaster recovery after a permanent loss of quorum: start a one-member cluster from this member's data
+    /// Disaster recovery after a permanent loss of quorum: start a one-member cluster from this
+    /// member's data
     #[arg(long)]
     force_new_cluster: bool,
-    /// With --force-new-cluster: let clients renew their leases, as etcd does. Only safe if this member has all writes
+    /// With --force-new-cluster: let clients renew their leases, as etcd does. Only safe if this
+    /// member has all writes
     #[arg(long)]
     keep_leases: bool,
     /// Maximum number of learners awaiting manual promotion
@@ -91,7 +99,8 @@ pub(crate) struct ServeArguments {
     /// How long a follower waits for the leader before it starts an election, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 1000)]
     election_timeout: u64,
-    /// Campaign after a third of the election timeout (at least three heartbeats) if the leader's heartbeats were regular
+    /// Campaign after a third of the election timeout (at least three heartbeats) if the leader's
+    /// heartbeats were regular
     #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set)]
     suspect_silent_leader: bool,
     /// After a start, wait only one or two heartbeat intervals for a leader
@@ -112,14 +121,15 @@ pub(crate) struct ServeArguments {
     /// Space quota in bytes; above it, puts are refused with NOSPACE. 0 for 2 GiB, -1 for no limit
     #[arg(long, value_name = "BYTES", default_value_t = 0, allow_negative_numbers = true)]
     quota_backend_bytes: i64,
-    /// Memory for this member, in bytes; puts are refused with NOSPACE before it runs out. 0 for the limit of its cgroup or the
-    /// machine's memory, -1 for no limit
+    /// Memory for this member, in bytes; puts are refused with NOSPACE before it runs out. 0 for
+    /// the limit of its cgroup or the machine's memory, -1 for no limit
     #[arg(long, value_name = "BYTES", default_value_t = 0, allow_negative_numbers = true, value_parser = memory_budget)]
     memory_budget_bytes: i64,
     /// Unit of --auto-compaction-retention: time or revisions
     #[arg(long, value_name = "MODE", default_value = "periodic")]
     auto_compaction_mode: CompactionMode,
-    /// How much history to keep: a duration (a plain number is hours), or how many revisions; 0 for all
+    /// How much history to keep: a duration (a plain number is hours), or how many revisions; 0 for
+    /// all
     #[arg(long, value_name = "RETENTION", default_value = "0", value_parser = retention)]
     auto_compaction_retention: Retention,
     /// Interval between corruption checks of memory and files; 0 checks only files, every 6 hours
@@ -128,8 +138,8 @@ pub(crate) struct ServeArguments {
     /// The cost of hashing a password with bcrypt; each step doubles the time
     #[arg(long, value_name = "COST", default_value_t = 10, value_parser = clap::value_parser!(u32).range(4..=31))]
     bcrypt_cost: u32,
-    /// The token type: `simple`, or
-    /// jwt,sign-method=METHOD,priv-key=FILE,pub-key=FILE,ttl=DURATION. If it is empty, no password is accepted
+    /// The token type: `simple`, or jwt,sign-method=METHOD,priv-key=FILE,pub-key=FILE,ttl=DURATION.
+    /// If it is empty, no password is accepted
     #[arg(long, value_name = "KIND", default_value = "simple")]
     auth_token: AuthToken,
     /// Idle timeout of a simple token, in seconds; 0 for the default
@@ -162,7 +172,8 @@ pub(crate) struct ServeArguments {
     /// Rotate log files by size
     #[arg(long)]
     enable_log_rotation: bool,
-    /// The size in MB at which a log file is rotated, and how long (in days) and how many old files are kept; 0 for all
+    /// The size in MB at which a log file is rotated, and how long (in days) and how many old files
+    /// are kept; 0 for all
     #[arg(long, value_name = "JSON", default_value = DEFAULT_ROTATION)]
     log_rotation_config_json: String,
     /// `extensive` adds a histogram of the durations of each call to the metrics
@@ -224,7 +235,8 @@ enum CompactionMode {
 /// How much history is kept.
 fn auto_compaction(mode: CompactionMode, retention: Retention) -> AutoCompaction {
     match (mode, retention) {
-        // etcd takes a duration for a number of nanoseconds in the other mode, which is more revisions than any history has.
+        // etcd takes a duration for a number of nanoseconds in the other mode, which is more
+        // revisions than any history has.
         (_, Retention::Number(0) | Retention::Duration(Duration::ZERO))
         | (CompactionMode::Revision, Retention::Duration(_)) => AutoCompaction::Off,
         (CompactionMode::Periodic, Retention::Duration(duration)) => {
@@ -246,7 +258,8 @@ fn keepalive(text: &str) -> Result<Duration, String> {
     Ok(Duration::from_nanos(u64::try_from(ns).unwrap_or(0)))
 }
 
-/// A duration in Go's notation. As in etcd, zero or less means the default, and the minimum is 100 ms.
+/// A duration in Go's notation. As in etcd, zero or less means the default, and the minimum is 100
+/// ms.
 fn notify_interval(text: &str) -> Result<Duration, String> {
     const DEFAULT: Duration = Duration::from_mins(10);
     const LEAST: Duration = Duration::from_millis(100);
@@ -371,7 +384,8 @@ impl ServeArguments {
     }
 }
 
-/// Several URLs, separated by commas: sorted, without duplicates. An empty value means the default, as in etcd.
+/// Several URLs, separated by commas: sorted, without duplicates. An empty value means the default,
+/// as in etcd.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Urls(Vec<Url>);
 

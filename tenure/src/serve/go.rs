@@ -9,7 +9,8 @@ pub(crate) fn boolean(text: &str) -> Option<bool> {
     }
 }
 
-/// `strconv.ParseUint` with base 0: decimal, `0x`, `0o`, `0b`, a leading `0` for octal, underscores between digits.
+/// `strconv.ParseUint` with base 0: decimal, `0x`, `0o`, `0b`, a leading `0` for octal, underscores
+/// between digits.
 pub(crate) fn unsigned(text: &str, bits: u32) -> Option<u64> {
     let lower = text.to_ascii_lowercase();
     let (radix, digits) = match lower.as_bytes() {

@@ -1,4 +1,5 @@
-//! A file of the log. If it has become too long, it gets another name, with the time in it, and a new one is begun.
+//! A file of the log. If it has become too long, it gets another name, with the time in it, and a
+//! new one is begun.
 
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};

@@ -1,4 +1,5 @@
-//! Lines of the log as JSON, with the fields that etcd's have: `level`, `ts`, `caller` and `msg`, in this order.
+//! Lines of the log as JSON, with the fields that etcd's have: `level`, `ts`, `caller` and `msg`,
+//! in this order.
 
 use std::fmt;
 

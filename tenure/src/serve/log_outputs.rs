@@ -1,4 +1,5 @@
-//! `--log-outputs`: where the log is written, and when a file of it is replaced by a new one, in etcd's notation.
+//! `--log-outputs`: where the log is written, and when a file of it is replaced by a new one, in
+//! etcd's notation.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,7 +1,8 @@
 //! The log of a server: plain text or JSON objects, on standard error or elsewhere.
 //!
-//! A write to a full pipe or a stalled disk blocks, and no task of a member may wait for that. So a thread writes the lines, from
-//! a bounded queue. If that is full, lines are dropped, and a later line gives their number.
+//! A write to a full pipe or a stalled disk blocks, and no task of a member may wait for that. So a
+//! thread writes the lines, from a bounded queue. If that is full, lines are dropped, and a later
+//! line gives their number.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::{self, IsTerminal, Write};
@@ -39,13 +40,15 @@ impl Log {
     pub(crate) fn flush(&self) {
         let guard = self.guard.lock().unwrap_or_else(PoisonError::into_inner).take();
         let (flushed, on_flushed) = mpsc::channel::<()>();
-        // On another thread: the guard reports its own timeout on standard output, which may be blocked too.
+        // On another thread: the guard reports its own timeout on standard output, which may be
+        // blocked too.
         let _ = thread::Builder::new().spawn(move || drop((guard, flushed)));
         let _ = on_flushed.recv_timeout(FLUSH_TIMEOUT);
     }
 }
 
-/// All outputs as one. If one of them fails, the others still get the line, and there is no other place to report it.
+/// All outputs as one. If one of them fails, the others still get the line, and there is no other
+/// place to report it.
 struct Outputs {
     writers: Vec<Box<dyn Write + Send>>,
     /// Set when the queue exists.

@@ -1,7 +1,7 @@
 //! `tenure serve`: one member as a process, with etcd's flags.
 //!
-//! This module has what a process needs around [`tenure_server::serve`]: settings, a log, a runtime and
-//! signals.
+//! This module has what a process needs around [`tenure_server::serve`]: settings, a log, a runtime
+//! and signals.
 
 pub(crate) mod arguments;
 mod auth_token;
@@ -112,8 +112,8 @@ fn run(arguments: &ServeArguments, log: &Log) -> anyhow::Result<()> {
     result
 }
 
-/// On two cores a second thread only takes time from the log's thread; more cores are shared with the other
-/// processes of a machine.
+/// On two cores a second thread only takes time from the log's thread; more cores are shared with
+/// the other processes of a machine.
 fn runtime(worker_threads: Option<u16>) -> io::Result<Runtime> {
     let cores = thread::available_parallelism().map_or(1, NonZero::get);
     let threads = worker_threads.map_or(cores / 2, usize::from);

@@ -1,4 +1,5 @@
-//! Notifications to systemd for a service with `Type=notify`: datagrams to the socket that `NOTIFY_SOCKET` names.
+//! Notifications to systemd for a service with `Type=notify`: datagrams to the socket that
+//! `NOTIFY_SOCKET` names.
 //!
 //! Source: sd_notify(3).
 
@@ -11,8 +12,8 @@ use std::sync::Arc;
 use tenure_server::{OnPhase, Phase};
 
 const VARIABLE: &str = "NOTIFY_SOCKET";
-/// How much longer the start of a member that is catching up may take, counted from its last report: more than the
-/// time until the next report.
+/// How much longer the start of a member that is catching up may take, counted from its last
+/// report: more than the time until the next report.
 const EXTENSION_US: u64 = 60_000_000;
 
 /// Notifies systemd, if it has started this process.

@@ -10,8 +10,8 @@ use tokio::sync::oneshot;
 
 use super::logging::Log;
 
-/// Resolves when the member has to stop cleanly. A second signal ends the process at once: acknowledged
-/// writes are safe either way.
+/// Resolves when the member has to stop cleanly. A second signal ends the process at once:
+/// acknowledged writes are safe either way.
 pub(crate) fn requested(with_stdin: bool, log: Log) -> io::Result<impl Future<Output = ()>> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;

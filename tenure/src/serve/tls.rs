@@ -57,7 +57,8 @@ pub(crate) struct TlsArguments {
     /// Require peer certificates (mTLS) from --peer-trusted-ca-file
     #[arg(long)]
     peer_client_cert_auth: bool,
-    /// CAs of the members' certificates (PEM); with it, every member needs one [default: the system's, for outgoing connections]
+    /// CAs of the members' certificates (PEM); with it, every member needs one [default: the
+    /// system's, for outgoing connections]
     #[arg(long, value_name = "FILE", default_value = "", hide_default_value = true)]
     peer_trusted_ca_file: String,
     /// Certificate revocation list (CRL) for peers (DER or PEM)
@@ -69,7 +70,8 @@ pub(crate) struct TlsArguments {
     /// Allowed host names of peer certificates, separated by commas
     #[arg(long, value_name = "HOSTS", default_value = "", hide_default_value = true)]
     peer_cert_allowed_hostname: String,
-    /// Server name to verify in peer certificates on outgoing connections [default: the host in their URL]
+    /// Server name to verify in peer certificates on outgoing connections [default: the host in
+    /// their URL]
     #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
     peer_server_name: String,
     /// Do not verify a connecting peer's address against its certificate, for example behind NAT
@@ -87,7 +89,8 @@ pub(crate) struct TlsArguments {
     /// Maximum TLS version: TLS1.2 or TLS1.3 [default: TLS1.3]
     #[arg(long, value_name = "VERSION", default_value = "", hide_default_value = true)]
     tls_max_version: String,
-    /// Refuse certificates that only Go's lenient rules accept: X.509 v1, a CA used as a server or client, and others
+    /// Refuse certificates that only Go's lenient rules accept: X.509 v1, a CA used as a server or
+    /// client, and others
     #[arg(long)]
     strict_certificates: bool,
 }

@@ -1,5 +1,6 @@
-//! YAML as etcd reads it (`sigs.k8s.io/yaml`): version 1.1, in which `yes` is a boolean and `010` is eight; the first document
-//! only; merge keys; and the last of repeated keys counts. The library parses the syntax, but would resolve by version 1.2.
+//! YAML as etcd reads it (`sigs.k8s.io/yaml`): version 1.1, in which `yes` is a boolean and `010`
+//! is eight; the first document only; merge keys; and the last of repeated keys counts. The library
+//! parses the syntax, but would resolve by version 1.2.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -9,12 +9,12 @@ use tenure_zookeeper::{Address, Options, Scheme};
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "ZooKeeper")]
 pub(super) struct ZooKeeperArguments {
-    /// Where to listen for ZooKeeper's clients, separated by commas: tcp://HOST:PORT, or tls://HOST:PORT with the certificates of the
-    /// client port [default: none]
+    /// Where to listen for ZooKeeper's clients, separated by commas: tcp://HOST:PORT, or
+    /// tls://HOST:PORT with the certificates of the client port [default: none]
     #[arg(long, value_name = "URLS", default_value = "", hide_default_value = true, value_parser = addresses)]
     pub(super) listen_zookeeper_urls: Addresses,
-    /// A client address to list in /zookeeper/config. Curator replaces its connect string with these, and before 5.6 loses its chroot
-    /// [default: none]
+    /// A client address to list in /zookeeper/config. Curator replaces its connect string with
+    /// these, and before 5.6 loses its chroot [default: none]
     #[arg(long, value_name = "URL")]
     pub(super) advertise_zookeeper_url: Option<Address>,
     /// Minimum session timeout, in milliseconds
@@ -29,10 +29,12 @@ pub(super) struct ZooKeeperArguments {
     /// Serve every read as if it followed a sync
     #[arg(long)]
     zookeeper_linearizable_reads: bool,
-    /// The four-letter words to respond to, separated by commas, as 4lw.commands.whitelist; * adds cons, wchs and dump
+    /// The four-letter words to respond to, separated by commas, as 4lw.commands.whitelist; * adds
+    /// cons, wchs and dump
     #[arg(long, value_name = "WORDS", value_delimiter = ',', default_value = tenure_zookeeper::DEFAULT_WORDS)]
     zookeeper_4lw_whitelist: Vec<String>,
-    /// The hash function of the digest scheme, the same on all members: SHA-1, SHA-256, SHA-384, SHA-512, SHA3-256, SHA3-384 or SHA3-512
+    /// The hash function of the digest scheme, the same on all members: SHA-1, SHA-256, SHA-384,
+    /// SHA-512, SHA3-256, SHA3-384 or SHA3-512
     #[arg(long, value_name = "NAME", default_value = "SHA-1")]
     zookeeper_digest_algorithm: tenure_zookeeper::DigestAlgorithm,
     /// A JAAS file whose section Server lists the users of SASL DIGEST-MD5
@@ -41,13 +43,15 @@ pub(super) struct ZooKeeperArguments {
     /// The digest id that passes every ACL check: USER:BASE64(HASH(USER:PASSWORD))
     #[arg(long, value_name = "ID", value_parser = tenure_zookeeper::super_digest)]
     zookeeper_super_digest: Option<String>,
-    /// The SASL users that pass every ACL check besides `super`, separated by commas, as zookeeper.superUser
+    /// The SASL users that pass every ACL check besides `super`, separated by commas, as
+    /// zookeeper.superUser
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     zookeeper_super_user: Vec<String>,
     /// The name that matches every SASL user in ACLs, as zookeeper.letAnySaslUserDoX
     #[arg(long, value_name = "NAME")]
     zookeeper_any_sasl_user: Option<String>,
-    /// Serve only clients that have authenticated with one of these schemes, separated by commas: sasl, x509, digest or ip
+    /// Serve only clients that have authenticated with one of these schemes, separated by commas:
+    /// sasl, x509, digest or ip
     #[arg(long, value_name = "SCHEMES", value_delimiter = ',', value_parser = scheme)]
     zookeeper_require_auth: Vec<Scheme>,
 }

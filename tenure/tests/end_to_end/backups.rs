@@ -99,7 +99,8 @@ async fn a_restored_cluster_has_the_snapshots_keys_history_and_users() {
     }
 }
 
-/// Members that were restored from two snapshots would have different data, although they agree on all that follows.
+/// Members that were restored from two snapshots would have different data, although they agree on
+/// all that follows.
 #[tokio::test]
 async fn a_member_restored_from_a_different_snapshot_stops_before_serving() {
     let directory = TempDir::new().expect("a directory");

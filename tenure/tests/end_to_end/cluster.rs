@@ -1,4 +1,5 @@
-//! A cluster of processes or of [tasks](crate::in_process), each of which can be killed and restarted.
+//! A cluster of processes or of [tasks](crate::in_process), each of which can be killed and
+//! restarted.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -22,10 +23,11 @@ use crate::{POLL_INTERVAL, eventually};
 /// A test that takes longer waits for something that will not happen.
 const MAX_DURATION: Duration = Duration::from_mins(5);
 
-/// Longer than a busy machine stalls a member, so that there is no election that a test has not asked for.
+/// Longer than a busy machine stalls a member, so that there is no election that a test has not
+/// asked for.
 const LONG_TIMEOUT: &str = "--election-timeout=5000";
-/// The flag for tests of elections and timeouts: their members run as those of users do. Such a test must pass even if
-/// there are more elections than it causes.
+/// The flag for tests of elections and timeouts: their members run as those of users do. Such a
+/// test must pass even if there are more elections than it causes.
 pub(crate) const DEFAULT_TIMEOUT: &str = "--election-timeout=1000";
 
 /// One member: its addresses and directory, and its process while it runs.
@@ -179,7 +181,8 @@ impl Cluster {
         endpoints.collect::<Vec<_>>().join(",")
     }
 
-    /// Waits until all running members agree on a leader, which is one of them. Returns its position.
+    /// Waits until all running members agree on a leader, which is one of them. Returns its
+    /// position.
     pub(crate) async fn leader(&self) -> usize {
         let agreed = eventually("all members follow one leader", async || {
             let mut position = None;
@@ -198,7 +201,8 @@ impl Cluster {
         unless_exited(&self.members, agreed).await
     }
 
-    /// Waits until all members have applied the same entries, and asserts that their states are equal.
+    /// Waits until all members have applied the same entries, and asserts that their states are
+    /// equal.
     pub(crate) async fn assert_equal(&self) {
         let states = eventually("all members have applied the same", async || {
             let mut all = Vec::new();
@@ -228,7 +232,8 @@ fn initial_cluster(members: &[Member]) -> String {
     tenure_launcher::initial_cluster(members.iter().map(|member| (&member.name, member.peer_url())))
 }
 
-/// Waits for something that needs these members, and fails as soon as one that was started has exited. The cluster then shows the logs.
+/// Waits for something that needs these members, and fails as soon as one that was started has
+/// exited. The cluster then shows the logs.
 async fn unless_exited<T>(members: &[Member], wait: impl Future<Output = T>) -> T {
     let exited = async {
         loop {
@@ -244,8 +249,8 @@ async fn unless_exited<T>(members: &[Member], wait: impl Future<Output = T>) -> 
     }
 }
 
-/// Files written by the compiler may still be in the page cache, and a member's first sync would wait for
-/// all of them, for longer than an election timeout.
+/// Files written by the compiler may still be in the page cache, and a member's first sync would
+/// wait for all of them, for longer than an election timeout.
 fn settle() {
     static SETTLED: Once = Once::new();
     SETTLED.call_once(rustix::fs::sync);

@@ -212,7 +212,8 @@ async fn commands_under_a_lock_run_one_after_the_other() {
         assert_eq!(stdout, b"OK\n");
     }
     assert_eq!(tenure_at(&endpoints[0], &["get", "n", "--print-value-only"], ""), "6\n");
-    // As in etcdctl, options before `--` are those of `lock`, also after the name. `tenure_at` appends one.
+    // As in etcdctl, options before `--` are those of `lock`, also after the name. `tenure_at`
+    // appends one.
     assert_eq!(
         tenure_at(&endpoints[0], &["lock", "n", "--ttl", "30", "echo", "held"], ""),
         "held\n"
@@ -220,7 +221,8 @@ async fn commands_under_a_lock_run_one_after_the_other() {
     assert_eq!(tenure_at(&endpoints[0], &["lease", "list"], ""), "found 0 leases\n");
 }
 
-/// A member hangs, and with it one of two commands: nobody says that its lease has ended. The other one knows more members.
+/// A member hangs, and with it one of two commands: nobody says that its lease has ended. The other
+/// one knows more members.
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_command_under_a_lock_is_stopped_when_its_lease_may_have_expired() {

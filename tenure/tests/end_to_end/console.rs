@@ -1,4 +1,5 @@
-//! `tenure console`, as its page uses it. What the page shows is tested in a browser, by `tests/lab`.
+//! `tenure console`, as its page uses it. What the page shows is tested in a browser, by
+//! `tests/lab`.
 
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -233,7 +233,8 @@ async fn verify_fails_on_a_gap_between_two_ranges_and_the_leader_reports_it() {
     let has_first_put = |path: &&PathBuf| path.to_string_lossy().contains("-0000000000000002000");
     fs::remove_file(backup.objects("log").iter().find(has_first_put).expect("an object"))
         .expect("a file");
-    // The leader notices, and begins a second range. A restart spares the wait for its next listing.
+    // The leader notices, and begins a second range. A restart spares the wait for its next
+    // listing.
     cluster.members[0].kill();
     cluster.start().await;
     assert!(backup.await_revision(3).await.contains("  gap\n"));

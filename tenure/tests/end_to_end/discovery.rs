@@ -1,4 +1,5 @@
-//! Members and clients that find each other by SRV records of DNS, or through another cluster. Test builds can be told which server to ask.
+//! Members and clients that find each other by SRV records of DNS, or through another cluster. Test
+//! builds can be told which server to ask.
 
 use std::net::UdpSocket;
 use std::process::{Command, Output};
@@ -15,7 +16,8 @@ use crate::process::{Process, tenure};
 const MEMBERS: &str = "_etcd-server._tcp.a.test";
 const ENDPOINTS: &str = "_etcd-client-east._tcp.a.test";
 
-/// Answers questions for the two names with ports of this machine, as long as the tests run. Returns its address.
+/// Answers questions for the two names with ports of this machine, as long as the tests run.
+/// Returns its address.
 fn serve_dns(members: Vec<u16>, endpoints: Vec<u16>) -> String {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
     let address = socket.local_addr().expect("an address").to_string();

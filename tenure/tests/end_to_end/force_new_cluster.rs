@@ -1,4 +1,5 @@
-//! A majority is lost for good: `--force-new-cluster` makes a survivor the only member, and others are added to it.
+//! A majority is lost for good: `--force-new-cluster` makes a survivor the only member, and others
+//! are added to it.
 
 use std::fs;
 use std::process::Command;
@@ -86,7 +87,8 @@ async fn a_survivor_continues_with_everything_and_others_join_it() {
     let leased = ask(&at, &["lease", "timetolive", &lease, "--keys"]).await.expect("the lease");
     assert!(leased.contains("granted with TTL(6000s)") && leased.contains("[leased]"), "{leased}");
 
-    // One lost member comes back with its data, the other with an empty disk and the flags of a new cluster.
+    // One lost member comes back with its data, the other with an empty disk and the flags of a new
+    // cluster.
     for lost in [other, leader] {
         assert_turned_away(&mut cluster, lost).await;
     }

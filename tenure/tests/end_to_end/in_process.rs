@@ -1,8 +1,10 @@
-//! Servers as tasks of the test, on [simulated machines](tenure_runtime::simulation) and tokio's paused clock.
+//! Servers as tasks of the test, on [simulated machines](tenure_runtime::simulation) and tokio's
+//! paused clock.
 //!
 //! Waiting costs nothing there, and no busy machine causes an election. A test asks for that with
-//! [`Cluster::in_process`](crate::cluster::Cluster::in_process) and `#[tokio::test(flavor = "local", start_paused = true)]`. Its clients
-//! name a member by its port, as for a process: those below [`FIRST_REAL_PORT`] are simulated.
+//! [`Cluster::in_process`](crate::cluster::Cluster::in_process) and
+//! `#[tokio::test(flavor = "local", start_paused = true)]`. Its clients name a member by its port,
+//! as for a process: those below [`FIRST_REAL_PORT`] are simulated.
 
 use std::cell::OnceCell;
 use std::io;

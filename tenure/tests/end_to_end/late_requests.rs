@@ -1,4 +1,5 @@
-//! A client decides when its request ends. Its permissions count at that time, not when it sent the headers.
+//! A client decides when its request ends. Its permissions count at that time, not when it sent the
+//! headers.
 
 use std::time::Duration;
 
@@ -15,7 +16,8 @@ use crate::cluster::Cluster;
 use crate::grpc::{connect, framed};
 use crate::users::{auth, enable, get, put, sign_in, with};
 
-/// Valid requests for the methods that return or change anything, except those of the users themselves.
+/// Valid requests for the methods that return or change anything, except those of the users
+/// themselves.
 fn requests() -> Vec<(&'static str, Bytes)> {
     fn of(path: &'static str, message: &impl Message) -> (&'static str, Bytes) {
         (path, framed(message))

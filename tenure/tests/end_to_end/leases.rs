@@ -83,8 +83,9 @@ async fn a_lease_expires_on_time_despite_leader_and_cluster_crashes() {
     assert_eq!(response.await.expect("a list").into_inner().leases, []);
 }
 
-/// Renews a lease on one member after another, without end. A member that is stopping may not answer: its disk can keep its
-/// process for seconds after it has closed everything, so nobody waits for it longer than the lease allows.
+/// Renews a lease on one member after another, without end. A member that is stopping may not
+/// answer: its disk can keep its process for seconds after it has closed everything, so nobody
+/// waits for it longer than the lease allows.
 async fn renew_everywhere(ports: &[u16], lease: i64, ttl_s: i64) {
     const TIME_LIMIT: Duration = Duration::from_secs(1);
     for port in ports.iter().cycle() {

@@ -52,8 +52,8 @@ async fn claims(client: &Client, name: &str) -> usize {
     client.range(&format!("{name}/"), &format!("{name}0")).await.expect("a range").len()
 }
 
-/// Increments a counter repeatedly, each time under the lock, by a read and a write, which is not safe without it.
-/// Returns how often.
+/// Increments a counter repeatedly, each time under the lock, by a read and a write, which is not
+/// safe without it. Returns how often.
 async fn count(
     clients: Vec<Client>,
     ports: Vec<u16>,
@@ -75,8 +75,8 @@ async fn count(
         assert!(before < token, "a fencing token of {token} after one of {before}");
         let value = eventually("a read", async || clients[next()].get("count").await.ok()).await;
         let value = value.map_or(0, |value| value.parse::<u64>().expect("a number")) + 1;
-        // Whatever the outcome of an attempt, the next one writes the same value; and an attempt that is late, when
-        // another client has the lock, writes nothing.
+        // Whatever the outcome of an attempt, the next one writes the same value; and an attempt
+        // that is late, when another client has the lock, writes nothing.
         let write = fenced_put(&key, token, "count", &value.to_string());
         let attempt = async || clients[next()].kv.clone().txn(write.clone()).await.ok();
         assert!(eventually("a write", attempt).await.into_inner().succeeded, "the lock is held");
@@ -183,8 +183,9 @@ async fn a_lock_is_answered_as_by_etcd_or_sooner() {
     assert_eq!(unlock(ports[0], "l/11").await.expect("nothing is there any more"), released);
 }
 
-/// Each client asks for the lock with its lease again and again, at two members at a time, and gives each request up soon. A
-/// request that is given up must not take away what another one was given.
+/// Each client asks for the lock with its lease again and again, at two members at a time, and
+/// gives each request up soon. A request that is given up must not take away what another one was
+/// given.
 #[tokio::test(flavor = "local", start_paused = true)]
 async fn cancelled_lock_requests_do_not_break_mutual_exclusion() {
     const TIMES: usize = 15;

@@ -1,4 +1,5 @@
-//! A member that starts without a quorum has only its last checkpoint, and must not pass that off as its data.
+//! A member that starts without a quorum has only its last checkpoint, and must not pass that off
+//! as its data.
 
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_api::pb::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -51,7 +52,8 @@ async fn a_lone_member_refuses_reads_backups_and_watches_until_caught_up() {
     );
 }
 
-/// Its checkpoint covers its whole log, so nothing tells it that the others have enabled authentication.
+/// Its checkpoint covers its whole log, so nothing tells it that the others have enabled
+/// authentication.
 #[tokio::test(flavor = "local", start_paused = true)]
 async fn a_lone_member_serves_no_keys_with_possibly_stale_auth_state() {
     let mut cluster = Cluster::in_process(3, |config| config.snapshot_count = 1).await;

@@ -1,16 +1,19 @@
 //! End-to-end tests: servers, seen only from outside, as a user sees them.
 //!
-//! A test runs its servers [`in_process`], unless its subject is a real process, socket or disk, a flag, a command of the binary, or a
-//! race between threads. These rules keep them independent of the machine's speed:
+//! A test runs its servers [`in_process`], unless its subject is a real process, socket or disk, a
+//! flag, a command of the binary, or a race between threads. These rules keep them independent of
+//! the machine's speed:
 //!
 //! - Wait for a condition with [`eventually`], never for a fixed time.
-//! - Observe a member through its responses, status and metrics. Read its log only if a message is what is tested.
-//! - Members have a long election timeout, unless the test is about elections or timeouts ([`cluster`]).
-//! - The client retries only what was certainly not executed ([`client`]). Any other error fails the test: such
-//!   failures have found real bugs.
+//! - Observe a member through its responses, status and metrics. Read its log only if a message is
+//!   what is tested.
+//! - Members have a long election timeout, unless the test is about elections or timeouts
+//!   ([`cluster`]).
+//! - The client retries only what was certainly not executed ([`client`]). Any other error fails
+//!   the test: such failures have found real bugs.
 //!
-//! A test that takes more than a few seconds is marked `#[ignore = "slow"]`, and `.ci/run` runs it. One that loads the
-//! machine belongs in [`overload`].
+//! A test that takes more than a few seconds is marked `#[ignore = "slow"]`, and `.ci/run` runs it.
+//! One that loads the machine belongs in [`overload`].
 
 #![forbid(unsafe_code)]
 

@@ -1,14 +1,16 @@
 //! Free ports.
 //!
-//! Ports are handed out from blocks. A process owns a block for as long as it listens at the block's first port, so no port is
-//! given to two tests, also not by two test runs at a time, and also while the member that has it is stopped.
+//! Ports are handed out from blocks. A process owns a block for as long as it listens at the
+//! block's first port, so no port is given to two tests, also not by two test runs at a time, and
+//! also while the member that has it is stopped.
 
 use std::net::TcpListener;
 use std::ops::Range;
 use std::process;
 use std::sync::Mutex;
 
-/// Below the ephemeral ports of the system, which could take one between its choice here and its use.
+/// Below the ephemeral ports of the system, which could take one between its choice here and its
+/// use.
 const FIRST_PORT: u16 = 20_000;
 const BLOCK_PORTS: u16 = 100;
 const BLOCKS: u16 = 120;

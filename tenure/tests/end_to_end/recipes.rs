@@ -47,7 +47,8 @@ async fn under_killed_leaders<T: Send + 'static>(
     }
 }
 
-/// Behaviours L2, Z2: no addition is lost and none is made twice, though members die with the responses.
+/// Behaviours L2, Z2: no addition is lost and none is made twice, though members die with the
+/// responses.
 #[tokio::test]
 #[ignore = "slow"]
 async fn l2_z2_concurrent_counter_increments_each_count_once() {
@@ -114,7 +115,8 @@ async fn z3_a1_a3_a_lock_has_one_holder_while_leaders_are_killed() {
     assert!(tokens.windows(2).all(|pair| pair[0] < pair[1]), "a token was given twice: {tokens:?}");
 }
 
-/// Behaviours A2, A4, Z4: when the leader's lease ends the next one leads, and the old one can change nothing any more.
+/// Behaviours A2, A4, Z4: when the leader's lease ends the next one leads, and the old one can
+/// change nothing any more.
 #[tokio::test]
 #[ignore = "slow"]
 async fn z4_a2_a4_a_leader_that_is_gone_is_replaced_and_fenced_off() {
@@ -277,7 +279,8 @@ async fn under_compactions<T>(cluster: &Cluster, work: impl Future<Output = T>) 
     work.await
 }
 
-/// A recipe that waits reads first, and then asks for the changes since: they may be compacted by then.
+/// A recipe that waits reads first, and then asks for the changes since: they may be compacted by
+/// then.
 #[tokio::test]
 async fn waiting_for_a_value_or_a_chain_survives_a_compaction() {
     let cluster = Cluster::with_flags(1, &[]).await;

@@ -1,4 +1,5 @@
-//! A data directory that was restored from an older copy: a backup, a clone of a volume, a snapshot of a machine.
+//! A data directory that was restored from an older copy: a backup, a clone of a volume, a snapshot
+//! of a machine.
 
 use std::fs;
 use std::path::Path;
@@ -39,7 +40,8 @@ async fn write(cluster: &Cluster, leader: usize, follower: usize) {
     .await;
 }
 
-/// Replaces the directory of a stopped member by the copy, and starts it; returns its output until it exits.
+/// Replaces the directory of a stopped member by the copy, and starts it; returns its output until
+/// it exits.
 async fn put_back(cluster: &mut Cluster, position: usize, older: &Path) -> String {
     let member = &mut cluster.members[position];
     fs::remove_dir_all(&member.data_dir).expect("its data");
@@ -76,8 +78,8 @@ async fn rolled_back_data_directory_is_refused_with_advice() {
     eventually("the others serve", async || client.put("k", "v").await.ok()).await;
 }
 
-/// The copy was made while the member ran, so its next start has a new number: the leader knows what the member had
-/// acknowledged.
+/// The copy was made while the member ran, so its next start has a new number: the leader knows
+/// what the member had acknowledged.
 #[tokio::test]
 async fn a_member_rolled_back_to_a_live_disk_snapshot_is_refused() {
     let mut cluster = Cluster::of_three().await;
@@ -101,7 +103,8 @@ async fn a_member_rolled_back_to_a_live_disk_snapshot_is_refused() {
     }
 }
 
-/// The only member that has the last writes is down. The one that is not must keep the copy from forming a quorum with it.
+/// The only member that has the last writes is down. The one that is not must keep the copy from
+/// forming a quorum with it.
 #[tokio::test]
 async fn a_copy_stays_refused_however_often_it_is_started() {
     let mut cluster = Cluster::of_three().await;

@@ -1,4 +1,5 @@
-//! A serializable read may be behind the cluster, but never behind its own member. Nor is a shared response ever stale.
+//! A serializable read may be behind the cluster, but never behind its own member. Nor is a shared
+//! response ever stale.
 
 use tenure_api::pb::etcdserverpb::RangeRequest;
 

@@ -15,7 +15,8 @@ use crate::grpc::{connect, framed};
 
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
-/// Calls a method with `hasleader` and one message. If the request stays open, so does the returned sender.
+/// Calls a method with `hasleader` and one message. If the request stays open, so does the returned
+/// sender.
 async fn open(
     connection: &SendRequest<Bytes>,
     path: &str,

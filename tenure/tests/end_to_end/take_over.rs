@@ -1,4 +1,5 @@
-//! Data directories of etcd, good and bad. `tenure migrate export` makes them here; tests/migration has those of real etcd.
+//! Data directories of etcd, good and bad. `tenure migrate export` makes them here; tests/migration
+//! has those of real etcd.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -106,7 +107,8 @@ async fn a_cluster_keeps_its_ids_and_etcds_files_until_they_are_removed() {
         .join(Path::new(SEGMENT).file_name().expect("a name"));
     assert_eq!(fs::read(&backup).expect("it is kept"), before[&data_dir.join(SEGMENT)]);
 
-    // They are no way to rejoin: neither when they are put back, nor when Tenure's own identity is lost.
+    // They are no way to rejoin: neither when they are put back, nor when Tenure's own identity is
+    // lost.
     cluster.members[0].kill();
     fs::copy(&backup, data_dir.join(SEGMENT)).expect("a copy");
     refuses(&mut cluster, "cannot be used again").await;
@@ -262,6 +264,7 @@ async fn the_peer_port_serves_the_version_and_member_list() {
         let (status, body) = crate::http::get(port, path).await;
         assert!(status == 200 && body.contains(expected), "{body}");
     }
-    // etcd 3.7.3 takes 404 for the end of the lease whose renewal it has forwarded to its former leader.
+    // etcd 3.7.3 takes 404 for the end of the lease whose renewal it has forwarded to its former
+    // leader.
     assert_eq!(crate::http::get(port, "/leases").await.0, 503);
 }

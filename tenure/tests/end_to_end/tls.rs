@@ -359,7 +359,8 @@ async fn one_port_serves_with_and_without_tls_and_may_be_shared_with_another_pro
     assert_eq!(run(port, &["get", "k"], &any).await.as_deref(), Ok("k\nv\n"));
 }
 
-/// Two members with these files, flags and system roots; waits for the log line, or else until they serve.
+/// Two members with these files, flags and system roots; waits for the log line, or else until they
+/// serve.
 async fn pair(
     directory: &Path,
     peer_files: &[(&str, &str)],

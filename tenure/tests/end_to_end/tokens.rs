@@ -1,4 +1,5 @@
-//! The end of tokens: an expired one opens nothing, and does not keep its client from getting another.
+//! The end of tokens: an expired one opens nothing, and does not keep its client from getting
+//! another.
 
 use std::time::Duration;
 

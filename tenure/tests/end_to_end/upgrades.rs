@@ -1,5 +1,6 @@
-//! A rolling upgrade: members of two versions side by side. The older one is this same binary: test builds can make it
-//! behave as if it supported less. `tests/upgrade/run` uses two real builds. And the files of earlier releases.
+//! A rolling upgrade: members of two versions side by side. The older one is this same binary: test
+//! builds can make it behave as if it supported less. `tests/upgrade/run` uses two real builds. And
+//! the files of earlier releases.
 
 use std::fs;
 use std::path::Path;
@@ -66,7 +67,8 @@ async fn an_older_version_refuses_a_log_with_newer_commands() {
     cluster.assert_equal().await;
 }
 
-/// Starts a member on a data directory with what `tests/upgrade/freeze` has stored, and checks that it is all there.
+/// Starts a member on a data directory with what `tests/upgrade/freeze` has stored, and checks that
+/// it is all there.
 async fn assert_recorded_state(files: &Path, data_dir: &str) {
     let zookeeper = format!("127.0.0.1:{}", free_ports(1));
     let flags = ["--data-dir", data_dir, "--listen-zookeeper-urls", &format!("tcp://{zookeeper}")];
@@ -79,7 +81,8 @@ async fn assert_recorded_state(files: &Path, data_dir: &str) {
     };
     eventually("it serves", async || {
         let read = ctl("root", &["get", "key"]).await;
-        // After a restore, a login waits until the first leader has generated the secret that signs tokens.
+        // After a restore, a login waits until the first leader has generated the secret that signs
+        // tokens.
         assert!(!read.as_ref().is_err_and(|error| error.contains("leader changed")), "{read:?}");
         read.ok()
     })

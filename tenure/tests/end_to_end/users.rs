@@ -186,8 +186,8 @@ async fn jwt_tokens_are_valid_on_every_member_until_users_change() {
         .expect("nobody looks at it");
 }
 
-/// An empty message to every method: without a token nothing is answered but what everybody may know.
-/// Its token ends all the time, since nothing uses it for longer than a second.
+/// An empty message to every method: without a token nothing is answered but what everybody may
+/// know. Its token ends all the time, since nothing uses it for longer than a second.
 #[tokio::test]
 #[ignore = "slow"]
 async fn our_client_authenticates_automatically() {
@@ -300,7 +300,8 @@ async fn an_unused_token_expires() {
     assert_eq!(refused(kv.range(read(&ann)).await), ApiError::InvalidAuthToken);
 }
 
-/// A member that has just been started does not know yet that users were enabled: that is in its log, or still elsewhere.
+/// A member that has just been started does not know yet that users were enabled: that is in its
+/// log, or still elsewhere.
 #[tokio::test(flavor = "local", start_paused = true)]
 async fn a_starting_member_admits_no_client_before_it_knows_its_users() {
     let mut cluster = Cluster::in_process(3, |_| ()).await;

@@ -67,8 +67,8 @@ type Change = (String, i64);
 /// The key that is written last.
 const LAST: &str = "load/last";
 
-/// Watches the keys of the load until the last one. Whenever its stream breaks, it resumes on another member, after the
-/// last revision that it received.
+/// Watches the keys of the load until the last one. Whenever its stream breaks, it resumes on
+/// another member, after the last revision that it received.
 async fn follow(ports: Vec<u16>, first: usize) -> Vec<Change> {
     let mut seen: Vec<Change> = Vec::new();
     let mut next = 1;
@@ -183,7 +183,8 @@ async fn no_compaction_ends_a_watch_that_is_up_to_date() {
     watcher.create(prefix("w", 0));
     let created = revision(&watcher.expect().await);
     for next in created + 1..created + 300 {
-        // They arrive together, so the member often executes both before its watches know of the put.
+        // They arrive together, so the member often executes both before its watches know of the
+        // put.
         let (put, _) = tokio::join!(client.put("w/a", "v"), client.compact(next));
         assert_eq!(put.expect("a put"), next);
         let response = watcher.expect().await;

@@ -1,5 +1,5 @@
-//! Members whose data directories were emptied must not found a second cluster, however many they are. The operator of `tenure-server-sim`
-//! plays the other cases.
+//! Members whose data directories were emptied must not found a second cluster, however many they
+//! are. The operator of `tenure-server-sim` plays the other cases.
 
 use std::fs;
 use std::time::Duration;
@@ -97,7 +97,8 @@ async fn with_one_of_two_founders() -> Cluster {
     cluster
 }
 
-/// The founder that runs has never met the empty member, so it cannot know what that member has acknowledged to the silent one.
+/// The founder that runs has never met the empty member, so it cannot know what that member has
+/// acknowledged to the silent one.
 #[tokio::test(flavor = "local", start_paused = true)]
 async fn an_empty_member_does_not_elect_a_founder_that_may_be_stale() {
     let mut cluster = with_one_of_two_founders().await;

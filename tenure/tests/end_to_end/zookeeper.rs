@@ -1,4 +1,5 @@
-//! The ZooKeeper port: sessions through failures, and bad input. `tests/zookeeper` has stock clients and the comparison with ZooKeeper.
+//! The ZooKeeper port: sessions through failures, and bad input. `tests/zookeeper` has stock
+//! clients and the comparison with ZooKeeper.
 
 use std::io;
 

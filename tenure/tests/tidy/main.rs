@@ -1,7 +1,8 @@
 //! Rules for every file of the workspace, checked by reading the source.
 //!
-//! The lints (`cargo clippy`) enforce most of them with type information; this test runs without lints, and also
-//! checks what they cannot: that each behaviour of docs/internals/behaviours.md has its test.
+//! The lints (`cargo clippy`) enforce most of them with type information; this test runs without
+//! lints, and also checks what they cannot: that each behaviour of docs/internals/behaviours.md has
+//! its test.
 
 mod documents;
 mod structure;
@@ -72,7 +73,8 @@ const WITH_CLOCK: [&str; 16] = [
 ];
 /// The one module of those crates that is a real disk.
 const REAL_DISK: &str = "library/disk/src/real_disk";
-/// These need the speed of hash tables. They never iterate over them, and their hashers have no seed.
+/// These need the speed of hash tables. They never iterate over them, and their hashers have no
+/// seed.
 const LOOKUP_TABLES: [&str; 2] =
     ["lab/sim/src/exhaustive/search.rs", "server/kv/src/values/cache.rs"];
 /// Sleeps between two runs, to find state machines that read a clock.
@@ -259,9 +261,9 @@ fn every_source_file_starts_with_a_module_comment() {
     }
 }
 
-/// If an error contains its cause in its text and also returns it as its source, the cause is printed twice in a chain
-/// of causes. Ours contain it, because they are often converted to text; `r#source` is a field that `thiserror` does
-/// not treat as the source.
+/// If an error contains its cause in its text and also returns it as its source, the cause is
+/// printed twice in a chain of causes. Ours contain it, because they are often converted to text;
+/// `r#source` is a field that `thiserror` does not treat as the source.
 #[test]
 fn an_error_names_its_cause_once() {
     let mut found = Vec::new();
@@ -301,7 +303,8 @@ const STUMBLES: [(&str, &str); 14] = [
     (" be it ", "whether"),
 ];
 
-/// Comments and documents are for readers who are new here. This catches what has been found hard to read before.
+/// Comments and documents are for readers who are new here. This catches what has been found hard
+/// to read before.
 #[test]
 fn comments_and_documents_are_in_plain_english() {
     let mut found = Vec::new();

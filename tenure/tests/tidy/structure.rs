@@ -137,7 +137,8 @@ fn expand(tree: &str) -> Vec<Path> {
     paths
 }
 
-/// What a module imports outside its tests, as paths from the root of the crate. Those of other crates lead nowhere.
+/// What a module imports outside its tests, as paths from the root of the crate. Those of other
+/// crates lead nowhere.
 fn imports(module: &[String], source: &str) -> Vec<Path> {
     let lines = code_lines(source)
         .map(|(_, line)| line)

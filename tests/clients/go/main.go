@@ -1,4 +1,5 @@
-// A client of etcd in Go: go.etcd.io/etcd/client/v3 and its concurrency package. Leaders are killed meanwhile.
+// A client of etcd in Go: go.etcd.io/etcd/client/v3 and its concurrency package. Leaders are killed
+// meanwhile.
 package main
 
 import (
@@ -88,7 +89,8 @@ func killLeader() {
 	expect(answers.Scan() && answers.Text() == "killed", "no leader was killed: %v", answers.Err())
 }
 
-// retry repeats an operation that may fail because a leader was killed. It must be one that can be repeated.
+// retry repeats an operation that may fail because a leader was killed. It must be one that can be
+// repeated.
 func retry(operation func() error) {
 	for {
 		err := operation()
@@ -136,7 +138,8 @@ func checkKeys() {
 	expect(none.Count == 0, "get of a deleted key: %v", none)
 }
 
-// checkWatches has a watcher on each member, and one that may use any. Each must see all changes once and in order.
+// checkWatches has a watcher on each member, and one that may use any. Each must see all changes
+// once and in order.
 func checkWatches() int {
 	var watchers, writing sync.WaitGroup
 	var written [writers]int
@@ -184,7 +187,8 @@ func clientsOfOneMember() (clients []*clientv3.Client) {
 	return clients
 }
 
-// writeOnce puts a key that does not exist. If an attempt was executed but not answered, the next one changes nothing.
+// writeOnce puts a key that does not exist. If an attempt was executed but not answered, the next
+// one changes nothing.
 func writeOnce(key string) {
 	retry(func() error {
 		_, err := client.Txn(ctx).
@@ -287,7 +291,8 @@ func checkLock() (turns int) {
 	return turns
 }
 
-// checkElection has a leader whose session ends without a word. The other candidate must follow, and not before.
+// checkElection has a leader whose session ends without a word. The other candidate must follow,
+// and not before.
 func checkElection() {
 	first, second := newSession(), newSession()
 	leader := concurrency.NewElection(first, "election")

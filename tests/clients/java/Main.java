@@ -112,7 +112,8 @@ public class Main {
 
     /** Some of jetcd's errors are gRPC's, and some are its own. */
     static boolean isUnavailable(Throwable error) {
-        // gRPC for Java has no better code when the connection is lost while something is being sent.
+        // gRPC for Java has no better code when the connection is lost while something is being
+        // sent.
         if (error instanceof EtcdException own) {
             return own.getErrorCode() == ErrorCode.UNAVAILABLE || own.getCause() instanceof ClosedChannelException;
         }
@@ -314,7 +315,8 @@ public class Main {
         keys.put(bytes("expiry/leased"), ByteSequence.EMPTY, PutOption.builder().withLeaseId(lease).build()).get();
         next(events);
         keepAlive(lease);
-        // jetcd renews a lease with an expired JWT until the lease is lost, also at etcd. Only a unary call makes it sign in again.
+        // jetcd renews a lease with an expired JWT until the lease is lost, also at etcd. Only a
+        // unary call makes it sign in again.
         Executors.newSingleThreadScheduledExecutor()
                 .scheduleAtFixedRate(() -> keys.get(bytes("expiry/leased")), 0, 500, TimeUnit.MILLISECONDS);
         // This client opens a watch after its token has expired.

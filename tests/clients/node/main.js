@@ -8,10 +8,12 @@ import { createInterface } from 'node:readline';
 import { Etcd3, EtcdInvalidAuthTokenError, EtcdLockFailedError, GRPCDeadlineExceededError, GRPCUnavailableError } from 'etcd3';
 
 const WRITERS = 8;
-// How many changes a writer makes, and how often a contender gets the lock, before a leader is killed and after it.
+// How many changes a writer makes, and how often a contender gets the lock, before a leader is
+// killed and after it.
 const ROUNDS = 50;
 const TTL = 5;
-// etcd3 1.1.2 sometimes loses a request before a member gets it. Without a time limit it would wait forever.
+// etcd3 1.1.2 sometimes loses a request before a member gets it. Without a time limit it would wait
+// forever.
 const TIME_LIMIT_MS = 3000;
 
 const endpoints = process.argv[2].split(',');
@@ -34,7 +36,8 @@ async function killLeader() {
   assert.equal((await answers.next()).value, 'killed');
 }
 
-// Repeats an operation that may fail because a leader was killed. It must be one that can be repeated.
+// Repeats an operation that may fail because a leader was killed. It must be one that can be
+// repeated.
 async function retry(operation) {
   for (;;) {
     try {
@@ -72,12 +75,14 @@ async function checkKeys() {
   assert.equal(await client.get('keys/a').string(), null);
 }
 
-// Puts a key that does not exist. If an attempt was executed but not answered, the next one changes nothing.
+// Puts a key that does not exist. If an attempt was executed but not answered, the next one changes
+// nothing.
 function writeOnce(key) {
   return retry(() => client.if(key, 'Create', '==', 0).then(client.put(key).value('')).commit());
 }
 
-// Resolves when the watcher has seen the last change, to how many changes of each writer it has seen.
+// Resolves when the watcher has seen the last change, to how many changes of each writer it has
+// seen.
 function watchToEnd(watcher) {
   return new Promise((resolve, reject) => {
     const seen = Array(WRITERS).fill(0);
@@ -100,7 +105,8 @@ function watchToEnd(watcher) {
   });
 }
 
-// There is a watcher on each member, and one that may use any. Each must see all changes once and in order.
+// There is a watcher on each member, and one that may use any. Each must see all changes once and
+// in order.
 async function checkWatches() {
   const clients = [...endpoints, endpoints].map(connect);
   const watchers = await Promise.all(clients.map((each) => each.watch().prefix('watch/').create()));
@@ -196,7 +202,8 @@ async function checkLock() {
   return turns;
 }
 
-// The leader's lease ends, because nothing renews it any more. The other candidate must follow, and not before.
+// The leader's lease ends, because nothing renews it any more. The other candidate must follow, and
+// not before.
 async function checkElection() {
   const leader = client.election('election', TTL).campaign('first');
   await leader.wait();
@@ -224,11 +231,13 @@ async function checkExpiry() {
   const kept = client.lease(TTL);
   kept.on('lost', (error) => assert.fail(error));
   const leased = await kept.put('expiry/leased').value('');
-  // etcd3 renews a lease with an expired JWT until the lease is lost, also at etcd. Only a unary call makes it log in again.
+  // etcd3 renews a lease with an expired JWT until the lease is lost, also at etcd. Only a unary
+  // call makes it log in again.
   setInterval(() => client.get('expiry/leased').catch(() => {}), 500);
   const changes = new EventEmitter();
   const puts = on(changes, 'put');
-  // etcd3 ends a watch that it resumes with an expired token, also at etcd. A new client has a new token.
+  // etcd3 ends a watch that it resumes with an expired token, also at etcd. A new client has a new
+  // token.
   const watchFrom = (revision) =>
     connect(endpoints).watch().prefix('expiry/').startRevision(String(revision)).watcher()
       .on('put', (change) => {

@@ -18,7 +18,8 @@ import requests
 from etcd3gw.exceptions import ConnectionFailedError, Etcd3Exception, WatchTimedOut
 
 WRITERS = 8
-# How many changes a writer makes, and how often a contender gets the lock, before a leader is killed and after it.
+# How many changes a writer makes, and how often a contender gets the lock, before a leader is
+# killed and after it.
 ROUNDS = 25
 TTL = 5
 

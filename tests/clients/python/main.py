@@ -15,7 +15,8 @@ import aetcd
 import grpc
 
 WRITERS = 8
-# How many changes a writer makes, and how often a contender gets the lock, before a leader is killed and after it.
+# How many changes a writer makes, and how often a contender gets the lock, before a leader is
+# killed and after it.
 ROUNDS = 50
 TTL = 5
 

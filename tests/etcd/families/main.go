@@ -1,6 +1,6 @@
-// Reads a server's /metrics with the parser library that scrapers use, and prints every family except those that only Tenure
-// has, with its type and its labels, one per line, sorted. A content type or a line that the parser rejects is an
-// error.
+// Reads a server's /metrics with the parser library that scrapers use, and prints every family
+// except those that only Tenure has, with its type and its labels, one per line, sorted. A content
+// type or a line that the parser rejects is an error.
 package main
 
 import (

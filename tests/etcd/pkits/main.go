@@ -1,4 +1,5 @@
-// Compares Tenure's verifier with Go's on NIST's Public Key Interoperability Test Suite. tests/clients/pkits runs it.
+// Compares Tenure's verifier with Go's on NIST's Public Key Interoperability Test Suite.
+// tests/clients/pkits runs it.
 //
 // Usage: pkits CERTS_DIRECTORY VERIFY_PROGRAM, in a directory for temporary files.
 package main

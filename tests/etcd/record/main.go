@@ -1,12 +1,13 @@
-// Record replays operations on a real etcd and records its answers, with which server/store is compared.
+// Record replays operations on a real etcd and records its answers, with which server/store is
+// compared.
 //
 //	cd tests/etcd && go build -o bin/ go.etcd.io/etcd/etcdctl/v3 go.etcd.io/etcd/server/v3 ./record
 //	bin/record -etcd bin/server -random 42 -steps 1000 -out ../../server/store/tests/vectors/random_42
 //	bin/record -etcd bin/server -replay ../../server/store/tests/vectors/transactions_within_transactions
 //
-// A vector file has a line for each operation, followed by a line with the answer, which begins with "> ".
-// Lines that begin with # are kept. Replaying a file ignores its answers and writes new ones, so to begin a
-// new file, write only the operations.
+// A vector file has a line for each operation, followed by a line with the answer, which begins
+// with "> ". Lines that begin with # are kept. Replaying a file ignores its answers and writes new
+// ones, so to begin a new file, write only the operations.
 package main
 
 import (
@@ -20,7 +21,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// maxTxnOps is set low, so that short transactions exceed it. server/store/tests/integration/vectors.rs has it too.
+// maxTxnOps is set low, so that short transactions exceed it.
+// server/store/tests/integration/vectors.rs has it too.
 const maxTxnOps = 8
 
 func main() {

@@ -9,8 +9,8 @@ import (
 )
 
 // The text of an operation is one line of words. Byte strings are written literally, with \xNN for
-// anything but letters, digits and a few signs. In a transaction each comparison and operation is in
-// parentheses:
+// anything but letters, digits and a few signs. In a transaction each comparison and operation is
+// in parentheses:
 //
 //	put k=a v=1 prev
 //	del k=a e=c

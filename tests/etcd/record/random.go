@@ -8,9 +8,9 @@ import (
 
 // generator makes operations that often conflict: few keys, revisions near the present one.
 //
-// It uses only what etcd guarantees. Ranges have at most twelve keys, because etcd's sort keeps equal pairs in
-// order only up to there. It does not request the hash at a compacted revision before a restart, because etcd
-// would return the one that it computed before the removal.
+// It uses only what etcd guarantees. Ranges have at most twelve keys, because etcd's sort keeps
+// equal pairs in order only up to there. It does not request the hash at a compacted revision
+// before a restart, because etcd would return the one that it computed before the removal.
 type generator struct {
 	*rand.Rand
 	vector    *vector
@@ -21,9 +21,9 @@ type generator struct {
 
 var keys = []string{"a", `a\x00`, "ab", "b", "c", "d", "dd", "e", "f", `\xff`}
 
-// In transactions, deletes use only the keys from here on and puts only those before: etcd lets a key be deleted
-// and put again in one transaction in ways that its own rule forbids, and loses the pair if it is compacted at
-// that revision.
+// In transactions, deletes use only the keys from here on and puts only those before: etcd lets a
+// key be deleted and put again in one transaction in ways that its own rule forbids, and loses the
+// pair if it is compacted at that revision.
 const firstDeletable = 5
 
 func (v *vector) random(seed uint64, steps int) {
@@ -77,7 +77,8 @@ func (g *generator) maybe(text string) string {
 	return ""
 }
 
-// span is a range of keys: mostly between two, sometimes the wrong way round, sometimes without an end.
+// span is a range of keys: mostly between two, sometimes the wrong way round, sometimes without an
+// end.
 func (g *generator) span() string {
 	end := g.key(keys)
 	if g.IntN(4) == 0 {

@@ -1,5 +1,5 @@
-//! The address of a run: a loopback address that no other run uses, so that nothing takes a port while its member is
-//! down.
+//! The address of a run: a loopback address that no other run uses, so that nothing takes a port
+//! while its member is down.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 

@@ -1,4 +1,5 @@
-//! Injects the drawn faults into the members, ends them, and requires that the service recovers in time.
+//! Injects the drawn faults into the members, ends them, and requires that the service recovers in
+//! time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitStatus;
@@ -22,12 +23,13 @@ use tenure_workload::Random;
 use tenure_workload::Recorder;
 use tenure_workload::Violation;
 
-/// While a majority is connected, a write is answered at least this often. An election takes a second or two; the rest
-/// is a margin for two busy cores.
+/// While a majority is connected, a write is answered at least this often. An election takes a
+/// second or two; the rest is a margin for two busy cores.
 const GAP_BOUND: Duration = Duration::from_secs(6);
 /// When all faults have ended, a write must be answered within this time.
 const HEAL_BOUND: Duration = Duration::from_secs(10);
-/// And every member must answer a linearizable read: it may have to receive the whole state first, on busy cores.
+/// And every member must answer a linearizable read: it may have to receive the whole state first,
+/// on busy cores.
 const CATCH_UP_BOUND: Duration = Duration::from_secs(30);
 /// The pause between two rounds.
 const CALM_MS: (u64, u64) = (300, 1_500);
@@ -50,7 +52,8 @@ pub(crate) struct Attack<'a> {
     recorder: &'a Recorder,
     tally: &'a mut Tally,
     random: Random,
-    /// Members that may exit without having been killed: they were told to stop, or were removed from the cluster.
+    /// Members that may exit without having been killed: they were told to stop, or were removed
+    /// from the cluster.
     told_to_stop: BTreeSet<usize>,
     /// The tasks that run while a fault lasts, by the fault's position in its round.
     helpers: BTreeMap<usize, AbortHandle>,
@@ -108,7 +111,8 @@ impl<'a> Attack<'a> {
         self.heal(round).await
     }
 
-    /// Requires that the service is back, and that it was available throughout if the faults left a majority.
+    /// Requires that the service is back, and that it was available throughout if the faults left a
+    /// majority.
     async fn heal(&mut self, round: &Round) -> Result<(), Violation> {
         let gap = Duration::from_micros(self.recorder.longest_gap_us());
         if round.leaves_a_majority(self.cluster.members.len()) && gap > GAP_BOUND {

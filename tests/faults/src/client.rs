@@ -11,7 +11,8 @@ use crate::address::at;
 /// How long a connection may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Connects to the member at this port. Every request has this time limit; `None` if no process listens there.
+/// Connects to the member at this port. Every request has this time limit; `None` if no process
+/// listens there.
 pub(crate) async fn connect(port: u16, timeout: Duration) -> Option<Client> {
     let stream =
         tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(at(port))).await.ok()?.ok()?;

@@ -1,4 +1,5 @@
-//! The disk of a member: a directory on the real disk, or a small file system in memory that can be filled.
+//! The disk of a member: a directory on the real disk, or a small file system in memory that can be
+//! filled.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -82,8 +83,8 @@ impl Disk {
 impl Drop for Disk {
     fn drop(&mut self) {
         if self.is_small {
-            // A lazy unmount: a process that is about to exit may still have files open. The rest goes away
-            // with the mount namespace of this program.
+            // A lazy unmount: a process that is about to exit may still have files open. The rest
+            // goes away with the mount namespace of this program.
             let _ = unmount(&self.directory, UnmountFlags::DETACH);
         }
     }

@@ -1,7 +1,9 @@
-//! The handshake on a connection between members, as far as a proxy needs it: which member sends it.
+//! The handshake on a connection between members, as far as a proxy needs it: which member sends
+//! it.
 //!
-//! It is parsed here without the members' own code, which would bring in Raft, the log and the store: a length (32
-//! bits, big-endian), and a protobuf message of `library/peer/proto/peer.proto`.
+//! It is parsed here without the members' own code, which would bring in Raft, the log and the
+//! store: a length (32 bits, big-endian), and a protobuf message of
+//! `library/peer/proto/peer.proto`.
 
 use prost::Message;
 
@@ -25,8 +27,8 @@ struct Handshake {
     peer_urls: Vec<String>,
 }
 
-/// The length of the frame, including the length field, if there are enough bytes to know it; `None` also if it is too
-/// long for a handshake.
+/// The length of the frame, including the length field, if there are enough bytes to know it;
+/// `None` also if it is too long for a handshake.
 fn len_bytes(received: &[u8]) -> Option<usize> {
     let length = u32::from_be_bytes(*received.first_chunk::<LENGTH_BYTES>()?) as usize;
     (length <= MAX_BYTES).then_some(LENGTH_BYTES + length)

@@ -1,6 +1,8 @@
-//! Injects faults that a real machine can have into real members of Tenure, and checks every response to the clients.
+//! Injects faults that a real machine can have into real members of Tenure, and checks every
+//! response to the clients.
 //!
-//! docs/internals/faults.md describes the faults and the checkers. Exits with 1 if there was a violation.
+//! docs/internals/faults.md describes the faults and the checkers. Exits with 1 if there was a
+//! violation.
 
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
@@ -232,7 +234,8 @@ async fn play(
     verdict.unwrap_or_else(|error| Err(Violation::new("this program", error.to_string())))
 }
 
-/// Checks each generation of groups when no client uses it any more, so that a violation ends the run.
+/// Checks each generation of groups when no client uses it any more, so that a violation ends the
+/// run.
 async fn assess_as_it_goes(recorder: Arc<Recorder>, reports: mpsc::UnboundedSender<Violation>) {
     for generation in 0.. {
         let over_us =

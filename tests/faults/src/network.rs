@@ -1,9 +1,10 @@
-//! The network between the members: a proxy in front of each of them, whose address is the only one that the others
-//! know.
+//! The network between the members: a proxy in front of each of them, whose address is the only one
+//! that the others know.
 //!
-//! A member sends only on connections that it opened itself, and first sends its identity and its address
-//! (docs/internals/protocol.md, "Connections"). So the proxy knows the sender, and can treat the messages from n1 to n2
-//! differently from those from n2 to n1: a link is one direction between two members.
+//! A member sends only on connections that it opened itself, and first sends its identity and its
+//! address (docs/internals/protocol.md, "Connections"). So the proxy knows the sender, and can
+//! treat the messages from n1 to n2 differently from those from n2 to n1: a link is one direction
+//! between two members.
 //!
 //! Not simulated: reordering and loss within a connection, which TCP hides from both sides as well.
 
@@ -23,7 +24,8 @@ use crate::hello;
 
 /// How much is read at a time.
 const CHUNK_BYTES: usize = 64 << 10;
-/// How much is read at a time on a narrow link, so that a heartbeat waits for at most this much of another connection.
+/// How much is read at a time on a narrow link, so that a heartbeat waits for at most this much of
+/// another connection.
 const NARROW_CHUNK_BYTES: usize = 16 << 10;
 /// How late a timer may be.
 const OVERSLEPT: Duration = Duration::from_millis(20);
@@ -154,8 +156,8 @@ async fn relay(
 ) -> io::Result<()> {
     from.set_nodelay(true)?;
     let hello = tokio::time::timeout(TIME_LIMIT, read_hello(&mut from)).await??;
-    // Connections without a known member are not restricted: garbage has to arrive, and a joining member is not
-    // known yet.
+    // Connections without a known member are not restricted: garbage has to arrive, and a joining
+    // member is not known yet.
     let open = || (watch::channel(Link::Open).1, Arc::new(Wire::new()));
     let (mut link, wire) = link_of(&hello).unwrap_or_else(open);
     let back = Arc::new(Wire::new());
@@ -185,7 +187,8 @@ async fn cut(mut link: watch::Receiver<Link>) {
     }
 }
 
-/// The first frame, and any further bytes that were read; or the bytes that arrived, if they are not a frame.
+/// The first frame, and any further bytes that were read; or the bytes that arrived, if they are
+/// not a frame.
 async fn read_hello(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
     let mut hello = Vec::new();
     loop {
@@ -202,7 +205,8 @@ async fn read_hello(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
     }
 }
 
-/// The member that sends the handshake: it contains the address of the proxy in front of that member.
+/// The member that sends the handshake: it contains the address of the proxy in front of that
+/// member.
 fn sender(hello: &[u8], proxy_ports: &[u16]) -> Option<usize> {
     let peer_urls = hello::peer_urls(hello)?;
     let is_own = |port: &u16| peer_urls.iter().any(|url| url.ends_with(&format!(":{port}")));
@@ -212,8 +216,8 @@ fn sender(hello: &[u8], proxy_ports: &[u16]) -> Option<usize> {
 /// The data in flight, and when it is due.
 type Due = (Instant, Vec<u8>);
 
-/// Carries bytes from one side to the other until one of them closes the connection, as the link allows. The end of
-/// the connection is also forwarded only over an open link.
+/// Carries bytes from one side to the other until one of them closes the connection, as the link
+/// allows. The end of the connection is also forwarded only over an open link.
 async fn pump(
     reader: OwnedReadHalf,
     writer: OwnedWriteHalf,

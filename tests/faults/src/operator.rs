@@ -24,7 +24,8 @@ pub(crate) async fn id_of(port: u16) -> Result<u64, String> {
 
 /// Removes a member.
 pub(crate) async fn remove(ports: &[u16], id: u64) -> Result<(), String> {
-    // If only the response was lost, the next request is told that there is no such member: that is as good.
+    // If only the response was lost, the next request is told that there is no such member: that is
+    // as good.
     ask_until_done(ports, ApiError::MemberNotFound, async |client| client.remove_member(id).await)
         .await
 }

@@ -1,7 +1,7 @@
 //! Draws the faults from the seed: rounds of one to three, each with a beginning and an end.
 //!
-//! The kinds are drawn like cards from a deck, so that a short run has as many of them as possible, and a long one
-//! has each equally often.
+//! The kinds are drawn like cards from a deck, so that a short run has as many of them as possible,
+//! and a long one has each equally often.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -103,9 +103,11 @@ pub(crate) enum Action {
     FillDisk { member: usize, start_without_space: bool },
     /// Invalid bytes to all ports of all members.
     Garbage,
-    /// Leadership is transferred again and again, to the member that has not had it for the longest time.
+    /// Leadership is transferred again and again, to the member that has not had it for the longest
+    /// time.
     MoveLeader,
-    /// It is removed from the cluster, and its data is deleted; at the end it is added again and started.
+    /// It is removed from the cluster, and its data is deleted; at the end it is added again and
+    /// started.
     Replace(usize),
 }
 
@@ -125,8 +127,8 @@ pub(crate) struct Round {
 }
 
 impl Round {
-    /// Whether the faults leave a connected majority, if each is assumed to last for the whole round. Then the
-    /// service must stay available.
+    /// Whether the faults leave a connected majority, if each is assumed to last for the whole
+    /// round. Then the service must stay available.
     pub(crate) fn leaves_a_majority(&self, members: usize) -> bool {
         let harmed = self.harmed();
         let broken: BTreeSet<(usize, usize)> =
@@ -279,8 +281,8 @@ impl Plan {
     fn lasts_ms(&mut self, kind: Kind) -> u64 {
         let (low, high) = match kind {
             Kind::Kill | Kind::KillSeveral | Kind::Stop => (100, 4_000),
-            // Longer than the election timeout, the idle timeout of connections, and sometimes the handshake
-            // timeout.
+            // Longer than the election timeout, the idle timeout of connections, and sometimes the
+            // handshake timeout.
             Kind::Pause | Kind::PauseSeveral => (3_200, 8_000),
             Kind::Isolate | Kind::OneWay | Kind::Bridge | Kind::Split => (500, 7_000),
             Kind::Slow | Kind::Garbage | Kind::MoveLeader | Kind::Replace => (2_000, 5_000),

@@ -1,4 +1,5 @@
-//! Has the model checker look for the faults of the Raft core. Many are beyond its bounds, or break only liveness.
+//! Has the model checker look for the faults of the Raft core. Many are beyond its bounds, or break
+//! only liveness.
 
 use std::path::Path;
 use std::process::Command;

@@ -8,11 +8,13 @@
 //! put   ($on || $it)
 //! ```
 //!
-//! An edit applies to a function of a crate, in any file of the crate. `find` is a piece of that function, which must
-//! occur there exactly once; spaces and line breaks are ignored. `put` replaces it. `$it` stands for the original piece,
-//! and `$on` for the switch of the fault: while that is off, `put` must behave like the original. Without `find`, `put` is
-//! inserted before the first statement. A text continues in the next line if that is indented. A fault may have several
-//! edits; one without `in` is in the same function as the one before it. Lines that begin with `#` are comments.
+//! An edit applies to a function of a crate, in any file of the crate. `find` is a piece of that
+//! function, which must occur there exactly once; spaces and line breaks are ignored. `put`
+//! replaces it. `$it` stands for the original piece, and `$on` for the switch of the fault: while
+//! that is off, `put` must behave like the original. Without `find`, `put` is inserted before the
+//! first statement. A text continues in the next line if that is indented. A fault may have several
+//! edits; one without `in` is in the same function as the one before it. Lines that begin with `#`
+//! are comments.
 //!
 //! A fault of whole servers may have a line like `needs Backup, Disaster(Forced)`. The search then
 //! skips the seeds whose plan lacks one of these texts.
@@ -114,7 +116,8 @@ fn parse(theme: &str, text: &str) -> Result<Vec<Fault>, String> {
     }
 }
 
-/// The fields of a file: the line number, the keyword, and the text after it, with all indented lines that follow.
+/// The fields of a file: the line number, the keyword, and the text after it, with all indented
+/// lines that follow.
 fn fields(text: &str) -> Vec<(usize, &str, String)> {
     let mut fields: Vec<(usize, &str, String)> = Vec::new();
     for (line, number) in text.lines().zip(1..) {

@@ -54,8 +54,8 @@ impl fmt::Display for Outcome {
 }
 
 impl Outcome {
-    /// The name of the checker in the table. The members' own assertions are not checkers, and are listed
-    /// separately.
+    /// The name of the checker in the table. The members' own assertions are not checkers, and are
+    /// listed separately.
     pub fn verdict_of(&self) -> String {
         match self {
             Outcome::Caught { checker, .. } if checker == "assertion" => "an assertion".into(),

@@ -1,8 +1,8 @@
 //! Plants known faults in a copy of the tree, and checks that the simulator detects each of them.
 //!
-//! The copy is built once, with every fault behind a switch of its own (docs/internals/adr/0009-planted-faults.md).
-//! Exits with 1 if a fault no longer applies or is not detected, or if a checker fails while none is switched
-//! on.
+//! The copy is built once, with every fault behind a switch of its own
+//! (docs/internals/adr/0009-planted-faults.md). Exits with 1 if a fault no longer applies or is not
+//! detected, or if a checker fails while none is switched on.
 
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
@@ -123,7 +123,8 @@ fn run(arguments: &Arguments) -> Result<bool, String> {
         return Ok(true);
     }
     let began = Instant::now();
-    // All faults are planted, even if only some are tested: so every run checks that they still apply.
+    // All faults are planted, even if only some are tested: so every run checks that they still
+    // apply.
     let binary =
         tree::build(&root, &target_dir(&root), arguments.source, arguments.simulator, &faults)?;
     println!("{} faults planted and built in {} s", faults.len(), began.elapsed().as_secs());

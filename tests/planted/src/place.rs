@@ -2,8 +2,9 @@
 
 use std::ops::Range;
 
-/// The places of `piece` in the functions named `function`, as byte ranges of `text`. Spaces and line breaks are ignored,
-/// so that the source may be reformatted. Without a piece: the place before the first statement.
+/// The places of `piece` in the functions named `function`, as byte ranges of `text`. Spaces and
+/// line breaks are ignored, so that the source may be reformatted. Without a piece: the place
+/// before the first statement.
 pub fn find(text: &str, function: &str, piece: Option<&str>) -> Vec<Range<usize>> {
     let mut places: Vec<Range<usize>> = functions(text, function)
         .into_iter()

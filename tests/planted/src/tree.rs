@@ -11,7 +11,8 @@ use crate::place;
 
 /// The variable that names the fault to be switched on.
 pub const VARIABLE: &str = "TENURE_PLANTED";
-/// The binary of the copy: its name differs from the released one, since they share a target directory.
+/// The binary of the copy: its name differs from the released one, since they share a target
+/// directory.
 const BINARY: &str = "tenure-planted";
 
 /// The binary of the copy with the simulator of whole servers.
@@ -97,7 +98,8 @@ impl Simulator {
     }
 }
 
-/// Copies the tree below `root` into `target_dir`, plants the faults, builds it, and returns the binary.
+/// Copies the tree below `root` into `target_dir`, plants the faults, builds it, and returns the
+/// binary.
 pub fn build(
     root: &Path,
     target_dir: &Path,
@@ -246,8 +248,8 @@ pub fn plant(files: &mut BTreeMap<String, Vec<u8>>, faults: &[Fault]) -> Result<
     Ok(())
 }
 
-/// Gives the crates of the copy a version of their own. Cargo would otherwise take them for those of the workspace, and link
-/// them into its next build.
+/// Gives the crates of the copy a version of their own. Cargo would otherwise take them for those
+/// of the workspace, and link them into its next build.
 fn mark_version(files: &mut BTreeMap<String, Vec<u8>>, mark: &str) -> Result<(), String> {
     let manifest = source(files, "Cargo.toml");
     let (head, rest) =
@@ -262,7 +264,8 @@ fn source(files: &BTreeMap<String, Vec<u8>>, file: &str) -> String {
     String::from_utf8_lossy(&files[file]).into_owned()
 }
 
-/// The file and the place of an edit: there must be exactly one such place in the crate. Tests are ignored.
+/// The file and the place of an edit: there must be exactly one such place in the crate. Tests are
+/// ignored.
 fn locate(
     files: &BTreeMap<String, Vec<u8>>,
     edit: &Edit,
@@ -287,7 +290,8 @@ fn locate(
     }
 }
 
-/// Only the simulator and the laboratory are needed from the binary: the server and its own dependencies are not built.
+/// Only the simulator and the laboratory are needed from the binary: the server and its own
+/// dependencies are not built.
 fn keep_simulator_only(files: &mut BTreeMap<String, Vec<u8>>) -> Result<(), String> {
     let manifest = files.get_mut("tenure/Cargo.toml").ok_or("there is no binary")?;
     let text = String::from_utf8_lossy(manifest);
@@ -307,8 +311,8 @@ struct Planted<'a> {
     put: &'a str,
 }
 
-/// Makes all edits of a file. Their places were found in the original file, so that no fault depends on another; they must
-/// not overlap.
+/// Makes all edits of a file. Their places were found in the original file, so that no fault
+/// depends on another; they must not overlap.
 fn apply(text: &str, mut edits: Vec<Planted<'_>>) -> Result<String, String> {
     edits.sort_by_key(|edit| (edit.place.start, edit.place.end));
     let mut planted = String::with_capacity(2 * text.len());

@@ -1,4 +1,5 @@
-// go-zookeeper's lock, watches and multi while the leader is killed. Arguments: the servers, and the leader's process id.
+// go-zookeeper's lock, watches and multi while the leader is killed. Arguments: the servers, and
+// the leader's process id.
 package main
 
 import (

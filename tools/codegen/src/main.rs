@@ -1,5 +1,6 @@
-//! Compiles the .proto files of `api` and `peer` to their `src/generated`. That code is checked in, so that no build has to compile a
-//! code generator first (ADR 34). With `--check`, this fails instead if a file is out of date.
+//! Compiles the .proto files of `api` and `peer` to their `src/generated`. That code is checked in,
+//! so that no build has to compile a code generator first (ADR 34). With `--check`, this fails
+//! instead if a file is out of date.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -56,7 +57,8 @@ fn peer(sources: &Path, out: &Path) {
     prost_build::Config::new().bytes(["."]).out_dir(out).compile_fds(files).expect("code");
 }
 
-/// Keeps only the trait and the name of each service. The server routes requests itself, and tonic's routers are 3,000 lines to compile.
+/// Keeps only the trait and the name of each service. The server routes requests itself, and
+/// tonic's routers are 3,000 lines to compile.
 fn without_routers(mut code: &str) -> String {
     let mut kept = String::new();
     while let Some(at) = code.find("\n    pub trait ") {

@@ -76,8 +76,8 @@ impl Row {
         median(self.values(system))
     }
 
-    /// The ratio of two systems. Each round is compared by itself, since the machine may have become faster or slower in
-    /// between.
+    /// The ratio of two systems. Each round is compared by itself, since the machine may have
+    /// become faster or slower in between.
     pub(crate) fn ratio(&self) -> Option<Ratio> {
         let [ours, theirs] = &self.values[..] else { return None };
         let ratios: Vec<f64> = ours

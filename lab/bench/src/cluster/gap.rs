@@ -1,9 +1,9 @@
 //! The write gap: how long no write is acknowledged after a fault of the leader.
 //!
-//! A few clients of the other members start a write every few milliseconds, whether or not the earlier ones
-//! were answered (a closed loop would wait for the writes that were lost with the old leader). The gap is the
-//! longest time between two acknowledgements to any client after the fault. The longest wait is that of one request,
-//! until it was answered in any way.
+//! A few clients of the other members start a write every few milliseconds, whether or not the
+//! earlier ones were answered (a closed loop would wait for the writes that were lost with the old
+//! leader). The gap is the longest time between two acknowledgements to any client after the fault.
+//! The longest wait is that of one request, until it was answered in any way.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -60,8 +60,8 @@ pub(crate) struct Origin {
 }
 
 impl Origin {
-    /// The server's command. strace delays its syncs, if they are to be delayed; it runs in the background, so that the
-    /// child is the server itself.
+    /// The server's command. strace delays its syncs, if they are to be delayed; it runs in the
+    /// background, so that the child is the server itself.
     fn command(&self) -> Command {
         let mut words = Vec::new();
         let delay = format!("inject=fsync,fdatasync:delay_exit={}", self.sync_delay.as_micros());

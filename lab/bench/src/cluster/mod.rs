@@ -1,7 +1,8 @@
-//! `tenure bench failover`: clusters of three members on this machine, ours and etcd's in turn, under the same faults.
+//! `tenure bench failover`: clusters of three members on this machine, ours and etcd's in turn,
+//! under the same faults.
 //!
-//! Everything is on loopback, in fresh directories of one disk. Every process that was started is stopped at the
-//! end, also after an error or Ctrl-C.
+//! Everything is on loopback, in fresh directories of one disk. Every process that was started is
+//! stopped at the end, also after an error or Ctrl-C.
 
 mod compare;
 mod figures;

@@ -1,5 +1,5 @@
-//! The comparison as text, as a table of a Markdown document, or as JSON: medians over the rounds, ours divided by etcd's,
-//! and how much that varied from round to round.
+//! The comparison as text, as a table of a Markdown document, or as JSON: medians over the rounds,
+//! ours divided by etcd's, and how much that varied from round to round.
 
 use std::fmt::Write;
 

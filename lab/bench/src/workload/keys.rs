@@ -50,16 +50,18 @@ impl Keys {
     }
 }
 
-/// A rank that is drawn with a probability of about 1/(rank + 1): the integral of 1/x up to the next rank.
+/// A rank that is drawn with a probability of about 1/(rank + 1): the integral of 1/x up to the
+/// next rank.
 fn zipf(fraction: f64, count: u32) -> u32 {
     let rank = (f64::from(count) + 1.0).powf(fraction) as u32;
     rank.clamp(1, count) - 1
 }
 
-/// Spreads positions over the key space: `count` positions in a row give each of the `count` keys once, and neighbours are
-/// far from each other.
+/// Spreads positions over the key space: `count` positions in a row give each of the `count` keys
+/// once, and neighbours are far from each other.
 pub(crate) fn scattered(position: u64, count: u32) -> u32 {
-    /// A prime, larger than half of all numbers of 32 bits, so that it has no factor in common with any other of them.
+    /// A prime, larger than half of all numbers of 32 bits, so that it has no factor in common with
+    /// any other of them.
     const STEP: u64 = 2_654_435_761;
     (position % u64::from(count) * STEP % u64::from(count)) as u32
 }

@@ -51,7 +51,8 @@ impl fmt::Display for Sizes {
     }
 }
 
-/// Values of these sizes. They are slices of one buffer, also among clients, so that there may be many clients and large values.
+/// Values of these sizes. They are slices of one buffer, also among clients, so that there may be
+/// many clients and large values.
 #[derive(Clone, Debug)]
 pub(crate) struct Values {
     pub(crate) sizes: Sizes,

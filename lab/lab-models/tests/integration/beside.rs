@@ -1,4 +1,5 @@
-//! The protocols keep their promises under random faults, and break them with their historical mistakes.
+//! The protocols keep their promises under random faults, and break them with their historical
+//! mistakes.
 
 use tenure_lab_models::{Act, Id, Mistake, Plan, Protocol};
 use tenure_lab_models::{arbiter, chain, fault_tolerant_vm, quorums, two_phase, zab};
@@ -23,7 +24,8 @@ const ALL: [(Protocol, usize); 15] = [
     (Protocol::Quorums, 6),
 ];
 
-/// A plan that crashes, pauses and separates servers at times that the seed determines, while clients write and read.
+/// A plan that crashes, pauses and separates servers at times that the seed determines, while
+/// clients write and read.
 fn troubled(servers: usize, seed: u64) -> Plan {
     let mut state = seed;
     let mut draw = |bound: usize| {

@@ -1,4 +1,5 @@
-//! Paxos and Viewstamped Replication decide, beside the promises that tests/integration/beside.rs checks.
+//! Paxos and Viewstamped Replication decide, beside the promises that tests/integration/beside.rs
+//! checks.
 
 use tenure_lab_models::{Act, Id, Plan, Protocol, Trace, paxos, viewstamped};
 
@@ -60,7 +61,8 @@ fn viewstamped_recovery_waits_for_a_server_that_has_the_state() {
     assert_eq!(responses(&run(&[viewstamped::NO_RECOVERY])), ["done", "there is no a"]);
 }
 
-/// Everybody loses its memory at once: the group stops, rather than going on without what it has acknowledged.
+/// Everybody loses its memory at once: the group stops, rather than going on without what it has
+/// acknowledged.
 #[test]
 fn viewstamped_group_stops_serving_if_all_servers_lose_their_state() {
     let all = || (0..3).map(Id);

@@ -1,6 +1,7 @@
 //! The protocol models, tested through its public interface.
 //!
-//! All of it is one test binary: each further one would compile the helpers again, and be linked by itself.
+//! All of it is one test binary: each further one would compile the helpers again, and be linked by
+//! itself.
 
 mod beside;
 mod bully;

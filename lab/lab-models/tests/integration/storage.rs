@@ -1,4 +1,5 @@
-//! Leases, locks and copies: what CRAQ, Frangipani, GFS, Aurora's quorums and a commit by a group do in single steps.
+//! Leases, locks and copies: what CRAQ, Frangipani, GFS, Aurora's quorums and a commit by a group
+//! do in single steps.
 
 use tenure_lab_models::{Act, Id, Mistake, Protocol, Trace};
 use tenure_lab_models::{chain, frangipani, gfs, leases, paxos_commit};
@@ -81,7 +82,8 @@ fn a_replica_that_missed_a_record_is_stale() {
     );
 }
 
-/// The response to the first client is lost, and its record is appended again, after that of the second client.
+/// The response to the first client is lost, and its record is appended again, after that of the
+/// second client.
 #[test]
 fn a_record_is_appended_at_least_once() {
     let steps = [

@@ -1,7 +1,9 @@
-// Calls to the cluster: members' JSON gateway and metrics, through the console's server, which adds the user.
+// Calls to the cluster: members' JSON gateway and metrics, through the console's server, which adds
+// the user.
 //
-// The server wants a secret with each call. It is in the address that `tenure console` prints, and goes from there to this tab's
-// memory, so that it is not in addresses that are copied or in pictures of the screen.
+// The server wants a secret with each call. It is in the address that `tenure console` prints, and
+// goes from there to this tab's memory, so that it is not in addresses that are copied or in
+// pictures of the screen.
 
 /** @typedef {{value: any, ms: number}} Answer What a member said, and how long it took. */
 

@@ -1,5 +1,6 @@
-// Keys and values are bytes, and JSON has them in base64. Here they are strings with one letter for each byte: they can be cut and
-// compared like text, and their order is the cluster's. Only what is shown and typed is Unicode.
+// Keys and values are bytes, and JSON has them in base64. Here they are strings with one letter for
+// each byte: they can be cut and compared like text, and their order is the cluster's. Only what is
+// shown and typed is Unicode.
 
 const decoder = new TextDecoder('utf-8', { fatal: true });
 const encoder = new TextEncoder();

@@ -1,4 +1,5 @@
-// Changes of members and of the leader, each with what it will do. Members refuse what would be unsafe; here it is only explained.
+// Changes of members and of the leader, each with what it will do. Members refuse what would be
+// unsafe; here it is only explained.
 
 import { html } from '../dom.js';
 import { call } from './api.js';

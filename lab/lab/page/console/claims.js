@@ -1,7 +1,8 @@
 // Leases, and the locks and elections that are built on them.
 //
-// Clients of etcd and Tenure claim a name with a key below it that is called after their lease: `NAME/LEASE`. The oldest of these
-// keys holds the lock, or leads the election, and its value says who that is, if the client has written it.
+// Clients of etcd and Tenure claim a name with a key below it that is called after their lease:
+// `NAME/LEASE`. The oldest of these keys holds the lock, or leads the election, and its value says
+// who that is, if the client has written it.
 
 import { html, set } from '../dom.js';
 import { Refusal, call } from './api.js';

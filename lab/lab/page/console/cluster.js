@@ -1,4 +1,5 @@
-// What is known of the members. Each is asked by itself, every second, so one that does not answer delays no other.
+// What is known of the members. Each is asked by itself, every second, so one that does not answer
+// delays no other.
 
 import { Gone, Refusal, call, session, timed } from './api.js';
 import { hex } from './bytes.js';

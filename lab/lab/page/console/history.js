@@ -1,4 +1,5 @@
-// The revisions of one key, from the newest on back to its creation, or to where the history was compacted.
+// The revisions of one key, from the newest on back to its creation, or to where the history was
+// compacted.
 
 import { Refusal, call } from './api.js';
 import { fromBase64, textOf, toBase64 } from './bytes.js';

@@ -1,4 +1,5 @@
-// The tree of keys: what is open, what is chosen, and what has just changed. All of it can be reached with the arrow keys.
+// The tree of keys: what is open, what is chosen, and what has just changed. All of it can be
+// reached with the arrow keys.
 
 import { html, set } from '../dom.js';
 import { bytesOf, count, of, shown } from './bytes.js';

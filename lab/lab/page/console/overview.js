@@ -1,4 +1,5 @@
-// How the cluster is, at one look: a sentence, the members on the laboratory's ring, how much is written, and what has happened.
+// How the cluster is, at one look: a sentence, the members on the laboratory's ring, how much is
+// written, and what has happened.
 
 import { canvas, html, set } from '../dom.js';
 import { Ring } from '../ring.js';

@@ -1,4 +1,5 @@
-// What the user may see and change. Members decide that; the page only leaves out what would be refused.
+// What the user may see and change. Members decide that; the page only leaves out what would be
+// refused.
 
 import { Refusal, call } from './api.js';
 import { fromBase64 } from './bytes.js';

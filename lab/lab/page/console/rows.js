@@ -1,4 +1,5 @@
-// Lists whose elements stay while their contents change, so that the focus and the pointer stay where they are.
+// Lists whose elements stay while their contents change, so that the focus and the pointer stay
+// where they are.
 
 /**
  * @template T

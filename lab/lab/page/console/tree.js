@@ -1,5 +1,6 @@
-// Keys as directories. Of a directory with a million keys only its beginning is fetched: each response either lists a whole directory below, or
-// is followed by a question that begins behind it.
+// Keys as directories. Of a directory with a million keys only its beginning is fetched: each
+// response either lists a whole directory below, or is followed by a question that begins behind
+// it.
 
 import { call } from './api.js';
 import { endOf, fromBase64 } from './bytes.js';

@@ -1,4 +1,5 @@
-// The znodes of ZooKeeper's clients: one at a time, with its data, its Stat and its children. Only for reading.
+// The znodes of ZooKeeper's clients: one at a time, with its data, its Stat and its children. Only
+// for reading.
 
 import { html, set } from '../dom.js';
 import { znode } from './api.js';

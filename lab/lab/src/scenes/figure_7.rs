@@ -1,7 +1,9 @@
-//! The paper's figure 7: six ways in which a follower's log can differ from its leader's, and how each is repaired.
+//! The paper's figure 7: six ways in which a follower's log can differ from its leader's, and how
+//! each is repaired.
 //!
-//! The script makes the logs of the figure, digit by digit. Leaders that nobody hears fill their own logs: n7 in the terms 2 and 3,
-//! n4 in term 4, n5 in term 6, n6 in term 7. Others are down for a while, and miss entries.
+//! The script makes the logs of the figure, digit by digit. Leaders that nobody hears fill their
+//! own logs: n7 in the terms 2 and 3, n4 in term 4, n5 in term 6, n6 in term 7. Others are down for
+//! a while, and miss entries.
 
 use crate::recording::Fact;
 use crate::recording::Recording;

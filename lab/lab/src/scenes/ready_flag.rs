@@ -1,4 +1,5 @@
-//! Several settings that belong together: a flag says when they are complete, or a transaction changes them at once.
+//! Several settings that belong together: a flag says when they are complete, or a transaction
+//! changes them at once.
 
 use crate::recording::Fact;
 use crate::recording::Recording;

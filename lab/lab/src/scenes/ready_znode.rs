@@ -1,4 +1,5 @@
-//! The ready znode: a watch tells a reader that the configuration is changing, before it can see a change.
+//! The ready znode: a watch tells a reader that the configuration is changing, before it can see a
+//! change.
 
 use crate::recording::{Fact, Recording};
 use crate::scene::Scene;

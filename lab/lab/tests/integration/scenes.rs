@@ -29,7 +29,8 @@ fn every_scene_shows_what_it_claims() {
     }
 }
 
-/// Numbers of docs/internals/behaviours.md without a scene must be listed in docs/internals/laboratory.md, after “No scene yet: ”.
+/// Numbers of docs/internals/behaviours.md without a scene must be listed in
+/// docs/internals/laboratory.md, after “No scene yet: ”.
 #[test]
 fn behaviours_without_a_scene_are_listed_in_the_docs() {
     let read = |name: &str| {

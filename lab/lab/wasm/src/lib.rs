@@ -1,9 +1,12 @@
-//! The laboratory's engine as a WebAssembly module that imports nothing. `page/engine.js` is the other side.
+//! The laboratory's engine as a WebAssembly module that imports nothing. `page/engine.js` is the
+//! other side.
 //!
-//! The page writes a question into a buffer of the module, and finds the response in the same buffer. Both are JSON: `["run",
-//! [["scene", "old-leader"]]]` is answered by `{"Ok": recording}` or `{"Err": "why"}`.
+//! The page writes a question into a buffer of the module, and finds the response in the same
+//! buffer. Both are JSON: `["run", [["scene", "old-leader"]]]` is answered by `{"Ok": recording}`
+//! or `{"Err": "why"}`.
 #![warn(missing_docs)]
-// There is no unsafe block here. The lint cannot be forbidden only because it also counts a name that is exported.
+// There is no unsafe block here. The lint cannot be forbidden only because it also counts a name
+// that is exported.
 
 use std::cell::RefCell;
 

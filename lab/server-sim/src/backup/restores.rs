@@ -47,7 +47,8 @@ impl Backup {
         }
     }
 
-    /// A cluster that was rolled back leaves its old timeline alone, if it can see that timeline's end.
+    /// A cluster that was rolled back leaves its old timeline alone, if it can see that timeline's
+    /// end.
     fn check_fork(&self, view: &View<'_>, timeline: Timeline) {
         let may_fork = self.cluster.has_occurred(Event::Mistake(Mistake::CopyToSpare))
             || self.has_any(&[

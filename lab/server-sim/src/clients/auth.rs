@@ -1,7 +1,8 @@
-//! An administrator who enables authentication, gives users a permission and takes it away again; and what those users get.
+//! An administrator who enables authentication, gives users a permission and takes it away again;
+//! and what those users get.
 //!
-//! A change that has timed out may still be executed at any time. So every user is used once, and authentication is left as it is after a
-//! timeout: then the permissions are always known.
+//! A change that has timed out may still be executed at any time. So every user is used once, and
+//! authentication is left as it is after a timeout: then the permissions are always known.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -58,7 +59,8 @@ struct Administrator {
     random: Random,
     /// The tokens that must get nothing, from the oldest on. The first one is none at all.
     denied: Vec<Option<String>>,
-    /// For each member, for how many of them it has served a state that denies them. It must never go back, also after a restart.
+    /// For each member, for how many of them it has served a state that denies them. It must never
+    /// go back, also after a restart.
     shown: Vec<usize>,
 }
 
@@ -212,7 +214,8 @@ impl Administrator {
         is_certain
     }
 
-    /// Adds a user with the permission, and logs in. Returns the token, and a time before it was issued.
+    /// Adds a user with the permission, and logs in. Returns the token, and a time before it was
+    /// issued.
     async fn add_user(&self, user: &str) -> Option<(String, Instant)> {
         let Administrator { cluster, .. } = self;
         if !self.make(Change::AddUser(user, PASSWORD)).await
@@ -316,7 +319,8 @@ impl Administrator {
         Some(())
     }
 
-    /// A token that is not used ends on every member, also for a call whose headers were sent while it was valid.
+    /// A token that is not used ends on every member, also for a call whose headers were sent while
+    /// it was valid.
     async fn let_token_expire(&self, user: &str) {
         let Administrator { cluster, .. } = self;
         let Some((token, _)) = self.add_user(user).await else { return };

@@ -1,4 +1,5 @@
-//! A client that takes what it can get, and the checks that a server stays within its budgets and gets everything back.
+//! A client that takes what it can get, and the checks that a server stays within its budgets and
+//! gets everything back.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

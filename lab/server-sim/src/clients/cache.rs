@@ -109,7 +109,8 @@ impl Cache {
         }
     }
 
-    /// Compares the cache with the directory at the cache's revision, if the cluster still has that.
+    /// Compares the cache with the directory at the cache's revision, if the cluster still has
+    /// that.
     async fn check(&self, cluster: &Cluster, client: &Client) {
         // During a disaster, the client may alternate between two clusters.
         let Some(recovered_at) = cluster.recovered_at.get() else { return };

@@ -1,4 +1,5 @@
-//! Clients with leases: keep-alives, a lock, and writes that are repeated until they get a response.
+//! Clients with leases: keep-alives, a lock, and writes that are repeated until they get a
+//! response.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -54,7 +55,8 @@ pub(super) async fn run(cluster: Rc<Cluster>, holder: Rc<Holder>) {
     cluster.insist(is_empty).await;
 }
 
-/// Attaches a key, renews the lease for a while on any member, and looks at the key until it is gone.
+/// Attaches a key, renews the lease for a while on any member, and looks at the key until it is
+/// gone.
 async fn keep_alive(cluster: &Cluster, mut client: Client, lease: &mut Lease) -> Option<()> {
     let key = format!("leased/{:x}", lease.id);
     client.in_time(client.kv().put(PutRequest { lease: lease.id, ..put(&key, "") })).await.ok()?;
@@ -113,7 +115,8 @@ async fn lock(cluster: &Cluster, client: &Client, lease: &Lease, holder: &Holder
         .await;
 }
 
-/// Repeats each put of a session on any member until it has a response. The key's version counts the executions.
+/// Repeats each put of a session on any member until it has a response. The key's version counts
+/// the executions.
 pub(super) async fn write_once(cluster: Rc<Cluster>) {
     let session = cluster
         .insist(async |client: Client| grant(&client, Duration::from_hours(1)).await)
@@ -136,7 +139,8 @@ pub(super) async fn write_once(cluster: Rc<Cluster>) {
                 cluster.report.require(version == serial, "executed-at-most-once", what);
                 serial += 1;
             }
-            // The session belongs to the user that it had before authentication was enabled, or has kept this refusal.
+            // The session belongs to the user that it had before authentication was enabled, or has
+            // kept this refusal.
             Err(status)
                 if status.code() == Code::PermissionDenied
                     || error_of(&status) == Some(ApiError::NoSpace) =>

@@ -1,4 +1,5 @@
-//! The clients besides the workload. Each checks its responses at once, and makes some last checks when the faults have ended.
+//! The clients besides the workload. Each checks its responses at once, and makes some last checks
+//! when the faults have ended.
 
 mod auth;
 mod budgets;

@@ -1,4 +1,5 @@
-//! A client that waits until the server gives up. The others time out earlier, and never see what the server reports then.
+//! A client that waits until the server gives up. The others time out earlier, and never see what
+//! the server reports then.
 
 use std::cell::RefCell;
 use std::rc::Rc;

@@ -5,7 +5,8 @@ use std::rc::Rc;
 use crate::cluster::{Cluster, RETRY, TIMEOUT, get};
 use crate::server::Server;
 
-/// A member never serves an older revision than it has served before, unless the operator has replaced its data.
+/// A member never serves an older revision than it has served before, unless the operator has
+/// replaced its data.
 pub(super) async fn run(cluster: Rc<Cluster>, server: Rc<Server>) {
     let mut shown = (0, 0);
     while !cluster.is_epoch_over.get() {

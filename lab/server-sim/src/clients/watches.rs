@@ -1,6 +1,7 @@
 //! Watchers that resume on any member, and sometimes stop reading.
 //!
-//! Every revision changes a key. So a watch of all keys must show each revision exactly once, and is the reference for the others.
+//! Every revision changes a key. So a watch of all keys must show each revision exactly once, and
+//! is the reference for the others.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -1,4 +1,5 @@
-//! A ZooKeeper client that pipelines its requests, moves its session between members, and sometimes falls silent.
+//! A ZooKeeper client that pipelines its requests, moves its session between members, and sometimes
+//! falls silent.
 //!
 //! It has its own encoding of the protocol, so that it shares no mistake with the server.
 

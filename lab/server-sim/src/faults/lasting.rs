@@ -133,7 +133,8 @@ async fn discard_damaged_values(cluster: &Cluster) {
         let request =
             DeleteRangeRequest { key: FRAGILE_KEY.into(), ..DeleteRangeRequest::default() };
         client.in_time(client.kv().delete_range(request)).await.ok()?;
-        // The event at the compact revision stays readable, and a watcher may ask for its old value.
+        // The event at the compact revision stays readable, and a watcher may ask for its old
+        // value.
         let response = client.in_time(client.kv().put(put("compacted", ""))).await.ok()?;
         match client.compact(response.header?.revision).await {
             Ok(()) => Some(()),

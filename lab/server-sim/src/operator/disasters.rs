@@ -280,7 +280,8 @@ impl Recovery {
         self.name_history("second").await;
         start(cluster, holder).await;
         await_rejection(cluster, &others[..1]).await;
-        // The holder and the late founder would be a quorum, and their logs have the same indexes and terms.
+        // The holder and the late founder would be a quorum, and their logs have the same indexes
+        // and terms.
         sleep(BOOTSTRAP_TIME).await;
         self.force(&holder[0]).await;
         self.grow(servers).await;
@@ -478,7 +479,8 @@ impl Recovery {
         if cluster.percent(40) {
             self.restore(wrong, &older, ORIGINAL).await;
         } else if cluster.percent(50) {
-            // As many as the operator likes: empty members must not outvote one that has the backup.
+            // As many as the operator likes: empty members must not outvote one that has the
+            // backup.
             wrong = &servers[..cluster.any_member().max(1)];
             wipe(wrong).await;
         } else {

@@ -51,7 +51,8 @@ pub(crate) async fn bootstrap(cluster: &Cluster, how: Bootstrap) {
     if faults::leader(cluster).await.is_some() {
         return reject_and_replace(cluster, wiped).await;
     }
-    // The wiped member was stopped before it met the third, which cannot know then that the holder has all entries.
+    // The wiped member was stopped before it met the third, which cannot know then that the holder
+    // has all entries.
     holder[0].keep_leases.set(true);
     force(cluster, &holder[0]).await;
     holder[0].keep_leases.set(false);
@@ -146,7 +147,8 @@ async fn roll_back(cluster: &Cluster, server: &Rc<Server>, is_hot: bool) {
     server.replace_data(Some(&copy));
     server.is_healthy.set(false);
     if is_hot {
-        // Only its log gives it away, and the others would forget how long that was if they all crashed now.
+        // Only its log gives it away, and the others would forget how long that was if they all
+        // crashed now.
         server.start();
     } else {
         start_during_faults(cluster, from_ref(server)).await;

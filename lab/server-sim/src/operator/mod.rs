@@ -1,8 +1,10 @@
-//! An operator who makes every mistake with data directories, and then does what the error messages say.
+//! An operator who makes every mistake with data directories, and then does what the error messages
+//! say.
 //!
-//! A server whose directory is not its own, or not all of it, must be rejected. A healthy one must never be (the supervisor checks that).
-//! Where the guarantees say that nobody can detect a mistake, the operator either lets the other members see the server first, or the
-//! mistake is a disaster, in which acknowledged writes may be lost.
+//! A server whose directory is not its own, or not all of it, must be rejected. A healthy one must
+//! never be (the supervisor checks that). Where the guarantees say that nobody can detect a
+//! mistake, the operator either lets the other members see the server first, or the mistake is a
+//! disaster, in which acknowledged writes may be lost.
 
 mod disasters;
 mod mistakes;
@@ -42,7 +44,8 @@ pub(crate) async fn upgrade(cluster: &Cluster) {
     }
 }
 
-/// Waits until all members that run are connected, and have been told how much of the log each of them has.
+/// Waits until all members that run are connected, and have been told how much of the log each of
+/// them has.
 async fn let_members_meet(cluster: &Cluster) {
     cluster.settle().await;
     sleep(Duration::from_secs(3)).await;
@@ -73,7 +76,8 @@ async fn wipe(servers: &[Rc<Server>]) {
     }
 }
 
-/// Waits until the servers were rejected, and the supervisor has had time to start them again. There must be no faults.
+/// Waits until the servers were rejected, and the supervisor has had time to start them again.
+/// There must be no faults.
 async fn await_rejection(cluster: &Cluster, servers: &[Rc<Server>]) {
     for server in servers {
         let rejected = async {

@@ -33,7 +33,8 @@ impl fmt::Display for Violation {
 /// The result of a checker.
 pub(crate) type Verdict<T = ()> = Result<T, Violation>;
 
-/// Returns a violation found by `checker`, unless the rule holds. The cause is only computed if it does not.
+/// Returns a violation found by `checker`, unless the rule holds. The cause is only computed if it
+/// does not.
 pub(crate) fn require(
     checker: &'static str,
     holds: bool,
@@ -53,7 +54,8 @@ pub(crate) struct Moment<'a> {
     pub(crate) history: &'a History,
 }
 
-/// Checks one rule, or a few related ones. A checker sees the current and the past observations, and nothing else.
+/// Checks one rule, or a few related ones. A checker sees the current and the past observations,
+/// and nothing else.
 pub(crate) trait Checker {
     /// The short names of its rules.
     const RULES: &'static [&'static str];

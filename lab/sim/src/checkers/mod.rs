@@ -1,8 +1,10 @@
-//! The checkers: rules that must hold in every run, whatever fails. One file each, named after the rule.
+//! The checkers: rules that must hold in every run, whatever fails. One file each, named after the
+//! rule.
 //!
-//! They look at what the members send, return and report, and at what their disks have synced; only a few check what a
-//! member believes, because it acts on it. All are incremental: a few comparisons for each observation, no scan of
-//! logs. To add a checker, write its file and add it to the list below.
+//! They look at what the members send, return and report, and at what their disks have synced; only
+//! a few check what a member believes, because it acts on it. All are incremental: a few
+//! comparisons for each observation, no scan of logs. To add a checker, write its file and add it
+//! to the list below.
 
 mod checker;
 mod cluster;
@@ -28,7 +30,8 @@ macro_rules! checkers {
         const RULES: &[&[&str]] = &[$(<$checker>::RULES,)*];
 
         impl Checkers {
-            /// Shows an observation to all checkers, one after the other, until one reports a violation.
+            /// Shows an observation to all checkers, one after the other, until one reports a
+            /// violation.
             pub(crate) fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
                 $(if let Err(violation) = self.$name.observe(moment, observation) {
                     heed(moment, violation)?;

@@ -12,7 +12,8 @@ use crate::checkers::{Verdict, require};
 pub(super) struct History {
     /// The leader of each term, and its log when it was elected.
     leaders: BTreeMap<Term, (NodeId, Vec<EntryId>)>,
-    /// Every entry that was in any log, and the one before it. By induction, equal ids then mean equal logs up to there.
+    /// Every entry that was in any log, and the one before it. By induction, equal ids then mean
+    /// equal logs up to there.
     entries: BTreeMap<EntryId, (Entry, EntryId)>,
     /// The committed entries, each with the first term in which a server knew that.
     committed: Vec<(EntryId, Term)>,

@@ -16,16 +16,19 @@ pub struct Scenario {
     /// Its name. One that ends in `-small` takes a second at most.
     pub name: &'static str,
     pub(super) disks: Vec<Restored>,
-    /// The servers whose writes take time, so that they can crash or receive more before one is durable.
+    /// The servers whose writes take time, so that they can crash or receive more before one is
+    /// durable.
     slow_disks: &'static [usize],
-    /// If there is one, the search begins when it has been elected, and all is committed and delivered.
+    /// If there is one, the search begins when it has been elected, and all is committed and
+    /// delivered.
     pub(super) first_leader: Option<usize>,
     last_term: Term,
     /// At most eight.
     pub(super) allowances: Vec<Allowance>,
     /// Pairs of servers between which nothing is delivered.
     cut: &'static [(u64, u64)],
-    /// Whether the messages are delivered that only save time: refusals, and notices of the commit index or a newer term.
+    /// Whether the messages are delivered that only save time: refusals, and notices of the commit
+    /// index or a newer term.
     carries_hints: bool,
 }
 
@@ -73,7 +76,8 @@ impl Scenario {
             carries_hints: false,
         };
         let led = |scenario| Scenario { first_leader: Some(1), ..scenario };
-        // Figure 8 (b), with three servers: n1 has led term 1 and n3 term 2, and neither has replicated its entry.
+        // Figure 8 (b), with three servers: n1 has led term 1 and n3 term 2, and neither has
+        // replicated its entry.
         let figure_8 = |scenario| Scenario {
             disks: vec![disk(2, &[1]), disk(2, &[]), disk(2, &[2])],
             ..scenario
@@ -172,7 +176,8 @@ impl Scenario {
         })
     }
 
-    /// Whether a step is explored. Duplicates could otherwise begin rounds of heartbeats, and queue replies, without end.
+    /// Whether a step is explored. Duplicates could otherwise begin rounds of heartbeats, and queue
+    /// replies, without end.
     pub(super) fn is_within_bounds(&self, server: &Server, output: &Output) -> bool {
         let is_late = |sent: &Envelope| matches!(sent.message, Message::Heartbeat { round, .. } if round.0 > LAST_ROUND);
         server.node.current_term() <= self.last_term

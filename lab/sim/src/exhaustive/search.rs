@@ -1,5 +1,5 @@
-//! The search. Servers, inputs, histories and sets of messages are interned, and each step of a server is computed once, so a
-//! state is a few numbers and most transitions are lookups.
+//! The search. Servers, inputs, histories and sets of messages are interned, and each step of a
+//! server is computed once, so a state is a few numbers and most transitions are lookups.
 
 #![expect(clippy::disallowed_types, reason = "the tables are only looked up, never iterated")]
 

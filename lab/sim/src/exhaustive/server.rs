@@ -36,8 +36,8 @@ pub(super) struct Output {
     pub(super) ready_reads: Vec<(ReadId, Index)>,
 }
 
-/// A server. Its clock moves only at its own timeouts, and its random numbers repeat, so that equal histories give equal
-/// states.
+/// A server. Its clock moves only at its own timeouts, and its random numbers repeat, so that equal
+/// histories give equal states.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct Server {
     pub(super) node: Node,
@@ -121,8 +121,8 @@ impl Server {
     }
 
     fn deliver(&mut self, envelope: &Envelope) {
-        // A follower refuses to vote for a while after it has received from its leader. Here that while is always over:
-        // a refusal is no different from a loss.
+        // A follower refuses to vote for a while after it has received from its leader. Here that
+        // while is always over: a refusal is no different from a loss.
         let asks_for_vote =
             matches!(envelope.message, Message::PreVote { .. } | Message::RequestVote { .. });
         if let Some(leader) = self

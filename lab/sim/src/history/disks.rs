@@ -1,5 +1,6 @@
-//! The durable content of each member's disk: for each log, as of the last completed write, the terms of its entries
-//! and the hard state. The content of the entries is in [`Entries`](super::Entries).
+//! The durable content of each member's disk: for each log, as of the last completed write, the
+//! terms of its entries and the hard state. The content of the entries is in
+//! [`Entries`](super::Entries).
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -49,8 +50,8 @@ impl Change {
 /// The disks of all members.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Disks {
-    /// Each log, and the changes in flight: one job (which may change nothing), or one that waits for space and a
-    /// compaction that has overtaken it.
+    /// Each log, and the changes in flight: one job (which may change nothing), or one that waits
+    /// for space and a compaction that has overtaken it.
     members: BTreeMap<NodeId, (DurableLog, Vec<Option<Change>>)>,
     /// The disk of a member that has not been seen yet.
     nothing: DurableLog,
@@ -125,7 +126,8 @@ impl DurableLog {
         }
     }
 
-    /// Whether the same entries were found, except for compacted ones: a compaction need not survive.
+    /// Whether the same entries were found, except for compacted ones: a compaction need not
+    /// survive.
     pub(crate) fn is_in(&self, recovered: &Recovered) -> bool {
         let above = self.start.index.max(recovered.start.index);
         let mut found =
@@ -172,8 +174,9 @@ impl Disks {
         self.members.get(&member).and_then(|(_, in_flight)| in_flight.last()?.as_ref())
     }
 
-    /// What a member may find on its disk after a crash, next to a checkpoint that ends at `checkpoint`: its log
-    /// without the write in flight, or with it. A write is recovered completely or not at all.
+    /// What a member may find on its disk after a crash, next to a checkpoint that ends at
+    /// `checkpoint`: its log without the write in flight, or with it. A write is recovered
+    /// completely or not at all.
     pub(crate) fn after_crash(&self, member: NodeId, checkpoint: EntryId) -> [DurableLog; 2] {
         let mut without = self.of(member).clone();
         let mut with = self.of(member).clone();

@@ -43,8 +43,8 @@ impl Entries {
         there.iter().find(|known| known.term == id.term)
     }
 
-    /// The term of the entry at `index` in a log that contains `last`; `None` if it was never seen. There is
-    /// nothing after `last`.
+    /// The term of the entry at `index` in a log that contains `last`; `None` if it was never seen.
+    /// There is nothing after `last`.
     pub(crate) fn term_behind(&self, last: EntryId, index: Index) -> Option<Term> {
         let mut id = last;
         while id.index > index {

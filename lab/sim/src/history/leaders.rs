@@ -1,7 +1,7 @@
 //! The leaders' logs at the time of their election.
 //!
-//! A leader never overwrites or deletes its entries (paper §5.3). So this also gives the log of a leader that no
-//! longer exists.
+//! A leader never overwrites or deletes its entries (paper §5.3). So this also gives the log of a
+//! leader that no longer exists.
 
 use std::collections::BTreeMap;
 
@@ -52,7 +52,8 @@ impl Leaders {
         self.inherited.get(&term).map(|inherited| inherited.index.next())
     }
 
-    /// The term of the entry at `index` in the log of the leader of `term`; `None` if it is not known.
+    /// The term of the entry at `index` in the log of the leader of `term`; `None` if it is not
+    /// known.
     pub(crate) fn term_at(&self, entries: &Entries, term: Term, index: Index) -> Option<Term> {
         let inherited = *self.inherited.get(&term)?;
         if index > inherited.index { Some(term) } else { entries.term_behind(inherited, index) }

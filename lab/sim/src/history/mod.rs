@@ -1,9 +1,9 @@
-//! The state accumulated from all observations so far: the content of each member's disk, every entry that was ever
-//! created, the leaders' logs, and the committed log.
+//! The state accumulated from all observations so far: the content of each member's disk, every
+//! entry that was ever created, the leaders' logs, and the committed log.
 //!
-//! Checkers look things up here instead of each keeping its own copy, and so do the simulated operators. The history
-//! records the members' actions without checking them. That is the task of the checkers, which see each observation
-//! before it is added to the history.
+//! Checkers look things up here instead of each keeping its own copy, and so do the simulated
+//! operators. The history records the members' actions without checking them. That is the task of
+//! the checkers, which see each observation before it is added to the history.
 
 mod committed;
 mod disks;
@@ -65,7 +65,8 @@ impl History {
         self.committed.last().is_none_or(|last| self.disks.of(member).holds(last))
     }
 
-    /// The term of the entry at `index` in the log of the leader of `term`; `None` if it is not known.
+    /// The term of the entry at `index` in the log of the leader of `term`; `None` if it is not
+    /// known.
     pub(crate) fn in_leaders_log(&self, term: Term, index: Index) -> Option<Term> {
         self.leaders.term_at(&self.entries, term, index)
     }

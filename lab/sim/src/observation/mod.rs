@@ -1,8 +1,8 @@
 //! The observable events of a run: one typed value for each thing that happens.
 //!
-//! They are the simulated world's only output. Checkers, the trace, the coverage counts, and any visualisation are based
-//! on them. They borrow their content, so creating one costs nothing, and a run without a listener is as fast as one
-//! without observations.
+//! They are the simulated world's only output. Checkers, the trace, the coverage counts, and any
+//! visualisation are based on them. They borrow their content, so creating one costs nothing, and a
+//! run without a listener is as fast as one without observations.
 
 mod display;
 mod hash;
@@ -54,7 +54,8 @@ pub enum Sending {
     Fails,
 }
 
-/// Something that happens. Machines and clients are numbered from 0. A machine that is emptied becomes another member.
+/// Something that happens. Machines and clients are numbered from 0. A machine that is emptied
+/// becomes another member.
 #[derive(Clone, Copy, Debug)]
 pub enum Observation<'a> {
     // ---- Messages
@@ -112,7 +113,8 @@ pub enum Observation<'a> {
     },
 
     // ---- What members do
-    /// The Raft core of a member reports a change: of its role, its term, the members, the commit index.
+    /// The Raft core of a member reports a change: of its role, its term, the members, the commit
+    /// index.
     Raft {
         /// The member. Its state may have changed since.
         member: MemberView<'a>,
@@ -252,7 +254,8 @@ pub enum Observation<'a> {
         keys: [u8; 2],
         /// The first revision that it has not received.
         next: i64,
-        /// It reads all responses at once, and the member has everything that it needs: no compaction may end it.
+        /// It reads all responses at once, and the member has everything that it needs: no
+        /// compaction may end it.
         must_last: bool,
     },
     /// It receives a response.
@@ -320,7 +323,8 @@ pub enum Observation<'a> {
         /// The member.
         member: NodeId,
     },
-    /// A member finds its disk corrupted, or is known to have had another one. It never starts again.
+    /// A member finds its disk corrupted, or is known to have had another one. It never starts
+    /// again.
     DamageFound {
         /// The member.
         member: NodeId,

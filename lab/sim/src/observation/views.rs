@@ -16,8 +16,8 @@ pub struct MemberView<'a> {
     pub in_force: &'a Configuration,
     /// The time on its own clock.
     pub clock: Time,
-    /// The last leader that it has received from, and when by its own clock; `None` after that connection
-    /// broke.
+    /// The last leader that it has received from, and when by its own clock; `None` after that
+    /// connection broke.
     pub heard_leader: Option<(NodeId, Time)>,
     /// Whether it leads, and is transferring leadership.
     pub hands_over: bool,

@@ -33,8 +33,8 @@ pub enum Action {
         /// What is compared.
         expected: Expected,
     },
-    /// Write two different keys, one of them in a nested transaction, if both are as expected; otherwise read
-    /// them.
+    /// Write two different keys, one of them in a nested transaction, if both are as expected;
+    /// otherwise read them.
     CompareTwo {
         /// Which.
         keys: [u8; 2],
@@ -50,8 +50,8 @@ pub enum Action {
         /// What is compared.
         expected: Expected,
     },
-    /// Write the first key of a range if all its existing keys are as expected, and read it; otherwise read
-    /// them.
+    /// Write the first key of a range if all its existing keys are as expected, and read it;
+    /// otherwise read them.
     CompareSome {
         /// From this one…
         first: u8,
@@ -60,8 +60,8 @@ pub enum Action {
         /// The expected state of each.
         expected: Expected,
     },
-    /// Write a key and, in a nested transaction, another one with its current value, which must exist. Then
-    /// read it.
+    /// Write a key and, in a nested transaction, another one with its current value, which must
+    /// exist. Then read it.
     Touch {
         /// The one that keeps its value.
         key: u8,

@@ -1,4 +1,5 @@
-//! Operators who change the users, their roles and their permissions, and enable and disable authentication.
+//! Operators who change the users, their roles and their permissions, and enable and disable
+//! authentication.
 
 use bytes::Bytes;
 use tenure_store::{Caller, Permission, Proof, ROOT, UserCommand, Users};
@@ -140,7 +141,8 @@ impl AuthAdmins {
             2..5 => (name_of(first as u8), Bytes::new()),
             _ => {
                 let last = self.random.between(first, last) as u8;
-                // Up to the next key, it also contains what lies between the two: a delete needs that.
+                // Up to the next key, it also contains what lies between the two: a delete needs
+                // that.
                 let ends = [name_of(last + 1), end_of(last)];
                 (name_of(first as u8), ends[self.random.below(2) as usize].clone())
             }

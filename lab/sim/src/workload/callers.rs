@@ -1,7 +1,8 @@
-//! In whose name clients make their requests, in runs with users: as `root`, or as a user that shows a token.
+//! In whose name clients make their requests, in runs with users: as `root`, or as a user that
+//! shows a token.
 //!
-//! A client takes its token from the member that it asks, which may not know the latest changes of the users. It keeps the
-//! token until it is refused something.
+//! A client takes its token from the member that it asks, which may not know the latest changes of
+//! the users. It keeps the token until it is refused something.
 
 use tenure_store::{Caller, Proof, ROOT, Users};
 
@@ -53,8 +54,8 @@ impl Badge {
         Badge { name: ROOT.to_owned(), shows: Shows::Certificate, proof: None }
     }
 
-    /// The caller of a request at a member that knows these users. As in the server, there is none while authentication
-    /// is disabled, or if the user does not exist.
+    /// The caller of a request at a member that knows these users. As in the server, there is none
+    /// while authentication is disabled, or if the user does not exist.
     pub(crate) fn caller(&mut self, users: &Users) -> Option<Caller> {
         if !users.is_enabled() {
             return None;

@@ -1,5 +1,6 @@
-//! The lock for which clients with leases contend, with the transactions and reads of the server's Lock service (behaviours Z3
-//! and Z4). What the lock protects is written only with a valid fencing token.
+//! The lock for which clients with leases contend, with the transactions and reads of the server's
+//! Lock service (behaviours Z3 and Z4). What the lock protects is written only with a valid fencing
+//! token.
 
 use bytes::Bytes;
 use tenure_kv::lock;

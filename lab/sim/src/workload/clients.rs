@@ -1,8 +1,8 @@
-//! The clients: each makes one request at a time, to any member, and retries only operations that were
-//! certainly not executed.
+//! The clients: each makes one request at a time, to any member, and retries only operations that
+//! were certainly not executed.
 //!
-//! Their requests are random; what they remember (the latest revision seen, when each key last changed)
-//! makes comparisons succeed often enough to matter.
+//! Their requests are random; what they remember (the latest revision seen, when each key last
+//! changed) makes comparisons succeed often enough to matter.
 
 use tenure_store::{Command, Relation};
 use tenure_testkit::{CERTAIN_PPM, Random};
@@ -39,7 +39,8 @@ pub(crate) enum Waiting {
 pub(crate) enum Purpose {
     /// To make random requests.
     Load,
-    /// A probe stays with its member. If there is a quota, it makes space first: it deletes all keys…
+    /// A probe stays with its member. If there is a quota, it makes space first: it deletes all
+    /// keys…
     ProbeDelete,
     /// …and compacts the history.
     ProbeCompact,
@@ -148,7 +149,8 @@ impl Clients {
         self.random = random;
     }
 
-    /// A client that sends requests to `member` until a write and a read have completed. Returns its number.
+    /// A client that sends requests to `member` until a write and a read have completed. Returns
+    /// its number.
     pub(crate) fn add_probe(&mut self, member: usize) -> usize {
         let purpose = if self.has_quota { Purpose::ProbeDelete } else { Purpose::ProbeWrite };
         let probe = Client::new(member, purpose);
@@ -265,7 +267,8 @@ impl Clients {
         let seen = &self.each[client];
         let old = |random: &mut Random| random.between(1, seen.seen_revision.max(1) as u64) as i64;
         Some(match kind_of(&self.plan.weights, random) {
-            // Here a user may lack only the permission to compare, or only that for the other branch.
+            // Here a user may lack only the permission to compare, or only that for the other
+            // branch.
             Kind::CompareTwo | Kind::PutTwo
                 if keys > 1 && self.has_users && random.chance(AGAIN_PPM) =>
             {
@@ -320,8 +323,8 @@ impl Clients {
         }
     }
 
-    /// A client receives the outcome of its operation. Returns the delay before its next action; `None` if
-    /// it is done.
+    /// A client receives the outcome of its operation. Returns the delay before its next action;
+    /// `None` if it is done.
     pub(crate) fn on_response(
         &mut self,
         client: usize,

@@ -30,8 +30,8 @@ pub enum Side {
 }
 
 impl Expected {
-    /// Whether a key with this key-value, or without one, is as expected. (A missing key has no value to
-    /// compare.)
+    /// Whether a key with this key-value, or without one, is as expected. (A missing key has no
+    /// value to compare.)
     pub(crate) fn fits(self, current: Option<KeyState>) -> bool {
         let (there, given) = match self.side {
             Side::ModRevision(revision) => (current.map_or(0, |pair| pair.mod_revision), revision),

@@ -1,5 +1,5 @@
-//! Clients that hold leases. Each renews its own in time, lets it expire, or revokes it. Meanwhile they contend for a
-//! lock.
+//! Clients that hold leases. Each renews its own in time, lets it expire, or revokes it. Meanwhile
+//! they contend for a lock.
 
 use tenure_store::{Command, LeaseCommand};
 use tenure_testkit::{CERTAIN_PPM, Random};

@@ -16,7 +16,8 @@ pub(crate) struct Need {
 }
 
 impl Action {
-    /// What the user of an operation must be allowed. Both branches of a transaction count, and so does a comparison.
+    /// What the user of an operation must be allowed. Both branches of a transaction count, and so
+    /// does a comparison.
     pub(crate) fn needs(self, id: OperationId) -> Vec<Need> {
         let some = |writes, first, last| Need { writes, key: name_of(first), end: end_of(last) };
         let read = |key| some(false, key, key);

@@ -49,8 +49,8 @@ impl Operations {
         }
     }
 
-    /// A client begins an operation. If it is a write, this is the command; with a session and a serial number it can be
-    /// repeated.
+    /// A client begins an operation. If it is a write, this is the command; with a session and a
+    /// serial number it can be repeated.
     pub(crate) fn begin(
         &mut self,
         action: Action,
@@ -68,7 +68,8 @@ impl Operations {
         (id, command)
     }
 
-    /// The same command again, for a client that retries an operation that was certainly not executed.
+    /// The same command again, for a client that retries an operation that was certainly not
+    /// executed.
     pub(crate) fn again(&self, id: OperationId) -> Option<Command> {
         self.command_of(id, self.action(id))
     }

@@ -1,4 +1,5 @@
-//! The results that simulated clients receive: the responses of the store, as far as the checkers examine them.
+//! The results that simulated clients receive: the responses of the store, as far as the checkers
+//! examine them.
 
 use tenure_store::{
     Event, EventKind, KeyResponse, KeyValue, RangeResponse, Rejection, Response, ResponseOp,
@@ -18,7 +19,8 @@ pub(crate) enum Outcome {
     PutTwo {
         revision: i64,
     },
-    /// `current` is the key-value after it: the one that was written, or the existing one if it was not as expected.
+    /// `current` is the key-value after it: the one that was written, or the existing one if it was
+    /// not as expected.
     Swapped {
         revision: i64,
         succeeded: bool,
@@ -34,8 +36,8 @@ pub(crate) enum Outcome {
         revision: i64,
         previous: Option<KeyState>,
     },
-    /// If not all key-values were as expected, their number and the sum of their revisions are enough. `first` is the
-    /// first key afterwards.
+    /// If not all key-values were as expected, their number and the sum of their revisions are
+    /// enough. `first` is the first key afterwards.
     SwappedSome {
         revision: i64,
         succeeded: bool,
@@ -131,7 +133,8 @@ fn sum_of(kvs: &[KeyValue]) -> Option<(i64, i64)> {
     Some((pairs.len() as i64, pairs.iter().map(|(_, pair)| pair.mod_revision).sum()))
 }
 
-/// Parses the response to a write, which was given at `revision`; `None` if it does not fit the request.
+/// Parses the response to a write, which was given at `revision`; `None` if it does not fit the
+/// request.
 pub(crate) fn outcome_of(
     action: Action,
     result: &Result<Response, Rejection>,

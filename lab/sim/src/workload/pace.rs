@@ -1,13 +1,13 @@
-//! The request rate of open-loop clients, which do not wait for responses: clients with leases, and operators who
-//! change the users.
+//! The request rate of open-loop clients, which do not wait for responses: clients with leases, and
+//! operators who change the users.
 
 use tenure_testkit::Random;
 
 /// So often a pause is doubled at most.
 const MAX_DOUBLINGS: u32 = 5;
 
-/// Like a well-made client, it backs off while its requests have no effect. So it does not keep a slow cluster from
-/// serving others.
+/// Like a well-made client, it backs off while its requests have no effect. So it does not keep a
+/// slow cluster from serving others.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Pace {
     /// The number of requests since the last one that had an effect.

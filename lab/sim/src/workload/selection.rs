@@ -81,7 +81,8 @@ impl Selection {
         request
     }
 
-    /// The result of the selection from all key-values, which are sorted by key, and whether there are more.
+    /// The result of the selection from all key-values, which are sorted by key, and whether there
+    /// are more.
     pub(crate) fn shows(self, all: Vec<(u8, KeyState)>) -> (Vec<(u8, KeyState)>, bool) {
         let mut shown: Vec<_> =
             all.into_iter().filter(|(_, pair)| self.filter.passes(pair)).collect();

@@ -1,5 +1,6 @@
-//! Clients that watch. Each has a stream on one member for a while, and resumes on another member after the last revision
-//! that it received: when the member dies, when the revisions that it needs are compacted, or at random.
+//! Clients that watch. Each has a stream on one member for a while, and resumes on another member
+//! after the last revision that it received: when the member dies, when the revisions that it needs
+//! are compacted, or at random.
 
 use tenure_store::watch::{WatchBody, WatchRequest, WatchResponse};
 use tenure_testkit::{CERTAIN_PPM, Random};
@@ -60,7 +61,8 @@ impl Watcher {
     }
 }
 
-/// The first revision that a watch may still receive after this response. Before the response it was `next`.
+/// The first revision that a watch may still receive after this response. Before the response it
+/// was `next`.
 pub(crate) fn next_after(next: i64, response: &WatchResponse) -> i64 {
     let until = response.revision.unwrap_or(0);
     match response.body {

@@ -1,5 +1,6 @@
-//! Clients of ZooKeeper. They pipeline requests, set watches and set them again, move between members with requests in flight, and
-//! sometimes fall silent until their session expires. Idle ones only send pings.
+//! Clients of ZooKeeper. They pipeline requests, set watches and set them again, move between
+//! members with requests in flight, and sometimes fall silent until their session expires. Idle
+//! ones only send pings.
 
 use std::collections::BTreeSet;
 
@@ -69,8 +70,9 @@ pub(crate) struct Link {
 pub(crate) enum Behavior {
     /// Sends random requests.
     Busy,
-    /// Sends pings and stays with its member for as long as that responds, like the holder of a lock. A member that is cut off can
-    /// keep only such a client: the first write of a busy one blocks its connection.
+    /// Sends pings and stays with its member for as long as that responds, like the holder of a
+    /// lock. A member that is cut off can keep only such a client: the first write of a busy one
+    /// blocks its connection.
     Idle,
     /// Sends pings, and never reconnects. A script does the rest.
     Scripted,
@@ -207,7 +209,8 @@ impl ZooKeeperClient {
         }
     }
 
-    /// Receives something on its connection; a response comes with its request. Returns what it sends in return.
+    /// Receives something on its connection; a response comes with its request. Returns what it
+    /// sends in return.
     pub(crate) fn receive(&mut self, now_us: u64, output: &Output<Request>) -> Option<Frame> {
         let link = self.link.as_mut()?;
         link.heard_us = now_us;

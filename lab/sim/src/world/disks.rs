@@ -51,7 +51,8 @@ impl Disks {
 
     /// Lets the power fail in the middle of an upcoming change that a worker makes to its disk.
     pub(super) fn arm_worker_crash(&self, random: &mut Random) {
-        // A write of the log is a change or two; a checkpoint needs a dozen until its manifest is in place.
+        // A write of the log is a change or two; a checkpoint needs a dozen until its manifest is
+        // in place.
         const LOG_CHANGES: u64 = 6;
         const CHECKPOINT_CHANGES: u64 = 16;
         let choices = [(&self.log, LOG_CHANGES), (&self.checkpoints, CHECKPOINT_CHANGES)];
@@ -72,9 +73,9 @@ impl Disks {
         }
     }
 
-    /// Corrupts or removes synced data; returns a description. In the newest segment of the log only the first
-    /// `vouched_bytes` are corrupted: beyond them, corruption cannot be distinguished from an unfinished write (ADR
-    /// 4).
+    /// Corrupts or removes synced data; returns a description. In the newest segment of the log
+    /// only the first `vouched_bytes` are corrupted: beyond them, corruption cannot be
+    /// distinguished from an unfinished write (ADR 4).
     pub(super) fn rot(&self, vouched_bytes: u64, random: &mut Random) -> Option<String> {
         let disk = random.pick(&[
             &self.log,
@@ -98,8 +99,8 @@ impl Disks {
         }
         let (name, bytes) = random.pick(&files);
         if random.chance(CERTAIN_PPM / 5) {
-            // The newest segment of a log is removed only together with all others: for some seconds nothing shows
-            // that it existed (ADR 4).
+            // The newest segment of a log is removed only together with all others: for some
+            // seconds nothing shows that it existed (ADR 4).
             let goes = |other: &&String| {
                 *other == name || Some(name) == newest && other.starts_with("segment-")
             };

@@ -10,8 +10,8 @@ use crate::workload::{ClientResponse, Frame, OperationId, Request};
 use crate::world::faults::nemesis::FaultKind;
 use crate::world::network::{Cut, Way};
 
-/// An event at a point of simulated time. Members and clients are numbered from 0; `start` is the start
-/// of the member that the event is meant for.
+/// An event at a point of simulated time. Members and clients are numbered from 0; `start` is the
+/// start of the member that the event is meant for.
 #[derive(Clone, Debug)]
 pub(super) enum Event {
     /// An event for the process of a member, if that is still running.

@@ -1,13 +1,15 @@
 //! The server's handshake, whenever a member first sends to a new process of a peer.
 //!
-//! Nobody tampers with data directories in this world, so every handshake must succeed, whatever has crashed or lagged before.
+//! Nobody tampers with data directories in this world, so every handshake must succeed, whatever
+//! has crashed or lagged before.
 
 use tenure_replica::identity::{Hello, Mismatch, Verdict};
 
 use super::World;
 
 impl World {
-    /// Connects one machine to another, unless their processes are connected already or cannot reach each other.
+    /// Connects one machine to another, unless their processes are connected already or cannot
+    /// reach each other.
     pub(super) fn connect(&mut self, from: usize, to: usize) {
         let starts = (self.members[from].start, self.members[to].start);
         let is_reachable = !self.network.is_cut(from, to) && self.members[to].held.is_none();
@@ -24,7 +26,8 @@ impl World {
         self.process(from).replica.on_connected(&reply);
     }
 
-    /// A removed member is not told. Raft has to tolerate it until it is, and operators here add some again under the same id.
+    /// A removed member is not told. Raft has to tolerate it until it is, and operators here add
+    /// some again under the same id.
     fn hello(&mut self, from: usize, to: usize) -> Hello {
         let to = self.members[to].id;
         Hello { is_removed: false, ..self.process(from).replica.hello(to) }

@@ -32,8 +32,8 @@ impl World {
         Some(self.plan.max_batching_us + 1 + in_us)
     }
 
-    /// From now on there are no more faults, and the fewest machines that form a quorum run and are connected. Returns
-    /// them.
+    /// From now on there are no more faults, and the fewest machines that form a quorum run and are
+    /// connected. Returns them.
     pub(crate) fn heal_majority(&mut self) -> Vec<usize> {
         let machines = self.healed_majority();
         self.nemesis.is_over = true;
@@ -54,8 +54,8 @@ impl World {
         machines
     }
 
-    /// All machines run and are connected, and no client begins another operation. Returns these machines: spare
-    /// machines that are in no configuration are left alone.
+    /// All machines run and are connected, and no client begins another operation. Returns these
+    /// machines: spare machines that are in no configuration are left alone.
     pub(crate) fn heal_all(&mut self) -> Vec<usize> {
         let all: Vec<usize> = (0..self.members.len()).collect();
         let healed = Observation::MachinesHealed { machines: &all, are_all: true };
@@ -99,7 +99,8 @@ impl World {
         self.boot(member);
     }
 
-    /// The other machines are down, partly or completely cut off, can only send or only receive, or have stalled disks.
+    /// The other machines are down, partly or completely cut off, can only send or only receive, or
+    /// have stalled disks.
     fn degrade_others(&mut self, healed: &[usize]) {
         let members = self.members.len();
         let others: Vec<usize> = (0..members).filter(|member| !healed.contains(member)).collect();
@@ -133,10 +134,10 @@ impl World {
         }
     }
 
-    // ---- Probes -------------------------------------------------------------------------------------
+    // ---- Probes ---------------------------------------------------------------------------------
 
-    /// A new client sends requests to each of these machines until a write and a read have completed. Returns the
-    /// clients.
+    /// A new client sends requests to each of these machines until a write and a read have
+    /// completed. Returns the clients.
     pub(crate) fn send_probes(&mut self, machines: &[usize]) -> Vec<usize> {
         let mut probes = Vec::new();
         for &member in machines {

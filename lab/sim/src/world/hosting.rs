@@ -15,7 +15,7 @@ use crate::observation::Observation;
 use crate::workload::Content;
 
 impl World {
-    // ---- What happens to a member -------------------------------------------------------------------
+    // ---- What happens to a member ---------------------------------------------------------------
 
     pub(super) fn on_input(&mut self, member: usize, start: u64, input: Input) {
         let it = &mut self.members[member];
@@ -74,7 +74,7 @@ impl World {
         }
     }
 
-    // ---- What a member does -------------------------------------------------------------------------
+    // ---- What a member does ---------------------------------------------------------------------
 
     /// Does all jobs of the member.
     pub(super) fn drain(&mut self, member: usize) {
@@ -218,7 +218,8 @@ impl World {
     }
 }
 
-/// Applies the next entry, and returns whether the quota refuses it. The checker `quota` verifies those refusals.
+/// Applies the next entry, and returns whether the quota refuses it. The checker `quota` verifies
+/// those refusals.
 fn finds_no_space(store: &mut Store, time: ClusterTime, payload: &Payload) -> bool {
     let index = store.applied_index() + 1;
     let command = if let Payload::Command(bytes) = payload { command_bytes(bytes) } else { None };

@@ -11,7 +11,8 @@ use crate::observation::{Fault, MemberError, Observation};
 use crate::workload::ClientResponse;
 
 impl World {
-    /// A disk returned an error: the member stops. If a planned crash caused the error, this counts as that crash.
+    /// A disk returned an error: the member stops. If a planned crash caused the error, this counts
+    /// as that crash.
     pub(super) fn on_disk_failed(&mut self, member: usize, error: &MemberError) {
         let it = &self.members[member];
         if it.disks.has_power_failed() {
@@ -118,7 +119,8 @@ impl World {
         it.disks.disarm();
         self.show_started(member, is_torn);
         self.crash_again(member);
-        // With damaged value files, a removal could leave the cluster without an intact copy of a value.
+        // With damaged value files, a removal could leave the cluster without an intact copy of a
+        // value.
         let may_change = self.plan.faults.bad_sectors_ppm == 0 && !self.nemesis.is_over;
         if self.members[member].troubles.change_retries > 0 && may_change {
             self.ask_for_change(Some(member));
@@ -142,8 +144,8 @@ impl World {
         it.last_boot = process.replica.identity().boot;
     }
 
-    /// Some processes die and restart at once, many times in a row: messages from an earlier start may arrive during a
-    /// later one.
+    /// Some processes die and restart at once, many times in a row: messages from an earlier start
+    /// may arrive during a later one.
     fn crash_again(&mut self, member: usize) {
         let it = &mut self.members[member];
         if it.troubles.crashes_left > 0 {
@@ -158,8 +160,9 @@ impl World {
         }
     }
 
-    /// A disk returns corrupted data. If the member detects it at its start, it reports it and never starts again, and
-    /// the cluster has to tolerate its loss; if the member does start, no data may be missing.
+    /// A disk returns corrupted data. If the member detects it at its start, it reports it and
+    /// never starts again, and the cluster has to tolerate its loss; if the member does start, no
+    /// data may be missing.
     pub(super) fn rot(&mut self, member: usize) {
         if !self.can_be_lost(member) {
             return;
@@ -180,7 +183,8 @@ impl World {
         it.start += 1;
         let error = match it.boot(&self.plan, self.now_us, &mut self.random) {
             Ok(_) if it.has_forgotten_its_starts() => {
-                // Its other data is missing too, or it would have detected the loss. The other members do (ADR 46).
+                // Its other data is missing too, or it would have detected the loss. The other
+                // members do (ADR 46).
                 it.process = None;
                 None
             }

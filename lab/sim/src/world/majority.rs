@@ -8,9 +8,9 @@ use super::process::Process;
 use crate::quorum::{can_decide, is_quorum};
 
 impl World {
-    /// The fewest machines that form a quorum in every configuration that could still come into force: the committed one,
-    /// and those in the logs of members that lead, or have all committed entries. (Others cannot be elected before they
-    /// have them.)
+    /// The fewest machines that form a quorum in every configuration that could still come into
+    /// force: the committed one, and those in the logs of members that lead, or have all committed
+    /// entries. (Others cannot be elected before they have them.)
     pub(super) fn healed_majority(&mut self) -> Vec<usize> {
         let mut in_question = vec![self.observers.history.configuration().clone()];
         for member in &self.members {
@@ -39,8 +39,8 @@ impl World {
         let mut machines: Vec<usize> =
             (0..self.members.len()).filter(|&member| !self.members[member].is_lost).collect();
         assert!(decides(&in_question, &machines, self), "operators leave a quorum alive");
-        // A change that a leader had begun when it crashed may be in flight too. (But the change may be long forgotten, and
-        // machines that it needed lost.)
+        // A change that a leader had begun when it crashed may be in flight too. (But the change
+        // may be long forgotten, and machines that it needed lost.)
         for member in self.members.iter().filter(|it| it.process.is_none() && it.has_led) {
             let last = [member.last_in_force.clone()];
             if decides(&last, &machines, self) {
@@ -48,8 +48,8 @@ impl World {
             }
         }
         if self.operators.open_changes > 0 || self.plan.faults.bad_sectors_ppm > 0 {
-            // A requested change may still be made, and the members that it needs must then be there. So must the
-            // member with the only intact copy of a value.
+            // A requested change may still be made, and the members that it needs must then be
+            // there. So must the member with the only intact copy of a value.
             return machines;
         }
         for without in self.who_goes_first(&machines) {
@@ -62,8 +62,9 @@ impl World {
         machines
     }
 
-    /// Whether one of these would get the votes that it needs. A member with entries that were never committed, even with a
-    /// membership change, may need the vote of a learner with later entries.
+    /// Whether one of these would get the votes that it needs. A member with entries that were
+    /// never committed, even with a membership change, may need the vote of a learner with later
+    /// entries.
     ///
     /// A leader that is not healed may still reach any of the others, and they follow it.
     fn can_elect(&self, machines: &[usize]) -> bool {
@@ -95,8 +96,8 @@ impl World {
         })
     }
 
-    /// Machines in the order in which they are left out if possible: random, but mostly with the leader first, so that the
-    /// others have to continue without it.
+    /// Machines in the order in which they are left out if possible: random, but mostly with the
+    /// leader first, so that the others have to continue without it.
     fn who_goes_first(&mut self, machines: &[usize]) -> Vec<usize> {
         let leader = self.leader();
         let random = &mut self.nemesis.random;

@@ -19,8 +19,8 @@ const CLUSTER_ID: u64 = 0x51_4d;
 pub(super) struct Member {
     /// A machine becomes another member when its disk is emptied.
     pub(super) id: NodeId,
-    /// The configuration that the member uses before it has received one: for the cluster's first members the first
-    /// configuration, for others an empty one.
+    /// The configuration that the member uses before it has received one: for the cluster's first
+    /// members the first configuration, for others an empty one.
     first: Configuration,
     /// Its disk is lost, and it will never come back.
     pub(super) is_lost: bool,
@@ -55,8 +55,9 @@ pub(super) struct Troubles {
     pub(super) fillings: u64,
     /// How many more times it crashes soon after its start.
     pub(super) crashes_left: u64,
-    /// How many more times an operator asks it for a change right after its start, and it crashes when it has
-    /// forwarded the request. Each start numbers its requests from 1, and responses arrive late.
+    /// How many more times an operator asks it for a change right after its start, and it crashes
+    /// when it has forwarded the request. Each start numbers its requests from 1, and responses
+    /// arrive late.
     pub(super) change_retries: u64,
 }
 

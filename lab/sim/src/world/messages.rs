@@ -13,7 +13,7 @@ use crate::observation::{Observation, Sending};
 const CHANGE_RETRIES: u64 = 4;
 
 impl World {
-    // ---- Arrival ------------------------------------------------------------------------------------
+    // ---- Arrival --------------------------------------------------------------------------------
 
     pub(super) fn on_arrival(&mut self, from: NodeId, to: NodeId, message: PeerMessage) {
         let member = number_of(to);
@@ -45,7 +45,7 @@ impl World {
         self.wake(member);
     }
 
-    // ---- Departure ----------------------------------------------------------------------------------
+    // ---- Departure ------------------------------------------------------------------------------
 
     pub(super) fn send(&mut self, member: usize, to: NodeId, message: PeerMessage) {
         let from = self.members[member].id;

@@ -1,11 +1,12 @@
 //! The simulated world: members, network, clients and faults, driven by one event queue.
 //!
-//! One thread, one seed, no clock: the current time is the time of the current event. Everything that happens is
-//! emitted as [`Observation`]s; whether it was correct is not checked here. A copy of a world continues independently.
+//! One thread, one seed, no clock: the current time is the time of the current event. Everything
+//! that happens is emitted as [`Observation`]s; whether it was correct is not checked here. A copy
+//! of a world continues independently.
 //!
-//! Each file next to this one handles one kind of events: of a process (`hosting`), its messages (`messages`), its
-//! workers (`workers`), its start and end (`lifecycle`); of clients (`requests`); of faults (`faults`), unknown peers and
-//! operators.
+//! Each file next to this one handles one kind of events: of a process (`hosting`), its messages
+//! (`messages`), its workers (`workers`), its start and end (`lifecycle`); of clients (`requests`);
+//! of faults (`faults`), unknown peers and operators.
 
 pub(crate) mod clients;
 mod clock;
@@ -71,7 +72,8 @@ pub(crate) struct World {
     pieces_kept: u64,
     /// The bytes that all members have written to their own checkpoints.
     checkpoint_bytes: u64,
-    /// In runs with a quota, the state after all committed entries: the checkers' model knows no sizes.
+    /// In runs with a quota, the state after all committed entries: the checkers' model knows no
+    /// sizes.
     sized: Option<Store>,
     /// For two machines, the starts between which the first has last connected to the second.
     connections: BTreeMap<(usize, usize), (u64, u64)>,
@@ -164,14 +166,14 @@ impl World {
         }
     }
 
-    // ---- Time ---------------------------------------------------------------------------------------
+    // ---- Time -----------------------------------------------------------------------------------
 
     fn add_in(&mut self, in_us: u64, event: Event) {
         self.queue.add(self.now_us.saturating_add(in_us), event);
     }
 
-    /// Plays the next event, unless it is after `until_us`, which is then the current time. Returns whether there was
-    /// one.
+    /// Plays the next event, unless it is after `until_us`, which is then the current time. Returns
+    /// whether there was one.
     pub(crate) fn step(&mut self, until_us: u64) -> bool {
         if self.queue.next_at_us().is_none_or(|at_us| at_us > until_us) {
             self.now_us = self.now_us.max(until_us);
@@ -250,8 +252,8 @@ impl World {
         self.members[member].held.as_mut()
     }
 
-    /// Whether the event is obsolete, because the member's start that it was meant for, or the phase of faults, is
-    /// over.
+    /// Whether the event is obsolete, because the member's start that it was meant for, or the
+    /// phase of faults, is over.
     fn is_for_nobody(&self, event: &Event) -> bool {
         match *event {
             Event::TargetedFault { member, start } | Event::Crash { member, start, .. } => {
@@ -260,7 +262,8 @@ impl World {
             Event::Boot { member, start } | Event::Resume { member, start } => {
                 self.members[member].start != start
             }
-            // A process checks by itself whether an input is meant for it, and a machine whether a message is.
+            // A process checks by itself whether an input is meant for it, and a machine whether a
+            // message is.
             Event::To { .. }
             | Event::Arrival { .. }
             | Event::Wire(_)
@@ -280,7 +283,7 @@ impl World {
         }
     }
 
-    // ---- To look at ---------------------------------------------------------------------------------
+    // ---- To look at -----------------------------------------------------------------------------
 
     /// The simulated time.
     pub(crate) fn now_us(&self) -> u64 {

@@ -1,9 +1,10 @@
-//! The network between members: two lanes for each pair, with delay, loss, duplication, reordering and cuts.
+//! The network between members: two lanes for each pair, with delay, loss, duplication, reordering
+//! and cuts.
 //!
-//! Each pair has one lane for messages that may be large and one for all others (behaviour P4): so a large message
-//! cannot delay a heartbeat. The lanes are the server's own, with its limits; a link takes the next message when it
-//! has transmitted the last. A cut drops messages that are sent while it lasts; those that were in flight before
-//! still arrive, perhaps much later.
+//! Each pair has one lane for messages that may be large and one for all others (behaviour P4): so
+//! a large message cannot delay a heartbeat. The lanes are the server's own, with its limits; a
+//! link takes the next message when it has transmitted the last. A cut drops messages that are sent
+//! while it lasts; those that were in flight before still arrive, perhaps much later.
 
 use tenure_raft::{NodeId, Time};
 use tenure_replica::{Lane, LaneBounds, PeerMessage};
@@ -124,7 +125,8 @@ impl Network {
         &mut self.links[link][usize::from(way.is_bulk)]
     }
 
-    /// A message from the member `from` to the member `to` is queued on `way`, or is returned if there is no space.
+    /// A message from the member `from` to the member `to` is queued on `way`, or is returned if
+    /// there is no space.
     #[must_use]
     pub(super) fn push(
         &mut self,
@@ -230,7 +232,8 @@ impl Network {
         message.size_bytes() as u64 * 1_000_000 / self.plan.bandwidth_bytes_per_s
     }
 
-    /// The latency of small events that cannot be lost: a client's request, the notice of a broken connection.
+    /// The latency of small events that cannot be lost: a client's request, the notice of a broken
+    /// connection.
     pub(super) fn delay_us(&mut self) -> u64 {
         delay_us(&self.plan, &mut self.random)
     }
@@ -270,7 +273,8 @@ impl Network {
         }
     }
 
-    /// Ends all random disturbances of messages except ordinary delays. Cuts stay, and so do queued messages.
+    /// Ends all random disturbances of messages except ordinary delays. Cuts stay, and so do queued
+    /// messages.
     pub(super) fn calm_down(&mut self) {
         self.disturbances.fill(None);
         self.plan.tail_ppm = 0;

@@ -1,7 +1,8 @@
 //! A running member: the server's own code, a [`Replica`] and its workers.
 //!
-//! Each worker does one job at a time. A job of the log begins (everything that does not wait for the disk is done),
-//! takes its time, and ends with the sync; a crash in between finds a write that is only in the page cache.
+//! Each worker does one job at a time. A job of the log begins (everything that does not wait for
+//! the disk is done), takes its time, and ends with the sync; a crash in between finds a write that
+//! is only in the page cache.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -146,7 +147,8 @@ pub(super) struct Process {
     pub(super) compacted: Vec<Changes>,
     /// The membership changes that operators wait for.
     pub(super) changes: BTreeMap<RequestId, MemberChange>,
-    /// The last leader that it has received from, and when by its own clock; `None` after that connection broke.
+    /// The last leader that it has received from, and when by its own clock; `None` after that
+    /// connection broke.
     pub(super) heard_leader: Option<(NodeId, Time)>,
     /// When the earliest timer event is due.
     pub(super) timer_at_us: Option<u64>,
@@ -266,8 +268,8 @@ impl Process {
         }
     }
 
-    /// Whether the cluster has the name of the member. A removed member need not be known by name, even if the core was
-    /// made to add it again.
+    /// Whether the cluster has the name of the member. A removed member need not be known by name,
+    /// even if the core was made to add it again.
     pub(super) fn is_known(&self) -> bool {
         let id = self.replica.node().id();
         let known = MemberInfo::of(self.replica.applied_configuration(), id);

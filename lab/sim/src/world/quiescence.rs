@@ -1,5 +1,5 @@
-//! The checks of a healed cluster: which probes completed, whether all members are equal, and whether anything is still
-//! pending.
+//! The checks of a healed cluster: which probes completed, whether all members are equal, and
+//! whether anything is still pending.
 
 use tenure_kv::KvReplica;
 use tenure_raft::{Learner, NodeId, Status};
@@ -65,7 +65,8 @@ impl World {
         probes.iter().any(|&probe| self.clients.each[probe].purpose == Purpose::Answered)
     }
 
-    /// Whether all of these probes have written and read. An earlier request may still have removed a member.
+    /// Whether all of these probes have written and read. An earlier request may still have removed
+    /// a member.
     pub(crate) fn has_responded_to_all(&self, probes: &[usize]) -> bool {
         let members = self.committed_members();
         probes
@@ -114,8 +115,8 @@ impl World {
         self.committed_members().iter().all(follows).then_some(leader)
     }
 
-    /// Leadership is transferred, and at that moment a follower is asked to change its own address. Returns the follower,
-    /// if there is one.
+    /// Leadership is transferred, and at that moment a follower is asked to change its own address.
+    /// Returns the follower, if there is one.
     pub(crate) fn move_follower(&mut self) -> Option<NodeId> {
         let leader = self.agreed_leader()?;
         let may_move = |&member: &usize| {

@@ -24,7 +24,7 @@ const MAX_CPU_US: u64 = 50;
 const PREPARE_BYTES: u64 = 16 << 10;
 
 impl World {
-    // ---- The log's worker ---------------------------------------------------------------------------
+    // ---- The log's worker -----------------------------------------------------------------------
 
     pub(super) fn start_log_job(&mut self, member: usize) {
         let it = &mut self.members[member];
@@ -82,7 +82,8 @@ impl World {
         self.on_disk_failed(member, &MemberError::Data(RecoveryError::Log(error)));
     }
 
-    /// Notifies the replica whether the log has space; while it has none, it is tried again from time to time.
+    /// Notifies the replica whether the log has space; while it has none, it is tried again from
+    /// time to time.
     fn look_at_log_space(&mut self, member: usize) {
         let it = &mut self.members[member];
         let Some(process) = &mut it.process else { return };
@@ -154,7 +155,7 @@ impl World {
         self.wake(member);
     }
 
-    // ---- The worker that executes entries ------------------------------------------------------------
+    // ---- The worker that executes entries -------------------------------------------------------
 
     /// Long-running entries take as long as the plan says, and the member continues meanwhile.
     pub(super) fn begin_to_apply(&mut self, member: usize, job: ApplyJob<Kv>) {
@@ -175,7 +176,7 @@ impl World {
         self.add_in(takes_us, Event::To { member, start, input: Input::ApplyDone });
     }
 
-    // ---- The checkpoints' worker --------------------------------------------------------------------
+    // ---- The checkpoints' worker ----------------------------------------------------------------
 
     pub(super) fn start_checkpoint_job(&mut self, member: usize) {
         let Some(process) = &mut self.members[member].process else { return };
@@ -216,7 +217,8 @@ impl World {
         self.add_in(takes_us + bytes_us, Event::To { member, start, input: Input::CheckpointDone });
     }
 
-    /// Sometimes a chunk of a checkpoint is read with one flipped bit. Returns whether this one was.
+    /// Sometimes a chunk of a checkpoint is read with one flipped bit. Returns whether this one
+    /// was.
     fn misreads(&mut self, done: &mut CheckpointDone) -> bool {
         let CheckpointDone::Loaded { chunk, .. } = done else { return false };
         let is_misread = self.random.chance(self.plan.disks.misread_ppm);
@@ -226,8 +228,8 @@ impl World {
         is_misread
     }
 
-    /// How long a job of the checkpoints takes; sometimes the disk stalls during it. A fault may hit a member in the
-    /// middle of it.
+    /// How long a job of the checkpoints takes; sometimes the disk stalls during it. A fault may
+    /// hit a member in the middle of it.
     fn checkpoint_job_us(&mut self, member: usize, job: &CheckpointJob<Kv>) -> u64 {
         let is_target = match job {
             CheckpointJob::Install { .. } => true,
@@ -260,7 +262,8 @@ impl World {
     }
 }
 
-/// How long a sync takes: sometimes a disk stalls, but not for so long that healing the member would not help.
+/// How long a sync takes: sometimes a disk stalls, but not for so long that healing the member
+/// would not help.
 fn sync_us(disks: &DiskPlan, random: &mut Random) -> u64 {
     let mean_us =
         if random.chance(disks.stall_ppm) { disks.mean_stall_us } else { disks.mean_sync_us };

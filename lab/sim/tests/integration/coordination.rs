@@ -1,6 +1,6 @@
-//! Scenarios of what services build on the store, by the numbers of `docs/internals/behaviours.md`: writes that are repeated,
-//! transactions, leases, and a lock with its fencing tokens, all under faults. The checkers verify the rules; each test
-//! checks that its scenario has occurred.
+//! Scenarios of what services build on the store, by the numbers of `docs/internals/behaviours.md`:
+//! writes that are repeated, transactions, leases, and a lock with its fencing tokens, all under
+//! faults. The checkers verify the rules; each test checks that its scenario has occurred.
 
 use tenure_sim::{Coverage, FaultPlan, Mark, Plan, run};
 
@@ -36,7 +36,8 @@ fn assert_reached(coverage: &Coverage, marks: &[Mark]) {
     }
 }
 
-/// All clients have a session. Those that do not learn what came of a write repeat it, at any member.
+/// All clients have a session. Those that do not learn what came of a write repeat it, at any
+/// member.
 #[test]
 fn l2_write_retried_until_answered_is_executed_once() {
     let coverage = play(31_000, 15, |plan| {
@@ -65,7 +66,8 @@ fn z5_z6_multi_key_writes_are_atomic_and_reads_see_completed_writes() {
     assert_reached(&coverage, &[Mark::Elected, Mark::ProcessCrashed]);
 }
 
-/// The clocks of the members drift as far as they may, and leaders are paused for longer than a lease lasts.
+/// The clocks of the members drift as far as they may, and leaders are paused for longer than a
+/// lease lasts.
 #[test]
 fn a1_a3_z3_while_a_lease_lasts_nobody_else_has_the_lock() {
     let coverage = play(34_000, 20, |plan| {
@@ -80,8 +82,8 @@ fn a1_a3_z3_while_a_lease_lasts_nobody_else_has_the_lock() {
     );
 }
 
-/// Clients forget their leases, and their claims end with them. The one that is next writes with a larger token; so may the
-/// configuration of another system be changed (Z7).
+/// Clients forget their leases, and their claims end with them. The one that is next writes with a
+/// larger token; so may the configuration of another system be changed (Z7).
 #[test]
 fn a2_a4_z4_z7_lock_passes_to_the_next_client_when_its_lease_expires() {
     let coverage = play(35_000, 20, |plan| {

@@ -71,7 +71,8 @@ fn intervention_on_an_unknown_machine_is_rejected() {
     Run::new(Plan::calm(1)).intervene(0, Intervention::Start { machine: 99 });
 }
 
-/// L2: the client has no response, for the member that had the write died. Meanwhile somebody else has written.
+/// L2: the client has no response, for the member that had the write died. Meanwhile somebody else
+/// has written.
 #[test]
 fn l2_resent_write_is_executed_once() {
     let mut quiet = Plan::calm(1);

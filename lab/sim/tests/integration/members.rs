@@ -1,6 +1,7 @@
-//! Scenarios of membership changes, by the numbers of `docs/internals/behaviours.md`: operators request other members, votes
-//! and quorums every few election timeouts, while all other faults happen too. The checkers verify that no rule is
-//! broken; each test checks that its scenario has occurred.
+//! Scenarios of membership changes, by the numbers of `docs/internals/behaviours.md`: operators
+//! request other members, votes and quorums every few election timeouts, while all other faults
+//! happen too. The checkers verify that no rule is broken; each test checks that its scenario has
+//! occurred.
 
 use tenure_sim::{Coverage, Mark, Plan, run};
 

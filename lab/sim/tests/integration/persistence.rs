@@ -1,5 +1,6 @@
-//! Scenarios of durability and of guarantees to clients, by the numbers of `docs/internals/behaviours.md`. The checkers verify
-//! that no rule is broken; each test checks that its scenario has occurred.
+//! Scenarios of durability and of guarantees to clients, by the numbers of
+//! `docs/internals/behaviours.md`. The checkers verify that no rule is broken; each test checks
+//! that its scenario has occurred.
 
 use tenure_sim::{ClientPlan, Coverage, DiskPlan, FaultPlan, Mark, Plan, Report, run};
 
@@ -26,8 +27,8 @@ fn assert_reached(coverage: &Coverage, marks: &[Mark]) {
     }
 }
 
-/// The checkers compare every message with the disk of its sender, and the recovered data after a crash with the data
-/// that was reported durable.
+/// The checkers compare every message with the disk of its sender, and the recovered data after a
+/// crash with the data that was reported durable.
 #[test]
 fn p1_state_is_persisted_before_messages_that_depend_on_it_are_sent() {
     let (coverage, _) = play(11_000, 10, |plan| {
@@ -67,8 +68,9 @@ fn p2_a_restarted_member_catches_up_by_the_log_or_by_a_checkpoint() {
     );
 }
 
-/// Without compaction the state grows, and each checkpoint finds only the end changed: some tens of kilobytes after a
-/// megabyte. If it were written whole each time, a run would write fifty times what it commits.
+/// Without compaction the state grows, and each checkpoint finds only the end changed: some tens of
+/// kilobytes after a megabyte. If it were written whole each time, a run would write fifty times
+/// what it commits.
 #[test]
 fn p3_checkpoints_cost_in_proportion_to_what_changed_and_bound_the_log() {
     const VALUE_BYTES: usize = 700;
@@ -77,8 +79,8 @@ fn p3_checkpoints_cost_in_proportion_to_what_changed_and_bound_the_log() {
         plan.clients =
             ClientPlan { think_us: 20_000, value_bytes: VALUE_BYTES, ..plan.clients.clone() };
         plan.clients.weights.compact = 0;
-        // In each run a checker verifies that the log is never longer than this, plus a bounded part for followers that
-        // are behind.
+        // In each run a checker verifies that the log is never longer than this, plus a bounded
+        // part for followers that are behind.
         (plan.replica.checkpoint_entries, plan.replica.catch_up_entries) = (20, 0);
         plan.replica.max_checkpoint_delay = 8;
         plan.replica.max_dead_checkpoint_bytes = 0;
@@ -97,7 +99,8 @@ fn p3_checkpoints_cost_in_proportion_to_what_changed_and_bound_the_log() {
     }
 }
 
-/// Deletes that are compacted away between two checkpoints, and crashes that show what the checkpoints hold.
+/// Deletes that are compacted away between two checkpoints, and crashes that show what the
+/// checkpoints hold.
 #[test]
 fn p3_deleted_and_compacted_keys_do_not_reappear() {
     let (coverage, _) = play(14_000, 15, |plan| {
@@ -138,7 +141,8 @@ fn l1_operations_on_any_member_are_linearizable() {
     assert!(answered > 5_000, "only {answered} operations were answered");
 }
 
-/// Leaders that have been deposed without knowing it, and leaders that were just elected, are asked for reads.
+/// Leaders that have been deposed without knowing it, and leaders that were just elected, are asked
+/// for reads.
 #[test]
 fn l3_read_index_reads_are_never_stale() {
     let (coverage, _) = play(16_000, 15, |plan| {

@@ -19,10 +19,11 @@ fn run_seeds(first: u64, count: u64, faults_us: u64, plan_of: impl Fn(u64) -> Pl
 #[test]
 fn f1_a_hundred_short_seeds_break_no_rule() {
     let mut coverage = run_seeds(201, 100, 6_000_000, Plan::of_seed);
-    // A situation that never occurred was not tested. Some are rare in so short a time: a write that is torn in
-    // a particular way, a disk that stalls for longer than a leader waits, one that returns corrupted data, a
-    // watcher that misses revisions which are then compacted, a full disk, and a member that is
-    // lost for good or finds damage (all tested below), and an election in a joint configuration (`members.rs`).
+    // A situation that never occurred was not tested. Some are rare in so short a time: a write
+    // that is torn in a particular way, a disk that stalls for longer than a leader waits, one that
+    // returns corrupted data, a watcher that misses revisions which are then compacted, a full
+    // disk, and a member that is lost for good or finds damage (all tested below), and an election
+    // in a joint configuration (`members.rs`).
     let rare = [
         Mark::TornTail,
         Mark::DiskStalled,
@@ -36,7 +37,8 @@ fn f1_a_hundred_short_seeds_break_no_rule() {
         Mark::DamageFound,
         Mark::SnapshotRequested,
     ];
-    // Any change to the messages gives every seed another run, and a few situations occur in only one seed of a hundred.
+    // Any change to the messages gives every seed another run, and a few situations occur in only
+    // one seed of a hundred.
     for from in (301..).step_by(50).take(9) {
         if coverage.missing().iter().all(|mark| rare.contains(mark)) {
             return;
@@ -73,7 +75,8 @@ fn a_log_that_has_used_up_its_reserve_waits_for_disk_space() {
     );
 }
 
-/// The others compact what a member needs while it is down, so only a snapshot gets it past that entry.
+/// The others compact what a member needs while it is down, so only a snapshot gets it past that
+/// entry.
 #[test]
 fn a_member_with_damaged_values_is_repaired_or_sent_a_snapshot() {
     let plan = |seed| {
@@ -113,8 +116,8 @@ fn typical_plan_breaks_no_rule() {
     assert!(coverage.count(Mark::ProcessCrashed) > 0 && coverage.count(Mark::PowerLost) > 0);
 }
 
-/// Small chunks over a slow network, frequent checkpoints, and busy clients: a member that is far behind must
-/// receive a complete checkpoint, and still find the log after it.
+/// Small chunks over a slow network, frequent checkpoints, and busy clients: a member that is far
+/// behind must receive a complete checkpoint, and still find the log after it.
 #[test]
 fn p2_a_member_far_behind_catches_up_under_load() {
     for seed in 1..=5 {
@@ -141,25 +144,29 @@ fn p2_a_member_far_behind_catches_up_under_load() {
     }
 }
 
-/// A member that joins takes a put in the very turn in which it installs its first snapshot, which is over the quota.
+/// A member that joins takes a put in the very turn in which it installs its first snapshot, which
+/// is over the quota.
 #[test]
 fn put_accepted_before_the_first_quota_check_is_not_a_violation() {
     run(Plan::of_seed(7_100_013_525)).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
-/// A leader is elected again, paused and replaced. Then it gets replies to the heartbeats of its earlier term.
+/// A leader is elected again, paused and replaced. Then it gets replies to the heartbeats of its
+/// earlier term.
 #[test]
 fn l3_a_reply_to_a_heartbeat_of_an_earlier_term_confirms_no_read() {
     run(Plan::of_seed(7_100_014_094)).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
-/// The change is committed at once, but reaches the asked member in a checkpoint that takes longer than a request may.
+/// The change is committed at once, but reaches the asked member in a checkpoint that takes longer
+/// than a request may.
 #[test]
 fn membership_change_delayed_by_a_slow_disk_is_not_a_violation() {
     run(Plan::of_seed(8_200_018_857)).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
-/// Two of seven members commit, and go on while the others are sent checkpoints, which takes many seconds.
+/// Two of seven members commit, and go on while the others are sent checkpoints, which takes many
+/// seconds.
 #[test]
 fn members_behind_slow_links_catch_up_from_the_retained_log() {
     run(Plan::of_seed(9_300_014_154)).unwrap_or_else(|failure| panic!("{failure}"));

@@ -10,8 +10,8 @@ const START_US: u64 = 5_000_000;
 const LASTS_US: u64 = 20_000_000;
 const TIMEOUT_MS: u32 = 4_000;
 
-/// Three members have a client each, which only sends pings. Returns which clients would have given up their connection: they got
-/// nothing for two thirds of their timeout.
+/// Three members have a client each, which only sends pings. Returns which clients would have given
+/// up their connection: they got nothing for two thirds of their timeout.
 fn disconnected(seed: u64, faults: &[Intervention]) -> [bool; 3] {
     let mut plan = Plan::calm(seed);
     (plan.members, plan.faults_us, plan.clients.count, plan.zookeeper_clients) =

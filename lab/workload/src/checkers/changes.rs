@@ -1,10 +1,10 @@
 //! Each revision is one change, the same for all clients, and never changes.
 //!
-//! All answers together show which operation created which revision, and what it wrote to its keys. No two
-//! operations share a revision, no operation has two (it would have been done twice), no client sees a write that
-//! was refused, or one that was not requested yet; and a key that is read at a revision shows its newest known
-//! change up to that revision. All this holds for serializable reads as well (state machine safety, paper §5.4.3, as
-//! visible to clients).
+//! All answers together show which operation created which revision, and what it wrote to its keys.
+//! No two operations share a revision, no operation has two (it would have been done twice), no
+//! client sees a write that was refused, or one that was not requested yet; and a key that is read
+//! at a revision shows its newest known change up to that revision. All this holds for serializable
+//! reads as well (state machine safety, paper §5.4.3, as visible to clients).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included};

@@ -1,5 +1,5 @@
-//! Checkers that check the clients' answers. Each checks the same history for another rule, and cites
-//! that rule.
+//! Checkers that check the clients' answers. Each checks the same history for another rule, and
+//! cites that rule.
 
 mod changes;
 mod order;

@@ -1,9 +1,10 @@
-//! Revisions respect real time: an operation that was answered comes before every operation that begins later
-//! (strict serializability), and the revisions define the order. So no response shows an older revision than any
-//! client had received before the request was sent, and a write creates a newer one.
+//! Revisions respect real time: an operation that was answered comes before every operation that
+//! begins later (strict serializability), and the revisions define the order. So no response shows
+//! an older revision than any client had received before the request was sent, and a write creates
+//! a newer one.
 //!
-//! A serializable read may be outdated. But the revisions of one member do not go backwards while its process
-//! lives: it has applied everything that its responses have shown.
+//! A serializable read may be outdated. But the revisions of one member do not go backwards while
+//! its process lives: it has applied everything that its responses have shown.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
-//! Linearizability of each group (Herlihy and Wing 1990), with the checker of `tenure-linearizability` and a model with three
-//! keys that is as simple as possible.
+//! Linearizability of each group (Herlihy and Wing 1990), with the checker of
+//! `tenure-linearizability` and a model with three keys that is as simple as possible.
 //!
-//! A response contains its revision, so the model requires that revisions grow. The revision of a write whose response
-//! was lost is unknown, unless another client has seen the written value.
+//! A response contains its revision, so the model requires that revisions grow. The revision of a
+//! write whose response was lost is unknown, unless another client has seen the written value.
 
 use std::collections::BTreeMap;
 
@@ -119,7 +119,8 @@ impl State {
             Ask::Swap { key, guard: Guard::Writer(id), .. } => {
                 self.key(key).is_some_and(|known| known.writer == id)
             }
-            // A write with an unknown revision was never seen, so no comparison by revision can match it.
+            // A write with an unknown revision was never seen, so no comparison by revision can
+            // match it.
             Ask::Swap { key, guard: Guard::ModRevision(revision), .. } => match self.key(key) {
                 None => revision == 0,
                 Some(known) => known.mod_revision == Some(revision),
@@ -127,7 +128,8 @@ impl State {
         }
     }
 
-    /// The state after a write that changes something, at this revision if it is known; `None` if that is impossible.
+    /// The state after a write that changes something, at this revision if it is known; `None` if
+    /// that is impossible.
     fn change(&self, input: &Input, revision: Option<i64>) -> Option<State> {
         if revision.is_some_and(|revision| revision <= self.revision) {
             return None;

@@ -55,7 +55,8 @@ impl Bucket for Directory {
                 DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
                 File::open(directory.join(".."))?.sync_all()?;
             }
-            // Not truncated: an attempt that has timed out may still be writing the same bytes, and may have renamed the file.
+            // Not truncated: an attempt that has timed out may still be writing the same bytes, and
+            // may have renamed the file.
             let mut file = File::options()
                 .write(true)
                 .create(true)
@@ -107,8 +108,8 @@ impl Bucket for Directory {
 
 /// The names and sizes of the files in a directory.
 ///
-/// A scan may miss a file that is created meanwhile and still see a later one, which would look like
-/// a gap. So a second scan adds the files that are no newer than those of the first.
+/// A scan may miss a file that is created meanwhile and still see a later one, which would look
+/// like a gap. So a second scan adds the files that are no newer than those of the first.
 fn list_files(directory: &Path) -> io::Result<BTreeMap<OsString, u64>> {
     let mut files = BTreeMap::new();
     let mut newest = None;

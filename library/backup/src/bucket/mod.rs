@@ -23,16 +23,19 @@ pub type Pending<'a, T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'a
 
 /// A store of named objects. Names have letters, digits, hyphens and one slash.
 ///
-/// Few guarantees are required. A failed or dropped request may still take effect at any later time. An object may be listed late,
-/// or while it is incomplete. The caller applies timeouts and retries.
+/// Few guarantees are required. A failed or dropped request may still take effect at any later
+/// time. An object may be listed late, or while it is incomplete. The caller applies timeouts and
+/// retries.
 pub trait Bucket: Debug + Send + Sync + 'static {
     /// Stores an object. A name is only ever reused with the same contents.
     fn put<'a>(&'a self, name: &'a str, object: Bytes) -> Pending<'a, ()>;
 
-    /// Reads an object. The error for a missing one has the kind [`NotFound`](io::ErrorKind::NotFound).
+    /// Reads an object. The error for a missing one has the kind
+    /// [`NotFound`](io::ErrorKind::NotFound).
     fn get<'a>(&'a self, name: &'a str) -> Pending<'a, Bytes>;
 
-    /// The names and sizes of all objects, or of those that have `directory` before their slash, in any order.
+    /// The names and sizes of all objects, or of those that have `directory` before their slash, in
+    /// any order.
     fn list<'a>(&'a self, directory: Option<&'a str>) -> Pending<'a, Vec<(String, u64)>>;
 
     /// Deletes an object, if it exists.

@@ -1,5 +1,5 @@
-//! A bucket of Amazon S3, or of a store that has its API. The endpoint, the region and the credentials come from the variables `AWS_…`,
-//! or from the machine's or the pod's role.
+//! A bucket of Amazon S3, or of a store that has its API. The endpoint, the region and the
+//! credentials come from the variables `AWS_…`, or from the machine's or the pod's role.
 //!
 //! Only plain PUT, GET, DELETE and complete listings are used. Stores differ in everything else.
 

@@ -173,8 +173,8 @@ impl Branch {
         !self.ranges.is_empty() || self.log.iter().any(|log| log.has_base)
     }
 
-    /// The last replay, if it has reached entries that the bucket no longer has. No object names its
-    /// successor, so this is the only evidence that the newest objects were deleted.
+    /// The last replay, if it has reached entries that the bucket no longer has. No object names
+    /// its successor, so this is the only evidence that the newest objects were deleted.
     pub(crate) fn replay_beyond_end(&self) -> Option<ReplayRecord> {
         self.last_replay
             .filter(|replay| !self.has_siblings && replay.index > self.uploaded().point.index)

@@ -145,8 +145,8 @@ impl Archive {
         // The time at which a range ends is a part of it.
         let ending = branch.ranges.iter().filter(|range| range.last.time == time);
         let certain = ending.map(|range| range.last.point.index).chain(cut.certain).min();
-        // A range begins at the time of its first base. The log cannot tell: after a gap it may begin
-        // later, and its later objects may be from a clock that was set back.
+        // A range begins at the time of its first base. The log cannot tell: after a gap it may
+        // begin later, and its later objects may be from a clock that was set back.
         let is_covered = |&index: &u64| {
             let beginning = branch.ranges.iter().find(|range| range.first.point.index == index);
             beginning.map_or(Some(index) == cut.possible, |range| range.first.time <= time)

@@ -1,6 +1,8 @@
-//! From a target to a state: loads a base, replays the log, and verifies both against what the cluster had.
+//! From a target to a state: loads a base, replays the log, and verifies both against what the
+//! cluster had.
 //!
-//! The result is exactly the state that was asked for, or an error. A restore never stops early at what it cannot read.
+//! The result is exactly the state that was asked for, or an error. A restore never stops early at
+//! what it cannot read.
 
 mod locate;
 
@@ -64,7 +66,8 @@ impl Plan {
         }
     }
 
-    /// A plan with the same end that starts from the last base that is not after `time`, or else from the first.
+    /// A plan with the same end that starts from the last base that is not after `time`, or else
+    /// from the first.
     #[must_use]
     pub fn since(self, time: Timestamp) -> Plan {
         Plan {
@@ -129,15 +132,17 @@ impl Plan {
 }
 
 impl Archive {
-    /// Creates the data directory of a member of a new cluster, as [`tenure_runtime::restore`] does, with the state at `target`. `timeline`
-    /// is required if the archive has several, unless the target is a point.
-    /// `machine` must be in its initial state. Returns the restored point.
+    /// Creates the data directory of a member of a new cluster, as [`tenure_runtime::restore`]
+    /// does, with the state at `target`. `timeline` is required if the archive has several, unless
+    /// the target is a point. `machine` must be in its initial state. Returns the restored point.
     ///
-    /// All members need the same state, and refuse each other otherwise. So restore the others to the point that is returned for the first.
+    /// All members need the same state, and refuse each other otherwise. So restore the others to
+    /// the point that is returned for the first.
     ///
     /// # Errors
     ///
-    /// See [`ArchiveError`]; the target must not be a cursor. The member cannot be started then, and the restore can be repeated.
+    /// See [`ArchiveError`]; the target must not be a cursor. The member cannot be started then,
+    /// and the restore can be repeated.
     pub async fn restore<M: StateMachine>(
         &self,
         options: &Options,

@@ -152,7 +152,7 @@ fn close(log: &mut Log, mut mark: ClockSample) -> Timestamp {
         mark = mark.advanced_to(log.clock.time);
         log.clock = mark;
     }
-    // Otherwise the wall clock was set while the cluster was idle. The old sample stays, so that the
-    // next entries show the jump.
+    // Otherwise the wall clock was set while the cluster was idle. The old sample stays, so that
+    // the next entries show the jump.
     mark.time
 }

@@ -31,8 +31,8 @@ impl Archive {
     /// Takes part in the backup until `member` stops. Call it on every member, each with
     /// [`max_unarchived_bytes`](field@tenure_runtime::Options::max_unarchived_bytes).
     ///
-    /// Failures, and even panics of the bucket, never stop the member. They are logged, shown in its
-    /// [metrics](tenure_runtime::metrics::ArchiveMetrics), and retried.
+    /// Failures, and even panics of the bucket, never stop the member. They are logged, shown in
+    /// its [metrics](tenure_runtime::metrics::ArchiveMetrics), and retried.
     ///
     /// # Errors
     ///

@@ -96,7 +96,8 @@ pub(super) async fn find_start<M: StateMachine>(context: &Context<M>) -> Start {
     }
 }
 
-/// A start without a gap, after the object that this member has heard of, or else after a listed one.
+/// A start without a gap, after the object that this member has heard of, or else after a listed
+/// one.
 pub(super) async fn find_tail<M: StateMachine>(
     context: &Context<M>,
     known: Option<Name>,

@@ -14,14 +14,16 @@ const MAX_DURATION: Duration = Duration::from_hours(100 * 365 * 24);
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Settings {
-    /// How often new entries are uploaded; 5 s by default. If the whole cluster is lost, so are about this interval's writes.
+    /// How often new entries are uploaded; 5 s by default. If the whole cluster is lost, so are
+    /// about this interval's writes.
     pub interval: Duration,
     /// For how long every state stays restorable; 7 days by default.
     pub retention: Duration,
     /// The maximum time between two base snapshots; a day by default.
     pub base_interval: Duration,
-    /// A new base snapshot is also taken when the log since the last one reaches both that snapshot's size and this minimum; 64 MiB by
-    /// default. This bounds both the upload volume and the replay time.
+    /// A new base snapshot is also taken when the log since the last one reaches both that
+    /// snapshot's size and this minimum; 64 MiB by default. This bounds both the upload volume and
+    /// the replay time.
     pub min_log_bytes: u64,
     /// The size at which an object is closed and the next one is started; 8 MiB by default.
     pub object_bytes: usize,

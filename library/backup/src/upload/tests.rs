@@ -1,4 +1,5 @@
-//! An embedded state machine in a simulated cluster. The faults of buckets are the subject of `tenure-server-sim`.
+//! An embedded state machine in a simulated cluster. The faults of buckets are the subject of
+//! `tenure-server-sim`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

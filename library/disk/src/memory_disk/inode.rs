@@ -1,4 +1,5 @@
-//! One file of the simulated disk: its content, and the content before each write that is not durable yet.
+//! One file of the simulated disk: its content, and the content before each write that is not
+//! durable yet.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +19,8 @@ pub(super) struct Inode {
 #[derive(Clone, Debug)]
 struct OldSector {
     bytes: [u8; SECTOR_BYTES],
-    /// A sync of the write that replaced this has failed, and the system considers the sector clean.
+    /// A sync of the write that replaced this has failed, and the system considers the sector
+    /// clean.
     taken_for_clean: bool,
 }
 
@@ -55,7 +57,8 @@ impl Inode {
 
     pub(super) fn sync(&mut self) {
         self.durable_len = self.content.len();
-        // A sector that was written since a failed sync is written completely; one that was not stays lost.
+        // A sector that was written since a failed sync is written completely; one that was not
+        // stays lost.
         self.unsynced.retain(|_, versions| versions.iter().all(|version| version.taken_for_clean));
     }
 

@@ -1,7 +1,7 @@
 //! Pseudorandom numbers, the same for the same seed.
 
-/// A small pseudorandom number generator (Steele, Lea and Flood, "Fast splittable pseudorandom number
-/// generators", OOPSLA 2014).
+/// A small pseudorandom number generator (Steele, Lea and Flood, "Fast splittable pseudorandom
+/// number generators", OOPSLA 2014).
 pub(super) struct SplitMix64(pub(super) u64);
 
 impl SplitMix64 {

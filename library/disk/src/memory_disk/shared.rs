@@ -1,4 +1,5 @@
-//! The shared files of the disk in memory. They have no mutable state, so copies of a simulation can share them.
+//! The shared files of the disk in memory. They have no mutable state, so copies of a simulation
+//! can share them.
 
 use std::io;
 

@@ -1,8 +1,9 @@
 //! Appends that bypass the page cache (`O_DIRECT`).
 //!
-//! A log is written once and seldom read. Through the page cache, each append allocates pages, and displaces data that is read. Direct
-//! I/O needs the offset, the length and the memory to be aligned, so an append writes the last partial block again, as the page cache
-//! would. The file must still be synced: the device has a cache of its own.
+//! A log is written once and seldom read. Through the page cache, each append allocates pages, and
+//! displaces data that is read. Direct I/O needs the offset, the length and the memory to be
+//! aligned, so an append writes the last partial block again, as the page cache would. The file
+//! must still be synced: the device has a cache of its own.
 
 use std::cell::Cell;
 use std::fs::File;
@@ -14,11 +15,12 @@ use std::os::unix::fs::FileExt;
 const BLOCK_BYTES: usize = 4096;
 /// How much is zeroed with one direct write.
 const DIRECT_ZEROS_BYTES: u64 = 1 << 20;
-/// How much is zeroed with one buffered write. Linux caches a file in chunks as large as the writes that filled it, and each later
-/// write and sync of a few bytes walks through its whole chunk.
+/// How much is zeroed with one buffered write. Linux caches a file in chunks as large as the writes
+/// that filled it, and each later write and sync of a few bytes walks through its whole chunk.
 const BUFFERED_ZEROS_BYTES: u64 = 16 << 10;
 
-/// The state of direct I/O for one open file. The flag is switched on that descriptor, so a file does not need a second one.
+/// The state of direct I/O for one open file. The flag is switched on that descriptor, so a file
+/// does not need a second one.
 #[derive(Debug)]
 pub(crate) struct DirectIo {
     /// False once the file system has refused it.
@@ -50,7 +52,8 @@ impl DirectIo {
         self.buffered(file)?.write_all_at(data, offset)
     }
 
-    /// Writes `data`, and zeros up to the end of its last block. Where direct I/O is not supported, it writes only `data`.
+    /// Writes `data`, and zeros up to the end of its last block. Where direct I/O is not supported,
+    /// it writes only `data`.
     pub(crate) fn append(&mut self, file: &File, offset: u64, data: &[u8]) -> io::Result<()> {
         if self.is_wanted {
             match self.write_blocks(file, offset, data) {

@@ -45,7 +45,8 @@ pub async fn main() -> Fallible<()> {
     Ok(member.shutdown().await?)
 }
 
-/// Keeps one report in the queue. No other leader can enqueue one between this read and this proposal.
+/// Keeps one report in the queue. No other leader can enqueue one between this read and this
+/// proposal.
 async fn schedule_reports(leader: Leader<Queue>) {
     let period = env::var("REPORT_SECONDS").ok().and_then(|it| it.parse().ok()).unwrap_or(3600);
     loop {

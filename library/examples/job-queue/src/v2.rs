@@ -1,4 +1,5 @@
-//! The second release: jobs have priorities, and claims are counted. `diff v1.rs v2.rs` shows all that an upgrade needs.
+//! The second release: jobs have priorities, and claims are counted. `diff v1.rs v2.rs` shows all
+//! that an upgrade needs.
 
 #[cfg(not(test))]
 mod service;
@@ -57,7 +58,8 @@ impl StateMachine for Queue {
                 Some((id, self.jobs.entry(id).or_insert(job).clone()))
             }
             Command::Claim { seconds } => {
-                // Below level 2 all priorities are 0, so this is the job that the first release picks.
+                // Below level 2 all priorities are 0, so this is the job that the first release
+                // picks.
                 let ready = self.jobs.iter_mut().filter(|(_, job)| job.claimed_until_us.is_none());
                 let (&id, job) = ready.min_by_key(|(_, job)| u8::MAX - job.priority)?;
                 self.claims += u64::from(context.feature_level >= 2);

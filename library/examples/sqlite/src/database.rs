@@ -13,7 +13,8 @@ use tempfile::NamedTempFile;
 use tenure_runtime::capability::{OwnStorage, SlowCommands};
 use tenure_runtime::{Capabilities, Context, Index, SnapshotReader, SnapshotWriter, StateMachine};
 
-/// Functions whose results would differ between members, or between a connection and its successor after a restart.
+/// Functions whose results would differ between members, or between a connection and its successor
+/// after a restart.
 const NONDETERMINISTIC: &str = "random randomblob date time datetime julianday unixepoch strftime timediff current_date \
                                 current_time current_timestamp changes total_changes last_insert_rowid";
 /// The limit for one statement, in instructions of SQLite's virtual machine.
@@ -30,12 +31,14 @@ impl Database {
     /// Opens the file, or creates it.
     pub fn open(path: &Path) -> rusqlite::Result<Database> {
         let connection = Connection::open(path)?;
-        // A power loss may undo the last transactions, but does not corrupt the file. They are applied again from the log.
+        // A power loss may undo the last transactions, but does not corrupt the file. They are
+        // applied again from the log.
         connection.execute_batch(
             "PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL;
              CREATE TABLE IF NOT EXISTS _raft AS SELECT 0 AS applied",
         )?;
-        // Replacing the functions, unlike an authorizer, also covers their use in the default of a column.
+        // Replacing the functions, unlike an authorizer, also covers their use in the default of a
+        // column.
         for name in NONDETERMINISTIC.split_whitespace() {
             connection.create_scalar_function(name, -1, FunctionFlags::SQLITE_UTF8, move |_| {
                 Err::<i64, _>(Error::UserFunctionError(
@@ -47,7 +50,8 @@ impl Database {
         Ok(Database { connection, directory: path.parent().unwrap_or(path).to_owned(), applied })
     }
 
-    /// Runs `sql`, and stores `index`, in one transaction. The inner error is the fault of the SQL, and the same on all members.
+    /// Runs `sql`, and stores `index`, in one transaction. The inner error is the fault of the SQL,
+    /// and the same on all members.
     fn execute(&mut self, index: Index, sql: &str) -> rusqlite::Result<Result<(), String>> {
         let connection = &self.connection;
         connection.execute_batch("BEGIN IMMEDIATE")?;
@@ -150,7 +154,8 @@ fn stored_index(connection: &Connection) -> rusqlite::Result<Index> {
     connection.query_row("SELECT applied FROM _raft", [], |row| row.get(0).map(Index))
 }
 
-/// Refuses what would leave the transaction, touch the stored index, or create state outside the file.
+/// Refuses what would leave the transaction, touch the stored index, or create state outside the
+/// file.
 fn authorize(context: AuthContext) -> Authorization {
     use AuthAction::{
         AlterTable, Attach, CreateIndex, CreateTrigger, Delete, DropTable, Insert, Pragma,

@@ -1,5 +1,5 @@
-//! Drawn histories with a known verdict (see `common`): typical anomalies of a broken replicated register, and
-//! histories that only look like anomalies.
+//! Drawn histories with a known verdict (see `common`): typical anomalies of a broken replicated
+//! register, and histories that only look like anomalies.
 
 use tenure_linearizability::Verdict;
 
@@ -366,8 +366,8 @@ E        [rk4]
     );
 }
 
-/// The write of 0 changes nothing at the beginning, where it is also possible: it explains the read only after the
-/// other write.
+/// The write of 0 changes nothing at the beginning, where it is also possible: it explains the read
+/// only after the other write.
 #[test]
 fn write_of_the_current_value_may_linearize_later() {
     right(
@@ -416,8 +416,8 @@ fn client_order_holds_across_operations_without_a_response() {
     assert!(!verdict_of(&NUMBERS, &history).is_linearizable());
 }
 
-/// Two unknown writes of the same value at the same time: the reader's own write comes after its read, so only the
-/// other one explains it.
+/// Two unknown writes of the same value at the same time: the reader's own write comes after its
+/// read, so only the other one explains it.
 #[test]
 fn identical_unknown_writes_of_different_clients_are_distinguished() {
     use crate::common::{Input, Output};
@@ -464,7 +464,8 @@ A  [wk1] [wj1]
 B    [ak0j1   ]
 ",
     );
-    // Each key by itself would be linearizable: two snapshots that disagree about which write was first.
+    // Each key by itself would be linearizable: two snapshots that disagree about which write was
+    // first.
     wrong(
         "ak0j1",
         "

@@ -1,5 +1,5 @@
-//! Histories as long as those of a real test: they are checked in few steps, and errors in them are found. The tests
-//! count steps, not seconds, so that the result is the same on every machine.
+//! Histories as long as those of a real test: they are checked in few steps, and errors in them are
+//! found. The tests count steps, not seconds, so that the result is the same on every machine.
 
 use tenure_linearizability::{History, OpId, Verdict, check};
 
@@ -115,8 +115,8 @@ fn exhausted_step_budget_is_not_a_pass() {
     assert!(check(&NUMBERS, &history, 2).is_linearizable());
 }
 
-/// Twenty concurrent operations that are possible in any order, and a read that no order explains: the partition of `j`
-/// is given up, but the violation of `k` is still certain.
+/// Twenty concurrent operations that are possible in any order, and a read that no order explains:
+/// the partition of `j` is given up, but the violation of `k` is still certain.
 #[test]
 fn violation_is_found_even_if_another_partition_exhausts_the_budget() {
     let mut history = History::new();
@@ -167,8 +167,8 @@ fn a_verdict_does_not_depend_on_how_the_history_was_recorded() {
     }
 }
 
-/// Comparing sets of unknown operations takes time too, and the budget limits it: twelve unknown operations set ten
-/// bits in any order, which leads to few states in many ways.
+/// Comparing sets of unknown operations takes time too, and the budget limits it: twelve unknown
+/// operations set ten bits in any order, which leads to few states in many ways.
 #[test]
 fn step_budget_also_counts_work_outside_the_model() {
     use std::cell::Cell;

@@ -1,4 +1,5 @@
-//! The checker compared with a version that is too simple to be wrong: it tries all orders of all subsets.
+//! The checker compared with a version that is too simple to be wrong: it tries all orders of all
+//! subsets.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,8 @@ use tenure_linearizability::{History, Model, Operation, Verdict, check};
 
 use crate::common::{Input, Numbered, Numbers, Output, STEPS, draw, verdict_of};
 
-/// Whether the model and the times allow some order of all completed operations and some of the others.
+/// Whether the model and the times allow some order of all completed operations and some of the
+/// others.
 fn is_linearizable_by_trying_all(model: &Numbers, history: &Numbered) -> bool {
     let operations: Vec<&Operation<Input, Output>> =
         history.operations().map(|(_, operation)| operation).collect();
@@ -35,8 +37,8 @@ fn try_all(
     })
 }
 
-/// The maximum number of completed operations in an order that need not contain all of them. But with each operation it
-/// must contain all that were completed before its call.
+/// The maximum number of completed operations in an order that need not contain all of them. But
+/// with each operation it must contain all that were completed before its call.
 fn longest_by_trying_all(
     model: &Numbers,
     operations: &[&Operation<Input, Output>],
@@ -69,8 +71,8 @@ fn is_allowed(model: &Numbers, operations: &[&Operation<Input, Output>], order: 
             .is_some()
 }
 
-/// Whether `one` was completed before `two` was called; at equal times, the order of recording decides if they have the
-/// same client.
+/// Whether `one` was completed before `two` was called; at equal times, the order of recording
+/// decides if they have the same client.
 fn is_before(operations: &[&Operation<Input, Output>], one: usize, two: usize) -> bool {
     let first = operations[one];
     let second = operations[two];
@@ -175,8 +177,8 @@ proptest! {
         agree(&Numbers { partitioned: true }, &history_of(&sketches))?;
     }
 
-    /// Partitions give the same verdict as the whole history: with distinct times, so that the order of calls and
-    /// answers is known.
+    /// Partitions give the same verdict as the whole history: with distinct times, so that the
+    /// order of calls and answers is known.
     #[test]
     fn verdict_for_two_keys_matches_brute_force(
         sketches in proptest::collection::vec(sketch(&['j', 'k'], 1..4), 0..=6),
@@ -193,8 +195,8 @@ proptest! {
         prop_assert_eq!(alone, whole);
     }
 
-    /// A history of a correct register is linearizable, however long it is; with one read of a value that was never
-    /// written it is not.
+    /// A history of a correct register is linearizable, however long it is; with one read of a
+    /// value that was never written it is not.
     #[test]
     fn register_histories_pass_and_an_invented_read_fails(
         sketches in proptest::collection::vec(sketch_with(&['k'], 0..4, 0.95), 20..200),
@@ -214,8 +216,9 @@ proptest! {
     }
 }
 
-/// The sketches with the responses of a register, where each operation takes effect at a moment between its call and its
-/// response. Every second pending operation takes effect, at some time after its call.
+/// The sketches with the responses of a register, where each operation takes effect at a moment
+/// between its call and its response. Every second pending operation takes effect, at some time
+/// after its call.
 fn answered_by_a_register(model: &Numbers, sketches: &[Sketch], moments: &[u64]) -> Vec<Sketch> {
     let mut sketches = sketches.to_vec();
     let plain = history_of(&sketches);

@@ -5,10 +5,11 @@ use std::net::IpAddr;
 
 use tenure_tls::Certificate;
 
-/// Succeeds if the certificate has the address, a name that resolves to it, or one that it resolves to; or no names at all.
+/// Succeeds if the certificate has the address, a name that resolves to it, or one that it resolves
+/// to; or no names at all.
 ///
-/// The system's resolver returns only the first name of an address, and a pod behind two services has several. So the
-/// `expected_hosts` that a wildcard covers are resolved too.
+/// The system's resolver returns only the first name of an address, and a pod behind two services
+/// has several. So the `expected_hosts` that a wildcard covers are resolved too.
 pub(super) async fn check(
     certificate: &Certificate,
     address: IpAddr,
@@ -20,7 +21,8 @@ pub(super) async fn check(
     if names_nothing || certificate.is_for(&address.to_string()) {
         return Ok(());
     }
-    // The lookups run side by side: a certificate often has names that no resolver here answers for.
+    // The lookups run side by side: a certificate often has names that no resolver here answers
+    // for.
     let mut lookups = tokio::task::JoinSet::new();
     let (wildcards, exact): (Vec<_>, Vec<_>) =
         names.iter().cloned().partition(|name| name.starts_with("*."));
@@ -49,8 +51,8 @@ pub(super) async fn check(
     Err(io::Error::new(io::ErrorKind::PermissionDenied, why))
 }
 
-/// Here a wildcard stands for any number of labels, as in etcd: the name of a pod in Kubernetes has one more than those
-/// that certificates are usually made for.
+/// Here a wildcard stands for any number of labels, as in etcd: the name of a pod in Kubernetes has
+/// one more than those that certificates are usually made for.
 fn covers(name: &str, host: &str) -> bool {
     let host = host.trim_end_matches('.').to_ascii_lowercase();
     match name.strip_prefix('*').filter(|domain| domain.starts_with('.')) {
@@ -80,7 +82,8 @@ mod tests {
             );
             let certificate =
                 Certificate::parse(made.expect("a certificate").cert.der()).expect("it is valid");
-            // The second counts as a name, resolves without a name server, and is not what a reverse lookup returns.
+            // The second counts as a name, resolves without a name server, and is not what a
+            // reverse lookup returns.
             let expected_hosts = vec!["127.0.0.1".to_owned(), "127.1".to_owned()];
             assert_eq!(
                 check(&certificate, loopback, expected_hosts).await.is_ok(),

@@ -21,7 +21,8 @@ const KEY_FILE: &str = "key.pem";
 /// Tells whether a file has changed, or another one has taken its name.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Stamp {
-    /// `ctime`, in seconds and nanoseconds. `cp -p` and reproducible builds keep the time of modification.
+    /// `ctime`, in seconds and nanoseconds. `cp -p` and reproducible builds keep the time of
+    /// modification.
     changed: (i64, i64),
     length: u64,
     inode: u64,

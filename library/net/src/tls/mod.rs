@@ -1,8 +1,8 @@
-//! Encryption of both ports: certificates, keys, CAs and revocation lists, which are read again when their files
-//! change.
+//! Encryption of both ports: certificates, keys, CAs and revocation lists, which are read again
+//! when their files change.
 //!
-//! The handshake needs a certificate of a trusted CA that also passes the `Rules`, which know the names that are allowed and
-//! the certificates that were revoked.
+//! The handshake needs a certificate of a trusted CA that also passes the `Rules`, which know the
+//! names that are allowed and the certificates that were revoked.
 
 mod address;
 mod files;
@@ -40,7 +40,8 @@ pub struct Tls {
 /// What the files contained.
 struct Loaded {
     stamps: Vec<Option<Stamp>>,
-    /// The files at the last failed attempt. It is repeated, since its cause may not be in them, but logged only once.
+    /// The files at the last failed attempt. It is repeated, since its cause may not be in them,
+    /// but logged only once.
     failed: Vec<Option<Stamp>>,
     contents: Arc<Contents>,
 }
@@ -53,7 +54,8 @@ struct Contents {
 }
 
 impl Tls {
-    /// Loads the certificates for a port with these URLs. Without any, it can still connect to servers that require no client certificate.
+    /// Loads the certificates for a port with these URLs. Without any, it can still connect to
+    /// servers that require no client certificate.
     pub fn for_urls(
         settings: &TlsSettings,
         protocol: &TlsProtocol,
@@ -70,7 +72,8 @@ impl Tls {
         Ok(Arc::new(Tls::new(settings, protocol, hosts)?))
     }
 
-    /// Reads the files. `hosts` are the names of a certificate that is generated, if the settings ask for one.
+    /// Reads the files. `hosts` are the names of a certificate that is generated, if the settings
+    /// ask for one.
     fn new(
         settings: &TlsSettings,
         protocol: &TlsProtocol,
@@ -102,7 +105,8 @@ impl Tls {
         })
     }
 
-    /// The contents of the files as they are now. If they are invalid, the former ones remain in force.
+    /// The contents of the files as they are now. If they are invalid, the former ones remain in
+    /// force.
     fn contents(&self) -> Arc<Contents> {
         let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
         let stamps = stamps(&self.settings);
@@ -135,8 +139,8 @@ impl Tls {
         Ok(Stream::Encrypted(Box::new(TlsStream::Server(stream))))
     }
 
-    /// Checks that an accepted connection comes from an address that its certificate names, if the settings ask for that.
-    /// `expected_hosts` are the names of the peers that may connect.
+    /// Checks that an accepted connection comes from an address that its certificate names, if the
+    /// settings ask for that. `expected_hosts` are the names of the peers that may connect.
     pub async fn check_address(
         &self,
         stream: &Stream,
@@ -203,7 +207,8 @@ impl Contents {
             let http2 = settings.offers_http2.then(|| b"h2".to_vec());
             server.alpn_protocols = http2.into_iter().chain([b"http/1.1".to_vec()]).collect();
             if authorities.is_some() {
-                // A client that resumes a session shows no certificate: one that has expired since would stay valid.
+                // A client that resumes a session shows no certificate: one that has expired since
+                // would stay valid.
                 server.session_storage = Arc::new(NoServerSessionStorage {});
                 server.send_tls13_tickets = 0;
             }

@@ -1,4 +1,5 @@
-//! What a certificate needs besides a trusted CA: it must not be revoked, and must have an allowed name.
+//! What a certificate needs besides a trusted CA: it must not be revoked, and must have an allowed
+//! name.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -12,7 +13,8 @@ use crate::tls_settings::TlsSettings;
 pub(super) struct Rules {
     allowed_cns: Vec<String>,
     allowed_hostnames: Vec<String>,
-    /// The serial numbers of revoked certificates. As in etcd, it does not matter which CA has revoked them.
+    /// The serial numbers of revoked certificates. As in etcd, it does not matter which CA has
+    /// revoked them.
     revoked: Mutex<BTreeSet<Vec<u8>>>,
 }
 

@@ -80,7 +80,8 @@ impl TlsProtocol {
         }
     }
 
-    /// The listed cipher suites that have no effect. Hardening guides list some that rustls lacks, so they are no error.
+    /// The listed cipher suites that have no effect. Hardening guides list some that rustls lacks,
+    /// so they are no error.
     pub(super) fn unsupported_suites(&self) -> Vec<&str> {
         let is_supported = |name: &&str| {
             aws_lc_rs::ALL_CIPHER_SUITES

@@ -1,4 +1,5 @@
-//! What entries cost the cores of three nodes together, with 1, 64 and 1,024 in flight: `cargo bench -p tenure-raft --bench core`.
+//! What entries cost the cores of three nodes together, with 1, 64 and 1,024 in flight:
+//! `cargo bench -p tenure-raft --bench core`.
 
 mod three_nodes;
 

@@ -1,4 +1,5 @@
-//! Three nodes of `tenure-raft` in one thread. Messages arrive and writes finish at once. `bench/cores` uses this file, too.
+//! Three nodes of `tenure-raft` in one thread. Messages arrive and writes finish at once.
+//! `bench/cores` uses this file, too.
 
 use std::collections::VecDeque;
 

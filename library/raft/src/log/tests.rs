@@ -135,7 +135,8 @@ fn server(id: u64) -> NodeId {
 
 #[derive(Clone, Debug)]
 enum Action {
-    /// A leader's slice after one of our entries, `back` from the end, with these terms or later ones.
+    /// A leader's slice after one of our entries, `back` from the end, with these terms or later
+    /// ones.
     Splice {
         back: u64,
         steps: Vec<u64>,
@@ -271,8 +272,8 @@ impl Pair {
         assert_eq!(self.log.applied_snapshot(), snapshot_at(&self.log, applied));
     }
 
-    /// The result of a restart: everything durable, and the snapshot. This many of the entries in the snapshot are not
-    /// read.
+    /// The result of a restart: everything durable, and the snapshot. This many of the entries in
+    /// the snapshot are not read.
     fn restart(&mut self, unread: u64) {
         let keep = self.log.persisted_index.max(self.log.commit_index).0 as usize;
         self.list.entries.truncate(keep);
@@ -336,7 +337,8 @@ proptest! {
     }
 }
 
-/// Every log of up to five entries with terms up to three, queried with every entry id, compacted at every index.
+/// Every log of up to five entries with terms up to three, queried with every entry id, compacted
+/// at every index.
 #[test]
 fn last_not_after_is_right_for_every_small_log() {
     for code in 0..4_u64.pow(5) {
@@ -400,7 +402,8 @@ fn entry_with_an_earlier_timestamp_is_rejected() {
     assert_eq!(pair.log.last_time(), last);
 }
 
-/// Only conflicting entries are truncated. Truncating committed entries is a bug, and stops the server.
+/// Only conflicting entries are truncated. Truncating committed entries is a bug, and stops the
+/// server.
 #[test]
 #[should_panic(expected = "a committed entry is never deleted")]
 fn truncating_committed_entries_panics() {

@@ -1,14 +1,15 @@
 //! The unfinished writes, and what each of them proves once it is done.
 //!
-//! A completed write means "everything up to this index is durable". That was true for the log at the time of
-//! the request. If the log was truncated since, the same indexes may have other entries whose writes are
-//! still in progress (the append ABA race):
+//! A completed write means "everything up to this index is durable". That was true for the log at
+//! the time of the request. If the log was truncated since, the same indexes may have other entries
+//! whose writes are still in progress (the append ABA race):
 //!
 //! 1. B appends 5@2 (write a).
 //! 2. Leader C replaces it by 5@3 (write b).
 //! 3. Leader D replaces that by 5@2 again (write c).
-//! 4. Write a completes: 5@2 is in B's log and on its disk, but b is about to overwrite it. If B now
-//!    acknowledged 5 to D and lost power after b, the entry would be lost although it was counted.
+//! 4. Write a completes: 5@2 is in B's log and on its disk, but b is about to overwrite it. If B
+//!    now acknowledged 5 to D and lost power after b, the entry would be lost although it was
+//!    counted.
 //!
 //! So a truncation limits what every earlier write proves. The transcript
 //! `an_old_write_cannot_vouch_for_a_rewritten_index` shows it.

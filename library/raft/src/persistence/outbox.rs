@@ -1,8 +1,9 @@
 //! The output of a server: its effects, and the messages that wait for its disk.
 //!
-//! Every message contains the term of its sender. That is a promise: this server will never again act in an older term,
-//! nor vote twice in this one. So no message is sent before the term and the vote are durable, and no acknowledgement
-//! before the acknowledged entries are (paper figure 2: "updated on stable storage before responding to RPCs").
+//! Every message contains the term of its sender. That is a promise: this server will never again
+//! act in an older term, nor vote twice in this one. So no message is sent before the term and the
+//! vote are durable, and no acknowledgement before the acknowledged entries are (paper figure 2:
+//! "updated on stable storage before responding to RPCs").
 
 use std::collections::VecDeque;
 
@@ -26,8 +27,9 @@ pub(crate) struct Outbox {
     /// Those that are known to be durable.
     durable_hard_state: HardState,
     writes: Writes,
-    /// Messages that must not be sent before the current writes are durable. While the disk is stalled they would
-    /// accumulate without bound, so messages beyond [`MAX_AFTER_DISK`] are dropped, which is allowed for any message.
+    /// Messages that must not be sent before the current writes are durable. While the disk is
+    /// stalled they would accumulate without bound, so messages beyond [`MAX_AFTER_DISK`] are
+    /// dropped, which is allowed for any message.
     after_disk: Vec<Envelope>,
     effects: VecDeque<Effect>,
 }
@@ -46,7 +48,7 @@ impl Outbox {
         }
     }
 
-    // ---- Term and vote ------------------------------------------------------------------------------
+    // ---- Term and vote --------------------------------------------------------------------------
 
     pub(crate) fn hard_state(&self) -> HardState {
         self.hard_state
@@ -69,8 +71,9 @@ impl Outbox {
     pub(crate) fn begin_term(&mut self, term: Term, voted_for: Option<NodeId>) {
         assert!(term > self.current_term(), "terms only grow (paper §5.1)");
         self.hard_state = HardState { current_term: term, voted_for };
-        // These messages belong to a term that is over, and may acknowledge entries that the next leader is about to
-        // replace. `Write::merge` has the same rule for messages that were passed to the caller already.
+        // These messages belong to a term that is over, and may acknowledge entries that the next
+        // leader is about to replace. `Write::merge` has the same rule for messages that were
+        // passed to the caller already.
         self.after_disk.clear();
     }
 
@@ -80,7 +83,7 @@ impl Outbox {
         self.hard_state.voted_for = Some(candidate);
     }
 
-    // ---- Effects ------------------------------------------------------------------------------------
+    // ---- Effects --------------------------------------------------------------------------------
 
     pub(crate) fn push(&mut self, effect: Effect) {
         self.effects.push_back(effect);
@@ -109,8 +112,8 @@ impl Outbox {
         }
     }
 
-    /// Sends the messages that waited for a write that is now done. Most messages are part of the write itself; these
-    /// were added while it was in progress.
+    /// Sends the messages that waited for a write that is now done. Most messages are part of the
+    /// write itself; these were added while it was in progress.
     pub(crate) fn send_what_waited(&mut self, log: &RaftLog) {
         if self.after_disk.is_empty() {
             return;
@@ -140,7 +143,7 @@ impl Outbox {
         self.after_disk.len()
     }
 
-    // ---- The disk -----------------------------------------------------------------------------------
+    // ---- The disk -------------------------------------------------------------------------------
 
     /// Requests a write, if there is anything to write.
     #[inline]
@@ -156,8 +159,8 @@ impl Outbox {
         self.push(Effect::Persist(Write { hard_state, entries, token, then_send }));
     }
 
-    /// The write `token`, and every write before it, is durable. Returns the last index that is durable because of it;
-    /// none if it was reported already.
+    /// The write `token`, and every write before it, is durable. Returns the last index that is
+    /// durable because of it; none if it was reported already.
     pub(crate) fn on_persisted(&mut self, token: WriteToken) -> Option<Index> {
         let durable = self.writes.complete(token)?;
         self.durable_hard_state = durable.hard_state;

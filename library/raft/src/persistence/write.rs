@@ -4,8 +4,8 @@ use std::fmt;
 
 use crate::{Entry, EntryId, Envelope, HardState};
 
-/// Identifies one write, so that its completion does not count for a later write at the same indexes. Tokens increase;
-/// writes complete in the order of the requests.
+/// Identifies one write, so that its completion does not count for a later write at the same
+/// indexes. Tokens increase; writes complete in the order of the requests.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct WriteToken {
     /// Counts the attempts of this node since it started.
@@ -22,31 +22,34 @@ impl fmt::Display for WriteToken {
 
 /// A write to the disk, and the messages that wait for it.
 ///
-/// Writes are executed in the order of the requests. If the disk is slower than the node, the caller may
-/// [merge](Write::merge) waiting writes: one sync then serves them all.
+/// Writes are executed in the order of the requests. If the disk is slower than the node, the
+/// caller may [merge](Write::merge) waiting writes: one sync then serves them all.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[must_use]
 pub struct Write {
     /// The term and the vote, if they changed.
     pub hard_state: Option<HardState>,
-    /// Entries that follow each other. The first replaces the entry at its index, if the log has one, and all
-    /// entries after that.
+    /// Entries that follow each other. The first replaces the entry at its index, if the log has
+    /// one, and all entries after that.
     pub entries: Vec<Entry>,
-    /// What to report to [`Node::on_persisted`](crate::Node::on_persisted) once all of this is durable.
+    /// What to report to [`Node::on_persisted`](crate::Node::on_persisted) once all of this is
+    /// durable.
     pub token: WriteToken,
-    /// Messages to send once all of this is durable, and not earlier: they acknowledge this write or an earlier one
-    /// (paper figure 2: "updated on stable storage before responding to RPCs").
+    /// Messages to send once all of this is durable, and not earlier: they acknowledge this write
+    /// or an earlier one (paper figure 2: "updated on stable storage before responding to RPCs").
     pub then_send: Vec<Envelope>,
 }
 
 impl Write {
-    /// Merges this write with `next`, which must be the next request after it. The result on the disk is
-    /// the same as that of the two writes in order. Only the merged write's own token is reported.
+    /// Merges this write with `next`, which must be the next request after it. The result on the
+    /// disk is the same as that of the two writes in order. Only the merged write's own token is
+    /// reported.
     ///
-    /// If `next` begins a new term, the messages of earlier terms are dropped. They may acknowledge entries that `next`
-    /// replaces. After the merge those entries never reach the disk, and a server must not acknowledge entries that
-    /// were never durable. Dropping the messages does no harm: any message may be lost, and the leader or candidate of
-    /// the earlier term can no longer use the reply.
+    /// If `next` begins a new term, the messages of earlier terms are dropped. They may acknowledge
+    /// entries that `next` replaces. After the merge those entries never reach the disk, and a
+    /// server must not acknowledge entries that were never durable. Dropping the messages does no
+    /// harm: any message may be lost, and the leader or candidate of the earlier term can no longer
+    /// use the reply.
     ///
     /// # Panics
     /// If `next` was requested before this write.

@@ -60,8 +60,8 @@ fn configurations() -> Vec<Configuration> {
     plain.chain(joint).collect()
 }
 
-/// Behaviours Q2, Q5: any two quorums of a configuration share a server, so a set and its complement are never both
-/// quorums.
+/// Behaviours Q2, Q5: any two quorums of a configuration share a server, so a set and its
+/// complement are never both quorums.
 #[test]
 fn any_two_quorums_share_a_server() {
     for configuration in configurations() {
@@ -75,8 +75,8 @@ fn any_two_quorums_share_a_server() {
     }
 }
 
-/// The quorums of a joint configuration overlap those of the old voters and those of the new voters (paper §6): two
-/// leaders in one term are impossible at every point of the change.
+/// The quorums of a joint configuration overlap those of the old voters and those of the new voters
+/// (paper §6): two leaders in one term are impossible at every point of the change.
 #[test]
 fn joint_quorum_intersects_old_and_new_quorums() {
     for configuration in configurations().into_iter().filter(Configuration::is_joint) {
@@ -129,8 +129,8 @@ fn vote_result_matches_the_reference() {
     }
 }
 
-/// The entries up to the commit index are on a set of servers that could win an election: so the winner of any later
-/// election has the vote of one of them (paper §5.4.3).
+/// The entries up to the commit index are on a set of servers that could win an election: so the
+/// winner of any later election has the vote of one of them (paper §5.4.3).
 #[test]
 fn quorum_value_matches_the_reference() {
     for configuration in configurations() {
@@ -186,7 +186,8 @@ proptest! {
     }
 }
 
-/// Behaviour Q5: whichever voter is added or removed, with any number of votes, the configured quorums still overlap.
+/// Behaviour Q5: whichever voter is added or removed, with any number of votes, the configured
+/// quorums still overlap.
 #[test]
 fn quorums_still_intersect_after_adding_or_removing_a_voter() {
     let is_safe = |voters: &Voters| {

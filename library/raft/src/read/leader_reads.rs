@@ -1,4 +1,5 @@
-//! The reads that a leader has yet to confirm: those of the rounds in flight, and those that wait for the next one.
+//! The reads that a leader has yet to confirm: those of the rounds in flight, and those that wait
+//! for the next one.
 
 use std::collections::VecDeque;
 
@@ -29,8 +30,8 @@ pub(crate) struct Batch {
 /// A leader's reads.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub(crate) struct LeaderReads {
-    /// The latest round begun. Never goes back within a term, so that a response to an old round cannot
-    /// confirm a new batch.
+    /// The latest round begun. Never goes back within a term, so that a response to an old round
+    /// cannot confirm a new batch.
     round: Round,
     /// The rounds in flight, the oldest first.
     confirming: VecDeque<Batch>,
@@ -60,8 +61,8 @@ impl LeaderReads {
         self.confirming.back().filter(|_| may_overlap).map_or(Time::NEVER, |batch| batch.overlap_at)
     }
 
-    /// Begins a round for the reads that wait, if one is due. `index` is the current commit index. Returns whether it
-    /// began one.
+    /// Begins a round for the reads that wait, if one is due. `index` is the current commit index.
+    /// Returns whether it began one.
     pub(crate) fn begin_round(&mut self, now: Time, index: Index, overlap_us: u64) -> bool {
         if self.waiting.is_empty() || !self.confirming.is_empty() && now < self.overlap_deadline() {
             return false;

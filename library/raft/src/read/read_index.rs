@@ -1,10 +1,11 @@
 //! Linearizable reads without a log entry (thesis §6.4).
 //!
-//! A read is up to date if it sees everything that was committed when it was requested. The leader's commit index is
-//! current once the leader has committed an entry of its own term. To be sure that it still leads, it needs replies
-//! from a quorum *after* the read was requested. So a read waits for a round of heartbeats that began after it; reads
-//! that arrive while a round is in progress share the next one. Rounds that take long overlap, so that a read does not
-//! wait for two round trips.
+//! A read is up to date if it sees everything that was committed when it was requested. The
+//! leader's commit index is current once the leader has committed an entry of its own term. To be
+//! sure that it still leads, it needs replies from a quorum *after* the read was requested. So a
+//! read waits for a round of heartbeats that began after it; reads that arrive while a round is in
+//! progress share the next one. Rounds that take long overlap, so that a read does not wait for two
+//! round trips.
 
 use crate::persistence::outbox::Outbox;
 use crate::read::leader_reads::{Batch, Reader};
@@ -27,8 +28,9 @@ pub enum ReadError {
 }
 
 impl Node {
-    /// Requests the read index for a new read. Completed by [`Effect::ReadReady`] or [`Effect::ReadFailed`] — or not
-    /// at all if messages are lost: the caller needs its own deadline.
+    /// Requests the read index for a new read. Completed by [`Effect::ReadReady`] or
+    /// [`Effect::ReadFailed`] — or not at all if messages are lost: the caller needs its own
+    /// deadline.
     pub fn read_index(&mut self, now: Time) -> Result<ReadId, ReadError> {
         self.observe(now);
         self.check_leadership();
@@ -41,7 +43,8 @@ impl Node {
             Role::Leader(leader) => leader.reads.push(Reader { follower: None, read }),
             Role::Follower(Follower { leader_id: Some(leader_id), reads, .. }) => {
                 reads.insert(read);
-                // A reply may be lost, and its read would stay in the set forever: the oldest one is dropped.
+                // A reply may be lost, and its read would stay in the set forever: the oldest one
+                // is dropped.
                 let forgotten = if reads.len() > limit { reads.pop_first() } else { None };
                 if let Some(read) = forgotten {
                     self.outbox.push(Effect::ReadFailed { read });
@@ -76,7 +79,8 @@ impl Node {
         }
     }
 
-    /// This server is about to change its role, or to follow another leader: the waiting reads will not be confirmed.
+    /// This server is about to change its role, or to follow another leader: the waiting reads will
+    /// not be confirmed.
     pub(crate) fn fail_reads(&mut self) {
         match &mut self.role {
             Role::Follower(follower) => {
@@ -105,8 +109,8 @@ impl Leading<'_> {
     }
 
     fn take_confirmed_batch(&mut self) -> Option<Batch> {
-        // Before a leader has committed the first entry of its term, it does not know the current commit index (paper
-        // §8).
+        // Before a leader has committed the first entry of its term, it does not know the current
+        // commit index (paper §8).
         let commit_index = self.log.commit_index;
         let overlap_us = self.options.read_overlap_us;
         if commit_index >= self.leader.first_index_of_term

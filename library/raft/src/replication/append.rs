@@ -1,4 +1,5 @@
-//! Log replication from the leader's side, for one follower (paper §5.3): what to send, and how to handle its replies.
+//! Log replication from the leader's side, for one follower (paper §5.3): what to send, and how to
+//! handle its replies.
 //!
 //! [`Replication`] is a short-lived view of a leader and one of its followers. The other side is in
 //! [`following`](crate::replication::following).
@@ -26,7 +27,7 @@ impl Replication<'_> {
         self.outbox.send(self.log, self.to, message);
     }
 
-    // ---- Sending ------------------------------------------------------------------------------------
+    // ---- Sending --------------------------------------------------------------------------------
 
     /// Sends as much as the follower's window allows.
     pub(crate) fn replicate(&mut self) {
@@ -36,7 +37,8 @@ impl Replication<'_> {
         }
     }
 
-    /// Sends the next append, if there is anything to send and space in the window. Returns whether it did.
+    /// Sends the next append, if there is anything to send and space in the window. Returns whether
+    /// it did.
     fn send_next(&mut self) -> bool {
         let Options { max_inflight_messages, max_inflight_bytes, max_append_bytes, .. } =
             *self.options;
@@ -86,8 +88,9 @@ impl Replication<'_> {
         self.send(Message::AppendEntries { slice, leader_commit });
     }
 
-    /// Sends the commit index by itself. Followers answer clients of their own, and would otherwise learn only with the
-    /// next entry or heartbeat what is committed. Returns whether there was anything new.
+    /// Sends the commit index by itself. Followers answer clients of their own, and would otherwise
+    /// learn only with the next entry or heartbeat what is committed. Returns whether there was
+    /// anything new.
     fn send_commit_notice(&mut self) -> bool {
         let commit_index = self.log.commit_index.min(self.progress.match_index);
         let is_news = commit_index > self.progress.sent_commit;
@@ -98,7 +101,8 @@ impl Replication<'_> {
         is_news
     }
 
-    /// Has the stream's next entries read, unless they are in memory: one append, and twice as much as is being written.
+    /// Has the stream's next entries read, unless they are in memory: one append, and twice as much
+    /// as is being written.
     fn read_ahead(&mut self, append_bytes: usize) {
         if let ProgressState::Replicate { read_ahead, .. } = &self.progress.state
             && let Some(first) = read_ahead.next_read(self.progress.next_index)
@@ -107,7 +111,8 @@ impl Replication<'_> {
         {
             let persisted = self.log.persisted_index;
             let last = self.log.last_index();
-            // What only waits for this follower takes no time of the disk; and a long read may count as a stall.
+            // What only waits for this follower takes no time of the disk; and a long read may
+            // count as a stall.
             let written =
                 if persisted == last { last } else { persisted.min(self.log.commit_index) };
             let pending_bytes = self.log.bytes_between(written.next(), last);
@@ -124,7 +129,8 @@ impl Replication<'_> {
         }
     }
 
-    /// The entries that [`Effect::LoadEntries`] requested have been read. Meanwhile the follower may need others.
+    /// The entries that [`Effect::LoadEntries`] requested have been read. Meanwhile the follower
+    /// may need others.
     pub(crate) fn on_entries_loaded(&mut self, entries: Vec<Entry>) {
         self.progress.loading = None;
         let next_index = self.progress.next_index;
@@ -155,7 +161,7 @@ impl Replication<'_> {
         }
     }
 
-    // ---- Responses ------------------------------------------------------------------------------------
+    // ---- Responses ------------------------------------------------------------------------------
 
     pub(crate) fn on_append_reply(&mut self, reply: AppendReply) {
         self.progress.last_heard = self.now;
@@ -182,8 +188,8 @@ impl Replication<'_> {
     /// while streaming, a message may only have been lost or reordered.
     fn on_rejected(&mut self, prev: EntryId, hint: EntryId) {
         self.progress.release();
-        // A follower that refuses what is known to match contradicts itself: it is asked again with the next heartbeat,
-        // not at once, to avoid an endless loop.
+        // A follower that refuses what is known to match contradicts itself: it is asked again with
+        // the next heartbeat, not at once, to avoid an endless loop.
         if prev.index <= self.progress.match_index {
             if let ProgressState::Probe { sent_at } = &mut self.progress.state {
                 *sent_at = Some(self.now);
@@ -191,12 +197,13 @@ impl Replication<'_> {
             return;
         }
         let shared = self.log.last_not_after(hint);
-        // An entry that both logs have, with all entries before it (the Log Matching Property, paper §5.3).
+        // An entry that both logs have, with all entries before it (the Log Matching Property,
+        // paper §5.3).
         let has_hint = shared == Some(hint) && hint.index >= self.progress.match_index;
         let answers_last = prev.index == self.progress.next_index.previous();
         match &self.progress.state {
-            // Only an append without entries follows the last entry that was sent. All appends that were sent before it
-            // have arrived or are lost.
+            // Only an append without entries follows the last entry that was sent. All appends that
+            // were sent before it have arrived or are lost.
             ProgressState::Probe { .. } | ProgressState::Replicate { .. }
                 if answers_last && has_hint =>
             {
@@ -217,15 +224,16 @@ impl Replication<'_> {
         }
     }
 
-    /// Sends again what is missing between the follower's last entry and an out-of-order append, which the follower has
-    /// kept. The stream continues meanwhile.
+    /// Sends again what is missing between the follower's last entry and an out-of-order append,
+    /// which the follower has kept. The stream continues meanwhile.
     fn on_gap(&mut self, have: EntryId, kept: EntryId) {
         let next_index = self.progress.next_index;
         let ProgressState::Replicate { gap, .. } = &mut self.progress.state else { return };
         let timeout_us = self.options.heartbeat_interval_us;
         let is_known = gap
             .is_some_and(|gap| have.index < gap.end && self.now.since_us(gap.since) < timeout_us);
-        // Entries that this stream has not sent yet are not a gap: the reply is about an earlier stream.
+        // Entries that this stream has not sent yet are not a gap: the reply is about an earlier
+        // stream.
         let end = kept.index.min(next_index.previous());
         if !is_known && have.index < end {
             *gap = Some(Gap { end, filled: have.index, since: self.now });
@@ -242,9 +250,9 @@ impl Replication<'_> {
         }
     }
 
-    /// Sends the next piece of a gap that ends at `end`. If it has to be read from the disk, the stream continues
-    /// meanwhile. Starting the stream again would repeat what is already in flight, and each append of the old stream
-    /// would then cause another gap in the new one.
+    /// Sends the next piece of a gap that ends at `end`. If it has to be read from the disk, the
+    /// stream continues meanwhile. Starting the stream again would repeat what is already in
+    /// flight, and each append of the old stream would then cause another gap in the new one.
     fn fill_gap(&mut self, have: EntryId, end: Index) {
         let first = have.index.next();
         let max_bytes = self.options.max_append_bytes;
@@ -279,20 +287,21 @@ impl Replication<'_> {
         self.progress.acked_round = self.progress.acked_round.max(round);
         let is_overdue = self.progress.is_overdue(now, self.options.retransmit_after_us());
         match &mut self.progress.state {
-            // The reply may wait for the follower's disk, and rounds for reads can follow each other much faster.
+            // The reply may wait for the follower's disk, and rounds for reads can follow each
+            // other much faster.
             ProgressState::Probe { sent_at } => {
                 let interval_us = self.options.heartbeat_interval_us;
                 *sent_at = sent_at.filter(|&sent_at| now.since_us(sent_at) < interval_us);
             }
-            // The follower is alive. Without this question, a lost append that was the last one for some time could
-            // stay lost.
+            // The follower is alive. Without this question, a lost append that was the last one for
+            // some time could stay lost.
             ProgressState::Replicate { .. } if is_overdue => self.ask(),
             ProgressState::Snapshot(_) if is_overdue => self.ask_after_snapshot(),
             ProgressState::Replicate { .. } | ProgressState::Snapshot(_) => {}
         }
     }
 
-    // ---- The connection -----------------------------------------------------------------------------
+    // ---- The connection -------------------------------------------------------------------------
 
     /// The connection to the follower broke.
     pub(crate) fn on_unreachable(&mut self) {

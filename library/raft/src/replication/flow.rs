@@ -1,20 +1,20 @@
 //! How much may be in flight to one follower: a window that is measured, not configured.
 //!
-//! The window is what a link carries in twice its round trip, or in [`QUEUE_US`] if that is longer: enough to
-//! keep the link busy while replies travel, and little enough to keep queues short. A fixed window would be
-//! wrong for some links: too small for a long fast one, minutes of queue on a slow one. The rate is measured
-//! by replies, so it includes the follower's disk.
+//! The window is what a link carries in twice its round trip, or in [`QUEUE_US`] if that is longer:
+//! enough to keep the link busy while replies travel, and little enough to keep queues short. A
+//! fixed window would be wrong for some links: too small for a long fast one, minutes of queue on a
+//! slow one. The rate is measured by replies, so it includes the follower's disk.
 //!
-//! The estimates are those of BBR (Cardwell et al., "BBR: Congestion-Based Congestion Control", 2016): the
-//! highest recent delivery rate, and the shortest recent round trip.
+//! The estimates are those of BBR (Cardwell et al., "BBR: Congestion-Based Congestion Control",
+//! 2016): the highest recent delivery rate, and the shortest recent round trip.
 
 use crate::Time;
 
-/// The window covers at least this time: a follower replies after its disk has synced, to several appends at
-/// once.
+/// The window covers at least this time: a follower replies after its disk has synced, to several
+/// appends at once.
 const QUEUE_US: u64 = 100_000;
-/// For a follower that is far behind, it covers this time. If all disks are equally fast and fully used, that follower gains on
-/// the others only by writing more for each sync than they do.
+/// For a follower that is far behind, it covers this time. If all disks are equally fast and fully
+/// used, that follower gains on the others only by writing more for each sync than they do.
 const CATCH_UP_QUEUE_US: u64 = 300_000;
 /// Larger writes than this would gain nothing more.
 const MAX_CATCH_UP_BYTES: u64 = 32 << 20;
@@ -174,8 +174,8 @@ impl Flow {
 mod tests {
     use super::*;
 
-    /// Simulates sending full windows, in order, over a link with this rate and round trip. Returns the last
-    /// window.
+    /// Simulates sending full windows, in order, over a link with this rate and round trip. Returns
+    /// the last window.
     fn window_over(rate_bytes_per_s: u64, round_trip_us: u64, responses: usize) -> usize {
         const MAX_BYTES: usize = 1 << 30;
         let mut flow = Flow::default();

@@ -1,7 +1,9 @@
-//! A follower that receives messages from its leader: AppendEntries, heartbeats and commitment (paper §5.3).
+//! A follower that receives messages from its leader: AppendEntries, heartbeats and commitment
+//! (paper §5.3).
 //!
-//! [`Following`] is a short-lived view of a server that has just received a message from the leader of its term. It
-//! contains only what such a message may change. The other side is in [`replication`](crate::replication::append).
+//! [`Following`] is a short-lived view of a server that has just received a message from the leader
+//! of its term. It contains only what such a message may change. The other side is in
+//! [`replication`](crate::replication::append).
 
 use crate::cluster_clock::ClusterClock;
 use crate::log::Splice;
@@ -35,7 +37,8 @@ impl Following<'_> {
             return;
         }
         if slice.last().term > self.outbox.current_term() {
-            // A leader has no entries of a later term than its own: this message is not from a leader.
+            // A leader has no entries of a later term than its own: this message is not from a
+            // leader.
             return;
         }
         let is_behind = self.log.last_applied < self.log.commit_index;
@@ -46,8 +49,8 @@ impl Following<'_> {
             // Like a lost message: the leader asks after a while, and sends the entries again.
             return;
         }
-        // Up to our commit index the leader's log agrees with ours (Leader Completeness, paper §5.4.3), even where
-        // it is compacted here.
+        // Up to our commit index the leader's log agrees with ours (Leader Completeness, paper
+        // §5.4.3), even where it is compacted here.
         let Some(slice) = slice.above(self.log.id_at(self.log.commit_index)) else { return };
         self.clock.hear(self.outbox.current_term(), slice.last_time());
         // The leader's messages may arrive in any order: the highest commit index counts.
@@ -63,14 +66,14 @@ impl Following<'_> {
             return;
         };
         let verified = self.splice_out_of_order(verified);
-        // Not our last index: the entries after the verified ones may be an old leader's (paper figure 2,
-        // AppendEntries 5: "index of last new entry").
+        // Not our last index: the entries after the verified ones may be an old leader's (paper
+        // figure 2, AppendEntries 5: "index of last new entry").
         follow_commit(self.log, self.outbox, self.follower.leader_commit.min(verified));
         self.send(Message::AppendEntriesReply(AppendReply::Accepted { match_index: verified }));
     }
 
-    /// Makes the log agree with the slice. Returns the last index that agrees, or none if the log lacks the entry
-    /// before the slice.
+    /// Makes the log agree with the slice. Returns the last index that agrees, or none if the log
+    /// lacks the entry before the slice.
     fn splice(&mut self, slice: LogSlice) -> Option<Index> {
         let last = slice.last().index;
         let Splice::Done { truncated, reconfigured } = self.log.splice(slice) else { return None };
@@ -85,8 +88,8 @@ impl Following<'_> {
         Some(last)
     }
 
-    /// Appends the out-of-order entries that now follow the log. It is checked like any other append: one that
-    /// contradicts the committed log is ignored.
+    /// Appends the out-of-order entries that now follow the log. It is checked like any other
+    /// append: one that contradicts the committed log is ignored.
     fn splice_out_of_order(&mut self, mut verified: Index) -> Index {
         while let Some(slice) = self.follower.out_of_order.take_up_to(verified) {
             let committed = self.log.id_at(self.log.commit_index);
@@ -116,8 +119,8 @@ impl Following<'_> {
     }
 }
 
-/// The leader says how far it is safe to apply. A delayed message may have a lower index than is known
-/// here.
+/// The leader says how far it is safe to apply. A delayed message may have a lower index than is
+/// known here.
 pub(crate) fn follow_commit(log: &mut RaftLog, outbox: &mut Outbox, index: Index) {
     if index > log.commit_index {
         let commit = log.commit_to(index);

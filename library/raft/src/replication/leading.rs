@@ -1,8 +1,9 @@
 //! A leader at work: new entries, heartbeats and commitment (paper §5.3, §5.4.2).
 //!
-//! [`Leading`] is a short-lived view of a server that leads. It contains what a leader may change, so its methods
-//! cannot be called on other servers. [`membership`](crate::membership), [`read_index`](crate::read::read_index) and
-//! [`transfer`](crate::transfer) add the rules of their chapters.
+//! [`Leading`] is a short-lived view of a server that leads. It contains what a leader may change,
+//! so its methods cannot be called on other servers. [`membership`](crate::membership),
+//! [`read_index`](crate::read::read_index) and [`transfer`](crate::transfer) add the rules of their
+//! chapters.
 
 use crate::persistence::outbox::Outbox;
 use crate::replication::append::Replication;
@@ -52,8 +53,8 @@ impl Leading<'_> {
         self.log.configuration()
     }
 
-    /// The only place where new entries are made. A leader never overwrites or deletes its own (paper
-    /// §5.3).
+    /// The only place where new entries are made. A leader never overwrites or deletes its own
+    /// (paper §5.3).
     pub(crate) fn append(&mut self, payload: Payload) -> EntryId {
         let id = EntryId { term: self.outbox.current_term(), index: self.log.last_index().next() };
         let entry = Entry { id, time: self.time, payload };
@@ -71,8 +72,8 @@ impl Leading<'_> {
         }
     }
 
-    /// Tells each follower to commit no further than it is known to hold our log: a heartbeat can overtake
-    /// appends, and carries no entry by which the follower could check.
+    /// Tells each follower to commit no further than it is known to hold our log: a heartbeat can
+    /// overtake appends, and carries no entry by which the follower could check.
     pub(crate) fn broadcast_heartbeat(&mut self) {
         let round = self.leader.reads.round();
         for (&id, progress) in &mut self.leader.progress {
@@ -107,8 +108,8 @@ impl Leading<'_> {
             self.leader.reached_by_quorum(self.log.configuration(), self.id, own, |follower| {
                 follower.match_index
             });
-        // Only entries of our own term commit by counting; those before it commit with it (paper §5.4.2,
-        // figure 8).
+        // Only entries of our own term commit by counting; those before it commit with it (paper
+        // §5.4.2, figure 8).
         let is_of_own_term = self.log.term_at(replicated) == Some(self.outbox.current_term());
         if replicated > self.log.commit_index && is_of_own_term {
             self.leader.uncommitted_bytes -=

@@ -1,9 +1,10 @@
 //! Appends that arrived before their predecessors.
 //!
-//! Raft refuses them, "simplicity bought with speed". With several appends in flight, one
-//! reordered append would then cost a round trip, and all appends after it would have to be sent again.
-//! Instead a follower keeps them, up to a bound, until the gap before them is filled. They are used only if
-//! the log then contains the entry before them, so their effect is the same as if they had arrived in order.
+//! Raft refuses them, "simplicity bought with speed". With several appends in flight, one reordered
+//! append would then cost a round trip, and all appends after it would have to be sent again.
+//! Instead a follower keeps them, up to a bound, until the gap before them is filled. They are used
+//! only if the log then contains the entry before them, so their effect is the same as if they had
+//! arrived in order.
 
 use std::collections::BTreeMap;
 

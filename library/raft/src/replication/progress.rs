@@ -7,12 +7,14 @@
 //!     └───── unreachable ─────┘◀──────────── installed ─────────┘
 //! ```
 //!
-//! `Probe` looks for the place where the logs agree, one message at a time. `Replicate` sends ahead of the
-//! responses, within a window of messages and bytes. `Snapshot` sends a snapshot, in chunks within the same window.
+//! `Probe` looks for the place where the logs agree, one message at a time. `Replicate` sends ahead
+//! of the responses, within a window of messages and bytes. `Snapshot` sends a snapshot, in chunks
+//! within the same window.
 //!
-//! An old append is not necessarily lost: on a slow link each one waits behind those before it, and sending them again
-//! would only make the queue longer. An append counts as lost if nothing else is answered either. Then an append
-//! without entries asks the follower how far it has come; its reply says what to send again.
+//! An old append is not necessarily lost: on a slow link each one waits behind those before it, and
+//! sending them again would only make the queue longer. An append counts as lost if nothing else is
+//! answered either. Then an append without entries asks the follower how far it has come; its reply
+//! says what to send again.
 
 use std::collections::VecDeque;
 
@@ -84,8 +86,8 @@ pub(crate) struct Gap {
 pub(crate) enum ProgressState {
     /// Looking for where the logs agree.
     Probe {
-        /// When the probe in flight was sent. The next one waits for its reply, or for a heartbeat reply some time
-        /// later.
+        /// When the probe in flight was sent. The next one waits for its reply, or for a heartbeat
+        /// reply some time later.
         sent_at: Option<Time>,
     },
     /// Streaming.
@@ -106,8 +108,8 @@ pub(crate) enum ProgressState {
 pub(crate) enum Loading {
     /// Entries from the log.
     Entries { since: Time },
-    /// A chunk of a snapshot. A slow read does not prove a stalled disk: another snapshot may be being written at the
-    /// time.
+    /// A chunk of a snapshot. A slow read does not prove a stalled disk: another snapshot may be
+    /// being written at the time.
     Chunk,
 }
 
@@ -135,9 +137,11 @@ pub(crate) struct Progress {
     retries: u32,
     /// The last index that was sent to it since this server became leader.
     sent_index: Index,
-    /// The lane to it is full, or the next data for it cannot be read: nothing more is sent until it answers something.
+    /// The lane to it is full, or the next data for it cannot be read: nothing more is sent until
+    /// it answers something.
     is_held: bool,
-    /// The end of the current catch-up round (thesis §4.2.1): the leader's last index when the round began.
+    /// The end of the current catch-up round (thesis §4.2.1): the leader's last index when the
+    /// round began.
     round_end: Index,
     round_began: Time,
     /// Whether the last round took less than an election timeout.
@@ -145,7 +149,8 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// A follower about which nothing is known: `nextIndex` starts after the leader's last entry (paper §5.3).
+    /// A follower about which nothing is known: `nextIndex` starts after the leader's last entry
+    /// (paper §5.3).
     pub(crate) fn new(now: Time, next_index: Index) -> Progress {
         Progress {
             match_index: Index(0),
@@ -166,7 +171,8 @@ impl Progress {
         }
     }
 
-    /// The follower has answered: if it has reached the end of its catch-up round, that round ends and the next begins.
+    /// The follower has answered: if it has reached the end of its catch-up round, that round ends
+    /// and the next begins.
     pub(crate) fn count_round(&mut self, now: Time, last_index: Index, limit_us: u64) {
         if self.match_index >= self.round_end {
             let has_everything = self.match_index >= last_index;
@@ -189,13 +195,14 @@ impl Progress {
         }
     }
 
-    /// Whether the last round of catching up (thesis §4.2.1) was fast enough, and the current one may still be.
+    /// Whether the last round of catching up (thesis §4.2.1) was fast enough, and the current one
+    /// may still be.
     pub(crate) fn is_caught_up(&self, now: Time, limit_us: u64) -> bool {
         self.was_in_time && now.since_us(self.round_began) <= limit_us
     }
 
-    /// The follower's log matches durably up to `index`. Returns whether that is new. A delayed reply never decreases
-    /// anything.
+    /// The follower's log matches durably up to `index`. Returns whether that is new. A delayed
+    /// reply never decreases anything.
     pub(crate) fn accept(&mut self, now: Time, index: Index) -> bool {
         let changed = index > self.match_index;
         self.match_index = self.match_index.max(index);
@@ -225,8 +232,8 @@ impl Progress {
         self.retries = 0;
     }
 
-    /// Asks again how far the follower has come. Replies to earlier appends still count: those may have
-    /// arrived.
+    /// Asks again how far the follower has come. Replies to earlier appends still count: those may
+    /// have arrived.
     pub(crate) fn become_probe(&mut self) {
         self.state = ProgressState::Probe { sent_at: None };
     }
@@ -243,8 +250,8 @@ impl Progress {
         self.answered(now);
     }
 
-    /// Appends after `index` were certainly not sent. Sending continues when the follower has answered something: then
-    /// its lane has moved.
+    /// Appends after `index` were certainly not sent. Sending continues when the follower has
+    /// answered something: then its lane has moved.
     pub(crate) fn not_sent_behind(&mut self, index: Index) {
         self.is_held = true;
         if let ProgressState::Replicate { inflights, .. } = &mut self.state {
@@ -331,9 +338,9 @@ impl Progress {
         }
     }
 
-    /// The end of the rest of the gap, now that the follower has received what was sent to fill it: a gap may be larger
-    /// than an append. If the follower got no further than the out-of-order append, it has not kept that one, nor those
-    /// after it.
+    /// The end of the rest of the gap, now that the follower has received what was sent to fill it:
+    /// a gap may be larger than an append. If the follower got no further than the out-of-order
+    /// append, it has not kept that one, nor those after it.
     pub(crate) fn rest_of_gap(&self) -> Option<Index> {
         let ProgressState::Replicate { gap: Some(gap), .. } = self.state else { return None };
         let last_sent = self.next_index.previous();
@@ -356,8 +363,8 @@ impl Progress {
         }
     }
 
-    /// How large the next append may be. A probe carries only new entries, and few of them, because they may have to be
-    /// sent again.
+    /// How large the next append may be. A probe carries only new entries, and few of them, because
+    /// they may have to be sent again.
     pub(crate) fn max_append_bytes(
         &self,
         max_window_bytes: usize,
@@ -408,8 +415,9 @@ impl Progress {
         }
     }
 
-    /// Whether the follower must be asked about appends in flight: nothing was answered, and nothing was asked, for a
-    /// long time. The wait is doubled each time, because the question waits behind earlier messages.
+    /// Whether the follower must be asked about appends in flight: nothing was answered, and
+    /// nothing was asked, for a long time. The wait is doubled each time, because the question
+    /// waits behind earlier messages.
     pub(crate) fn is_overdue(&self, now: Time, timeout_us: u64) -> bool {
         let since = match &self.state {
             ProgressState::Probe { .. } => None,

@@ -1,8 +1,9 @@
 //! Entries that were read from the leader's disk for a follower, and wait for space in its window.
 //!
-//! A read waits for the same disk as the leader's writes. If it brought only one append for each of them, a follower whose
-//! next entry has left a busy leader's memory would fall further behind, however fast it is. So a read takes more than the
-//! leader is about to write, and the next one begins while it is being sent.
+//! A read waits for the same disk as the leader's writes. If it brought only one append for each of
+//! them, a follower whose next entry has left a busy leader's memory would fall further behind,
+//! however fast it is. So a read takes more than the leader is about to write, and the next one
+//! begins while it is being sent.
 //!
 //! What was read stays valid: a leader never changes its entries (paper §5.3).
 
@@ -19,7 +20,8 @@ pub(crate) struct ReadAhead {
 }
 
 impl ReadAhead {
-    /// Keeps what was read, if the stream needs it next. The stream has sent everything before `next_index`.
+    /// Keeps what was read, if the stream needs it next. The stream has sent everything before
+    /// `next_index`.
     pub(crate) fn extend(&mut self, next_index: Index, entries: Vec<Entry>) {
         if entries.first().map(|entry| entry.id.index) == self.next_read(next_index) {
             self.last_read_len = entries.len();
@@ -37,7 +39,8 @@ impl ReadAhead {
         self.entries.is_empty()
     }
 
-    /// The entries of an append that begins at `first`. If the stream has gone elsewhere, there are none, and all is forgotten.
+    /// The entries of an append that begins at `first`. If the stream has gone elsewhere, there are
+    /// none, and all is forgotten.
     pub(crate) fn take(&mut self, first: Index, max_bytes: usize) -> Option<Vec<Entry>> {
         let is_next = self.entries.front()?.id.index == first;
         let taken =

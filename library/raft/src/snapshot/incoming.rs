@@ -1,5 +1,5 @@
-//! A snapshot that is being sent to this server: how much has arrived, how much the caller has stored, and whether it
-//! may replace the log.
+//! A snapshot that is being sent to this server: how much has arrived, how much the caller has
+//! stored, and whether it may replace the log.
 //!
 //! ```text
 //!               all stored            nothing is being applied
@@ -104,8 +104,9 @@ impl IncomingSnapshot {
             return ChunkVerdict::Reply(SnapshotReply::Missing { next_offset, above });
         }
         let is_known = chunk.is_question() || chunk.offset < self.received_offset || self.is_whole;
-        // A new leader may send a window of its own behind that of its predecessor. If the disk has not finished
-        // the first window, the chunk is dropped. The leader will ask what became of it, and send it again.
+        // A new leader may send a window of its own behind that of its predecessor. If the disk has
+        // not finished the first window, the chunk is dropped. The leader will ask what became of
+        // it, and send it again.
         if is_known || self.is_full(options) {
             return ChunkVerdict::Reply(self.progress());
         }
@@ -161,8 +162,8 @@ impl IncomingSnapshot {
         self.snapshot
     }
 
-    /// The received data is damaged, or a chunk could not be stored: the transfer starts again. Returns whether this is
-    /// new.
+    /// The received data is damaged, or a chunk could not be stored: the transfer starts again.
+    /// Returns whether this is new.
     pub(crate) fn on_damaged(&mut self) -> bool {
         if self.skip_void() {
             return false;
@@ -170,7 +171,8 @@ impl IncomingSnapshot {
         self.storing.pop_front();
         let snapshot = self.snapshot.clone();
         let void = self.storing.len();
-        // All of it this time: the damage may be in our own snapshot, which the received part builds on.
+        // All of it this time: the damage may be in our own snapshot, which the received part
+        // builds on.
         *self =
             IncomingSnapshot { void, ..IncomingSnapshot::new(snapshot, self.leader_id, Index(0)) };
         true

@@ -1,4 +1,5 @@
-//! The description of a snapshot, and the chunks in which it is sent. Its content is up to the caller.
+//! The description of a snapshot, and the chunks in which it is sent. Its content is up to the
+//! caller.
 
 use std::fmt;
 
@@ -6,8 +7,8 @@ use bytes::Bytes;
 
 use crate::{ClusterTime, Configuration, EntryId, Index};
 
-/// Describes a snapshot: it replaces the log up to `last_included`, and contains the configuration in force there
-/// (paper §7).
+/// Describes a snapshot: it replaces the log up to `last_included`, and contains the configuration
+/// in force there (paper §7).
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Snapshot {
@@ -23,8 +24,8 @@ pub struct Snapshot {
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct SnapshotChunk {
-    /// Only the changes after this index are sent, because the receiver has a snapshot of its own up to there. Zero:
-    /// everything is sent.
+    /// Only the changes after this index are sent, because the receiver has a snapshot of its own
+    /// up to there. Zero: everything is sent.
     pub above: Index,
     /// Where the chunk begins in the sent data, in bytes.
     pub offset: u64,

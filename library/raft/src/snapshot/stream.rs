@@ -1,14 +1,15 @@
-//! The transfer of a snapshot to one follower: chunks are sent ahead of the replies, within a window, like appends.
+//! The transfer of a snapshot to one follower: chunks are sent ahead of the replies, within a
+//! window, like appends.
 //!
 //! ```text
 //!            answered                 lost connection
 //!   Asking ────────────▶ Streaming ───────────────────▶ Asking
 //! ```
 //!
-//! A probe is a chunk without data. It is sent first, so that the follower reports where to begin and what it has
-//! already; and later, when nothing was acknowledged for a long time. The follower stores chunks in order. It replies
-//! how far it has come, or from where on chunks are missing: then the stream goes back to that offset (go-back-N), once
-//! for each loss.
+//! A probe is a chunk without data. It is sent first, so that the follower reports where to begin
+//! and what it has already; and later, when nothing was acknowledged for a long time. The follower
+//! stores chunks in order. It replies how far it has come, or from where on chunks are missing:
+//! then the stream goes back to that offset (go-back-N), once for each loss.
 
 use std::collections::VecDeque;
 
@@ -52,8 +53,8 @@ pub(crate) struct SnapshotStream {
     is_complete: bool,
     phase: Phase,
     asked_at: Time,
-    /// The offset that the follower last reported as missing, and when. Further reports are ignored for a while, as
-    /// outdated.
+    /// The offset that the follower last reported as missing, and when. Further reports are ignored
+    /// for a while, as outdated.
     complaint: Option<(u64, Time)>,
 }
 
@@ -127,8 +128,8 @@ impl SnapshotStream {
         }
     }
 
-    /// The follower has stored everything up to `offset`. Returns the size of the chunks that this acknowledges, and
-    /// the newest of them.
+    /// The follower has stored everything up to `offset`. Returns the size of the chunks that this
+    /// acknowledges, and the newest of them.
     pub(crate) fn received(&mut self, offset: u64, above: Index) -> Option<(usize, Sample)> {
         if self.phase != Phase::Streams || above != self.above {
             self.begin_at(offset, above);
@@ -206,7 +207,8 @@ impl SnapshotStream {
         self.rewind_to(self.acked_offset);
     }
 
-    /// Since when a reply is due, if one is: to a probe, to chunks, or about the installation of the complete snapshot.
+    /// Since when a reply is due, if one is: to a probe, to chunks, or about the installation of
+    /// the complete snapshot.
     pub(crate) fn waits_since(&self) -> Option<Time> {
         let oldest = self.chunks.front().map(|chunk| chunk.sample.sent_at());
         let is_due = self.phase == Phase::Waits || oldest.is_some() || self.is_complete;

@@ -1,8 +1,8 @@
-//! Snapshots (paper §7): recording those of the caller, sending one to a follower that needs entries which the log no
-//! longer has, and installing one.
+//! Snapshots (paper §7): recording those of the caller, sending one to a follower that needs
+//! entries which the log no longer has, and installing one.
 //!
-//! What a snapshot contains is the caller's business. The core decides when one is sent, coordinates the transfer chunk
-//! by chunk, and decides when the snapshot replaces the log.
+//! What a snapshot contains is the caller's business. The core decides when one is sent,
+//! coordinates the transfer chunk by chunk, and decides when the snapshot replaces the log.
 
 use crate::replication::append::Replication;
 use crate::replication::following::follow_commit;
@@ -17,8 +17,8 @@ use crate::{
 /// Local snapshots and log compaction.
 impl Node {
     /// Reports that the caller has a durable snapshot of the state that matches `snapshot`, as
-    /// [`RaftLog::applied_snapshot`](crate::RaftLog::applied_snapshot) returned it when the state was copied. The
-    /// caller must be able to send it until it reports a newer one.
+    /// [`RaftLog::applied_snapshot`](crate::RaftLog::applied_snapshot) returned it when the state
+    /// was copied. The caller must be able to send it until it reports a newer one.
     pub fn on_snapshot_taken(&mut self, now: Time, snapshot: Snapshot) {
         self.observe(now);
         if snapshot.last_included.index > self.log.snapshot.last_included.index {
@@ -26,8 +26,8 @@ impl Node {
         }
     }
 
-    /// As the leader, sends a follower the newest snapshot although it may have the entries, because it has
-    /// [paused](Node::pause_apply). A transfer that is in progress continues.
+    /// As the leader, sends a follower the newest snapshot although it may have the entries,
+    /// because it has [paused](Node::pause_apply). A transfer that is in progress continues.
     pub fn send_snapshot(&mut self, now: Time, to: NodeId) {
         self.observe(now);
         if let Some(replication) = self.replication_to(to)
@@ -37,8 +37,9 @@ impl Node {
         }
     }
 
-    /// Sets whether future transfers to this server must be full snapshots, because its own may be corrupt. Otherwise it receives
-    /// only [the changes since](SnapshotChunk::above) its own snapshot.
+    /// Sets whether future transfers to this server must be full snapshots, because its own may be
+    /// corrupt. Otherwise it receives only [the changes since](SnapshotChunk::above) its own
+    /// snapshot.
     pub fn require_whole_snapshots(&mut self, is_required: bool) {
         self.requires_whole_snapshots = is_required;
     }
@@ -64,7 +65,8 @@ impl Replication<'_> {
         let last_included = stream.snapshot.last_included;
         let above = stream.above;
         let offset = stream.next_offset;
-        // Only one chunk is requested at a time, however slow the disk is and however often the follower asks.
+        // Only one chunk is requested at a time, however slow the disk is and however often the
+        // follower asks.
         let max_bytes = self.progress.next_chunk_bytes(
             max_inflight_messages,
             max_inflight_bytes,
@@ -151,8 +153,9 @@ impl Node {
         }
     }
 
-    /// Reports that the snapshot of a requested chunk is gone: the follower is sent the newest one instead. If the newest one itself
-    /// cannot be read now, the chunk is requested again when the follower has replied to any message.
+    /// Reports that the snapshot of a requested chunk is gone: the follower is sent the newest one
+    /// instead. If the newest one itself cannot be read now, the chunk is requested again when the
+    /// follower has replied to any message.
     pub fn on_snapshot_unavailable(&mut self, now: Time, to: NodeId, last_included: EntryId) {
         self.observe(now);
         assert!(
@@ -167,7 +170,8 @@ impl Node {
 
 /// The follower's side. A snapshot transfer continues while its receiver campaigns.
 impl Node {
-    /// While a complete snapshot is being installed, the log does not change and nothing more is applied.
+    /// While a complete snapshot is being installed, the log does not change and nothing more is
+    /// applied.
     pub(crate) fn is_installing(&self) -> bool {
         self.incoming.as_ref().is_some_and(IncomingSnapshot::is_complete)
     }
@@ -226,9 +230,9 @@ impl Node {
             Stored::Part(reply) => {
                 self.send(leader_id, Message::InstallSnapshotReply { last_included, reply });
             }
-            // Meanwhile entries from another leader may have arrived: replacing them by the snapshot would discard
-            // acknowledged entries. The transcript `a_snapshot_does_not_cut_off_what_the_log_has_since_received` shows
-            // it.
+            // Meanwhile entries from another leader may have arrived: replacing them by the
+            // snapshot would discard acknowledged entries. The transcript
+            // `a_snapshot_does_not_cut_off_what_the_log_has_since_received` shows it.
             Stored::Whole if brings_nothing(&self.log, self.is_apply_paused, last_included) => {
                 self.incoming = None;
                 self.decline_snapshot(leader_id, last_included);
@@ -240,7 +244,8 @@ impl Node {
         }
     }
 
-    /// A candidate's log is about to be replaced: its vote requests describe a log that it will no longer have.
+    /// A candidate's log is about to be replaced: its vote requests describe a log that it will no
+    /// longer have.
     fn await_installation(&mut self) {
         match self.role {
             Role::Follower(_) => {}
@@ -251,8 +256,8 @@ impl Node {
         }
     }
 
-    /// Passes a complete snapshot to the caller once no entries are being applied: an entry must not be applied to the
-    /// new state if it was meant for the old one.
+    /// Passes a complete snapshot to the caller once no entries are being applied: an entry must
+    /// not be applied to the new state if it was meant for the old one.
     pub(crate) fn begin_installing(&mut self) {
         if self.log.applying_index == self.log.last_applied
             && let Some(incoming) = &mut self.incoming
@@ -262,9 +267,10 @@ impl Node {
         }
     }
 
-    /// Reports that the received data was corrupt, or (instead of [`Node::on_snapshot_chunk_stored`]) a chunk could not be stored:
-    /// the transfer starts again. Not at once, because the damage may be on the leader's disk, which would send the
-    /// same data again. The leader probes again after a timeout.
+    /// Reports that the received data was corrupt, or (instead of
+    /// [`Node::on_snapshot_chunk_stored`]) a chunk could not be stored: the transfer starts again.
+    /// Not at once, because the damage may be on the leader's disk, which would send the same data
+    /// again. The leader probes again after a timeout.
     pub fn on_snapshot_damaged(&mut self, now: Time, last_included: EntryId) {
         self.observe(now);
         if let Some(incoming) = arriving(&mut self.incoming, last_included)
@@ -274,11 +280,12 @@ impl Node {
         }
     }
 
-    /// Reports that the snapshot of [`Effect::InstallSnapshot`] is durable and has replaced the state and the whole log (paper §7:
-    /// "the follower discards its entire log").
+    /// Reports that the snapshot of [`Effect::InstallSnapshot`] is durable and has replaced the
+    /// state and the whole log (paper §7: "the follower discards its entire log").
     ///
-    /// After [`Node::pause_apply`] the log may [match](RaftLog::matches) the snapshot's last entry. Then the caller makes all
-    /// writes durable and keeps the entries after it ("entries following the snapshot are still valid and must be retained").
+    /// After [`Node::pause_apply`] the log may [match](RaftLog::matches) the snapshot's last entry.
+    /// Then the caller makes all writes durable and keeps the entries after it ("entries following
+    /// the snapshot are still valid and must be retained").
     pub fn on_snapshot_installed(&mut self, now: Time, last_included: EntryId) {
         self.observe(now);
         let incoming = self.incoming.take().expect("only what was given out is installed");
@@ -307,8 +314,9 @@ impl Node {
     }
 }
 
-/// Whether a snapshot up to `last_included` brings nothing new. Its entries are committed. So if our log has the same
-/// last entry, all entries before that one are committed too; but they are of no use if they cannot be applied.
+/// Whether a snapshot up to `last_included` brings nothing new. Its entries are committed. So if
+/// our log has the same last entry, all entries before that one are committed too; but they are of
+/// no use if they cannot be applied.
 fn brings_nothing(log: &RaftLog, is_apply_paused: bool, last_included: EntryId) -> bool {
     if is_apply_paused {
         return last_included.index <= log.last_applied;
@@ -324,9 +332,10 @@ fn arriving(
     incoming.as_mut().filter(|incoming| incoming.snapshot.last_included == last_included)
 }
 
-/// The transfer that a chunk belongs to; the chunk may be its first. Snapshots of the same state on two servers may
-/// differ in their bytes, so a chunk from another leader begins a new transfer. None while that cannot begin: a chunk
-/// of the last transfer that is still being stored must not be counted for the new one. The leader asks again.
+/// The transfer that a chunk belongs to; the chunk may be its first. Snapshots of the same state on
+/// two servers may differ in their bytes, so a chunk from another leader begins a new transfer.
+/// None while that cannot begin: a chunk of the last transfer that is still being stored must not
+/// be counted for the new one. The leader asks again.
 fn incoming_from<'a>(
     incoming: &'a mut Option<IncomingSnapshot>,
     leader_id: NodeId,

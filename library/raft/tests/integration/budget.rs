@@ -1,12 +1,12 @@
-//! The cost limits of a cluster, from the course's lab, in simulated time. A request and its reply count
-//! once; entries are proposed in batches, as for concurrent clients.
+//! The cost limits of a cluster, from the course's lab, in simulated time. A request and its reply
+//! count once; entries are proposed in batches, as for concurrent clients.
 
 use tenure_raft::{Message, Time};
 
 use crate::cluster::{ClientResponse, Cluster, World, n};
 
-/// E5, E6: an election takes less than five seconds after a failure, whichever server fails and with any
-/// seed.
+/// E5, E6: an election takes less than five seconds after a failure, whichever server fails and
+/// with any seed.
 #[test]
 fn a_leader_is_replaced_within_five_seconds() {
     for seed in 0..50 {

@@ -1,5 +1,5 @@
-//! The feature `serde`: valid messages and data are decoded unchanged, invalid ones are refused, and no bytes make the
-//! decoder panic.
+//! The feature `serde`: valid messages and data are decoded unchanged, invalid ones are refused,
+//! and no bytes make the decoder panic.
 
 use proptest::prelude::*;
 use tenure_raft::{Configuration, Envelope, HardState, Message, NodeId, Payload};
@@ -38,7 +38,8 @@ fn is_valid(configuration: &Configuration) -> bool {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 5_000, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// A message is decoded unchanged, unless it contains a configuration that could not decide safely.
+    /// A message is decoded unchanged, unless it contains a configuration that could not decide
+    /// safely.
     #[test]
     fn message_round_trips(envelope in envelope()) {
         let bytes = postcard::to_stdvec(&envelope).expect("every message can be encoded");
@@ -79,7 +80,8 @@ fn zero_node_id_is_rejected() {
 /// Entries 2 and 4 with a gap between them are not a valid slice.
 #[test]
 fn a_slice_with_a_hole_is_refused() {
-    // An entry is its term, index, time and kind; the slice begins with the term and index of the entry before it.
+    // An entry is its term, index, time and kind; the slice begins with the term and index of the
+    // entry before it.
     let slice = |last| [1, 1, 2, /* entries: */ 1, 2, 0, 0, 1, last, 0, 0];
     assert!(postcard::from_bytes::<tenure_raft::LogSlice>(&slice(3)).is_ok());
     assert!(postcard::from_bytes::<tenure_raft::LogSlice>(&slice(4)).is_err());

@@ -1,8 +1,9 @@
-//! A follower behind a slow, long or busy link catches up in the time that the link needs, and no byte is sent to it
-//! twice.
+//! A follower behind a slow, long or busy link catches up in the time that the link needs, and no
+//! byte is sent to it twice.
 //!
-//! The link is a queue in front of a wire: a message waits until all earlier ones have been sent, and arrives after a
-//! delay. Messages are lost only while the link is cut. Heartbeats and replies have a lane of their own.
+//! The link is a queue in front of a wire: a message waits until all earlier ones have been sent,
+//! and arrives after a delay. Messages are lost only while the link is cut. Heartbeats and replies
+//! have a lane of their own.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -85,7 +86,8 @@ struct Rig {
     nodes: Vec<Node>,
     /// All entries on each server's disk.
     disks: Vec<Vec<Entry>>,
-    /// For each server: if not 0, its disk is busy, and finishes all that waits for it only at multiples of this time.
+    /// For each server: if not 0, its disk is busy, and finishes all that waits for it only at
+    /// multiples of this time.
     sync_periods_us: [u64; 3],
     /// The most bytes that one read was allowed to bring.
     largest_read_bytes: usize,
@@ -337,8 +339,8 @@ impl Rig {
         }
     }
 
-    /// Runs under a load, for at least `least_us`, until a server is behind by no more than the load of one round trip
-    /// and a tenth of a second. Returns how long that took.
+    /// Runs under a load, for at least `least_us`, until a server is behind by no more than the
+    /// load of one round trip and a tenth of a second. Returns how long that took.
     fn run_under_load(
         &mut self,
         bytes_per_s: u64,
@@ -437,7 +439,8 @@ fn follower_catches_up_1_gib_over_a_fast_high_latency_link() {
     check(Row { mib_per_s: 1_000, behind_mib: 1024, load_percent: 80, round_trip_ms: 20 });
 }
 
-/// Each read for the follower waits for one of the leader's writes, which are much larger than an append.
+/// Each read for the follower waits for one of the leader's writes, which are much larger than an
+/// append.
 #[test]
 fn a_follower_catches_up_with_a_leader_whose_disk_is_busy() {
     for (period_ms, load_mib_per_s) in [(10, 200), (40, 100), (80, 50)] {
@@ -486,8 +489,8 @@ fn entries_stay_in_memory_while_a_follower_lacks_them() {
     assert_eq!(rig.largest_read_bytes, 0);
 }
 
-/// A follower that needs compacted entries is sent a snapshot in the time that its link needs. Meanwhile the log after
-/// the snapshot grows by the load.
+/// A follower that needs compacted entries is sent a snapshot in the time that its link needs.
+/// Meanwhile the log after the snapshot grows by the load.
 #[test]
 fn snapshot_is_sent_at_link_speed() {
     for (mib_per_s, round_trip_ms) in
@@ -536,7 +539,8 @@ fn check_snapshot(mib_per_s: u64, round_trip_ms: u64, load_percent: u64) {
     assert!(waited_bytes <= window_bytes, "{row}: {waited_bytes} bytes waited");
 }
 
-/// Messages in flight while a follower is paused for five seconds are not lost: they are answered when it continues.
+/// Messages in flight while a follower is paused for five seconds are not lost: they are answered
+/// when it continues.
 #[test]
 fn paused_follower_catches_up_without_retransmission() {
     let fast = Link::new(10_000, 50);

@@ -23,8 +23,8 @@ fn entries(ids: &[(u64, u64)]) -> Vec<Entry> {
 }
 
 proptest! {
-    /// A slice can be created from any entries without a gap whose terms never decrease, and from nothing
-    /// else.
+    /// A slice can be created from any entries without a gap whose terms never decrease, and from
+    /// nothing else.
     #[test]
     fn log_slice_accepts_only_contiguous_entries(
         prev in (0_u64..4, 0_u64..4),
@@ -68,8 +68,8 @@ proptest! {
         prop_assert_eq!(parsed.is_ok(), damaged.is_none(), "{:?}", ids);
     }
 
-    /// M3, M4: each proposal has exactly one outcome. Its own entry was applied: committed. Another entry at
-    /// its index: certainly not committed. Covered by a snapshot: unknown.
+    /// M3, M4: each proposal has exactly one outcome. Its own entry was applied: committed. Another
+    /// entry at its index: certainly not committed. Covered by a snapshot: unknown.
     #[test]
     fn each_proposal_gets_exactly_one_outcome(
         proposed in proptest::collection::btree_map((1_u64..12, 1_u64..4), Just(()), 0..12),

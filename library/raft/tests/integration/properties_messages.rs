@@ -1,6 +1,7 @@
-//! Whatever messages a server receives, and in whatever order: it never panics, never violates its invariants
-//! and never reverts committed entries. Messages come from members and non-members, are valid or invalid, and
-//! have any term and any index. Between them its own disk, machine and clock cause events.
+//! Whatever messages a server receives, and in whatever order: it never panics, never violates its
+//! invariants and never reverts committed entries. Messages come from members and non-members, are
+//! valid or invalid, and have any term and any index. Between them its own disk, machine and clock
+//! cause events.
 
 use std::collections::VecDeque;
 
@@ -53,8 +54,8 @@ fn action() -> impl Strategy<Value = Action> {
     ]
 }
 
-/// Replies of the three other members that let the server win every second election, so that leaders also
-/// receive the arbitrary messages.
+/// Replies of the three other members that let the server win every second election, so that
+/// leaders also receive the arbitrary messages.
 fn election(term: Term) -> [Action; 6] {
     let receive = |from, term, message| Action::Receive { from, term, message: Box::new(message) };
     let pre_vote = |from| {

@@ -1,6 +1,7 @@
-//! Random schedules: crashes, partitions, slow and lossy networks, slow disks, snapshots and transfers, each
-//! generated from one seed. The cluster's checkers observe every step. At the end the faults stop, and then
-//! all logs must become equal, the cluster must answer again, and every promise must have been kept.
+//! Random schedules: crashes, partitions, slow and lossy networks, slow disks, snapshots and
+//! transfers, each generated from one seed. The cluster's checkers observe every step. At the end
+//! the faults stop, and then all logs must become equal, the cluster must answer again, and every
+//! promise must have been kept.
 
 use std::collections::BTreeMap;
 
@@ -54,7 +55,8 @@ fn configuration_of(dice: &mut Dice) -> Configuration {
     }
 }
 
-/// One schedule. Keys `k0` and `k1` are read and written; a short history of each is checked at the end.
+/// One schedule. Keys `k0` and `k1` are read and written; a short history of each is checked at the
+/// end.
 struct Schedule {
     cluster: Cluster,
     dice: Dice,
@@ -206,8 +208,9 @@ fn seeds() -> std::ops::Range<u64> {
     }
 }
 
-/// F1: never a wrong result under delay, loss, duplication, reordering, partition, crash and restart. F2:
-/// available again once a majority runs. `RAFT_SEED=7` runs one seed, `RAFT_SEEDS=5000` more of them.
+/// F1: never a wrong result under delay, loss, duplication, reordering, partition, crash and
+/// restart. F2: available again once a majority runs. `RAFT_SEED=7` runs one seed,
+/// `RAFT_SEEDS=5000` more of them.
 #[test]
 fn random_schedules_violate_no_invariant() {
     let mut seen: BTreeMap<&str, usize> = BTreeMap::new();

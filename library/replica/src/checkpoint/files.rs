@@ -40,7 +40,8 @@ pub(crate) struct DataFile {
     pub(crate) cursor: u128,
     pub(crate) len_bytes: u64,
     pub(crate) crc: u32,
-    /// It is damaged beyond repair, and not sent to followers. This is not stored: after a restart it is found out again.
+    /// It is damaged beyond repair, and not sent to followers. This is not stored: after a restart
+    /// it is found out again.
     pub(crate) is_withheld: bool,
 }
 

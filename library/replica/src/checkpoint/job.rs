@@ -19,7 +19,8 @@ pub enum CheckpointJob<M> {
         sent: Vec<EntryId>,
         /// Data files that the application could not read.
         damaged: Vec<FileId>,
-        /// Whether damaged data files that the state machine keeps are left out when the checkpoint is sent.
+        /// Whether damaged data files that the state machine keeps are left out when the checkpoint
+        /// is sent.
         withholds_damaged: bool,
     },
     /// Read a chunk of a checkpoint for a follower.
@@ -42,8 +43,8 @@ pub enum CheckpointJob<M> {
         /// The chunk; offset 0 begins a new checkpoint.
         chunk: SnapshotChunk,
     },
-    /// The checkpoint, or the part that this member lacked, has arrived completely: check it, make it durable, read its
-    /// state.
+    /// The checkpoint, or the part that this member lacked, has arrived completely: check it, make
+    /// it durable, read its state.
     Install {
         /// The snapshot's description.
         snapshot: Snapshot,
@@ -84,14 +85,15 @@ pub enum CheckpointDone {
     Taken {
         /// The snapshot's description.
         snapshot: Snapshot,
-        /// The cursor at the end of its first file. Later checkpoints contain only changes above it, unless they are
-        /// written completely.
+        /// The cursor at the end of its first file. Later checkpoints contain only changes above
+        /// it, unless they are written completely.
         base_cursor: u128,
         /// How many files it has; those before the last are shared with earlier checkpoints.
         segments: usize,
         /// The length of the files that were written for it.
         written_bytes: u64,
-        /// Older checkpoints hold data files that this one has dropped: the next one frees their space.
+        /// Older checkpoints hold data files that this one has dropped: the next one frees their
+        /// space.
         holds_obsolete_files: bool,
         /// The position of its state.
         position: Option<Position>,
@@ -120,10 +122,12 @@ pub enum CheckpointDone {
         to: NodeId,
         /// The checkpoint.
         last_included: EntryId,
-        /// Why it can no longer be read, if that is so: the next checkpoint will be written completely.
+        /// Why it can no longer be read, if that is so: the next checkpoint will be written
+        /// completely.
         unreadable: Option<String>,
     },
-    /// The checkpoint was not installed, because its log lacks entries that this member has applied.
+    /// The checkpoint was not installed, because its log lacks entries that this member has
+    /// applied.
     OtherLog {
         /// The checkpoint.
         last_included: EntryId,
@@ -133,7 +137,8 @@ pub enum CheckpointDone {
         /// The checkpoint.
         last_included: EntryId,
     },
-    /// There was no space for the chunk, or for the checkpoint made of all chunks; none of them is left.
+    /// There was no space for the chunk, or for the checkpoint made of all chunks; none of them is
+    /// left.
     NotKept {
         /// The checkpoint.
         last_included: EntryId,
@@ -150,12 +155,14 @@ pub enum CheckpointDone {
         /// The checkpoint.
         last_included: EntryId,
     },
-    /// The received part builds on our own checkpoint, which has too many parts already or cannot be read.
+    /// The received part builds on our own checkpoint, which has too many parts already or cannot
+    /// be read.
     CannotFollow {
         /// The checkpoint.
         last_included: EntryId,
     },
-    /// The disk reserves this much space for the next checkpoint; less than requested, if there was no more.
+    /// The disk reserves this much space for the next checkpoint; less than requested, if there was
+    /// no more.
     Reserved {
         /// The number of bytes.
         bytes: u64,

@@ -1,4 +1,5 @@
-//! The small file that lists the files of a checkpoint with their checksums, and the last entry that it includes.
+//! The small file that lists the files of a checkpoint with their checksums, and the last entry
+//! that it includes.
 //!
 //! It is a [`SmallFile`]. Its body:
 //!
@@ -52,8 +53,8 @@ pub(crate) enum ManifestError {
 }
 
 impl Manifest {
-    /// The segments that a member lacks if it has a checkpoint up to `above`. The last one is always included, because
-    /// it describes the state.
+    /// The segments that a member lacks if it has a checkpoint up to `above`. The last one is
+    /// always included, because it describes the state.
     pub(crate) fn segments_above(&self, above: Index) -> &[Segment] {
         let held = self.segments.partition_point(|segment| segment.last_included.index <= above);
         &self.segments[held.min(self.segments.len() - 1)..]

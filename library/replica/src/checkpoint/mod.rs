@@ -1,4 +1,5 @@
-//! Checkpoints: when they are taken, their files, and the worker that writes, sends and installs them.
+//! Checkpoints: when they are taken, their files, and the worker that writes, sends and installs
+//! them.
 
 pub(crate) mod fault;
 pub(crate) mod files;

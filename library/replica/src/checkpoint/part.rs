@@ -1,5 +1,5 @@
-//! The container of what a state machine saves. A segment is one or more parts; a part is a whole state, or the changes since an
-//! earlier one.
+//! The container of what a state machine saves. A segment is one or more parts; a part is a whole
+//! state, or the changes since an earlier one.
 //!
 //! ```text
 //! part   = header-block body-block… empty-block                 numbers are little endian
@@ -30,7 +30,8 @@ pub(crate) struct Header {
     pub(crate) cursor: u128,
     /// The cursor that its changes begin after; none if it is a whole state.
     pub(crate) since: Option<u128>,
-    /// [`OwnStorage::applied_index`](crate::capability::OwnStorage::applied_index) when it was saved.
+    /// [`OwnStorage::applied_index`](crate::capability::OwnStorage::applied_index) when it was
+    /// saved.
     stored_index: Index,
     pub(crate) cluster: ClusterState,
     has_sessions: bool,

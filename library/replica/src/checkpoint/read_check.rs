@@ -1,6 +1,8 @@
-//! Verifies the checksums of files that are read chunk by chunk, in order: for a follower, or by the scrub.
+//! Verifies the checksums of files that are read chunk by chunk, in order: for a follower, or by
+//! the scrub.
 //!
-//! A follower that is sent damaged bytes notices it, but cannot tell whether they were damaged on the leader's disk.
+//! A follower that is sent damaged bytes notices it, but cannot tell whether they were damaged on
+//! the leader's disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +38,8 @@ impl ReadCheck {
         self.corrupt.contains(&name)
     }
 
-    /// A chunk of a file was read. Returns false if the file is damaged: the last chunk completes the checksum.
+    /// A chunk of a file was read. Returns false if the file is damaged: the last chunk completes
+    /// the checksum.
     pub(crate) fn on_read(
         &mut self,
         reader: Reader,

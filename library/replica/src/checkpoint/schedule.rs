@@ -1,7 +1,8 @@
 //! When the next checkpoint is due.
 //!
-//! Checkpoints are taken after a number of entries or bytes in the log, whatever the size of the state: a checkpoint
-//! costs in proportion to what has changed since the one before (see [`crate::checkpoint::segments`]).
+//! Checkpoints are taken after a number of entries or bytes in the log, whatever the size of the
+//! state: a checkpoint costs in proportion to what has changed since the one before (see
+//! [`crate::checkpoint::segments`]).
 
 use tenure_raft::{Index, Time};
 
@@ -13,9 +14,11 @@ const MOST_DOUBLINGS: u32 = 5;
 /// What may bring a checkpoint forward or delay it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Due {
-    /// A follower needs entries that the checkpoint would let the log discard: the checkpoint waits longer.
+    /// A follower needs entries that the checkpoint would let the log discard: the checkpoint waits
+    /// longer.
     pub(crate) is_held: bool,
-    /// The log has no space for another segment: a checkpoint is taken as soon as it would free some.
+    /// The log has no space for another segment: a checkpoint is taken as soon as it would free
+    /// some.
     pub(crate) is_urgent: bool,
     /// The disk is short of space, and the next checkpoint frees some if the state has shrunk.
     pub(crate) is_short: bool,
@@ -38,7 +41,8 @@ pub(crate) struct CheckpointSchedule {
     before: (u64, u64, u64),
     /// A new checkpoint is written as soon as it would cover anything new.
     is_asked_for: bool,
-    /// How many checkpoints in a row failed because the disk was full, and when the next attempt may begin.
+    /// How many checkpoints in a row failed because the disk was full, and when the next attempt
+    /// may begin.
     failures: u32,
     not_before: Time,
 }
@@ -59,7 +63,8 @@ impl CheckpointSchedule {
         }
     }
 
-    /// An entry has changed the size of the state. It counts with its own size, or with what it has added.
+    /// An entry has changed the size of the state. It counts with its own size, or with what it has
+    /// added.
     pub(crate) fn on_applied(&mut self, entry_bytes: u64, (before_bytes, state_bytes): (u64, u64)) {
         self.bytes_since += entry_bytes.max(state_bytes.saturating_sub(before_bytes));
         (self.state_bytes, self.peak_bytes) = (state_bytes, self.peak_bytes.max(state_bytes));
@@ -82,7 +87,8 @@ impl CheckpointSchedule {
         self.is_running
     }
 
-    /// Whether a checkpoint would cover no new entry. It is named after its last entry, so there cannot be one then.
+    /// Whether a checkpoint would cover no new entry. It is named after its last entry, so there
+    /// cannot be one then.
     pub(crate) fn covers(&self, applied: Index) -> bool {
         applied.0 == self.covered_index
     }

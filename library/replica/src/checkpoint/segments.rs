@@ -1,25 +1,28 @@
 //! The files of a checkpoint, and how many of them the next checkpoint keeps.
 //!
-//! A segment is a file with one or more parts of a checkpoint; a checkpoint is a list of
-//! them. The next checkpoint keeps the first few segments of the last one and adds one new segment, which holds all
-//! changes since the last segment that is kept. It is written from memory: no old file is read.
+//! A segment is a file with one or more parts of a checkpoint; a checkpoint is a list of them. The
+//! next checkpoint keeps the first few segments of the last one and adds one new segment, which
+//! holds all changes since the last segment that is kept. It is written from memory: no old file is
+//! read.
 //!
-//! If the new segment replaces many old ones, more data is written again. If it replaces few, there are more files, and
-//! more of their data is dead. So it replaces its predecessor while that is no larger than what is written anyway, like
-//! a log-structured merge tree with tiers (O'Neil et al., "The Log-Structured Merge-Tree", 1996; Bentley and Saxe's
-//! logarithmic method of 1980). There are about as many files as the number of checkpoints has binary digits, and no
-//! record is written more often than that. Large files wait until there are several of their size. When
-//! more data is dead than alive, everything is written again.
+//! If the new segment replaces many old ones, more data is written again. If it replaces few, there
+//! are more files, and more of their data is dead. So it replaces its predecessor while that is no
+//! larger than what is written anyway, like a log-structured merge tree with tiers (O'Neil et al.,
+//! "The Log-Structured Merge-Tree", 1996; Bentley and Saxe's logarithmic method of 1980). There are
+//! about as many files as the number of checkpoints has binary digits, and no record is written
+//! more often than that. Large files wait until there are several of their size. When more data is
+//! dead than alive, everything is written again.
 
 use tenure_raft::EntryId;
 
 use crate::checkpoint::files::{FileName, Listed};
 use crate::machine::{Capabilities, StateMachine};
 
-/// The maximum number of files of a checkpoint. It is reached only if small files could not be merged because the
-/// deletes between them are forgotten.
+/// The maximum number of files of a checkpoint. It is reached only if small files could not be
+/// merged because the deletes between them are forgotten.
 pub(crate) const MAX_SEGMENTS: usize = 32;
-/// Files of this size are merged [`FAN_OUT`] at a time instead of two: that writes about half as much in all…
+/// Files of this size are merged [`FAN_OUT`] at a time instead of two: that writes about half as
+/// much in all…
 const LARGE_BYTES: u64 = 1 << 20;
 const FAN_OUT: u64 = 8;
 /// …unless there are this many files already.
@@ -46,8 +49,8 @@ impl Segment {
     }
 }
 
-/// How many of a checkpoint's `segments` the next checkpoint, of `state`, keeps. Zero: it is written completely.
-/// `max_dead_bytes` may be dead whatever the size of the state.
+/// How many of a checkpoint's `segments` the next checkpoint, of `state`, keeps. Zero: it is
+/// written completely. `max_dead_bytes` may be dead whatever the size of the state.
 pub(crate) fn kept_segments<M: StateMachine>(
     segments: &[Segment],
     state: &M,
@@ -61,7 +64,8 @@ pub(crate) fn kept_segments<M: StateMachine>(
     let mut written_bytes = changes_bytes(state, last.cursor);
     let mut kept = segments.len();
     let mut later_bytes = written_bytes;
-    // The first segment holds the complete older state: it is replaced only when everything is written again.
+    // The first segment holds the complete older state: it is replaced only when everything is
+    // written again.
     for at in
         (1..segments.len()).rev().take_while(|&at| can_save_changes(state, segments[at - 1].cursor))
     {

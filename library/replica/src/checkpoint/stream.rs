@@ -38,7 +38,8 @@ pub(crate) struct Piece {
     pub(crate) len: u64,
 }
 
-/// At most `max_bytes` from `offset` on, for a follower that has a checkpoint up to `above`; and whether they reach the end.
+/// At most `max_bytes` from `offset` on, for a follower that has a checkpoint up to `above`; and
+/// whether they reach the end.
 pub(crate) fn pieces_at(
     manifest: &Manifest,
     above: Index,

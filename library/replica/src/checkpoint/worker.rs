@@ -1,14 +1,15 @@
-//! Does the checkpoint jobs: writes the state to disk, reads chunks for followers, stores chunks that arrive, and
-//! installs received checkpoints.
+//! Does the checkpoint jobs: writes the state to disk, reads chunks for followers, stores chunks
+//! that arrive, and installs received checkpoints.
 //!
-//! A checkpoint is one or more segments ([`part`]) and a manifest that
-//! names them. The manifest is renamed into place after the segments are durable, so a checkpoint is complete or does
-//! not exist. A new one shares segments with the one before it, as [`crate::checkpoint::segments`] decides. The manifest also lists
-//! the state machine's own files ([`data_files`]). The newest two checkpoints are kept, and those that are being sent to followers
-//! ([`sending`], [`receiving`]).
+//! A checkpoint is one or more segments ([`part`]) and a manifest that names them. The manifest is
+//! renamed into place after the segments are durable, so a checkpoint is complete or does not
+//! exist. A new one shares segments with the one before it, as [`crate::checkpoint::segments`]
+//! decides. The manifest also lists the state machine's own files ([`data_files`]). The newest two
+//! checkpoints are kept, and those that are being sent to followers ([`sending`], [`receiving`]).
 //!
-//! Space for the next checkpoint is reserved by a file. That file is removed when a checkpoint is written and there is
-//! no other space. A full disk is no reason to stop: the checkpoint is taken later.
+//! Space for the next checkpoint is reserved by a file. That file is removed when a checkpoint is
+//! written and there is no other space. A full disk is no reason to stop: the checkpoint is taken
+//! later.
 
 mod data_files;
 mod receiving;
@@ -42,7 +43,8 @@ use crate::state::State;
 const KEPT_CHECKPOINTS: usize = 2;
 /// The maximum size of a manifest.
 const MAX_MANIFEST_BYTES: u64 = 16 << 20;
-/// A long file is synced after every so many bytes. The log's syncs wait behind whatever the disk is given at once.
+/// A long file is synced after every so many bytes. The log's syncs wait behind whatever the disk
+/// is given at once.
 const SYNC_BYTES: u64 = 4 << 20;
 
 /// The checkpoints of a member, in a directory of their own.
@@ -56,7 +58,8 @@ pub struct CheckpointWorker<D: Disk> {
     checkpoints: Vec<Manifest>,
     /// Those that are being sent to followers.
     sent: Vec<EntryId>,
-    /// The files of the checkpoint that is being written, which must not be removed as old ones when space is freed.
+    /// The files of the checkpoint that is being written, which must not be removed as old ones
+    /// when space is freed.
     unlisted: Vec<FileName>,
     next_file_id: FileId,
     reads: ReadCheck,
@@ -66,7 +69,8 @@ pub struct CheckpointWorker<D: Disk> {
     damaged: BTreeSet<FileId>,
     /// How many attempts at a checkpoint have failed in a row.
     failed_attempts: u32,
-    /// A part of the newest checkpoint cannot be read any more: the next one shares nothing with it.
+    /// A part of the newest checkpoint cannot be read any more: the next one shares nothing with
+    /// it.
     is_suspect: bool,
     /// How much space the disk reserves.
     reserved_bytes: u64,
@@ -109,8 +113,9 @@ impl<D: ForkedDisk> CheckpointWorker<D> {
 }
 
 impl<D: Disk> CheckpointWorker<D> {
-    /// Opens the directory and loads the newest checkpoint into `state`, if there is one. What an interrupted job left
-    /// behind is removed. For `max_dead_bytes` see [`Options::max_dead_checkpoint_bytes`].
+    /// Opens the directory and loads the newest checkpoint into `state`, if there is one. What an
+    /// interrupted job left behind is removed. For `max_dead_bytes` see
+    /// [`Options::max_dead_checkpoint_bytes`].
     ///
     /// [`Options::max_dead_checkpoint_bytes`]: crate::Options::max_dead_checkpoint_bytes
     pub fn open<M: StateMachine>(
@@ -134,8 +139,8 @@ impl<D: Disk> CheckpointWorker<D> {
             is_suspect: false,
             reserved_bytes: 0,
         };
-        // After a process crash some file names may exist only in the page cache. They must be durable before anything
-        // relies on them.
+        // After a process crash some file names may exist only in the page cache. They must be
+        // durable before anything relies on them.
         worker.sync_directory()?;
         Self::clear_leftovers(&worker.disk)?;
         let names = worker.names()?;
@@ -172,8 +177,8 @@ impl<D: Disk> CheckpointWorker<D> {
         clear_leftovers(disk).map_err(fault("clear", disk.path_of("")))
     }
 
-    /// Gives up the space reserved for the next checkpoint, in a directory that is not open. Returns whether there was
-    /// any.
+    /// Gives up the space reserved for the next checkpoint, in a directory that is not open.
+    /// Returns whether there was any.
     pub fn remove_reserve(disk: &D) -> Result<bool, CheckpointFault> {
         remove_if_there(disk, RESERVE_FILE).map_err(fault("remove", disk.path_of(RESERVE_FILE)))
     }
@@ -327,8 +332,8 @@ impl<D: Disk> CheckpointWorker<D> {
         }
     }
 
-    /// Gives up the reserved space, or else all checkpoints but the newest. Returns whether there was anything to give
-    /// up.
+    /// Gives up the reserved space, or else all checkpoints but the newest. Returns whether there
+    /// was anything to give up.
     fn free_space(&mut self) -> io::Result<bool> {
         if self.release_reserve()? {
             return Ok(true);
@@ -340,8 +345,8 @@ impl<D: Disk> CheckpointWorker<D> {
         Ok(has_old)
     }
 
-    /// Gives a durable segment (the last one in the manifest) its final name, makes the manifest durable, and removes
-    /// old files that are no longer needed.
+    /// Gives a durable segment (the last one in the manifest) its final name, makes the manifest
+    /// durable, and removes old files that are no longer needed.
     fn publish(&mut self, temporary: &str, manifest: Manifest) -> Result<(), CheckpointFault> {
         let segment = segment_name(manifest.snapshot.last_included);
         self.disk
@@ -380,14 +385,14 @@ impl<D: Disk> CheckpointWorker<D> {
         self.remove_old(KEPT_CHECKPOINTS)
     }
 
-    /// Reserves this much space on the disk. If that fails, the previous reservation stays, or most of what is free: a
-    /// checkpoint may have used the reservation up.
+    /// Reserves this much space on the disk. If that fails, the previous reservation stays, or most
+    /// of what is free: a checkpoint may have used the reservation up.
     fn reserve(&mut self, bytes: u64) -> Result<CheckpointDone, CheckpointFault> {
         let mut result = self.try_reserve(bytes);
         let is_refused = matches!(&result, Err(error) if is_full(error));
         if is_refused && self.checkpoints.len() > 1 {
-            // The older checkpoint is kept for a follower that is being sent it. That follower can be sent the newer
-            // one.
+            // The older checkpoint is kept for a follower that is being sent it. That follower can
+            // be sent the newer one.
             match self.remove_old(1) {
                 Err(fault) if !fault.lacks_space() => return Err(fault),
                 Ok(()) | Err(_) => result = self.try_reserve(bytes),
@@ -427,7 +432,8 @@ impl<D: Disk> CheckpointWorker<D> {
             self.release_reserve()?;
         }
         if bytes > 0 {
-            // A directory that cannot be read now is read again later. Only a failed write stops a member.
+            // A directory that cannot be read now is read again later. Only a failed write stops a
+            // member.
             let Ok(names) = self.disk.list() else { return Ok(()) };
             let mut file = if names.iter().any(|name| name == RESERVE_FILE) {
                 let Ok(file) = self.disk.open(RESERVE_FILE) else { return Ok(()) };
@@ -491,8 +497,8 @@ impl<D: Disk> CheckpointWorker<D> {
         }
     }
 
-    /// Removes all but the newest checkpoints and (unless fewer than usual are to be kept) those that are being sent:
-    /// first manifests, then the files that no manifest lists.
+    /// Removes all but the newest checkpoints and (unless fewer than usual are to be kept) those
+    /// that are being sent: first manifests, then the files that no manifest lists.
     fn remove_old(&mut self, kept_checkpoints: usize) -> Result<(), CheckpointFault> {
         let sent = if kept_checkpoints < KEPT_CHECKPOINTS { &[][..] } else { &self.sent[..] };
         let mut newer = self.checkpoints.len();

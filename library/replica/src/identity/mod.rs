@@ -1,11 +1,13 @@
 //! Which process may act as which member.
 //!
-//! Raft assumes that a member never forgets a vote or an entry that it has acknowledged. Operators break that assumption: they empty
-//! a data directory, put back an older copy, or restore a backup beside a cluster that still runs. The member cannot notice that by
-//! itself, but its peers remember what they have seen of it.
+//! Raft assumes that a member never forgets a vote or an entry that it has acknowledged. Operators
+//! break that assumption: they empty a data directory, put back an older copy, or restore a backup
+//! beside a cluster that still runs. The member cannot notice that by itself, but its peers
+//! remember what they have seen of it.
 //!
-//! Each member has one [`MemberRecord`] on its disk. Both ends of a new connection send a [`Hello`] that is made from it, and pass the
-//! other's to [`judge`]. A member that learns of an [`IdentityFault`] of its own stores it in its record, and never starts again.
+//! Each member has one [`MemberRecord`] on its disk. Both ends of a new connection send a [`Hello`]
+//! that is made from it, and pass the other's to [`judge`]. A member that learns of an
+//! [`IdentityFault`] of its own stores it in its record, and never starts again.
 
 mod record;
 mod verdict;
@@ -26,7 +28,8 @@ pub struct Identity {
     pub member_id: NodeId,
     /// Drawn at random when the directory was made.
     pub directory_id: u64,
-    /// Counts the starts from this directory, so that messages of one start are never taken for those of another.
+    /// Counts the starts from this directory, so that messages of one start are never taken for
+    /// those of another.
     pub boot: u64,
 }
 
@@ -72,7 +75,8 @@ impl InitialState {
 const INDEX_JUMP: u64 = 1 << 32;
 const TERM_JUMP: u64 = 1 << 16;
 
-/// The entry that stands for a backup up to `last` in the new cluster: at least one jump later, and the first after a multiple of it.
+/// The entry that stands for a backup up to `last` in the new cluster: at least one jump later, and
+/// the first after a multiple of it.
 pub(crate) fn first_after(last: EntryId) -> EntryId {
     let jump = |number: u64, jump: u64| (number / jump + 2) * jump + 1;
     EntryId::new(Index(jump(last.index.0, INDEX_JUMP)), Term(jump(last.term.0, TERM_JUMP)))
@@ -83,9 +87,11 @@ pub(crate) fn is_first(id: EntryId) -> bool {
     id.index.0 % INDEX_JUMP == 1 && id.term.0 % TERM_JUMP == 1
 }
 
-/// Tells apart clusters that have the same cluster id, and whose entries have the same indexes and terms.
+/// Tells apart clusters that have the same cluster id, and whose entries have the same indexes and
+/// terms.
 ///
-/// The first leader commits a random *root*. A forced new cluster keeps it, counts a *generation*, and draws a random *branch*.
+/// The first leader commits a random *root*. A forced new cluster keeps it, counts a *generation*,
+/// and draws a random *branch*.
 ///
 /// ```text
 /// branch:16 generation:8 root:40      bits
@@ -132,7 +138,8 @@ impl HistoryId {
 pub struct Pin {
     /// The id of its data directory.
     pub directory_id: u64,
-    /// The latest start that this member has connected to. None if it knows the peer only from the log.
+    /// The latest start that this member has connected to. None if it knows the peer only from the
+    /// log.
     pub incarnation: Option<Incarnation>,
     /// The latest term in which it is known to have acknowledged entries, and the last of them.
     pub acknowledged: EntryId,

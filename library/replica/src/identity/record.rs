@@ -1,6 +1,7 @@
 //! The file `identity`: who a member is, how it began, and what it has seen of its peers.
 //!
-//! It is a [`SmallFile`], which is replaced as a whole. Numbers are little endian. Texts and lists begin with their length (4 bytes).
+//! It is a [`SmallFile`], which is replaced as a whole. Numbers are little endian. Texts and lists
+//! begin with their length (4 bytes).
 //!
 //! ```text
 //! body = cluster:8 member:8 directory:8 boot:8 start:8… initial_state:1+8 history:8 forced:1 fault
@@ -25,7 +26,8 @@ use crate::data_dir::IDENTITY_FILE;
 use crate::log::record::{decode_configuration, encode_configuration};
 
 const FORMAT: SmallFile = SmallFile { magic: b"TENUREID", version: 2 };
-/// How many starts are remembered. A peer that has seen none of them cannot recognize an older copy by its starts.
+/// How many starts are remembered. A peer that has seen none of them cannot recognize an older copy
+/// by its starts.
 const MAX_STARTS: usize = 1024;
 
 /// Everything in a data directory besides the log and the checkpoints.
@@ -37,7 +39,8 @@ pub struct MemberRecord {
     pub(crate) starts: Vec<u64>,
     /// The initial state of its cluster.
     pub initial_state: InitialState,
-    /// The history of its log. A member that restarts without a quorum cannot learn that by applying the log.
+    /// The history of its log. A member that restarts without a quorum cannot learn that by
+    /// applying the log.
     pub history_id: Option<HistoryId>,
     /// Whether the latest start was told to force a new cluster.
     pub was_forced: bool,
@@ -47,10 +50,11 @@ pub struct MemberRecord {
     pub state_machine: String,
     /// The settings that apply only at the first start.
     pub flags: BootstrapFlags,
-    /// The first configuration of the cluster, which is in no log. Empty for a member that has joined.
+    /// The first configuration of the cluster, which is in no log. Empty for a member that has
+    /// joined.
     pub founders: Configuration,
-    /// The members that a joining server was told of. Until its log has members it listens only to these, or to any server if there
-    /// are none.
+    /// The members that a joining server was told of. Until its log has members it listens only to
+    /// these, or to any server if there are none.
     pub contacts: BTreeMap<NodeId, MemberInfo>,
     /// What it has seen of its peers, also of removed ones.
     pub(crate) pins: BTreeMap<NodeId, Pin>,
@@ -149,13 +153,14 @@ impl MemberRecord {
         }
     }
 
-    /// The record in the content of its file, for a tool that must not lock the directory. None if it is damaged.
+    /// The record in the content of its file, for a tool that must not lock the directory. None if
+    /// it is damaged.
     pub fn parse(bytes: &[u8]) -> Option<MemberRecord> {
         decode(FORMAT.decode(bytes).ok()?)
     }
 
-    /// Replaces the file. Durable when it returns; after a crash there is the old record or the new one. On a full disk it uses the space
-    /// that was [reserved](tenure_disk::keep_space) for it.
+    /// Replaces the file. Durable when it returns; after a crash there is the old record or the new
+    /// one. On a full disk it uses the space that was [reserved](tenure_disk::keep_space) for it.
     pub fn save<D: Disk>(&self, disk: &D) -> Result<(), IdentityError> {
         match self.replace(disk) {
             Err(IdentityError::Io { source, .. })
@@ -167,7 +172,8 @@ impl MemberRecord {
         }
     }
 
-    /// Like [`save`](Self::save), for a running member. The reserved space is for the next start, so it is used only to record a fault.
+    /// Like [`save`](Self::save), for a running member. The reserved space is for the next start,
+    /// so it is used only to record a fault.
     pub fn update<D: Disk>(&self, disk: &D) -> Result<(), IdentityError> {
         if self.fault.is_some() { self.save(disk) } else { self.replace(disk) }
     }
@@ -197,8 +203,8 @@ impl MemberRecord {
         }
     }
 
-    /// Whether the member was started without the data that it had, and has taken its cluster for a new one. It can be replaced without
-    /// an operator's choice between two sets of data.
+    /// Whether the member was started without the data that it had, and has taken its cluster for a
+    /// new one. It can be replaced without an operator's choice between two sets of data.
     pub fn has_lost_data(&self) -> bool {
         match self.fault {
             Some(IdentityFault::Wiped(_) | IdentityFault::SecondCluster(_)) => true,

@@ -1,7 +1,9 @@
-//! The one decision on whether two processes are members of one cluster, and on which of them is at fault if they are not.
+//! The one decision on whether two processes are members of one cluster, and on which of them is at
+//! fault if they are not.
 //!
-//! A member never stops a peer. It says what it has seen, and the peer compares that with what it has *now*: so a statement that was
-//! true at any earlier time cannot harm a member that has lost nothing.
+//! A member never stops a peer. It says what it has seen, and the peer compares that with what it
+//! has *now*: so a statement that was true at any earlier time cannot harm a member that has lost
+//! nothing.
 
 use tenure_raft::{Configuration, EntryId, NodeId};
 
@@ -19,7 +21,8 @@ pub struct OwnData<'a> {
     pub is_new: bool,
     /// Whether it has bootstrapped its cluster, rather than joined it.
     pub is_founder: bool,
-    /// Whether its own log has committed its removal. It then sends its last responses, and stops by itself.
+    /// Whether its own log has committed its removal. It then sends its last responses, and stops
+    /// by itself.
     pub is_leaving: bool,
 }
 
@@ -80,7 +83,8 @@ pub enum Mismatch {
 const REPLACE: &str = "Otherwise remove this member from the cluster, empty its data directory and add it again. If the cluster has \
     no quorum, stop all members, and restart the one with the latest data with Options::forces_new_cluster";
 
-/// Why a data directory is permanently invalid for its member. Each variant names the peer that reported it.
+/// Why a data directory is permanently invalid for its member. Each variant names the peer that
+/// reported it.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum IdentityFault {
@@ -140,7 +144,8 @@ pub enum IdentityFault {
 }
 
 impl IdentityFault {
-    /// Whether the directory holds valid data of the cluster, so that an operator may force a new cluster from it.
+    /// Whether the directory holds valid data of the cluster, so that an operator may force a new
+    /// cluster from it.
     pub fn leaves_data(&self) -> bool {
         matches!(
             self,
@@ -156,8 +161,9 @@ pub fn judge(own: &Hello, data: OwnData<'_>, peer: &Hello) -> Verdict {
         return Verdict::Refuse(Mismatch::Cluster { own: own.cluster_id, peers: peer.cluster_id });
     }
     if peer.to != own.from || by == own.from {
-        // A founder's id follows from its address. So if another history has another member there, this founder was replaced in it,
-        // maybe before that peer has joined. Forced histories are judged by the hello that the peer sends next.
+        // A founder's id follows from its address. So if another history has another member there,
+        // this founder was replaced in it, maybe before that peer has joined. Forced histories are
+        // judged by the hello that the peer sends next.
         let is_other = |(ours, theirs): (HistoryId, HistoryId)| {
             ours.root() != theirs.root() && theirs.generation() == 0
         };
@@ -230,11 +236,13 @@ pub fn judge(own: &Hello, data: OwnData<'_>, peer: &Hello) -> Verdict {
     }
 }
 
-/// The two members belong to two clusters. One of them stops only if an operator has chosen the other, or if it is an accident.
+/// The two members belong to two clusters. One of them stops only if an operator has chosen the
+/// other, or if it is an accident.
 fn judge_histories(own: &Hello, ours: HistoryId, peer: &Hello, theirs: HistoryId) -> Verdict {
     let may_be_accident = may_be_accident(own, peer);
     let is_related = ours.root() == theirs.root();
-    // Generations count along a branch. If this member has left the peer behind too, the two are on different ones.
+    // Generations count along a branch. If this member has left the peer behind too, the two are on
+    // different ones.
     let was_left_behind = is_related && !own.is_removed;
     if theirs.generation() > ours.generation()
         && (was_left_behind || may_be_accident && !is_related)
@@ -249,8 +257,9 @@ fn judge_histories(own: &Hello, ours: HistoryId, peer: &Hello, theirs: HistoryId
     }
 }
 
-/// Whether this member's cluster may have been bootstrapped by members that had lost their data. Restoring and forcing are deliberate.
-/// And of two members that have both been replaced, either may be the original.
+/// Whether this member's cluster may have been bootstrapped by members that had lost their data.
+/// Restoring and forcing are deliberate. And of two members that have both been replaced, either
+/// may be the original.
 fn may_be_accident(own: &Hello, peer: &Hello) -> bool {
     own.initial_state == InitialState::Empty
         && own.history_id.is_some_and(|id| id.generation() == 0)
@@ -265,7 +274,8 @@ fn knows_other_directory(witness: &Hello, subject: &Hello) -> bool {
 impl OwnData<'_> {
     /// Whether a peer has seen this directory with something that it does not have.
     fn lacks(&self, current: Incarnation, pin: Pin) -> bool {
-        // Starting a copy again and again raises its number, but never gives it the id that the peer has seen.
+        // Starting a copy again and again raises its number, but never gives it the id that the
+        // peer has seen.
         let has_had = |seen: Incarnation| {
             let age = current
                 .boot
@@ -278,8 +288,9 @@ impl OwnData<'_> {
     }
 }
 
-/// The other member that a process takes itself for, if it is started with this name and these peer URLs on the directory of
-/// `own_id`. Either the name or a URL that is right proves the intent: a member may be renamed, or may move to the address of another.
+/// The other member that a process takes itself for, if it is started with this name and these peer
+/// URLs on the directory of `own_id`. Either the name or a URL that is right proves the intent: a
+/// member may be renamed, or may move to the address of another.
 pub fn owner_named_by(
     configuration: &Configuration,
     own_id: NodeId,

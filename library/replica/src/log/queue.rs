@@ -1,5 +1,5 @@
-//! Group commit without a timer: while one write to the log runs, further writes are collected, and the next
-//! write contains all of them.
+//! Group commit without a timer: while one write to the log runs, further writes are collected, and
+//! the next write contains all of them.
 
 use tenure_raft::{Entry, Envelope, Write, WriteToken};
 

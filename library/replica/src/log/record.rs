@@ -1,7 +1,7 @@
 //! How Raft's entries and configurations are encoded: in the log, and in messages to peers.
 //!
-//! A command is stored unchanged: the member that took the request encodes it once, and the same bytes go to every log
-//! and to the state machine.
+//! A command is stored unchanged: the member that took the request encodes it once, and the same
+//! bytes go to every log and to the state machine.
 
 use std::collections::BTreeMap;
 
@@ -93,10 +93,10 @@ pub(crate) fn entry_id(position: Position) -> EntryId {
     EntryId::new(Index(position.index), Term(position.term))
 }
 
-/// Voters, old voters if joint, learners; each list starts with its length, little endian. A voter is its id and its
-/// votes, after the quorums of the whole list if there are any. A learner is its id and the votes it will have, or zero
-/// if it waits to be promoted. Last comes the context: how many members have one, and for each of them its id, the
-/// length, the bytes.
+/// Voters, old voters if joint, learners; each list starts with its length, little endian. A voter
+/// is its id and its votes, after the quorums of the whole list if there are any. A learner is its
+/// id and the votes it will have, or zero if it waits to be promoted. Last comes the context: how
+/// many members have one, and for each of them its id, the length, the bytes.
 pub fn encode_configuration(configuration: &Configuration) -> Vec<u8> {
     let mut out = Vec::new();
     put_voters(&mut out, &configuration.voters);

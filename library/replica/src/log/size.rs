@@ -1,7 +1,7 @@
 //! The size of the log up to each index, in bytes, so that a bounded number of bytes can be kept.
 //!
-//! One mark for a certain number of bytes is enough: the kept part of a log is rounded down to whole marks, so it is
-//! never larger than requested.
+//! One mark for a certain number of bytes is enough: the kept part of a log is rounded down to
+//! whole marks, so it is never larger than requested.
 
 use std::collections::VecDeque;
 

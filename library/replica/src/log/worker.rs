@@ -1,12 +1,13 @@
 //! Does the jobs of the log, one after another.
 //!
-//! [`LogWorker::begin`] does what can be done without waiting for the disk, [`LogWorker::finish`] waits for
-//! it. The server calls both on a thread of its own; the simulator lets time pass between them, and may simulate a
-//! power failure there.
+//! [`LogWorker::begin`] does what can be done without waiting for the disk, [`LogWorker::finish`]
+//! waits for it. The server calls both on a thread of its own; the simulator lets time pass between
+//! them, and may simulate a power failure there.
 //!
-//! If the log has no space for its next segment, it does not fail: the job waits for space, and all jobs behind it wait
-//! too, as they would for a slow disk. Only a compaction may overtake it, because it may be what frees the space. (A
-//! compaction affects only entries that are durable and applied, which no waiting write can remove.)
+//! If the log has no space for its next segment, it does not fail: the job waits for space, and all
+//! jobs behind it wait too, as they would for a slow disk. Only a compaction may overtake it,
+//! because it may be what frees the space. (A compaction affects only entries that are durable and
+//! applied, which no waiting write can remove.)
 
 use std::collections::VecDeque;
 
@@ -17,8 +18,9 @@ use tenure_wal::{MAX_BATCH_BYTES, Position, Wal, WalError};
 use crate::log::job::{LogDone, LogJob};
 use crate::log::record::{from_record, position, to_record};
 
-/// How much is appended at once (one entry may be larger). For a follower that is behind, the log is read in chunks of
-/// about this size, and each record as a whole: if records were much larger, each would be read many times.
+/// How much is appended at once (one entry may be larger). For a follower that is behind, the log
+/// is read in chunks of about this size, and each record as a whole: if records were much larger,
+/// each would be read many times.
 const MAX_APPEND_BYTES: usize = 1 << 20;
 /// The maximum size that the log adds to an entry.
 const RECORD_OVERHEAD_BYTES: usize = 64;
@@ -60,9 +62,9 @@ impl<D: Disk> LogWorker<D> {
         LogWorker { wal, waiting: None, owed_compaction: None }
     }
 
-    /// Does the job up to the point where the disk must be waited for. None if there is no space: then the job waits,
-    /// and until [`retry`](Self::retry) begins it, only a [`LogJob::Compact`] may follow. An error is final: the member
-    /// must stop.
+    /// Does the job up to the point where the disk must be waited for. None if there is no space:
+    /// then the job waits, and until [`retry`](Self::retry) begins it, only a [`LogJob::Compact`]
+    /// may follow. An error is final: the member must stop.
     pub fn begin(&mut self, job: LogJob) -> Result<Option<Begun>, WalError> {
         let is_compaction = matches!(job, LogJob::Compact { .. });
         assert!(self.waiting.is_none() || is_compaction, "jobs of the log are done in order");
@@ -166,13 +168,14 @@ impl<D: Disk> LogWorker<D> {
         begun.map(|begun| self.finish(begun)).transpose()
     }
 
-    /// To be called when there is nothing else to do: prepares the next segment, a bit at a time. Returns whether it is
-    /// complete.
+    /// To be called when there is nothing else to do: prepares the next segment, a bit at a time.
+    /// Returns whether it is complete.
     pub fn prepare(&mut self, max_bytes: u64) -> Result<bool, WalError> {
         self.wal.prepare(max_bytes)
     }
 
-    /// Whether there was no space for the next segment at the last attempt: the value for [`LogDone::Space`].
+    /// Whether there was no space for the next segment at the last attempt: the value for
+    /// [`LogDone::Space`].
     pub fn lacks_space(&self) -> bool {
         self.is_waiting() || self.wal.lacks_space()
     }
@@ -192,8 +195,9 @@ impl<D: Disk> LogWorker<D> {
         &self.wal
     }
 
-    /// A leader may have collected more than the log takes at once. The chunks need not be written atomically: a prefix
-    /// of unacknowledged entries is a valid log. Returns what was appended, if there was no space for everything.
+    /// A leader may have collected more than the log takes at once. The chunks need not be written
+    /// atomically: a prefix of unacknowledged entries is a valid log. Returns what was appended, if
+    /// there was no space for everything.
     fn append(
         &mut self,
         mut hard_state: Option<tenure_wal::HardState>,

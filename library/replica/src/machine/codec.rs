@@ -8,13 +8,15 @@ use super::schema::Shape;
 
 /// A value that can be stored in the log.
 ///
-/// With the feature `serde`, every type with `Serialize` and `Deserialize` has it, as MessagePack with the names of fields and variants. For
-/// what a later release may change, see [`StateMachine::FEATURE_LEVEL`](crate::StateMachine::FEATURE_LEVEL).
+/// With the feature `serde`, every type with `Serialize` and `Deserialize` has it, as MessagePack
+/// with the names of fields and variants. For what a later release may change, see
+/// [`StateMachine::FEATURE_LEVEL`](crate::StateMachine::FEATURE_LEVEL).
 pub trait Codec: Sized {
     /// Appends the value to `out`.
     fn encode(&self, out: &mut Vec<u8>) -> io::Result<()>;
 
-    /// Reads a value that fills all of `bytes`. They may come from the network: this must not panic.
+    /// Reads a value that fills all of `bytes`. They may come from the network: this must not
+    /// panic.
     fn decode(bytes: &Bytes) -> io::Result<Self>;
 
     /// Like [`decode`](Self::decode), in a release of this feature level.
@@ -23,8 +25,8 @@ pub trait Codec: Sized {
         Self::decode(bytes)
     }
 
-    /// Reads an output that a session has stored, perhaps in another release. It does not affect the state, so it may ignore what it does
-    /// not know.
+    /// Reads an output that a session has stored, perhaps in another release. It does not affect
+    /// the state, so it may ignore what it does not know.
     #[doc(hidden)]
     fn decode_output(bytes: &Bytes) -> io::Result<Self> {
         Self::decode(bytes)

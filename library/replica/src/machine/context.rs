@@ -12,22 +12,26 @@ pub struct Context<'a> {
     pub index: Index,
     /// The term of the leader that appended it. The first entry of a term has no command.
     pub term: Term,
-    /// When the leader appended it, in microseconds of the cluster's clock. The same on all members. That clock starts at 0,
-    /// never goes back, and stands still while all members are down.
+    /// When the leader appended it, in microseconds of the cluster's clock. The same on all
+    /// members. That clock starts at 0, never goes back, and stands still while all members are
+    /// down.
     pub time: ClusterTime,
-    /// The cluster's [feature level](crate::StateMachine::FEATURE_LEVEL), from 1. The same on all members.
+    /// The cluster's [feature level](crate::StateMachine::FEATURE_LEVEL), from 1. The same on all
+    /// members.
     pub feature_level: u8,
-    /// Whether the output is used. It differs between members: it may save the work of making an output, and must not affect
-    /// the state.
+    /// Whether the output is used. It differs between members: it may save the work of making an
+    /// output, and must not affect the state.
     pub is_awaited: bool,
-    /// Whether this member may have applied the entry before its restart. It must not affect the state either.
+    /// Whether this member may have applied the entry before its restart. It must not affect the
+    /// state either.
     pub is_replay: bool,
     pub(crate) effects: &'a mut Effects,
 }
 
 impl Context<'_> {
-    /// Passes an event to this member's subscribers, before the proposer gets its response. Every member does that for every entry that it
-    /// applies, so an event reaches the subscribers of all members.
+    /// Passes an event to this member's subscribers, before the proposer gets its response. Every
+    /// member does that for every entry that it applies, so an event reaches the subscribers of all
+    /// members.
     pub fn notify(&mut self, event: impl Any + Send + Sync) {
         self.effects.notices.push(Notice::new(self.index, event));
     }
@@ -45,7 +49,8 @@ pub enum ClusterEvent<'a> {
     NoOp,
     /// These members are removed from the cluster.
     Removed(&'a [NodeId]),
-    /// The state hash of the member with this id differs from the one that a quorum agrees on. That member stops.
+    /// The state hash of the member with this id differs from the one that a quorum agrees on. That
+    /// member stops.
     Diverged(NodeId),
     /// The members' hashes differ, and no quorum agrees on one.
     Disagreement,
@@ -81,7 +86,8 @@ impl Notice {
     }
 }
 
-/// The [`Notice`] that the state was loaded from a snapshot, so that it has changed without the notices of its entries.
+/// The [`Notice`] that the state was loaded from a snapshot, so that it has changed without the
+/// notices of its entries.
 #[derive(Debug)]
 pub struct StateReplaced;
 

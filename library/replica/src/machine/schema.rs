@@ -1,7 +1,8 @@
 //! The types of a release, as far as serde reveals them: what its members can decode.
 //!
-//! The entry that raises the cluster's feature level carries the schema of that level. A newer release compares its own schema with it at
-//! the start, and leaves out of commands and snapshots whatever it lacks (`restrict`). So a release needs no copy of its predecessor's types.
+//! The entry that raises the cluster's feature level carries the schema of that level. A newer
+//! release compares its own schema with it at the start, and leaves out of commands and snapshots
+//! whatever it lacks (`restrict`). So a release needs no copy of its predecessor's types.
 //!
 //! ```text
 //! node = flags:1 length:1 name length:1 kind count:2 node…      little endian; flags: 1 required, 2 has an alias
@@ -49,7 +50,8 @@ pub struct Shape {
     children: Vec<Shape>,
 }
 
-/// What the members of a feature level can decode. Nothing is known of types that are encoded by hand.
+/// What the members of a feature level can decode. Nothing is known of types that are encoded by
+/// hand.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Schema {
     pub(crate) command: Arc<Shape>,
@@ -69,7 +71,8 @@ impl Schema {
         (!self.is_empty()).then(|| NonZeroU32::MIN | crc32c::crc32c(&bytes))
     }
 
-    /// Whether a release with this schema can run in a cluster that has `older`. Only one with a higher level may add anything.
+    /// Whether a release with this schema can run in a cluster that has `older`. Only one with a
+    /// higher level may add anything.
     pub(crate) fn check_extends(
         &self,
         older: &Schema,

@@ -1,7 +1,8 @@
 //! Client sessions, which make it safe to repeat a command whose outcome is unknown (thesis §6.3).
 //!
-//! A session begins with its first command, without an entry of its own. Its id holds an index that was committed before that command was
-//! proposed, so the table can tell a new session from one that it has forgotten.
+//! A session begins with its first command, without an entry of its own. Its id holds an index that
+//! was committed before that command was proposed, so the table can tell a new session from one
+//! that it has forgotten.
 //!
 //! ```text
 //! table = expired_below:8 count:8 (id:16 used_at:8 sequence:8 length:8 output)…      little endian; length 2^64 - 1: no output
@@ -20,7 +21,8 @@ use tenure_raft::Index;
 const MAX_SESSIONS: usize = 1 << 16;
 const NO_OUTPUT: u64 = u64::MAX;
 
-/// Identifies a session, on every member. The high 64 bits are the log index at which it was opened, and the rest is random.
+/// Identifies a session, on every member. The high 64 bits are the log index at which it was
+/// opened, and the rest is random.
 ///
 /// As text and with serde, an id is 32 hexadecimal digits: JavaScript would round the number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -87,7 +89,8 @@ struct Session {
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) enum Seen<'a> {
     New,
-    /// It was applied. Its output is missing if it could not be encoded, or a machine with its own storage had the command already.
+    /// It was applied. Its output is missing if it could not be encoded, or a machine with its own
+    /// storage had the command already.
     Applied(Option<&'a Bytes>),
     /// It may have been applied, and must not be now.
     Expired,
@@ -103,7 +106,8 @@ impl Sessions {
         match self.by_id.get(&id) {
             Some(last) if last.sequence == sequence => Seen::Applied(last.output.as_ref()),
             Some(last) if last.sequence < sequence => Seen::New,
-            // An id from the future is made up. When it expired, all new sessions would look expired too.
+            // An id from the future is made up. When it expired, all new sessions would look
+            // expired too.
             None if (self.expired_below..index.0).contains(&id.opened_at()) => Seen::New,
             Some(_) | None => Seen::Expired,
         }

@@ -4,7 +4,8 @@ use std::io::{self, Read, Write};
 
 use super::schema::Shape;
 
-/// Where [`StateMachine::save`](crate::StateMachine::save) writes to. A member's is buffered and checksummed.
+/// Where [`StateMachine::save`](crate::StateMachine::save) writes to. A member's is buffered and
+/// checksummed.
 pub struct SnapshotWriter<'a> {
     out: &'a mut dyn Write,
     feature_level: u8,
@@ -18,7 +19,8 @@ impl<'a> SnapshotWriter<'a> {
         SnapshotWriter { out, feature_level, older: None }
     }
 
-    /// The cluster's feature level at the last applied entry. Every release that implements it must be able to load the snapshot.
+    /// The cluster's feature level at the last applied entry. Every release that implements it must
+    /// be able to load the snapshot.
     pub fn feature_level(&self) -> u8 {
         self.feature_level
     }
@@ -34,7 +36,8 @@ impl Write for SnapshotWriter<'_> {
     }
 }
 
-/// Where [`StateMachine::load`](crate::StateMachine::load) reads from. A member's is buffered, and yields only bytes whose checksum is right.
+/// Where [`StateMachine::load`](crate::StateMachine::load) reads from. A member's is buffered, and
+/// yields only bytes whose checksum is right.
 pub struct SnapshotReader<'a> {
     input: &'a mut dyn Read,
     feature_level: u8,

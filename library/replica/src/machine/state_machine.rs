@@ -11,31 +11,40 @@ use super::files::SnapshotFiles;
 use super::schema::Shape;
 use super::snapshot::{SnapshotReader, SnapshotWriter};
 
-/// A deterministic state machine. Every member applies the same commands in the same order, so all have the same state.
+/// A deterministic state machine. Every member applies the same commands in the same order, so all
+/// have the same state.
 ///
-/// Three methods are required: [`apply`](Self::apply), [`save`](Self::save) and [`load`](Self::load). The macro `serde_snapshots!` writes
-/// the last two. The defaults of the others suit a small state in memory; for more, see [`CAPABILITIES`](Self::CAPABILITIES).
+/// Three methods are required: [`apply`](Self::apply), [`save`](Self::save) and
+/// [`load`](Self::load). The macro `serde_snapshots!` writes the last two. The defaults of the
+/// others suit a small state in memory; for more, see [`CAPABILITIES`](Self::CAPABILITIES).
 ///
-/// The methods may block, but not by way of tokio: the threads that call them have a runtime, so `block_on` and `blocking_send` panic there.
+/// The methods may block, but not by way of tokio: the threads that call them have a runtime, so
+/// `block_on` and `blocking_send` panic there.
 #[expect(unused_variables, reason = "the defaults ignore their arguments")]
 pub trait StateMachine: Send + Sized + 'static {
     /// A request to change the state, as stored in the log.
     type Command: Codec + Send;
-    /// The result of a command. It goes to the proposer only. A [session](Capabilities::with_sessions) also stores its last one.
+    /// The result of a command. It goes to the proposer only. A
+    /// [session](Capabilities::with_sessions) also stores its last one.
     type Output: Send;
 
-    /// The newest feature level that this release implements, from 1. Raise it in every release that changes the commands, the state or
-    /// what `apply` does.
+    /// The newest feature level that this release implements, from 1. Raise it in every release
+    /// that changes the commands, the state or what `apply` does.
     ///
-    /// The cluster has a level too, which rises at a log entry once every member runs a release with a higher one. Until then any member
-    /// can be rolled back, so a release has to behave like its predecessor while [`Context::feature_level`] is below its own.
+    /// The cluster has a level too, which rises at a log entry once every member runs a release
+    /// with a higher one. Until then any member can be rolled back, so a release has to behave like
+    /// its predecessor while [`Context::feature_level`] is below its own.
     ///
-    /// With serde, a release may add variants, and fields that have a default. The rest is done for it:
+    /// With serde, a release may add variants, and fields that have a default. The rest is done for
+    /// it:
     ///
-    /// - Until the level rises, new fields are left out of commands and snapshots. A command that gives one of them another value than its
-    ///   default, or has a new variant, fails with [`Failure::Unsupported`](crate::Failure::Unsupported).
-    /// - When it rises, the new fields of the state are set to their defaults on all members, and [`on_upgrade`](Self::on_upgrade) is called.
-    /// - A release that removes, renames or retypes something, or adds something without raising this constant, does not start.
+    /// - Until the level rises, new fields are left out of commands and snapshots. A command that
+    ///   gives one of them another value than its default, or has a new variant, fails with
+    ///   [`Failure::Unsupported`](crate::Failure::Unsupported).
+    /// - When it rises, the new fields of the state are set to their defaults on all members, and
+    ///   [`on_upgrade`](Self::on_upgrade) is called.
+    /// - A release that removes, renames or retypes something, or adds something without raising
+    ///   this constant, does not start.
     ///
     /// The state needs `serde_snapshots!` for that. In [opaque types](crate::opaque_paths) only the
     /// values can be checked: a release that would lose a field stops when it reads one, and
@@ -49,20 +58,22 @@ pub trait StateMachine: Send + Sized + 'static {
 
     /// Applies a committed command.
     ///
-    /// The new state and the output must depend only on the old state, the command, and the index, term, time and feature level in
-    /// `context`: not on a clock, random numbers, the iteration order of a hash table or the environment. To reject a command, return an
-    /// error as its output. A panic stops the member; the log is kept, so a corrected program continues from it.
+    /// The new state and the output must depend only on the old state, the command, and the index,
+    /// term, time and feature level in `context`: not on a clock, random numbers, the iteration
+    /// order of a hash table or the environment. To reject a command, return an error as its
+    /// output. A panic stops the member; the log is kept, so a corrected program continues from it.
     fn apply(&mut self, context: &mut Context<'_>, command: &Self::Command) -> Self::Output;
 
-    /// Writes a snapshot of the whole state (paper §7). It runs on a background thread. Raft goes on meanwhile, but commands and reads
-    /// wait, unless the machine has a [`fork`](Self::fork).
+    /// Writes a snapshot of the whole state (paper §7). It runs on a background thread. Raft goes
+    /// on meanwhile, but commands and reads wait, unless the machine has a [`fork`](Self::fork).
     ///
     /// # Errors
     ///
     /// An error stops the member, unless it comes from `out` and means that the disk is full.
     fn save(&self, out: &mut SnapshotWriter<'_>) -> io::Result<()>;
 
-    /// Replaces the whole state by one that [`save`](Self::save) wrote, perhaps on another member. It must read `input` to its end.
+    /// Replaces the whole state by one that [`save`](Self::save) wrote, perhaps on another member.
+    /// It must read `input` to its end.
     ///
     /// # Errors
     ///
@@ -82,36 +93,42 @@ pub trait StateMachine: Send + Sized + 'static {
         None
     }
 
-    /// The cluster's level has risen to [`Context::feature_level`]. It is called once for each level from 2 on, also in a new cluster, at
-    /// the same entry on all members. It may migrate the state, and must be deterministic like [`apply`](Self::apply).
+    /// The cluster's level has risen to [`Context::feature_level`]. It is called once for each
+    /// level from 2 on, also in a new cluster, at the same entry on all members. It may migrate the
+    /// state, and must be deterministic like [`apply`](Self::apply).
     fn on_upgrade(&mut self, context: &mut Context<'_>) {}
 
-    /// An independent copy, if one takes only microseconds to make, because the state is built from `Arc`s or persistent data structures.
-    /// Snapshots and slow commands then use the copy, and do not block reads.
+    /// An independent copy, if one takes only microseconds to make, because the state is built from
+    /// `Arc`s or persistent data structures. Snapshots and slow commands then use the copy, and do
+    /// not block reads.
     fn fork(&self) -> Option<Self> {
         None
     }
 
-    /// When the leader should call [`on_timer`](Self::on_timer), by the clock of [`Context::time`]. While there is a timer, the leader logs
-    /// the time every second, so that a restart of all members does not set the clock back by more.
+    /// When the leader should call [`on_timer`](Self::on_timer), by the clock of [`Context::time`].
+    /// While there is a timer, the leader logs the time every second, so that a restart of all
+    /// members does not set the clock back by more.
     fn next_timer(&self) -> Option<ClusterTime> {
         None
     }
 
-    /// The command that the leader proposes when the timer has expired. Applying it must move or remove the timer, or it is proposed again
-    /// and again. Other commands may be applied first, so it must check again, by [`Context::time`], that there is still something to do.
+    /// The command that the leader proposes when the timer has expired. Applying it must move or
+    /// remove the timer, or it is proposed again and again. Other commands may be applied first, so
+    /// it must check again, by [`Context::time`], that there is still something to do.
     fn on_timer(&self, now: ClusterTime) -> Option<Self::Command> {
         None
     }
 
-    /// A hash of the state. If there is one, members compare it every thousand entries, and a member that a quorum contradicts stops. It
-    /// runs where commands are applied, so for a large state it should be maintained incrementally.
+    /// A hash of the state. If there is one, members compare it every thousand entries, and a
+    /// member that a quorum contradicts stops. It runs where commands are applied, so for a large
+    /// state it should be maintained incrementally.
     fn state_hash(&self) -> Option<u64> {
         None
     }
 
-    /// Members with different names refuse each other, and each other's data directories and backups. By default the name of the type,
-    /// without its module and parameters; override it before you rename the type.
+    /// Members with different names refuse each other, and each other's data directories and
+    /// backups. By default the name of the type, without its module and parameters; override it
+    /// before you rename the type.
     fn name() -> String {
         let path = std::any::type_name::<Self>().split('<').next().unwrap_or_default();
         path.rsplit("::").next().unwrap_or(path).to_owned()
@@ -124,8 +141,10 @@ pub trait StateMachine: Send + Sized + 'static {
     }
 }
 
-/// What a state machine can do besides the methods of [`StateMachine`]: see [`capability`](crate::capability).
-// The methods of those traits, or what stands in for them. It is a constant, so the calls are direct.
+/// What a state machine can do besides the methods of [`StateMachine`]: see
+/// [`capability`](crate::capability).
+// The methods of those traits, or what stands in for them. It is a constant, so the calls are
+// direct.
 pub struct Capabilities<M: StateMachine> {
     pub(crate) outputs: Option<OutputCodec<M::Output>>,
     pub(crate) is_slow: fn(&M, &M::Command) -> bool,
@@ -210,8 +229,9 @@ impl<M: StateMachine> Capabilities<M> {
         }
     }
 
-    /// Adds client sessions, in which a command can be repeated without being applied twice (thesis §6.3). Each session stores its last
-    /// output, so outputs must be encodable. Other proposals are not affected.
+    /// Adds client sessions, in which a command can be repeated without being applied twice (thesis
+    /// §6.3). Each session stores its last output, so outputs must be encodable. Other proposals
+    /// are not affected.
     #[must_use]
     pub const fn with_sessions(self) -> Self
     where
@@ -235,9 +255,10 @@ impl<M: StateMachine> Capabilities<M> {
 pub struct Digest {
     /// The hash of the whole state.
     pub hash: u64,
-    /// The hash of the part that is replaced only if a quorum agrees on another. Members that agree on it take the rest from one of
-    /// them.
+    /// The hash of the part that is replaced only if a quorum agrees on another. Members that agree
+    /// on it take the rest from one of them.
     pub data_hash: u64,
-    /// Breaks ties: if equally many members have each version of the rest, the one with the higher rank is chosen.
+    /// Breaks ties: if equally many members have each version of the rest, the one with the higher
+    /// rank is chosen.
     pub rank: u64,
 }

@@ -5,13 +5,14 @@
 //!                     ◀── MembersChanged ─         when that is committed and applied, or refused
 //! ```
 //!
-//! **Adding a member**: the leader appends a configuration with the new member as a learner, its addresses included, and
-//! begins to replicate to it. Once the learner has caught up, the leader makes it a voter by another configuration. The
-//! client is answered after the first of the two.
+//! **Adding a member**: the leader appends a configuration with the new member as a learner, its
+//! addresses included, and begins to replicate to it. Once the learner has caught up, the leader
+//! makes it a voter by another configuration. The client is answered after the first of the two.
 //!
-//! A request names the state that is wanted ("7 is a member", "7 is not a member"), so it can be repeated without harm. The
-//! leader compares it with the configuration in force and either has nothing to do, appends the next configuration, or
-//! refuses. It keeps no record of finished requests: the configuration shows what was done.
+//! A request names the state that is wanted ("7 is a member", "7 is not a member"), so it can be
+//! repeated without harm. The leader compares it with the configuration in force and either has
+//! nothing to do, appends the next configuration, or refuses. It keeps no record of finished
+//! requests: the configuration shows what was done.
 
 use std::collections::BTreeSet;
 
@@ -22,8 +23,8 @@ use crate::MemberInfo;
 use crate::log::record::MAX_MEMBERS;
 use crate::membership::cluster_state::ClusterState;
 
-/// The maximum size of the names and addresses of all members together. They are part of every configuration, and of
-/// the manifest of every checkpoint.
+/// The maximum size of the names and addresses of all members together. They are part of every
+/// configuration, and of the manifest of every checkpoint.
 const MAX_CONTEXT_BYTES: usize = 256 << 10;
 
 /// A membership change, expressed as the desired state.
@@ -235,7 +236,8 @@ impl LeaderView<'_> {
             return Err(ChangeRefusal::NotCaughtUp);
         }
         let mut next = self.configuration.clone();
-        // Added before the other one is removed: configured quorums would be lost if there were no voter in between.
+        // Added before the other one is removed: configured quorums would be lost if there were no
+        // voter in between.
         next.voters = next.voters.with_voter(id, votes.or(old_votes).unwrap_or(1));
         if let Some(old) = replaces {
             next.voters = next.voters.without_voter(old);

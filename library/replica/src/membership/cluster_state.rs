@@ -1,4 +1,5 @@
-//! The replicated state that belongs to the cluster, whatever its state machine, and the commands that change it.
+//! The replicated state that belongs to the cluster, whatever its state machine, and the commands
+//! that change it.
 //!
 //! ```text
 //! state    = level:1 flags:1 [number:8 term:8 index:8] history:8 [log:8] [lineage] removed diverged [schema]     ids = count:2 id:8…     little endian
@@ -18,14 +19,15 @@ use crate::identity::HistoryId;
 use crate::machine::StateMachine;
 use crate::machine::schema::{Schema, Shape};
 
-/// How many removed members are remembered. Ids are random, so they are hardly ever repeated; they are remembered so that a
-/// server that missed its own removal can be told of it.
+/// How many removed members are remembered. Ids are random, so they are hardly ever repeated; they
+/// are remembered so that a server that missed its own removal can be told of it.
 const MAX_IDS: usize = 1024;
 
 /// What is known about the cluster besides its configuration.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct ClusterState {
-    /// The feature level that the log may use; 0 until the first leader has set it. It never decreases.
+    /// The feature level that the log may use; 0 until the first leader has set it. It never
+    /// decreases.
     pub(crate) level: u8,
     /// What the members of that level can decode.
     pub(crate) schema: Schema,
@@ -43,13 +45,15 @@ pub(crate) struct ClusterState {
     diverged: Vec<NodeId>,
 }
 
-/// What is known of a state that was inherited from a predecessor: see [`settlement`](crate::settlement). `last` is the
-/// predecessor's last entry that was applied.
+/// What is known of a state that was inherited from a predecessor: see
+/// [`settlement`](crate::settlement). `last` is the predecessor's last entry that was applied.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) enum Inheritance {
-    /// No state has been chosen. This one descends from the database of the member `origin`, so it differs between members.
+    /// No state has been chosen. This one descends from the database of the member `origin`, so it
+    /// differs between members.
     Unsettled { origin: NodeId, last: EntryId },
-    /// The chosen state had data with this hash, and too few witnesses. A member that differs may be the one that is right.
+    /// The chosen state had data with this hash, and too few witnesses. A member that differs may
+    /// be the one that is right.
     Unconfirmed { data_hash: u64, last: EntryId },
     /// A quorum has confirmed the state, or nothing was inherited.
     #[default]
@@ -82,7 +86,8 @@ pub(crate) enum ClusterCommand {
     },
     /// All voters have been seen to have the same state.
     Confirm,
-    /// Stands for an entry that only the predecessor can execute. A member gets past it by a snapshot.
+    /// Stands for an entry that only the predecessor can execute. A member gets past it by a
+    /// snapshot.
     Unknown,
 }
 
@@ -221,7 +226,8 @@ impl ClusterState {
 
 /// The [hash of the log](crate::Position::log_hash) after one more entry.
 ///
-/// The payload is left out, since that would cost every write time. Two leaders do not stamp their entries with the same microseconds.
+/// The payload is left out, since that would cost every write time. Two leaders do not stamp their
+/// entries with the same microseconds.
 pub fn next_log_hash(hash: u64, entry: &Entry) -> u64 {
     // Each step is a bijection, so hashes that differ stay different.
     let mix = |hash: u64, number: u64| {

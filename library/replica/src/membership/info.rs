@@ -1,14 +1,17 @@
-//! What the cluster knows about a member besides its votes: its name, its addresses, its data directory.
+//! What the cluster knows about a member besides its votes: its name, its addresses, its data
+//! directory.
 //!
-//! Raft carries it in the configuration ([`Configuration::context`]) and does not read it. So it changes by an entry in
-//! the log, like the voters, and is in force as soon as that entry is appended.
+//! Raft carries it in the configuration ([`Configuration::context`]) and does not read it. So it
+//! changes by an entry in the log, like the voters, and is in force as soon as that entry is
+//! appended.
 //!
 //! ```text
 //! level:1 has_directory:1 directory:8 name peer_urls client_urls [schema_hash:4] …
 //!     text = length:4 bytes      urls = count:4 text…      numbers are little endian
 //! ```
 //!
-//! A later version may add fields at the end, after a hash of 0 if there is none; this version ignores them.
+//! A later version may add fields at the end, after a hash of 0 if there is none; this version
+//! ignores them.
 
 use std::num::NonZeroU32;
 
@@ -44,8 +47,9 @@ impl MemberInfo {
             .unwrap_or_default()
     }
 
-    /// What is known after the member has published `info`. Its addresses for members stay, because its flags may be
-    /// older than the last change of them. Its directory stays too: a different one would belong to an emptied disk.
+    /// What is known after the member has published `info`. Its addresses for members stay, because
+    /// its flags may be older than the last change of them. Its directory stays too: a different
+    /// one would belong to an emptied disk.
     #[must_use]
     pub(crate) fn published(&self, info: &MemberInfo) -> MemberInfo {
         let directory_id = self.directory_id.or(info.directory_id);

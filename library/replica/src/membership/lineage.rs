@@ -1,8 +1,9 @@
 //! Samples of the log's hash, by which two states show that they come from different logs.
 //!
-//! A leader that sends a snapshot no longer has the entries with which it could check the follower's
-//! log. So the state keeps samples: the first and the last entry of each term, and those between at
-//! doubling distances. Logs fork where a term begins, which is where the samples are dense.
+//! A leader that sends a snapshot no longer has the entries with which it could check the
+//! follower's log. So the state keeps samples: the first and the last entry of each term, and those
+//! between at doubling distances. Logs fork where a term begins, which is where the samples are
+//! dense.
 //!
 //! ```text
 //! lineage = count:2 (term:8 index:8 hash:8)…        little endian

@@ -1,11 +1,14 @@
-//! The pending requests to change the members: at the member that a client asked, and at the leader.
+//! The pending requests to change the members: at the member that a client asked, and at the
+//! leader.
 //!
-//! The asked member sends a request to the leader, again and again, until the leader answers or the client's request
-//! times out. The leader keeps a task for each request until it can be answered. If leadership changes, the next leader
-//! is asked, and finds in the configuration what was done before.
+//! The asked member sends a request to the leader, again and again, until the leader answers or the
+//! client's request times out. The leader keeps a task for each request until it can be answered.
+//! If leadership changes, the next leader is asked, and finds in the configuration what was done
+//! before.
 //!
-//! A copy of a request may arrive after its client was answered, and must have no effect then. So each copy is for the leader of
-//! one term, that leader repeats the response that it gave, and only the response of the leader that was asked last counts.
+//! A copy of a request may arrive after its client was answered, and must have no effect then. So
+//! each copy is for the leader of one term, that leader repeats the response that it gave, and only
+//! the response of the leader that was asked last counts.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -107,7 +110,8 @@ impl ChangeRequests {
         .collect()
     }
 
-    /// The leader of `term` has answered. Returns the reason if it refuses; then the request is finished.
+    /// The leader of `term` has answered. Returns the reason if it refuses; then the request is
+    /// finished.
     pub(crate) fn on_response(
         &mut self,
         request: RequestId,
@@ -130,8 +134,9 @@ impl ChangeRequests {
         }
     }
 
-    /// The requests that are done and can be answered, now that this member has applied the log up to `applied`. The
-    /// last entry that a removed member receives is its own removal: `is_own_removal` says that it has applied that.
+    /// The requests that are done and can be answered, now that this member has applied the log up
+    /// to `applied`. The last entry that a removed member receives is its own removal:
+    /// `is_own_removal` says that it has applied that.
     pub(crate) fn take_done(
         &mut self,
         applied: Index,
@@ -170,7 +175,8 @@ impl ChangeRequests {
 
 /// At the leader.
 impl ChangeRequests {
-    /// A member asks the leader of `term`, this member, for a change. A repeated request is the same task.
+    /// A member asks the leader of `term`, this member, for a change. A repeated request is the
+    /// same task.
     pub(crate) fn add_task(&mut self, term: Term, requester: Requester, task: ChangeTask) {
         if self.term != term {
             self.tasks.clear();
@@ -196,7 +202,8 @@ impl ChangeRequests {
         (self.term == term).then(|| response.clone())
     }
 
-    /// Takes the tasks of this term out, to look at each; those that are not finished must be added again.
+    /// Takes the tasks of this term out, to look at each; those that are not finished must be added
+    /// again.
     pub(crate) fn take_tasks(&mut self, term: Term) -> BTreeMap<Requester, ChangeTask> {
         if self.term == term { std::mem::take(&mut self.tasks) } else { BTreeMap::new() }
     }

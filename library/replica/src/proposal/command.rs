@@ -1,8 +1,8 @@
-//! A client's write as it is stored in the log: which member waits for it, what is needed to execute it, and what it
-//! does.
+//! A client's write as it is stored in the log: which member waits for it, what is needed to
+//! execute it, and what it does.
 //!
-//! By the proposal's id, the member that took the request recognises it when it is applied, whichever leader proposed
-//! it: the leader need not send a response.
+//! By the proposal's id, the member that took the request recognises it when it is applied,
+//! whichever leader proposed it: the leader need not send a response.
 //!
 //! ```text
 //! offset  size  what (integers little endian)
@@ -16,11 +16,11 @@
 //!   28+n     …  the command
 //! ```
 //!
-//! The length and the meaning of the first 28 bytes are the same in every version, so that a member can refuse a
-//! proposal by its id even if it cannot read the rest.
+//! The length and the meaning of the first 28 bytes are the same in every version, so that a member
+//! can refuse a proposal by its id even if it cannot read the rest.
 //!
-//! The fields are the command's [`Conditions`]: kind 1 is a term (8 bytes), kind 2 a session and a sequence number (16 and 8). An unknown
-//! kind is not skipped, because it may be a condition too.
+//! The fields are the command's [`Conditions`]: kind 1 is a term (8 bytes), kind 2 a session and a
+//! sequence number (16 and 8). An unknown kind is not skipped, because it may be a condition too.
 
 use std::io;
 
@@ -147,7 +147,8 @@ pub(crate) fn level_of<M: StateMachine>(command: &M::Command) -> FeatureLevel {
     FeatureLevel(M::command_level(command).unwrap_or(1).max(1))
 }
 
-/// Writes the command with its id. None if it cannot be decoded again: in the log, it would stop every member.
+/// Writes the command with its id. None if it cannot be decoded again: in the log, it would stop
+/// every member.
 pub(crate) fn encode<M: StateMachine>(
     id: ProposalId,
     command: &M::Command,
@@ -227,8 +228,8 @@ pub(crate) fn decode<M: StateMachine>(
     Ok((id, body))
 }
 
-/// Reads the header before the command. Fails if a member that understands `level` cannot execute the command (a
-/// malformed command is not noticed here).
+/// Reads the header before the command. Fails if a member that understands `level` cannot execute
+/// the command (a malformed command is not noticed here).
 pub(crate) fn decode_header(
     bytes: &Bytes,
     level: FeatureLevel,
@@ -252,7 +253,8 @@ pub(crate) fn decode_id(bytes: &Bytes) -> Option<ProposalId> {
     Some(ProposalId { member, boot: input.get_u64_le(), attempt: input.get_u64_le() })
 }
 
-/// The state machine's command in the payload of an entry. None for a command of the cluster itself.
+/// The state machine's command in the payload of an entry. None for a command of the cluster
+/// itself.
 pub fn command_bytes(bytes: &Bytes) -> Option<Bytes> {
     let offset = (bytes.len() >= FIXED_BYTES && bytes[1] > 0).then(|| command_offset(bytes))?;
     (offset <= bytes.len()).then(|| bytes.slice(offset..))

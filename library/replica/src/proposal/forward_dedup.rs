@@ -1,11 +1,12 @@
-//! A leader's memory of the writes that others forwarded to it in its term, so that a write is executed once
-//! however often its message arrives.
+//! A leader's memory of the writes that others forwarded to it in its term, so that a write is
+//! executed once however often its message arrives.
 //!
-//! A sender never reuses an attempt, and sends it to the leader of one term only. So it is enough to
-//! remember, for the latest term that this member led, which attempts were taken and which refused, as long
-//! as their senders still wait for them. The memory outlives the leadership: after the leader has stepped
-//! down, a second copy must not be refused if the first one is in a log. For any other term this member does
-//! not know what it took, and does not answer; the sender learns the outcome from the log.
+//! A sender never reuses an attempt, and sends it to the leader of one term only. So it is enough
+//! to remember, for the latest term that this member led, which attempts were taken and which
+//! refused, as long as their senders still wait for them. The memory outlives the leadership: after
+//! the leader has stepped down, a second copy must not be refused if the first one is in a log. For
+//! any other term this member does not know what it took, and does not answer; the sender learns
+//! the outcome from the log.
 
 use std::collections::BTreeMap;
 
@@ -50,9 +51,9 @@ impl ForwardDedup {
         }
     }
 
-    /// A message from `member` to the leader of `term` says that all attempts below `oldest_attempt` are
-    /// finished. Returns whether the message can be answered: it must be for the remembered term, and not
-    /// from an earlier start of the sender.
+    /// A message from `member` to the leader of `term` says that all attempts below
+    /// `oldest_attempt` are finished. Returns whether the message can be answered: it must be for
+    /// the remembered term, and not from an earlier start of the sender.
     pub(crate) fn begin(
         &mut self,
         term: Term,
@@ -93,8 +94,8 @@ impl ForwardDedup {
         }
     }
 
-    /// Whether another attempt can be remembered. If not, it must be neither taken nor refused: its sender
-    /// will ask again.
+    /// Whether another attempt can be remembered. If not, it must be neither taken nor refused: its
+    /// sender will ask again.
     pub(crate) fn has_space(&self, member: NodeId, max_remembered: usize) -> bool {
         let remembered = |window: &Window| window.taken.runs.len() + window.refused.len();
         self.windows.get(&member).map_or(0, remembered) < max_remembered

@@ -1,14 +1,17 @@
 //! Tracks clients' writes: what each of them waits for, and what is known of its outcome.
 //!
-//! A write is *parked* while no leader is known, or after the last leader refused it. It is *proposed* while it is in
-//! the leader's log or on its way there. It is finished when this member applies it. Each time it is offered to a
-//! leader it becomes a new *attempt*, for one term only. Only two events prove that an attempt will never be executed:
-//! the leader refuses it, or an entry of a later term is applied before it. (Terms in a log never decrease, so no entry
-//! of the attempt's term can follow.) Only then is the write parked again. Losing the leader proves nothing.
+//! A write is *parked* while no leader is known, or after the last leader refused it. It is
+//! *proposed* while it is in the leader's log or on its way there. It is finished when this member
+//! applies it. Each time it is offered to a leader it becomes a new *attempt*, for one term only.
+//! Only two events prove that an attempt will never be executed: the leader refuses it, or an entry
+//! of a later term is applied before it. (Terms in a log never decrease, so no entry of the
+//! attempt's term can follow.) Only then is the write parked again. Losing the leader proves
+//! nothing.
 //!
-//! A message with attempts may be lost with a connection. So if the leader stays the same and no attempt finishes for
-//! long, it is asked which of them it lacks. Only those are sent again, unchanged; the leader knows what became of each
-//! (see [`crate::proposal::forward_dedup`]). An old attempt is not necessarily lost: on a slow link it waits behind others.
+//! A message with attempts may be lost with a connection. So if the leader stays the same and no
+//! attempt finishes for long, it is asked which of them it lacks. Only those are sent again,
+//! unchanged; the leader knows what became of each (see [`crate::proposal::forward_dedup`]). An old
+//! attempt is not necessarily lost: on a slow link it waits behind others.
 
 use std::collections::BTreeMap;
 
@@ -21,10 +24,11 @@ use crate::request::{Failure, RequestId};
 /// The stage of a write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
-    /// In no log. It may be offered to a leader from `not_before` on, or at once to a leader of a later term than
-    /// `refused_in`.
+    /// In no log. It may be offered to a leader from `not_before` on, or at once to a leader of a
+    /// later term than `refused_in`.
     Parked { not_before: Time, refused_in: Term },
-    /// Offered to the leader of `term`. After a resend (`is_repeated`), "not sent" no longer proves that no copy left.
+    /// Offered to the leader of `term`. After a resend (`is_repeated`), "not sent" no longer proves
+    /// that no copy left.
     Proposed { term: Term, attempt: u64, is_repeated: bool },
 }
 
@@ -158,7 +162,8 @@ impl PendingProposals {
         self.writes.first_key_value().map_or(Time::NEVER, |(_, write)| write.deadline)
     }
 
-    /// When a parked write may next be offered. While the leader has `max_offered_bytes`, parked writes wait.
+    /// When a parked write may next be offered. While the leader has `max_offered_bytes`, parked
+    /// writes wait.
     pub(crate) fn next_offer(&self, max_offered_bytes: usize) -> Time {
         if self.parked == 0 || self.offered_bytes >= max_offered_bytes {
             return Time::NEVER;
@@ -170,9 +175,9 @@ impl PendingProposals {
         parked.min().unwrap_or(Time::NEVER)
     }
 
-    /// The parked writes that may be offered now, oldest first, each as a new attempt for `term`, until a leader may
-    /// have `max_offered_bytes` (and one more). A write that is not sent after all must be returned with
-    /// [`PendingProposals::refused`].
+    /// The parked writes that may be offered now, oldest first, each as a new attempt for `term`,
+    /// until a leader may have `max_offered_bytes` (and one more). A write that is not sent after
+    /// all must be returned with [`PendingProposals::refused`].
     pub(crate) fn offer(
         &mut self,
         now: Time,
@@ -239,7 +244,8 @@ impl PendingProposals {
         self.silent_since.after(after_us << self.retries.min(MAX_BACK_OFF))
     }
 
-    /// The attempts that the leader of `term` is to be asked about now, oldest first, a limited number at a time.
+    /// The attempts that the leader of `term` is to be asked about now, oldest first, a limited
+    /// number at a time.
     pub(crate) fn ask(&mut self, now: Time, term: Term, after_us: u64) -> Vec<u64> {
         const MAX_ASKED: usize = 4_096;
         if self.next_probe(after_us) > now {
@@ -275,7 +281,8 @@ impl PendingProposals {
         self.retries = 0;
     }
 
-    /// A message with the attempt was not sent. If there was no other, the write may be offered again.
+    /// A message with the attempt was not sent. If there was no other, the write may be offered
+    /// again.
     pub(crate) fn not_sent(&mut self, attempt: u64, not_before: Time) {
         let write = self.attempts.get(&attempt).and_then(|request| self.writes.get(request));
         if write
@@ -322,8 +329,8 @@ impl PendingProposals {
             && self.request_of(proposal.attempt).is_some()
     }
 
-    /// An entry was applied. Removes and returns the request that waited for it. (M4: found by its proposal id, so that
-    /// no client gets another's response.)
+    /// An entry was applied. Removes and returns the request that waited for it. (M4: found by its
+    /// proposal id, so that no client gets another's response.)
     pub(crate) fn on_applied(
         &mut self,
         now: Time,
@@ -342,7 +349,8 @@ impl PendingProposals {
         Some(request)
     }
 
-    /// An entry of `term` is applied: attempts of earlier terms that were not applied never will be.
+    /// An entry of `term` is applied: attempts of earlier terms that were not applied never will
+    /// be.
     fn park_overtaken(&mut self, now: Time, term: Term) {
         for write in self.writes.values_mut() {
             if let Stage::Proposed { term: proposed, attempt, .. } = write.stage
@@ -357,8 +365,8 @@ impl PendingProposals {
         }
     }
 
-    /// A snapshot replaced entries up to one of `term`. It cannot be known whether they included attempts of that term
-    /// or earlier ones. Removes and returns those requests.
+    /// A snapshot replaced entries up to one of `term`. It cannot be known whether they included
+    /// attempts of that term or earlier ones. Removes and returns those requests.
     pub(crate) fn on_snapshot_installed(&mut self, term: Term) -> Vec<RequestId> {
         self.applied_term = self.applied_term.max(term);
         let unknown: Vec<RequestId> = self

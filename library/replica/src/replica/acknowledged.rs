@@ -1,6 +1,6 @@
-//! Up to where each member has the log durably. The leader knows it, and tells all members from time to time. So every
-//! member can recognise a peer that comes back with less, and a member can recognise that it has lost data itself. This
-//! never delays a write.
+//! Up to where each member has the log durably. The leader knows it, and tells all members from
+//! time to time. So every member can recognise a peer that comes back with less, and a member can
+//! recognise that it has lost data itself. This never delays a write.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,8 @@ pub(super) struct Acknowledgements {
 }
 
 impl<M: StateMachine> Replica<M> {
-    /// The latest term in which another member is known to have acknowledged entries, and the last of them.
+    /// The latest term in which another member is known to have acknowledged entries, and the last
+    /// of them.
     pub fn acknowledged_by(&self, member: NodeId) -> EntryId {
         let heard = self.acknowledgements.heard.get(&member).copied().unwrap_or(EntryId::ZERO);
         let seen = self.followers_indexes().find(|&(id, _)| id == member);
@@ -38,7 +39,8 @@ impl<M: StateMachine> Replica<M> {
         self.node.match_indexes().filter(|(_, index)| index.0 > 0)
     }
 
-    /// As the leader, tells all members up to where each of them has the log, if that is due and something has changed.
+    /// As the leader, tells all members up to where each of them has the log, if that is due and
+    /// something has changed.
     pub(super) fn send_acknowledged(&mut self) {
         if self.next_acknowledged_report() > self.now {
             return;

@@ -1,5 +1,5 @@
-//! Takes and installs checkpoints, and gives the log its work: write, compact what a checkpoint covers and no follower or
-//! continuous backup needs, and reset after an installed one.
+//! Takes and installs checkpoints, and gives the log its work: write, compact what a checkpoint
+//! covers and no follower or continuous backup needs, and reset after an installed one.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -19,9 +19,9 @@ use crate::message::Archived;
 use crate::request::{Failure, Reply};
 use crate::state::{Position, State};
 
-/// The checkpoint chunks that are being read for followers: one at a time for each. If a member becomes leader
-/// repeatedly while its disk is stalled, it requests a chunk each time, and only the last request still needs a
-/// response.
+/// The checkpoint chunks that are being read for followers: one at a time for each. If a member
+/// becomes leader repeatedly while its disk is stalled, it requests a chunk each time, and only the
+/// last request still needs a response.
 #[derive(Clone, Debug)]
 pub(super) struct Loads<M> {
     /// The followers that a chunk is being read for, each with the job that comes next.
@@ -158,7 +158,8 @@ impl<M: StateMachine> Replica<M> {
             unsaved_bytes: self.slot.unsaved_bytes(),
             now: self.now,
         };
-        // After a restart, a machine with its own storage may be ahead of the log that has been replayed.
+        // After a restart, a machine with its own storage may be ahead of the log that has been
+        // replayed.
         self.checkpoint.is_due(state.applied_index, due, &self.options)
             && !state.has_stored(state.applied_index.next())
     }
@@ -182,8 +183,9 @@ impl<M: StateMachine> Replica<M> {
         self.checkpoint.ask();
     }
 
-    /// Keeps the newest checkpoint until [`release_checkpoint`](Self::release_checkpoint), if it covers `index`, and returns its last entry.
-    /// Otherwise one is taken soon. It can be read with [`CheckpointJob::Load`].
+    /// Keeps the newest checkpoint until [`release_checkpoint`](Self::release_checkpoint), if it
+    /// covers `index`, and returns its last entry. Otherwise one is taken soon. It can be read with
+    /// [`CheckpointJob::Load`].
     pub fn hold_checkpoint(&mut self, index: Index) -> Option<EntryId> {
         let newest = self.node.log().snapshot().last_included;
         self.held_checkpoint = Some(newest).filter(|newest| newest.index >= index);
@@ -198,8 +200,8 @@ impl<M: StateMachine> Replica<M> {
         self.held_checkpoint = None;
     }
 
-    /// The position of the applied state, and the cluster's clock now. None while a worker has the state machine, and until the cluster has
-    /// a history of its own.
+    /// The position of the applied state, and the cluster's clock now. None while a worker has the
+    /// state machine, and until the cluster has a history of its own.
     pub fn position(&self) -> Option<(Position, ClusterTime)> {
         Some((self.slot.state()?.position()?, self.cluster_time()))
     }
@@ -209,8 +211,8 @@ impl<M: StateMachine> Replica<M> {
         &self.archived
     }
 
-    /// The archive has advanced. Any member may be the next leader, so a leader passes it on. That is not done with an entry, which would have
-    /// to be archived in turn.
+    /// The archive has advanced. Any member may be the next leader, so a leader passes it on. That
+    /// is not done with an entry, which would have to be archived in turn.
     pub fn on_archived(&mut self, archived: Archived) {
         let has_advanced = self.archived.index < archived.index;
         self.archived = archived;
@@ -219,8 +221,8 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// The last entry that the archive does not need, of those that a checkpoint covers. Writes come first: the archive gets a gap
-    /// before the log exceeds its limit, or the disk.
+    /// The last entry that the archive does not need, of those that a checkpoint covers. Writes
+    /// come first: the archive gets a gap before the log exceeds its limit, or the disk.
     fn unneeded_by_archive(&self, covered: u64) -> Index {
         let max_bytes = if self.space.is_short() { 0 } else { self.options.max_unarchived_bytes };
         if max_bytes == 0 {
@@ -242,7 +244,8 @@ impl<M: StateMachine> Replica<M> {
         self.jobs.push_back(Job::Checkpoint(job));
     }
 
-    /// Discards the part of the log that was kept for a follower, once that follower no longer needs it.
+    /// Discards the part of the log that was kept for a follower, once that follower no longer
+    /// needs it.
     pub(super) fn release_held_log(&mut self) {
         let covered = self.node.log().snapshot().last_included.index.0;
         let usual = self.usual_start(covered);
@@ -252,8 +255,8 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Where the log begins after a checkpoint up to `covered` if no follower is far behind: right after the checkpoint
-    /// if the disk is low on space.
+    /// Where the log begins after a checkpoint up to `covered` if no follower is far behind: right
+    /// after the checkpoint if the disk is low on space.
     fn usual_start(&self, covered: u64) -> u64 {
         if self.space.is_short() {
             return covered;
@@ -264,8 +267,8 @@ impl<M: StateMachine> Replica<M> {
             .max(self.log_size.start_of(covered, catch_up_bytes))
     }
 
-    /// A checkpoint covers the log up to `covered`. Entries before it stay for followers that are a little behind, and
-    /// more, within a bound, for one that is further behind.
+    /// A checkpoint covers the log up to `covered`. Entries before it stay for followers that are a
+    /// little behind, and more, within a bound, for one that is further behind.
     pub(super) fn compact_log(&mut self, covered: u64) {
         let usual = self.usual_start(covered);
         let needed =

@@ -1,9 +1,10 @@
-//! Whether all members have the same state. Members that apply the same entries must have it; if one has not, a bug, bad
-//! memory or a wrong restore is the cause, and its clients would read something else.
+//! Whether all members have the same state. Members that apply the same entries must have it; if
+//! one has not, a bug, bad memory or a wrong restore is the cause, and its clients would read
+//! something else.
 //!
-//! After certain entries each member notes the hash of its state and tells it to the leader. Once a quorum agrees on one, a
-//! member with another hash is named in the log, and stops. Messages may get lost: a state that differs once
-//! differs after all later entries, too.
+//! After certain entries each member notes the hash of its state and tells it to the leader. Once a
+//! quorum agrees on one, a member with another hash is named in the log, and stops. Messages may
+//! get lost: a state that differs once differs after all later entries, too.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,8 @@ use crate::machine::StateMachine;
 use crate::membership::cluster_state::{ClusterCommand, Inheritance};
 use crate::message::PeerMessage;
 
-/// For how many points the hashes are kept: those of a follower that is a little behind arrive later.
+/// For how many points the hashes are kept: those of a follower that is a little behind arrive
+/// later.
 const MAX_POINTS: usize = 64;
 
 /// The hashes that are known, by the index of the last entry before them and by member.

@@ -1,4 +1,5 @@
-//! A disk that is low on space: what is reserved in advance, what is given up, and which writes are refused.
+//! A disk that is low on space: what is reserved in advance, what is given up, and which writes are
+//! refused.
 
 use tenure_raft::quorum::quorum_value;
 use tenure_raft::{NodeId, Quorum};
@@ -35,8 +36,8 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Whether the log that a checkpoint covers and the backup still lacks is larger than the reserve.
-    /// Giving it up then ends a shortage, which clients need not notice.
+    /// Whether the log that a checkpoint covers and the backup still lacks is larger than the
+    /// reserve. Giving it up then ends a shortage, which clients need not notice.
     fn holds_log_for_archive(&self) -> bool {
         let log = self.node.log();
         let start = self
@@ -46,7 +47,8 @@ impl<M: StateMachine> Replica<M> {
             && log.start().index.max(self.archived.index).0 < start
     }
 
-    /// How much space the next checkpoint needs at most, including writes before it other than clients' puts.
+    /// How much space the next checkpoint needs at most, including writes before it other than
+    /// clients' puts.
     fn needed_bytes(&self) -> u64 {
         self.slot.snapshot_bytes() + self.options.reserve_bytes
     }
@@ -63,8 +65,9 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Whether clients' puts are refused because the members that have space for them are not a quorum. (One member with
-    /// a full disk is tolerated like one that is down; it continues as long as it can.)
+    /// Whether clients' puts are refused because the members that have space for them are not a
+    /// quorum. (One member with a full disk is tolerated like one that is down; it continues as
+    /// long as it can.)
     pub(super) fn refuses_puts(&self) -> bool {
         let own_id = self.node.id();
         let has_space = |id: NodeId| {

@@ -1,8 +1,9 @@
 //! Compares the state of a late member before a snapshot overwrites it.
 //!
-//! If the chosen state is unconfirmed, a member that was down may have the only right one. It compares itself when it applies `Settle`,
-//! but the leader may have discarded that entry. So the leader first asks a member that needs a snapshot for its state after the last
-//! inherited entry, and sends none if the data differs.
+//! If the chosen state is unconfirmed, a member that was down may have the only right one. It
+//! compares itself when it applies `Settle`, but the leader may have discarded that entry. So the
+//! leader first asks a member that needs a snapshot for its state after the last inherited entry,
+//! and sends none if the data differs.
 
 use tenure_raft::{Envelope, LogSlice, Message, NodeId};
 
@@ -14,7 +15,8 @@ use crate::message::{PeerMessage, StateQuery};
 use crate::settlement::StateReport;
 
 impl<M: StateMachine> Replica<M> {
-    /// As the leader, whether it may send this follower a snapshot. If that is not known yet, the follower is asked.
+    /// As the leader, whether it may send this follower a snapshot. If that is not known yet, the
+    /// follower is asked.
     pub(super) fn may_send_snapshot(&mut self, to: NodeId) -> bool {
         let Inheritance::Unconfirmed { data_hash, last } = self.slot.cluster().inheritance else {
             return !self.withholds_snapshots();
@@ -49,7 +51,8 @@ impl<M: StateMachine> Replica<M> {
                 .push_back(Job::Send { to: from, message: PeerMessage::StateReport(None) });
         }
         if log.last_applied() < last.index {
-            // The entry is committed, which the leader cannot tell by an append of its own any more.
+            // The entry is committed, which the leader cannot tell by an append of its own any
+            // more.
             let slice = LogSlice::parse(last, Vec::new()).expect("no entries are contiguous");
             let message = Message::AppendEntries { slice, leader_commit: last.index };
             return self.node.step(self.now, Envelope { from, to: self.node.id(), term, message });

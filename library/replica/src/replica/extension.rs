@@ -1,10 +1,12 @@
 //! Extends timers while the disks stall, when no entry can be committed.
 //!
-//! A member sends a command that extends some timers to all voters. A leader appends it, and every voter responds from its memory.
-//! The member waits for a quorum that includes the winner of the latest election in which any of them has voted, or whose entries any
-//! of them has. It must be a quorum of the winner's own configuration, as for a read (dissertation, §6.4). No later leader existed when
-//! the member asked, since the first one would have needed a vote of that quorum. So one of two things is certain: the winner has appended
-//! the command and it is committed, or a leader is elected in the future.
+//! A member sends a command that extends some timers to all voters. A leader appends it, and every
+//! voter responds from its memory. The member waits for a quorum that includes the winner of the
+//! latest election in which any of them has voted, or whose entries any of them has. It must be a
+//! quorum of the winner's own configuration, as for a read (dissertation, §6.4). No later leader
+//! existed when the member asked, since the first one would have needed a vote of that quorum. So
+//! one of two things is certain: the winner has appended the command and it is committed, or a
+//! leader is elected in the future.
 
 use std::collections::BTreeMap;
 
@@ -22,8 +24,8 @@ use crate::request::{Failure, Reply, RequestId};
 /// This member's part in the extensions of any member.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Extensions {
-    /// No vote of this member has reached a candidate of a later term. The current term would not do: a campaign raises it even if
-    /// the disk never stores that.
+    /// No vote of this member has reached a candidate of a later term. The current term would not
+    /// do: a campaign raises it even if the disk never stores that.
     voted_term: Term,
     /// The last term that it has led since its start.
     led_term: Term,
@@ -59,11 +61,13 @@ impl Extensions {
 }
 
 impl<M: StateMachine> Replica<M> {
-    /// Proposes a command that extends timers, and waits for no disk. It is of use only to a state machine that restarts those timers
-    /// in each new term, and the command must be harmless if it is applied late or twice.
+    /// Proposes a command that extends timers, and waits for no disk. It is of use only to a state
+    /// machine that restarts those timers in each new term, and the command must be harmless if it
+    /// is applied late or twice.
     ///
-    /// Always followed by a [`Reply::Read`]. Success means that the command will be applied, or that a term begins after this call; and
-    /// that this member's state is at most a few seconds behind. A further call makes the previous one fail.
+    /// Always followed by a [`Reply::Read`]. Success means that the command will be applied, or
+    /// that a term begins after this call; and that this member's state is at most a few seconds
+    /// behind. A further call makes the previous one fail.
     pub fn extend_timers(&mut self, now: Time, command: &M::Command) -> RequestId {
         self.observe(now);
         self.fail_extension();
@@ -107,7 +111,8 @@ impl<M: StateMachine> Replica<M> {
             self.extensions.on_elected(self.node.current_term());
         }
         let Extensions { voted_term, led_term, .. } = self.extensions;
-        // The leader that wrote the last entry may have been elected under an earlier configuration, without a vote of today's quorum.
+        // The leader that wrote the last entry may have been elected under an earlier
+        // configuration, without a vote of today's quorum.
         let voted_term = voted_term.max(self.node.log().last().term);
         let applied_time = self.node.log().applied_time();
         let voters_hash = voters_hash(self.node.configuration());

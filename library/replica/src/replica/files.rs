@@ -1,5 +1,5 @@
-//! Upkeep of the files of checkpoints: the state machine adopts new ones, the scrub finds damaged ones, and checkpoints that are
-//! taken only for that purpose replace damaged and obsolete ones.
+//! Upkeep of the files of checkpoints: the state machine adopts new ones, the scrub finds damaged
+//! ones, and checkpoints that are taken only for that purpose replace damaged and obsolete ones.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,8 @@ use crate::machine::{FileId, Garbage, StateMachine};
 use crate::message::Repair;
 use crate::state::State;
 
-/// The first pass of the scrub begins at most this long after the start: a start does not read the data files.
+/// The first pass of the scrub begins at most this long after the start: a start does not read the
+/// data files.
 const FIRST_SCRUB_US: u64 = 10_000_000;
 /// The pause between two steps of a mebibyte each.
 const SCRUB_PAUSE_US: u64 = 50_000;
@@ -52,8 +53,8 @@ impl<M> Upkeep<M> {
 }
 
 impl<M: StateMachine> Replica<M> {
-    /// The application could not read a file of the state machine. The next checkpoint, which is taken soon, lists it as
-    /// [damaged](crate::FileInfo::is_damaged).
+    /// The application could not read a file of the state machine. The next checkpoint, which is
+    /// taken soon, lists it as [damaged](crate::FileInfo::is_damaged).
     pub fn report_damage(&mut self, id: FileId) {
         self.upkeep.damaged.insert(id);
         self.upkeep.needs_checkpoint = true;
@@ -65,7 +66,8 @@ impl<M: StateMachine> Replica<M> {
             || self.slot.machine().is_some_and(M::CAPABILITIES.needs_snapshot)
     }
 
-    /// Whether a checkpoint is being written, or its files are not adopted yet. A fork that is made meanwhile has the old files.
+    /// Whether a checkpoint is being written, or its files are not adopted yet. A fork that is made
+    /// meanwhile has the old files.
     pub(super) fn is_saving(&self) -> bool {
         self.checkpoint.is_running() || self.upkeep.saved.is_some()
     }

@@ -1,5 +1,5 @@
-//! The feature level that the log may use (see [`FeatureLevel`]): how it is raised, what may be proposed until then, and which members must
-//! stop.
+//! The feature level that the log may use (see [`FeatureLevel`]): how it is raised, what may be
+//! proposed until then, and which members must stop.
 
 use bytes::Bytes;
 use tenure_raft::{NodeId, RoleKind};
@@ -13,8 +13,8 @@ use crate::request::Failure;
 use crate::{FeatureLevel, MemberInfo};
 
 impl<M: StateMachine> Replica<M> {
-    /// The highest level of a command that may be proposed. A new cluster uses everything that its first leader
-    /// understands.
+    /// The highest level of a command that may be proposed. A new cluster uses everything that its
+    /// first leader understands.
     pub(super) fn allowed_level(&self) -> FeatureLevel {
         match self.slot.cluster().level {
             0 => self.options.feature_level,
@@ -22,8 +22,8 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Whether commands can be [fitted](Self::fit_to_level). After a start the level may still be in the part of the log that is not
-    /// applied. A predecessor's log has no levels.
+    /// Whether commands can be [fitted](Self::fit_to_level). After a start the level may still be
+    /// in the part of the log that is not applied. A predecessor's log has no levels.
     pub(super) fn knows_level(&self) -> bool {
         let level = self.slot.cluster().level;
         M::FEATURE_LEVEL == 1
@@ -63,13 +63,14 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// The cluster's feature level, as of the last applied entry; 0 before the first leader has set it.
+    /// The cluster's feature level, as of the last applied entry; 0 before the first leader has set
+    /// it.
     pub fn feature_level(&self) -> u8 {
         self.slot.cluster().level
     }
 
-    /// As the leader, raises the level to the one that all members have published. Returns whether the core may have
-    /// something to do.
+    /// As the leader, raises the level to the one that all members have published. Returns whether
+    /// the core may have something to do.
     pub(super) fn raise_level(&mut self) -> bool {
         // A restored cluster has a level, and gets the id of its history from such an entry too.
         let current = self.feature_level();
@@ -102,8 +103,9 @@ impl<M: StateMachine> Replica<M> {
         true
     }
 
-    /// The highest level that every member has published; 0 if there is none. A level's schema is that of the leader's release. So if there
-    /// is one, all members must run that release: two builds may have the same level and different types.
+    /// The highest level that every member has published; 0 if there is none. A level's schema is
+    /// that of the leader's release. So if there is one, all members must run that release: two
+    /// builds may have the same level and different types.
     fn published_level(&self) -> FeatureLevel {
         let configuration = self.node.configuration();
         let own_hash = self.own_info().and_then(|info| info.schema_hash);

@@ -1,11 +1,12 @@
 //! Whether the entries that a follower has applied are those of its leader.
 //!
-//! Raft guarantees that (State Machine Safety, paper §5.4.3), unless a member forgets its vote. A member that was rolled back can form a
-//! quorum before it meets a witness. Then there are two logs, whose entries may even have the same indexes and terms, so that the
-//! consistency check of AppendEntries passes. Writes are lost either way, but the two must not go on as one cluster.
+//! Raft guarantees that (State Machine Safety, paper §5.4.3), unless a member forgets its vote. A
+//! member that was rolled back can form a quorum before it meets a witness. Then there are two
+//! logs, whose entries may even have the same indexes and terms, so that the consistency check of
+//! AppendEntries passes. Writes are lost either way, but the two must not go on as one cluster.
 //!
-//! The state has a hash of all entries that were applied. A follower reports it to its leader, which returns a report that contradicts
-//! its own log. This never delays a write.
+//! The state has a hash of all entries that were applied. A follower reports it to its leader,
+//! which returns a report that contradicts its own log. This never delays a write.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,7 +18,8 @@ use crate::job::Job;
 use crate::machine::StateMachine;
 use crate::message::{LogHash, PeerMessage};
 
-/// How far a follower may be behind for its report to be checked. One that is further behind reports again when it catches up.
+/// How far a follower may be behind for its report to be checked. One that is further behind
+/// reports again when it catches up.
 const MAX_HASHES: usize = 4096;
 
 #[derive(Clone, Default, Debug)]
@@ -62,7 +64,8 @@ impl LogCheck {
 }
 
 impl<M: StateMachine> Replica<M> {
-    /// What this member has applied. None while a worker has the state, or a snapshot is being installed.
+    /// What this member has applied. None while a worker has the state, or a snapshot is being
+    /// installed.
     fn log_hash(&self) -> Option<LogHash> {
         let state = self.slot.state()?;
         let log = self.node.log();
@@ -105,7 +108,8 @@ impl<M: StateMachine> Replica<M> {
         if leader != Some(self.node.id()) {
             return;
         }
-        // The leader has every entry that a member of its term knows to be committed (Leader Completeness, paper §5.4).
+        // The leader has every entry that a member of its term knows to be committed (Leader
+        // Completeness, paper §5.4).
         let log = self.node.log();
         let EntryId { index, term } = report.applied;
         let is_missing =

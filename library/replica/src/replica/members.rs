@@ -1,5 +1,5 @@
-//! Changes of the members at a replica: as the asked member it sends requests to the leader, and as the leader it makes
-//! the changes.
+//! Changes of the members at a replica: as the asked member it sends requests to the leader, and as
+//! the leader it makes the changes.
 //!
 //! Both keep their requests in [`ChangeRequests`](crate::membership::requests::ChangeRequests);
 //! [`changes`](crate::membership::changes) decides what the next configuration is.
@@ -41,9 +41,9 @@ impl<M: StateMachine> Replica<M> {
         self.publication.info.as_ref()
     }
 
-    /// Requests a membership change. Always answered by a [`Job::Reply`]. With `force` the change is made even if the
-    /// reachable members would not be a quorum afterwards. The leader passes `caller` to
-    /// the state machine's `may_change_members`.
+    /// Requests a membership change. Always answered by a [`Job::Reply`]. With `force` the change
+    /// is made even if the reachable members would not be a quorum afterwards. The leader passes
+    /// `caller` to the state machine's `may_change_members`.
     pub fn change_members(
         &mut self,
         now: Time,
@@ -59,15 +59,15 @@ impl<M: StateMachine> Replica<M> {
         {
             self.reply(request, Reply::Change(Err(Failure::TooManyRequests.into())));
         } else {
-            // It begins as a linearizable read. Without that, a deposed leader that does not know it yet could be asked,
-            // and answer from a stale configuration.
+            // It begins as a linearizable read. Without that, a deposed leader that does not know
+            // it yet could be asked, and answer from a stale configuration.
             self.reads.insert(deadline, request);
         }
         request
     }
 
-    /// Whether this member was removed from the cluster, and knows it. (With [`Replica::change_membership`] it may have been
-    /// added again since.)
+    /// Whether this member was removed from the cluster, and knows it. (With
+    /// [`Replica::change_membership`] it may have been added again since.)
     pub fn is_removed(&self) -> bool {
         let id = self.identity.member_id;
         self.slot.cluster().is_removed(id) && !self.applied_configuration().is_member(id)
@@ -89,10 +89,10 @@ impl<M: StateMachine> Replica<M> {
         self.membership_version
     }
 
-    // ---- The asked member ---------------------------------------------------------------------------
+    // ---- The asked member -----------------------------------------------------------------------
 
-    /// The read that precedes a change has finished: everything that was committed before the request is applied here.
-    /// Returns whether the read belongs to a change.
+    /// The read that precedes a change has finished: everything that was committed before the
+    /// request is applied here. Returns whether the read belongs to a change.
     pub(super) fn begin_change(&mut self, request: RequestId) -> bool {
         let Some(change) = self.change_requests.allow(request).cloned() else { return false };
         if let Some(why) = self.is_stale_noop(&change) {
@@ -102,8 +102,8 @@ impl<M: StateMachine> Replica<M> {
         true
     }
 
-    /// A change that was already done before the request arrived is refused: "done" would mean that this request did
-    /// it.
+    /// A change that was already done before the request arrived is refused: "done" would mean that
+    /// this request did it.
     fn is_stale_noop(&self, change: &MemberChange) -> Option<ChangeRefusal> {
         match *change {
             MemberChange::Remove { id }
@@ -226,9 +226,10 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    // ---- The leader ---------------------------------------------------------------------------------
+    // ---- The leader -----------------------------------------------------------------------------
 
-    /// A member, perhaps this one, asks the leader for a change. Servers that are not members get no response.
+    /// A member, perhaps this one, asks the leader for a change. Servers that are not members get
+    /// no response.
     pub(super) fn on_change_members(&mut self, from: NodeId, asked: ChangeMembers) {
         let ChangeMembers { term, boot, number, change, force, caller } = asked;
         let leads = self.node.role() == RoleKind::Leader && self.node.current_term() == term;
@@ -247,7 +248,8 @@ impl<M: StateMachine> Replica<M> {
     /// Advances every change that this leader was asked for. Returns whether an entry was appended.
     pub(super) fn run_change_tasks(&mut self) -> bool {
         let last_before = self.node.log().last_index();
-        // Also after stepping down: a leader that removed itself can still report that this is done.
+        // Also after stepping down: a leader that removed itself can still report that this is
+        // done.
         let term = self.node.current_term();
         for (requester, task) in self.change_requests.take_tasks(term) {
             match self.advance(&task) {
@@ -265,7 +267,8 @@ impl<M: StateMachine> Replica<M> {
     fn advance(&mut self, task: &ChangeTask) -> Option<ChangeResponse> {
         let node = &self.node;
         let log = self.node.log();
-        // Only an applied configuration is certain to stay, and the state knows the members that it removed.
+        // Only an applied configuration is certain to stay, and the state knows the members that it
+        // removed.
         if log.configuration_index() > log.last_applied() || node.configuration().is_joint() {
             return None;
         }
@@ -284,9 +287,11 @@ impl<M: StateMachine> Replica<M> {
         match next {
             Ok(None) => Some(ChangeResponse::Done(log.last_applied())),
             Ok(Some(next)) => self.configure(&next, task.force),
-            // A server that has stepped down may have missed later changes. The next leader is asked.
+            // A server that has stepped down may have missed later changes. The next leader is
+            // asked.
             Err(_) if node.role() != RoleKind::Leader => None,
-            // Until an entry of this term is committed, what an earlier leader appended for the request may still be.
+            // Until an entry of this term is committed, what an earlier leader appended for the
+            // request may still be.
             Err(_) if log.term_at(log.last_applied()) != Some(node.current_term()) => None,
             Err(why) => Some(ChangeResponse::Refused(why)),
         }
@@ -294,7 +299,8 @@ impl<M: StateMachine> Replica<M> {
 
     fn configure(&mut self, next: &Configuration, force: bool) -> Option<ChangeResponse> {
         let refusal = match self.node.change_membership(self.now, next, force) {
-            // The task continues when the entry is applied, when the obstacle is gone, or at the next leader.
+            // The task continues when the entry is applied, when the obstacle is gone, or at the
+            // next leader.
             Ok(_)
             | Err(
                 ChangeError::NotLeader { .. }

@@ -1,4 +1,5 @@
-//! Messages from peers: which of them a member listens to, and where each goes. Also what follows when one of its own is lost.
+//! Messages from peers: which of them a member listens to, and where each goes. Also what follows
+//! when one of its own is lost.
 
 use tenure_raft::{Message, NodeId, Term, Time};
 
@@ -43,10 +44,10 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Whether a message from `from` is accepted. The sender must be a member, or possibly one that this member does
-    /// not know yet because it is too far behind (thesis §4.2.2). A member that has a
-    /// leader learns of new members from it. So an unknown server is accepted only after a long time without a leader,
-    /// and only its Raft messages.
+    /// Whether a message from `from` is accepted. The sender must be a member, or possibly one that
+    /// this member does not know yet because it is too far behind (thesis §4.2.2). A member that
+    /// has a leader learns of new members from it. So an unknown server is accepted only after a
+    /// long time without a leader, and only its Raft messages.
     pub fn listens_to(&self, now: Time, from: NodeId, message: &PeerMessage) -> bool {
         if self.start.bootstrap.is_some() || self.is_unsafe_election(message) {
             return false;
@@ -60,7 +61,8 @@ impl<M: StateMachine> Replica<M> {
                 || self.node.leaderless_us(now) >= self.options.unknown_peer_timeout_us())
     }
 
-    /// A joining server knows only the members that it was told of. If it was told of none, any server may be a member.
+    /// A joining server knows only the members that it was told of. If it was told of none, any
+    /// server may be a member.
     fn is_invited(&self, from: NodeId) -> bool {
         let is_waiting = self.node.configuration().is_empty() && self.node.leader_id().is_none();
         let contacts = &self.peers.record.contacts;
@@ -85,7 +87,8 @@ impl<M: StateMachine> Replica<M> {
             PeerMessage::Forward(forward) => self.on_forward_not_sent(&forward),
             PeerMessage::Raft(envelope) => self.node.on_not_sent(self.now, &envelope),
             PeerMessage::LogHash(_) => self.log_check.on_leader_unreachable(),
-            // The sender of a refused write or of a change asks again, and so does a member that lacks a response.
+            // The sender of a refused write or of a change asks again, and so does a member that
+            // lacks a response.
             PeerMessage::ForwardRefused(_)
             | PeerMessage::ForwardProbe(_)
             | PeerMessage::ForwardMissing(_)

@@ -1,8 +1,9 @@
 //! The handshake with peers, and what the member's [record](MemberRecord) keeps of it.
 //!
-//! A peer is pinned when this member has connected *to* it, and not when it connects here. Messages flow only from the side that
-//! has connected, so a process can vote or acknowledge only after it was pinned. And a copy of a member that runs at another address is
-//! never pinned, so it cannot displace the original.
+//! A peer is pinned when this member has connected *to* it, and not when it connects here. Messages
+//! flow only from the side that has connected, so a process can vote or acknowledge only after it
+//! was pinned. And a copy of a member that runs at another address is never pinned, so it cannot
+//! displace the original.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +24,8 @@ const MAX_PINS: usize = 256;
 #[derive(Clone, Debug)]
 pub(super) struct Peers {
     pub(super) record: MemberRecord,
-    /// If the record has changed since the last job, the peers that may not be sent anything until it is saved.
+    /// If the record has changed since the last job, the peers that may not be sent anything until
+    /// it is saved.
     unsaved: Option<BTreeSet<NodeId>>,
     /// The peers that may not be sent anything until the job in progress has saved the record.
     saving: Option<BTreeSet<NodeId>>,
@@ -57,13 +59,15 @@ impl<M: StateMachine> Replica<M> {
             initial_state: record.initial_state,
             history_id: record.history_id,
             to,
-            // A new member has relied on no peer. The one that it has seen may have been started on the wrong directory.
+            // A new member has relied on no peer. The one that it has seen may have been started on
+            // the wrong directory.
             pin: self.pin_of(to).filter(|_| !self.is_new()),
             is_removed: self.slot.cluster().is_removed(to) && !self.node.knows(to),
         }
     }
 
-    /// A peer's hello has arrived, on a connection in either direction. After [`Verdict::Stop`] the member [halts](Self::halt).
+    /// A peer's hello has arrived, on a connection in either direction. After [`Verdict::Stop`] the
+    /// member [halts](Self::halt).
     pub fn on_hello(&mut self, peer: &Hello) -> Verdict {
         if let Some(fault) = &self.peers.record.fault {
             return Verdict::Stop(fault.clone());
@@ -91,8 +95,8 @@ impl<M: StateMachine> Replica<M> {
         verdict
     }
 
-    /// This member has connected to a peer at its address, and both have accepted. Nothing may be sent on the connection until the
-    /// peer [is pinned](Self::is_pinned).
+    /// This member has connected to a peer at its address, and both have accepted. Nothing may be
+    /// sent on the connection until the peer [is pinned](Self::is_pinned).
     pub fn on_connected(&mut self, peer: &Hello) {
         let known = self
             .peers
@@ -163,7 +167,8 @@ impl<M: StateMachine> Replica<M> {
         self.save_record();
     }
 
-    /// What is known of a peer. The directory that it has published outranks this member's own sight of it.
+    /// What is known of a peer. The directory that it has published outranks this member's own
+    /// sight of it.
     fn pin_of(&self, peer: NodeId) -> Option<Pin> {
         let seen = self.peers.record.pins.get(&peer).copied();
         let published = MemberInfo::of(self.node.configuration(), peer).directory_id;
@@ -174,8 +179,8 @@ impl<M: StateMachine> Replica<M> {
         Some(Pin { directory_id, incarnation: seen.and_then(|pin| pin.incarnation), acknowledged })
     }
 
-    /// Has the record keep how much of the log the others have. That changes with every write, so it is done only when a connection
-    /// breaks, with each checkpoint, and at the end.
+    /// Has the record keep how much of the log the others have. That changes with every write, so
+    /// it is done only when a connection breaks, with each checkpoint, and at the end.
     pub(super) fn update_pins(&mut self) {
         let others =
             self.node.configuration().members().filter(|&id| id != self.identity.member_id);

@@ -1,8 +1,9 @@
-//! Clients' writes on their way into the leader's log: proposed by this member or forwarded, and those that other
-//! members forward to it.
+//! Clients' writes on their way into the leader's log: proposed by this member or forwarded, and
+//! those that other members forward to it.
 //!
-//! [`pending`](crate::proposal::pending) tracks what is known about each write, and [`forward_dedup`](crate::proposal::forward_dedup)
-//! makes sure that a forwarded write is executed at most once.
+//! [`pending`](crate::proposal::pending) tracks what is known about each write, and
+//! [`forward_dedup`](crate::proposal::forward_dedup) makes sure that a forwarded write is executed
+//! at most once.
 
 use bytes::Bytes;
 use tenure_raft::{NodeId, ProposeError, RoleKind, Term};
@@ -18,8 +19,8 @@ use crate::proposal::forward_dedup::ForwardStatus;
 use crate::proposal::pending::Attempt;
 use crate::request::{Failure, Reply, RequestId};
 
-/// How many bytes of clients' writes may wait (one more write is accepted). The leader has a lower bound of its own for
-/// uncommitted entries.
+/// How many bytes of clients' writes may wait (one more write is accepted). The leader has a lower
+/// bound of its own for uncommitted entries.
 const MAX_WAITING_BYTES: usize = 256 << 20;
 
 impl<M: StateMachine> Replica<M> {
@@ -194,8 +195,8 @@ impl<M: StateMachine> Replica<M> {
         self.refuse_forwards(from, term, boot, &refused);
     }
 
-    /// Appends a forwarded write to the log unless that was done before. Returns the reason if it is refused. The
-    /// response for an attempt never changes.
+    /// Appends a forwarded write to the log unless that was done before. Returns the reason if it
+    /// is refused. The response for an attempt never changes.
     fn take_forwarded(
         &mut self,
         proposal: ProposalId,
@@ -215,8 +216,8 @@ impl<M: StateMachine> Replica<M> {
             self.forwards.refuse(member, attempt, why);
             return Some(why);
         }
-        // The term that it was for is over here: the attempt is not meant for a later term, even if this member leads
-        // again.
+        // The term that it was for is over here: the attempt is not meant for a later term, even if
+        // this member leads again.
         let proposed = if leads { Some(self.node.propose(self.now, command)) } else { None };
         let why = match proposed {
             Some(Ok(_)) => {
@@ -235,12 +236,13 @@ impl<M: StateMachine> Replica<M> {
         Some(why)
     }
 
-    /// Why the leader refuses a command that every member would have to execute. The sender has checked it by its own
-    /// limits, which may differ.
+    /// Why the leader refuses a command that every member would have to execute. The sender has
+    /// checked it by its own limits, which may differ.
     fn why_refused(&self, command: &Bytes) -> Option<ForwardRefusal> {
         match command::decode::<M>(command, self.allowed_level()) {
             Ok((_, Body::Machine(decoded))) if (M::CAPABILITIES.is_valid)(&decoded) => {
-                // The sender knows of full disks, too, and has taken care of repeated writes (`take_write`).
+                // The sender knows of full disks, too, and has taken care of repeated writes
+                // (`take_write`).
                 let is_refused = (M::CAPABILITIES.needs_space)(&decoded)
                     && self.refuses_puts()
                     && (M::CAPABILITIES.without_space)(&decoded).is_none();

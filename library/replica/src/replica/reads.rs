@@ -1,4 +1,5 @@
-//! Linearizable reads: all that wait share one read index, and are served when it is applied (thesis §6.4).
+//! Linearizable reads: all that wait share one read index, and are served when it is applied
+//! (thesis §6.4).
 
 use tenure_raft::Time;
 
@@ -27,7 +28,8 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// A request that is due already was refused by the core, and is tried again after the next input.
+    /// A request that is due already was refused by the core, and is tried again after the next
+    /// input.
     pub(super) fn next_read_request(&self) -> Time {
         let due = self.reads.next_request_at(&self.options.raft);
         if due > self.now { due } else { Time::NEVER }

@@ -1,10 +1,11 @@
 //! Repairs a damaged state from the other members, and pauses apply while it needs what is damaged.
 //!
-//! What is damaged, and how it is requested, is up to the state machine. If the pause lasts, the peers may have discarded the data
-//! as obsolete. Then a snapshot from the leader takes this member past the entry that it cannot apply.
+//! What is damaged, and how it is requested, is up to the state machine. If the pause lasts, the
+//! peers may have discarded the data as obsolete. Then a snapshot from the leader takes this member
+//! past the entry that it cannot apply.
 //!
-//! If no voter has the data, the member keeps asking. But it then sends snapshots without the damaged files, so that others can still
-//! catch up, and ask for the rest themselves.
+//! If no voter has the data, the member keeps asking. But it then sends snapshots without the
+//! damaged files, so that others can still catch up, and ask for the rest themselves.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,8 +18,8 @@ use crate::job::Job;
 use crate::machine::StateMachine;
 use crate::message::{PeerMessage, Repair};
 
-/// For how many election timeouts a member waits between two transfers of its leadership. If no member can apply an entry, it
-/// would otherwise be passed around all the time.
+/// For how many election timeouts a member waits between two transfers of its leadership. If no
+/// member can apply an entry, it would otherwise be passed around all the time.
 const TRANSFER_INTERVAL: u64 = 4;
 /// After how many requests in a row have repaired nothing the repair is overdue.
 const OVERDUE_REQUESTS: u64 = 10;
@@ -77,8 +78,8 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// The next voter in the order of the ids that is caught up. Two members that cannot apply an entry may each be the other's best
-    /// successor; this way the leadership reaches one that can.
+    /// The next voter in the order of the ids that is caught up. Two members that cannot apply an
+    /// entry may each be the other's best successor; this way the leadership reaches one that can.
     fn next_voter(&self) -> Option<NodeId> {
         let own = self.node.id();
         let configuration = self.node.configuration();
@@ -86,13 +87,15 @@ impl<M: StateMachine> Replica<M> {
         others.filter(|&id| self.node.is_caught_up(id)).min_by_key(|&id| (id < own, id))
     }
 
-    /// Whether the state machine has [requested a repair](crate::capability::Repair::repair_request) for some seconds without getting anything.
+    /// Whether the state machine has [requested a
+    /// repair](crate::capability::Repair::repair_request) for some seconds without getting
+    /// anything.
     pub fn is_repair_overdue(&self) -> bool {
         self.repairs.failed_requests > OVERDUE_REQUESTS
     }
 
-    /// Whether all other voters have lately responded that they lack the data too. Until then, a snapshot without it could replace
-    /// the last copy.
+    /// Whether all other voters have lately responded that they lack the data too. Until then, a
+    /// snapshot without it could replace the last copy.
     pub(super) fn is_repair_hopeless(&self) -> bool {
         let Repairs { responders, failed_requests, .. } = &self.repairs;
         let configuration = self.node.configuration();
@@ -103,7 +106,8 @@ impl<M: StateMachine> Replica<M> {
             && others.all(|id| responders.get(&id).is_some_and(|at| at + 1 >= *failed_requests))
     }
 
-    /// A chunk of a snapshot has arrived. If apply were tried again now, Raft might decline the rest.
+    /// A chunk of a snapshot has arrived. If apply were tried again now, Raft might decline the
+    /// rest.
     pub(super) fn prolong_pause(&mut self) {
         let until = self.now.after(self.options.raft.election_timeout_us);
         self.repairs.resume_at = self.repairs.resume_at.map(|_| until);

@@ -1,12 +1,14 @@
-//! A member's part in the [settlement](crate::settlement) of an inherited state, and what it does with a state that is wrong.
+//! A member's part in the [settlement](crate::settlement) of an inherited state, and what it does
+//! with a state that is wrong.
 //!
 //! ```text
 //! entries of the predecessor │ no-op │ reports are collected │ Settle │ commands
 //! ```
 //!
-//! Between the no-op and `Settle` no member proposes a command or serves a linearizable read, so all report the same point of the log.
-//! A member does not apply a `Settle` that names another state than its own. It pauses apply there, and gets a snapshot like any member
-//! that [cannot apply an entry](super::repair).
+//! Between the no-op and `Settle` no member proposes a command or serves a linearizable read, so
+//! all report the same point of the log. A member does not apply a `Settle` that names another
+//! state than its own. It pauses apply there, and gets a snapshot like any member that [cannot
+//! apply an entry](super::repair).
 
 use std::collections::BTreeMap;
 
@@ -29,7 +31,8 @@ pub enum Settlement {
     Pending,
     /// The state is wrong. The member serves nothing, and waits for a snapshot.
     Rejected(Rejection),
-    /// A snapshot has replaced the state, which may have gone back. The member serves nothing until it is started again.
+    /// A snapshot has replaced the state, which may have gone back. The member serves nothing until
+    /// it is started again.
     Replaced,
     /// Its data differs from the cluster's, and no quorum confirms either. It keeps its own.
     Disputed,
@@ -57,7 +60,8 @@ pub(super) struct Settling {
     pub(super) status: Settlement,
     /// See [`Replica::has_seen_candidate`].
     pub(super) has_candidate: bool,
-    /// For the members that have reported after an unconfirmed choice, the term in which they did, and whether their data agrees.
+    /// For the members that have reported after an unconfirmed choice, the term in which they did,
+    /// and whether their data agrees.
     pub(super) examined: BTreeMap<NodeId, (Term, bool)>,
     /// The term and the leader that the other fields are for.
     round: (Term, Option<NodeId>),
@@ -98,7 +102,8 @@ impl<M: StateMachine> Replica<M> {
         self.settling.status
     }
 
-    /// Whether the member follows a predecessor, or has or may still get an inherited state that is not settled.
+    /// Whether the member follows a predecessor, or has or may still get an inherited state that is
+    /// not settled.
     pub fn is_inheriting(&self) -> bool {
         let is_empty = self.options.raft.inherits_log && self.node.log().last_applied() == Index(0);
         let is_settled = matches!(self.settling.status, Settlement::Settled | Settlement::Disputed);
@@ -124,8 +129,9 @@ impl<M: StateMachine> Replica<M> {
         &self.settling.reports
     }
 
-    /// The caller has found that the state differs from the predecessor's. Unless the state is settled, the member stops applying
-    /// entries. It needs a snapshot, from the predecessor or after the switch.
+    /// The caller has found that the state differs from the predecessor's. Unless the state is
+    /// settled, the member stops applying entries. It needs a snapshot, from the predecessor or
+    /// after the switch.
     pub fn reject_state(&mut self) {
         if self.settling.status == Settlement::Pending {
             self.settling.status = Settlement::Rejected(Rejection::DiffersFromPredecessor);
@@ -137,13 +143,15 @@ impl<M: StateMachine> Replica<M> {
         self.settling.is_unusable() || self.origin().is_some() && !self.node.follows_predecessor()
     }
 
-    /// Whether no snapshot is sent now. A state is compared before it is copied, unless the comparison needs the receiver.
+    /// Whether no snapshot is sent now. A state is compared before it is copied, unless the
+    /// comparison needs the receiver.
     pub(super) fn withholds_snapshots(&self) -> bool {
         self.settling.is_rejected()
             || self.origin().is_some() && self.now < self.settling.wait_until
     }
 
-    /// The first entry of the log is about to be applied. A member that executes all of the predecessor's log is its own origin.
+    /// The first entry of the log is about to be applied. A member that executes all of the
+    /// predecessor's log is its own origin.
     pub(super) fn inherit_empty_state(&mut self) {
         if let Some(state) = self.slot.state_mut().filter(|_| self.options.raft.inherits_log) {
             state.cluster.inheritance =
@@ -152,7 +160,8 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// A command of the cluster is the next entry, at `index`. Returns whether it may be applied to this member's state.
+    /// A command of the cluster is the next entry, at `index`. Returns whether it may be applied to
+    /// this member's state.
     pub(super) fn admits(&mut self, index: Index, command: &ClusterCommand) -> bool {
         let own = self.own_report();
         self.settling.status = match (command, own) {
@@ -186,7 +195,8 @@ impl<M: StateMachine> Replica<M> {
         };
     }
 
-    /// Reports this member's state and, as the leader, chooses one. Returns whether Raft may have something to do.
+    /// Reports this member's state and, as the leader, chooses one. Returns whether Raft may have
+    /// something to do.
     pub(super) fn settle(&mut self) -> bool {
         // An incremental snapshot would keep whatever is wrong with this member's own.
         self.node.require_whole_snapshots(self.origin().is_some());
@@ -201,7 +211,8 @@ impl<M: StateMachine> Replica<M> {
             self.settling =
                 Settling { status: self.settling.status, round, wait_until, ..Settling::default() };
         }
-        // Before an entry of this term is applied, there may be further inherited entries, or an earlier leader's choice.
+        // Before an entry of this term is applied, there may be further inherited entries, or an
+        // earlier leader's choice.
         if log.term_at(log.last_applied()) != Some(round.0) || self.settling.is_unusable() {
             self.settling.next_at = None;
             return false;

@@ -1,7 +1,9 @@
-//! The first moments of a start: whether this member may take part in Raft, and whether it may show its state.
+//! The first moments of a start: whether this member may take part in Raft, and whether it may show
+//! its state.
 //!
-//! To itself, a member that has lost its data looks like one of a new cluster. Only its [peers](super::peers) know better. So a new
-//! founder takes no part in Raft until it has heard from every other founder, or they have been silent for some seconds.
+//! To itself, a member that has lost its data looks like one of a new cluster. Only its
+//! [peers](super::peers) know better. So a new founder takes no part in Raft until it has heard
+//! from every other founder, or they have been silent for some seconds.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +23,8 @@ pub(super) struct StartState {
     /// The last entry in the log at the start. Nothing beyond it was applied before.
     recovered_last: EntryId,
     pub(super) has_caught_up: bool,
-    /// The members that this one has accepted in a handshake, so they know of nothing that it has lost.
+    /// The members that this one has accepted in a handshake, so they know of nothing that it has
+    /// lost.
     accepted: BTreeSet<NodeId>,
 }
 
@@ -93,8 +96,9 @@ impl StartState {
         index <= self.recovered_last.index
     }
 
-    /// The state is now the one after this entry. It has everything that was applied before this start if it is the end
-    /// of the recovered log; or if it is of a later term, whose leader has all earlier committed entries (paper §5.4.1).
+    /// The state is now the one after this entry. It has everything that was applied before this
+    /// start if it is the end of the recovered log; or if it is of a later term, whose leader has
+    /// all earlier committed entries (paper §5.4.1).
     pub(super) fn on_applied(&mut self, entry: EntryId) {
         self.has_caught_up |= entry >= self.recovered_last;
     }
@@ -106,8 +110,9 @@ impl StartState {
 }
 
 impl<M: StateMachine> Replica<M> {
-    /// Whether the state is certain to contain all that this member has shown before this start. The commit index is not
-    /// stored, so a member that starts without a quorum has only its last checkpoint.
+    /// Whether the state is certain to contain all that this member has shown before this start.
+    /// The commit index is not stored, so a member that starts without a quorum has only its last
+    /// checkpoint.
     pub fn has_caught_up(&self) -> bool {
         self.start.has_caught_up && !self.settling.is_unusable()
     }
@@ -122,8 +127,9 @@ impl<M: StateMachine> Replica<M> {
         self.is_empty() && self.node.current_term() == self.node.log().snapshot().last_included.term
     }
 
-    /// Whether a message belongs to an election in which this member must take no part, because it is empty and may have been wiped.
-    /// Its vote could elect a member that lacks entries which it had acknowledged (paper §5.4.1 needs every voter's log).
+    /// Whether a message belongs to an election in which this member must take no part, because it
+    /// is empty and may have been wiped. Its vote could elect a member that lacks entries which it
+    /// had acknowledged (paper §5.4.1 needs every voter's log).
     pub(super) fn is_unsafe_election(&self, message: &PeerMessage) -> bool {
         // A predecessor adds voters that have no entries, and may need their vote to send them any.
         let is_guarded = self.options.bootstrap_timeout_us > 0 && !self.node.follows_predecessor();
@@ -137,14 +143,16 @@ impl<M: StateMachine> Replica<M> {
             Message::PreVote { last, .. } | Message::RequestVote { last, .. }
                 if last.index > self.node.log().last_index() =>
             {
-                // A founder is known not to be wiped once it has met all others. A server that joins begins as a learner, and is
-                // not asked before it has entries.
+                // A founder is known not to be wiped once it has met all others. A server that
+                // joins begins as a learner, and is not asked before it has entries.
                 let is_met = |id| id == self.node.id() || self.start.accepted.contains(&id);
                 let is_known_new = !founders.is_empty() && founders.members().all(is_met);
-                // One that has voted took part in the first election, whose winner may have failed after its first entry.
+                // One that has voted took part in the first election, whose winner may have failed
+                // after its first entry.
                 !is_known_new && self.node.voted_for().is_none()
             }
-            // A cluster with a history has entries, so an empty candidate could only begin a second one.
+            // A cluster with a history has entries, so an empty candidate could only begin a second
+            // one.
             Message::PreVote { .. }
             | Message::RequestVote { .. }
             | Message::PreVoteReply { .. }

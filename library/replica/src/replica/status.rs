@@ -11,8 +11,8 @@ use crate::machine::StateMachine;
 pub struct ReplicaStatus {
     /// The Raft status.
     pub raft: Status,
-    /// The members as of the last applied entry, or of the last one in the log until the member has caught up.
-    /// [`MemberInfo::of`](crate::MemberInfo::of) reads what is known about each.
+    /// The members as of the last applied entry, or of the last one in the log until the member has
+    /// caught up. [`MemberInfo::of`](crate::MemberInfo::of) reads what is known about each.
     pub configuration: Configuration,
     /// The last entry that is in a checkpoint.
     pub checkpoint_index: Index,
@@ -24,7 +24,8 @@ pub struct ReplicaStatus {
     pub quota_bytes: Option<u64>,
     /// The size of the entries that are in memory.
     pub recent_log_bytes: usize,
-    /// The members whose disks are low on space, or whose state is larger than allowed, as far as is known here.
+    /// The members whose disks are low on space, or whose state is larger than allowed, as far as
+    /// is known here.
     pub short: Vec<NodeId>,
     /// Whether clients' puts are refused for lack of space.
     pub refuses_puts: bool,
@@ -46,7 +47,8 @@ pub struct Lag {
 }
 
 impl<M: StateMachine> Replica<M> {
-    /// Checks what must hold whenever [`Replica::poll_job`] has returned none. It takes time for each pending request, and is for tests.
+    /// Checks what must hold whenever [`Replica::poll_job`] has returned none. It takes time for
+    /// each pending request, and is for tests.
     ///
     /// # Panics
     ///

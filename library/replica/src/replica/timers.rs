@@ -1,16 +1,17 @@
-//! The commands that a leader proposes for its state machine: when a timer expires, and at the beginning of its term.
+//! The commands that a leader proposes for its state machine: when a timer expires, and at the
+//! beginning of its term.
 //!
-//! A timer never acts early. The leader proposes a command when it believes that the time has come; the state machine checks
-//! that by the entry's own time. So a renewal that comes earlier in the log counts, whichever member proposed it, and the
-//! entry of a deposed leader is never applied.
+//! A timer never acts early. The leader proposes a command when it believes that the time has come;
+//! the state machine checks that by the entry's own time. So a renewal that comes earlier in the
+//! log counts, whichever member proposed it, and the entry of a deposed leader is never applied.
 
 use tenure_raft::{EntryId, RoleKind, Time};
 
 use super::Replica;
 use crate::machine::StateMachine;
 
-/// While there is a timer, an entry with the current time is written at least this often: a restart of all members loses the
-/// time since the last entry.
+/// While there is a timer, an entry with the current time is written at least this often: a restart
+/// of all members loses the time since the last entry.
 const CLOCK_INTERVAL_US: u64 = 1_000_000;
 /// A failed proposal is repeated after this time.
 const RETRY_US: u64 = 10_000;
@@ -59,8 +60,8 @@ impl<M: StateMachine> Replica<M> {
         is_proposed
     }
 
-    /// If the leader has acted on the timer since the last call, how long ago that had expired, in microseconds. That grows if its command is
-    /// refused, or does not move it.
+    /// If the leader has acted on the timer since the last call, how long ago that had expired, in
+    /// microseconds. That grows if its command is refused, or does not move it.
     pub fn take_timer_delay_us(&mut self) -> Option<u64> {
         self.timers.delay_us.take()
     }
@@ -87,7 +88,8 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// As the leader, proposes the state machine's `leader_command`. Returns whether an entry was appended.
+    /// As the leader, proposes the state machine's `leader_command`. Returns whether an entry was
+    /// appended.
     pub(super) fn propose_leader_command(&mut self) -> bool {
         let term = self.node.current_term();
         let log = self.node.log();

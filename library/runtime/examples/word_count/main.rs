@@ -66,7 +66,8 @@ async fn master(name: &str, cluster: &str, address: &str) -> Result<()> {
     }
 }
 
-/// Every master serves every request. After an error it closes the connection, and the client tries another one.
+/// Every master serves every request. After an error it closes the connection, and the client tries
+/// another one.
 async fn serve(member: Member<Master>, mut stream: TcpStream) -> Result<()> {
     let mut line = String::new();
     BufReader::new((&mut stream).take(MAX_REQUEST_BYTES)).read_line(&mut line).await?;

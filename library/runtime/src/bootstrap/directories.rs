@@ -47,8 +47,9 @@ impl Directories {
         self.host.open_disk(&self.checkpoints, false)
     }
 
-    /// Runs one step of a start. If the disk is full, releases a reserve and tries again: first the space for a
-    /// checkpoint, then that for a segment of the log. Neither directory is open in the meantime.
+    /// Runs one step of a start. If the disk is full, releases a reserve and tries again: first the
+    /// space for a checkpoint, then that for a segment of the log. Neither directory is open in the
+    /// meantime.
     pub(crate) fn with_space<T>(
         &self,
         mut step: impl FnMut() -> Result<T, StartError>,

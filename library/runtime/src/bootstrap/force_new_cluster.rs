@@ -1,7 +1,9 @@
-//! `Options::forces_new_cluster`: a member that has survived the loss of a majority goes on as the only one of its cluster.
+//! `Options::forces_new_cluster`: a member that has survived the loss of a majority goes on as the
+//! only one of its cluster.
 //!
-//! The flag acts at the first start that has it. The member's record remembers that until a start without it, so that the flag does
-//! nothing when it is left in place: members that were added since are not thrown out.
+//! The flag acts at the first start that has it. The member's record remembers that until a start
+//! without it, so that the flag does nothing when it is left in place: members that were added
+//! since are not thrown out.
 
 use std::io;
 use std::sync::Arc;
@@ -25,8 +27,9 @@ use crate::transport::handshake::HANDSHAKE_TIMEOUT;
 
 /// How long a member may take to accept a connection, and then to answer.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long it listens for members that it does not know. One that runs connects several times a second. It tries this
-/// member's URLs in turn, so each further one, which may be dead, adds the time of an attempt.
+/// How long it listens for members that it does not know. One that runs connects several times a
+/// second. It tries this member's URLs in turn, so each further one, which may be dead, adds the
+/// time of an attempt.
 const LISTEN_TIME: Duration = Duration::from_secs(1);
 /// How many connections are looked at in that time.
 const MAX_CONNECTIONS: usize = 64;
@@ -62,7 +65,8 @@ pub(super) async fn leave_the_others<M: StateMachine>(
             running.extend(why.map(|why| format!("{} at {url} ({why})", member.name)));
         }
     }
-    // Its log may be out of date, or a copy from before the others were added. So it goes on also if it knows of none.
+    // Its log may be out of date, or a copy from before the others were added. So it goes on also
+    // if it knows of none.
     let url_count = own_url_count.max(endpoint.listeners.len()).max(1) as u32;
     let listen_time = LISTEN_TIME + (HANDSHAKE_TIMEOUT + LISTEN_TIME) * (url_count - 1);
     running.extend(dialing_members(endpoint, cluster_id, listen_time).await);
@@ -82,8 +86,9 @@ pub(super) async fn leave_the_others<M: StateMachine>(
     Ok(state)
 }
 
-/// Why a member of the cluster may be running at this address; none if it certainly is not. In doubt the flag must not act: the
-/// others would later be told that they were removed, and their writes would be lost.
+/// Why a member of the cluster may be running at this address; none if it certainly is not. In
+/// doubt the flag must not act: the others would later be told that they were removed, and their
+/// writes would be lost.
 async fn sign_of_life(
     url: &Url,
     cluster_id: u64,
@@ -112,7 +117,8 @@ async fn sign_of_life(
         };
         match ask_on(stream).await {
             Ok(members) => (members.cluster_id == cluster_id).then(|| "it responds".to_owned()),
-            // It has a certificate of the cluster, and may have refused ours. Where proxies terminate TLS, it may be a proxy.
+            // It has a certificate of the cluster, and may have refused ours. Where proxies
+            // terminate TLS, it may be a proxy.
             Err(error) => {
                 let terminates_tls = endpoint.listeners.iter().any(|own| own.tls.is_some());
                 (url.is_encrypted() && terminates_tls).then(|| error.to_string())

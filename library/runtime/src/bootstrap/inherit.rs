@@ -1,6 +1,8 @@
-//! Makes the data directory of a member that continues the log of another Raft implementation, and reads that of a stopped member.
+//! Makes the data directory of a member that continues the log of another Raft implementation, and
+//! reads that of a stopped member.
 //!
-//! Until [`claim`] has returned, the directory belongs to no member, and every step may be repeated.
+//! Until [`claim`] has returned, the directory belongs to no member, and every step may be
+//! repeated.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +20,8 @@ use super::open::{log_options, new_record};
 use crate::error::StartError;
 use crate::options::Options;
 
-/// Makes a state the member's only checkpoint. If the member has run, the state must contain all entries that it has applied.
+/// Makes a state the member's only checkpoint. If the member has run, the state must contain all
+/// entries that it has applied.
 pub fn write_state<M: StateMachine>(
     options: &Options,
     state: InheritedState<M>,
@@ -27,7 +30,8 @@ pub fn write_state<M: StateMachine>(
     Ok(inherit::write_state(Directories::of(options).checkpoint_disk()?, state)?)
 }
 
-/// Writes the log that follows the entry `start`, which is the last one of the state or an earlier one.
+/// Writes the log that follows the entry `start`, which is the last one of the state or an earlier
+/// one.
 pub fn write_log(options: &Options, start: EntryId, log: &InheritedLog) -> Result<(), StartError> {
     assert!(!options.is_bootstrapped(), "the log of a member is never replaced");
     let _lock = Directories::of(options).member_disk()?;
@@ -46,7 +50,8 @@ pub struct InheritedMember {
     pub contacts: BTreeMap<NodeId, MemberInfo>,
 }
 
-/// Writes the data directory's identity. The member is then started as usual, with a [`Predecessor`](crate::unstable::Predecessor).
+/// Writes the data directory's identity. The member is then started as usual, with a
+/// [`Predecessor`](crate::unstable::Predecessor).
 pub fn claim<M: StateMachine>(
     options: &Options,
     inherited: InheritedMember,
@@ -73,7 +78,8 @@ pub struct Stopped<M> {
     pub configuration: Configuration,
     /// The last entry.
     pub last: EntryId,
-    /// Whether the last entry is still the predecessor's, or the inherited state is not yet settled.
+    /// Whether the last entry is still the predecessor's, or the inherited state is not yet
+    /// settled.
     pub follows_predecessor: bool,
 }
 

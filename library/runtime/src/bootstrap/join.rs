@@ -1,7 +1,7 @@
 //! How a joining server learns which member it is: it asks the members in its flags, as etcd does.
 //!
-//! Only the cluster knows the id of a member that was added with `member add`. The server finds it by its own peer
-//! URLs in the member list, which also has the cluster's id.
+//! Only the cluster knows the id of a member that was added with `member add`. The server finds it
+//! by its own peer URLs in the member list, which also has the cluster's id.
 
 use std::io;
 use std::time::Duration;
@@ -18,14 +18,16 @@ use crate::host::Host;
 use crate::initial_cluster::InitialCluster;
 use crate::transport::connection::{invalid, read_frame};
 
-/// How long the members are asked. One that does not know this server yet soon will, if the server was added.
+/// How long the members are asked. One that does not know this server yet soon will, if the server
+/// was added.
 const ASK_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long one of them may take to answer.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait before they are asked again.
 const RETRY: Duration = Duration::from_millis(200);
 
-/// Asks the members in the flags until one knows this server. Returns its id, and the response; an error says what to do.
+/// Asks the members in the flags until one knows this server. Returns its id, and the response; an
+/// error says what to do.
 pub(crate) async fn find_assignment(
     founders: &InitialCluster,
     advertised: &[Url],
@@ -48,7 +50,8 @@ pub(crate) async fn find_assignment(
             match tokio::time::timeout(RESPONSE_TIMEOUT, ask(url, host, tls)).await {
                 Ok(Ok(response)) => {
                     match assignment_in(response, founders.own_urls(), advertised) {
-                        // The list may be from before that member was removed, and this server added in its place.
+                        // The list may be from before that member was removed, and this server
+                        // added in its place.
                         Ok((id, members)) if has_started(&members, id) => {
                             give_up = give_up.min(Instant::now() + RESPONSE_TIMEOUT);
                             objection = Some(format!(
@@ -98,8 +101,8 @@ pub(crate) async fn ask_on(mut stream: tls::Stream) -> io::Result<Members> {
     }
 }
 
-/// The member whose peer URLs are those that `Options::initial_cluster` lists for this server, as in etcd, or those that
-/// it advertises.
+/// The member whose peer URLs are those that `Options::initial_cluster` lists for this server, as
+/// in etcd, or those that it advertises.
 fn assignment_in(
     response: Members,
     own: &[Url],

@@ -1,7 +1,8 @@
-//! Ties the log to its data directory. The two may be on different disks, so either can be replaced, or be an old copy, without the other.
+//! Ties the log to its data directory. The two may be on different disks, so either can be
+//! replaced, or be an old copy, without the other.
 //!
-//! The directory of the log has an empty file whose name has the directory id and the boot of the last start. A rename needs no
-//! space, so a member still starts on a full disk.
+//! The directory of the log has an empty file whose name has the directory id and the boot of the
+//! last start. A rename needs no space, so a member still starts on a full disk.
 
 use std::io;
 

@@ -1,4 +1,5 @@
-//! Opens a member's data directory: determines which member it belongs to, and recovers its content.
+//! Opens a member's data directory: determines which member it belongs to, and recovers its
+//! content.
 
 use tenure_disk::{AnyDisk, clear_leftovers, keep_space};
 use tenure_net::Url;
@@ -40,7 +41,8 @@ pub(super) fn new_record<M: StateMachine>(
     record
 }
 
-/// What the record and the handshake name. Groups have the same addresses, so only this keeps their directories apart.
+/// What the record and the handshake name. Groups have the same addresses, so only this keeps their
+/// directories apart.
 fn state_machine_name<M: StateMachine>(options: &Options) -> String {
     options.host.group().map_or_else(M::name, |group| format!("{} in group {group}", M::name()))
 }
@@ -52,7 +54,8 @@ async fn founder_record<M: StateMachine>(options: &Options) -> Result<MemberReco
     Ok(new_record::<M>(options, founders.cluster_id(), founders.own_id(), founders.configuration()))
 }
 
-/// The record of a member that was added to a cluster, which knows its id. It learns the members from the log.
+/// The record of a member that was added to a cluster, which knows its id. It learns the members
+/// from the log.
 async fn joiner_record<M: StateMachine>(
     options: &Options,
     tls: &Tls,
@@ -109,8 +112,9 @@ fn was_refused(record: &MemberRecord) -> bool {
     record.fault.is_some()
 }
 
-/// Like [`restore`](crate::restore), for a state that was read from another format. It is the result of entry 1, and the members compare its
-/// [hash](StateMachine::state_hash), and the term of the cluster that it comes from.
+/// Like [`restore`](crate::restore), for a state that was read from another format. It is the
+/// result of entry 1, and the members compare its [hash](StateMachine::state_hash), and the term of
+/// the cluster that it comes from.
 pub async fn restore_state<M: StateMachine>(
     options: &Options,
     machine: M,
@@ -124,7 +128,8 @@ pub async fn restore_state<M: StateMachine>(
     Ok(begin_with(checkpoint_disk, machine, term, founders)?)
 }
 
-/// Creates a restored data directory, except for its checkpoint. Returns the location for the checkpoint, and the members.
+/// Creates a restored data directory, except for its checkpoint. Returns the location for the
+/// checkpoint, and the members.
 pub async fn prepare_restore<M: StateMachine>(
     options: &Options,
     initial_state: InitialState,
@@ -147,7 +152,8 @@ pub async fn prepare_restore<M: StateMachine>(
     }
     let mut record = founder_record::<M>(options).await?;
     record.initial_state = initial_state;
-    // The record comes first, so that a restore that is interrupted does not look like an empty directory.
+    // The record comes first, so that a restore that is interrupted does not look like an empty
+    // directory.
     record.save(&directories.member_disk()?)?;
     prepare_log(false, directories.log_disk()?, log_options(options))?;
     log_owner::record(&directories.log_disk()?, record.identity)?;
@@ -255,7 +261,8 @@ pub(crate) async fn open<M: StateMachine>(
     Ok(Opened { started, member_disk })
 }
 
-/// Whether the member of a record may be started. The record takes precedence over the flags; differences are logged.
+/// Whether the member of a record may be started. The record takes precedence over the flags;
+/// differences are logged.
 fn check(
     options: &Options,
     record: &MemberRecord,

@@ -15,7 +15,8 @@ pub(crate) const CHUNK_BYTES: usize = 1 << 20;
 pub struct CheckpointChunk {
     /// The last entry and the configuration.
     pub snapshot: Snapshot,
-    /// The position of the state; `None` if the checkpoint was received, or is from an earlier start.
+    /// The position of the state; `None` if the checkpoint was received, or is from an earlier
+    /// start.
     pub position: Option<Position>,
     /// The bytes.
     pub chunk: SnapshotChunk,
@@ -32,7 +33,8 @@ struct Taken {
     is_complete: bool,
 }
 
-/// A request for the next chunk. Offset 0 begins a backup, with a checkpoint that covers `min_index`.
+/// A request for the next chunk. Offset 0 begins a backup, with a checkpoint that covers
+/// `min_index`.
 pub(crate) struct ChunkRequest {
     pub(crate) min_index: Index,
     pub(crate) offset: u64,
@@ -41,7 +43,8 @@ pub(crate) struct ChunkRequest {
     pub(crate) reply: ChunkReply,
 }
 
-/// A request for applied entries. The reply is none if the first one was compacted, and may have only some of them.
+/// A request for applied entries. The reply is none if the first one was compacted, and may have
+/// only some of them.
 pub(crate) struct EntriesRequest {
     pub(crate) first: Index,
     pub(crate) last: Index,

@@ -1,4 +1,5 @@
-//! The one clock of a member: microseconds since it started, never backwards. And the timer of its event loop.
+//! The one clock of a member: microseconds since it started, never backwards. And the timer of its
+//! event loop.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -30,10 +31,10 @@ impl Clock {
 
 /// Fires at the next deadline, or before.
 ///
-/// Deadlines nearly always move later: each append postpones the next election. Registering every one of
-/// them would cost the runtime two system calls a turn (it wakes itself up to check its timers again). So
-/// the alarm keeps its time until it has fired or must fire earlier. A task that is woken too early waits
-/// again.
+/// Deadlines nearly always move later: each append postpones the next election. Registering every
+/// one of them would cost the runtime two system calls a turn (it wakes itself up to check its
+/// timers again). So the alarm keeps its time until it has fired or must fire earlier. A task that
+/// is woken too early waits again.
 pub(crate) struct Alarm {
     sleep: Pin<Box<Sleep>>,
 }

@@ -1,4 +1,5 @@
-//! The event loop's part in handshakes: the replica makes the hellos, and judges those of the peers.
+//! The event loop's part in handshakes: the replica makes the hellos, and judges those of the
+//! peers.
 
 use tenure_peer::HandshakeReply;
 use tenure_raft::NodeId;

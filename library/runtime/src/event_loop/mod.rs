@@ -1,12 +1,14 @@
 //! The one task that owns the [`Replica`]: all others send it messages over bounded queues.
 //!
-//! It takes the messages that have gathered in the queues, feeds them to the replica, and passes on the resulting jobs: disk work
-//! to that disk's thread, messages into the queue of the peer, responses to the callers. It never waits for any of them. Proposals
-//! that arrived together go into one append.
+//! It takes the messages that have gathered in the queues, feeds them to the replica, and passes on
+//! the resulting jobs: disk work to that disk's thread, messages into the queue of the peer,
+//! responses to the callers. It never waits for any of them. Proposals that arrived together go
+//! into one append.
 //!
-//! Messages of peers and disks are handled before requests, and responses of peers first of all: before a leader concludes that
-//! no follower responds, it has processed every response that has arrived. The event loop shares its thread with the connections
-//! to the peers, except for the senders of entries and snapshots, and with nothing of the application.
+//! Messages of peers and disks are handled before requests, and responses of peers first of all:
+//! before a leader concludes that no follower responds, it has processed every response that has
+//! arrived. The event loop shares its thread with the connections to the peers, except for the
+//! senders of entries and snapshots, and with nothing of the application.
 
 pub(crate) mod backups;
 mod clock;
@@ -47,8 +49,8 @@ use crate::view::{ClusterMember, Leadership};
 const LATE_TIMER_US: u64 = 5_000_000;
 /// How many inputs one turn takes.
 const MAX_TURN: usize = 1024;
-/// If the task is woken so much too late, the process was paused or its machine is overloaded: messages that arrived
-/// meanwhile may still be in the sockets.
+/// If the task is woken so much too late, the process was paused or its machine is overloaded:
+/// messages that arrived meanwhile may still be in the sockets.
 const LATE_US: u64 = 50_000;
 /// How long the tasks that read the sockets get to catch up.
 const READERS_TIME: Duration = Duration::from_millis(2);
@@ -103,7 +105,8 @@ struct Batch<M: StateMachine> {
     requests: Vec<Request<M>>,
 }
 
-/// Runs the member until it is told to stop; an error is the reason why it had to. The replica's time begins now.
+/// Runs the member until it is told to stop; an error is the reason why it had to. The replica's
+/// time begins now.
 pub(crate) async fn run<M: StateMachine>(
     replica: Replica<M>,
     context: Context<M>,
@@ -233,7 +236,8 @@ impl<M: StateMachine> EventLoop<M> {
                 self.replica.on_apply_done(now, done);
             }
         }
-        // Those that have waited for the state machine: under load it leaves again before the end of the batch.
+        // Those that have waited for the state machine: under load it leaves again before the end
+        // of the batch.
         self.run_inspections();
     }
 
@@ -248,8 +252,8 @@ impl<M: StateMachine> EventLoop<M> {
         if self.context.checks_invariants {
             self.replica.check_invariants();
         }
-        // Before the responses: a client that has its response and then starts a watch must not get its write as a new event.
-        // An observer need not expect a state that has gone back.
+        // Before the responses: a client that has its response and then starts a watch must not get
+        // its write as a new event. An observer need not expect a state that has gone back.
         if self.replica.settlement() != Settlement::Replaced {
             self.context.observer.after_batch(&self.replica, &self.context.workers.garbage);
         }
@@ -431,7 +435,8 @@ impl<M: StateMachine> EventLoop<M> {
             Input::Advertised { peer, urls } => self.context.peers.on_advertised(peer, &urls),
             Input::Peer { from, urls, messages, .. } => {
                 for message in messages {
-                    // If messages from a process that is not a member here are accepted, it must also get answers.
+                    // If messages from a process that is not a member here are accepted, it must
+                    // also get answers.
                     let peers = &mut self.context.peers;
                     if !peers.is_known(from) && self.replica.listens_to(now, from, &message) {
                         peers.add_unknown(from, &urls);
@@ -455,7 +460,8 @@ impl<M: StateMachine> EventLoop<M> {
         }
     }
 
-    /// Has the record keep how much of the log the others have. The other jobs are of no use any more.
+    /// Has the record keep how much of the log the others have. The other jobs are of no use any
+    /// more.
     fn save_record(&mut self) {
         self.replica.save_record();
         while let Some(job) = self.replica.poll_job() {

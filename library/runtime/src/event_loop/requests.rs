@@ -1,8 +1,9 @@
 //! Requests to the event loop and its responses, which cross between threads in batches.
 //!
-//! Waking another thread costs a system call, and an event loop that is woken for each request sends its peers one message for
-//! each. So a task on the callers' runtime collects the requests of one scheduler turn and passes them on together; the event
-//! loop returns the responses of a batch together, and a second task distributes them.
+//! Waking another thread costs a system call, and an event loop that is woken for each request
+//! sends its peers one message for each. So a task on the callers' runtime collects the requests of
+//! one scheduler turn and passes them on together; the event loop returns the responses of a batch
+//! together, and a second task distributes them.
 
 use bytes::Bytes;
 use tenure_raft::{NodeId, TransferError};
@@ -107,7 +108,8 @@ pub(crate) struct Callers<M: StateMachine> {
 }
 
 impl<M: StateMachine> Callers<M> {
-    /// Starts the two tasks on the current runtime. Returns the end for requests, and the event loop's.
+    /// Starts the two tasks on the current runtime. Returns the end for requests, and the event
+    /// loop's.
     pub(crate) fn start(tasks: &mut JoinSet<()>) -> (mpsc::Sender<Request<M>>, Callers<M>) {
         let (sender, single) = mpsc::channel(MAX_WAITING);
         let (batches, requests) = mpsc::channel(MAX_BATCHES);

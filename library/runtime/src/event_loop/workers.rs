@@ -1,8 +1,8 @@
-//! The threads that wait for disks: one for the log, one for the checkpoints, one for the record. Each does its jobs in
-//! order.
+//! The threads that wait for disks: one for the log, one for the checkpoints, one for the record.
+//! Each does its jobs in order.
 //!
-//! A failed disk, or a bug, ends its thread. The end is reported separately from the inputs of the event loop, so that queued
-//! inputs cannot delay it.
+//! A failed disk, or a bug, ends its thread. The end is reported separately from the inputs of the
+//! event loop, so that queued inputs cannot delay it.
 
 use std::collections::VecDeque;
 use std::io;
@@ -74,7 +74,8 @@ pub(crate) struct Threads {
 }
 
 impl Threads {
-    /// Starts a thread that does the jobs of a new queue. A member cannot continue after it has ended.
+    /// Starts a thread that does the jobs of a new queue. A member cannot continue after it has
+    /// ended.
     fn spawn<J>(
         &self,
         kind: Work,
@@ -178,7 +179,8 @@ impl LogThread {
         }
     }
 
-    /// Waits for a job. In the meantime, prepares the next segment. Returns false when there will be no more jobs.
+    /// Waits for a job. In the meantime, prepares the next segment. Returns false when there will
+    /// be no more jobs.
     async fn await_jobs(&mut self) -> Result<bool, WalError> {
         loop {
             match self.queue.try_recv() {
@@ -216,7 +218,8 @@ impl LogThread {
     }
 
     async fn report(&mut self, done: LogDone) {
-        // When the event loop is gone, its remaining jobs are still done, so that the log is closed completely.
+        // When the event loop is gone, its remaining jobs are still done, so that the log is closed
+        // completely.
         let _ = self.inputs.send(Input::LogDone(done)).await;
     }
 }
@@ -306,8 +309,9 @@ async fn run_record(
     Ok(())
 }
 
-/// Locks keep out a second process, except one that uses another file system with locks of its own, such as a FUSE mount of the same
-/// directory. But each start counts itself in the record before it does anything else.
+/// Locks keep out a second process, except one that uses another file system with locks of its own,
+/// such as a FUSE mount of the same directory. But each start counts itself in the record before it
+/// does anything else.
 fn check_sole_user(disk: &impl Disk, identity: Identity) -> Result<(), String> {
     match MemberRecord::load(disk) {
         Ok(Some(found)) if found.identity != identity => Err(format!(

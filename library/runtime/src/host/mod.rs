@@ -1,4 +1,5 @@
-//! What a member needs of the operating system: sockets, directories, threads, random numbers and the time of day.
+//! What a member needs of the operating system: sockets, directories, threads, random numbers and
+//! the time of day.
 
 mod ports;
 mod threads;
@@ -29,9 +30,11 @@ use crate::simulation::{Machine, Process};
 /// The work of a thread. An error is the reason why the member cannot continue.
 pub type ThreadWork = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
 
-/// Where a member runs: on the operating system, which is the default, or in a [simulation](crate::simulation).
+/// Where a member runs: on the operating system, which is the default, or in a
+/// [simulation](crate::simulation).
 ///
-/// A service can be simulated with its member if it uses this host for I/O, threads, randomness and wall time, and tokio for timers.
+/// A service can be simulated with its member if it uses this host for I/O, threads, randomness and
+/// wall time, and tokio for timers.
 #[derive(Clone, Default)]
 pub struct Host {
     process: Option<Process>,
@@ -40,10 +43,12 @@ pub struct Host {
     group: Option<(Arc<str>, Arc<Shared>)>,
 }
 
-/// Peer ports and nine threads, which the members of several Raft groups in one process share: see [`Options::in_group`].
+/// Peer ports and nine threads, which the members of several Raft groups in one process share: see
+/// [`Options::in_group`].
 ///
-/// Each group has its own log, leader and heartbeats, so this suits dozens of groups and not thousands. Clones refer to the same ports and
-/// threads, which end when the last clone and the last member are gone.
+/// Each group has its own log, leader and heartbeats, so this suits dozens of groups and not
+/// thousands. Clones refer to the same ports and threads, which end when the last clone and the
+/// last member are gone.
 ///
 /// ```
 /// # use tenure_runtime::{Groups, Host, Member, Options, StateMachine};
@@ -96,7 +101,8 @@ impl std::fmt::Debug for Host {
 }
 
 impl Host {
-    /// A new process on a simulated machine. It turns the machine on, and kills the process that ran there.
+    /// A new process on a simulated machine. It turns the machine on, and kills the process that
+    /// ran there.
     pub fn simulated(machine: &Machine) -> Host {
         Host { process: Some(machine.spawn()), ..Host::default() }
     }
@@ -125,7 +131,8 @@ impl Host {
         self.process.is_some()
     }
 
-    /// Returns random bytes: cryptographically secure on the operating system, derived from the seed in a simulation.
+    /// Returns random bytes: cryptographically secure on the operating system, derived from the
+    /// seed in a simulation.
     pub fn random_bytes<const N: usize>(&self) -> [u8; N] {
         let mut bytes = [0; N];
         match &self.process {
@@ -188,8 +195,8 @@ impl Host {
         Ok(socket)
     }
 
-    /// Runs `work` on a thread of its own, which has tokio's timers and no I/O; in a simulation, as a task. `on_end` gets its result,
-    /// in which a panic is an error.
+    /// Runs `work` on a thread of its own, which has tokio's timers and no I/O; in a simulation, as
+    /// a task. `on_end` gets its result, in which a panic is an error.
     #[doc(hidden)]
     pub fn spawn_thread(
         &self,
@@ -217,7 +224,8 @@ impl Host {
             return Ok(());
         }
         std::thread::Builder::new().name(name.into()).spawn(move || {
-            // Not before: if the thread cannot be started, the runtime would be dropped in a task, which panics.
+            // Not before: if the thread cannot be started, the runtime would be dropped in a task,
+            // which panics.
             let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
             on_end(
                 runtime
@@ -228,7 +236,8 @@ impl Host {
         Ok(())
     }
 
-    /// Runs a blocking future on tokio's blocking pool. It is cancelled at its next `await` if the returned future is dropped.
+    /// Runs a blocking future on tokio's blocking pool. It is cancelled at its next `await` if the
+    /// returned future is dropped.
     #[doc(hidden)]
     pub async fn off_thread<T: Send + 'static>(
         &self,
@@ -257,7 +266,8 @@ impl Host {
         }
     }
 
-    /// Whether there is a file or a directory; `None` if that cannot be determined, such as without permission.
+    /// Whether there is a file or a directory; `None` if that cannot be determined, such as without
+    /// permission.
     pub(crate) fn exists(&self, path: &Path) -> Option<bool> {
         self.process
             .as_ref()
@@ -273,7 +283,8 @@ impl Host {
         }
     }
 
-    /// Resolves when a simulated process has crashed. Its tasks still run, but have no effect outside it.
+    /// Resolves when a simulated process has crashed. Its tasks still run, but have no effect
+    /// outside it.
     pub(crate) async fn crashed(&self) {
         match &self.process {
             None => std::future::pending().await,

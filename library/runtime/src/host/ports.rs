@@ -1,4 +1,5 @@
-//! Peer ports that several groups share. Each connection begins with the name of its group, before TLS.
+//! Peer ports that several groups share. Each connection begins with the name of its group, before
+//! TLS.
 //!
 //! ```text
 //! preamble = "\0GRP" length:1 name
@@ -32,7 +33,8 @@ type Routes = Arc<Mutex<BTreeMap<Vec<u8>, UnboundedSender<Incoming>>>>;
 pub(super) struct Ports(tokio::sync::Mutex<(BTreeMap<String, Routes>, JoinSet<()>)>);
 
 impl Ports {
-    /// The connections of `group` at `url`. The first group opens the port with `open`, and has it served on `runtime`.
+    /// The connections of `group` at `url`. The first group opens the port with `open`, and has it
+    /// served on `runtime`.
     pub(super) async fn listen(
         &self,
         url: &Url,

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// Threads that run tasks until the last clone is dropped, which a task may do. In a simulation there are none besides the caller's.
+/// Threads that run tasks until the last clone is dropped, which a task may do. In a simulation
+/// there are none besides the caller's.
 #[derive(Clone, Default)]
 pub(crate) struct Executor(Option<Arc<Threads>>);
 

@@ -12,11 +12,13 @@ use tokio::sync::mpsc;
 /// The wait before a transport that failed to accept is asked again.
 pub(super) const ACCEPT_RETRY: Duration = Duration::from_millis(10);
 
-/// Connections between members, in place of TCP: a tunnel, streams of QUIC, or a path of the application's own server.
+/// Connections between members, in place of TCP: a tunnel, streams of QUIC, or a path of the
+/// application's own server.
 ///
-/// A member opens a few connections to each peer, and dials again when one fails. A connection must fail within seconds if its peer
-/// vanishes, as TCP does with keep-alives. Anybody who can connect can change the state, so authenticate connections, or use `https` URLs,
-/// for which the member adds TLS.
+/// A member opens a few connections to each peer, and dials again when one fails. A connection must
+/// fail within seconds if its peer vanishes, as TCP does with keep-alives. Anybody who can connect
+/// can change the state, so authenticate connections, or use `https` URLs, for which the member
+/// adds TLS.
 ///
 /// ```
 /// use std::io;
@@ -43,13 +45,16 @@ pub(super) const ACCEPT_RETRY: Duration = Duration::from_millis(10);
 /// # }
 /// ```
 pub trait Transport: Send + Sync + 'static {
-    /// A reliable, ordered stream of bytes in both directions. It must send what is written without waiting for a flush.
+    /// A reliable, ordered stream of bytes in both directions. It must send what is written without
+    /// waiting for a flush.
     type Connection: Connection;
 
-    /// Connects to the member with this peer URL. The transport decides what its host and port mean. The member applies a timeout.
+    /// Connects to the member with this peer URL. The transport decides what its host and port
+    /// mean. The member applies a timeout.
     fn dial(&self, url: &Url) -> impl Future<Output = io::Result<Self::Connection>> + Send;
 
-    /// The next connection that a peer has dialed. After an error it is called again. It is cancelled only when the member stops.
+    /// The next connection that a peer has dialed. After an error it is called again. It is
+    /// cancelled only when the member stops.
     fn accept(&self) -> impl Future<Output = io::Result<Self::Connection>> + Send;
 }
 

@@ -139,7 +139,8 @@ impl Metrics {
         );
     }
 
-    /// Encodes all metrics in the OpenMetrics text format, for a program without a registry of its own.
+    /// Encodes all metrics in the OpenMetrics text format, for a program without a registry of its
+    /// own.
     pub fn encode(&self) -> String {
         let mut registry = Registry::default();
         let mut text = String::new();

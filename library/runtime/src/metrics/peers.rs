@@ -14,7 +14,8 @@ fn hex(member: NodeId) -> String {
     format!("{:x}", member.as_u64())
 }
 
-/// Per-peer metrics. They exist only for peers that this member sends to, so unknown peers cannot cause unbounded cardinality.
+/// Per-peer metrics. They exist only for peers that this member sends to, so unknown peers cannot
+/// cause unbounded cardinality.
 #[derive(Clone)]
 pub struct PeerMetrics {
     member: NodeId,
@@ -94,7 +95,8 @@ impl PeerMetrics {
     }
 }
 
-/// Times heartbeats to one peer, one at a time. A reply names only the round, so only the first heartbeat of a round can be timed.
+/// Times heartbeats to one peer, one at a time. A reply names only the round, so only the first
+/// heartbeat of a round can be timed.
 pub(crate) struct RoundTrips {
     seconds: Histogram,
     newest: Option<(Term, Round)>,

@@ -1,4 +1,5 @@
-//! What a test does to the simulated machines: crashes, partitions, slow disks, and an operator's copies of directories.
+//! What a test does to the simulated machines: crashes, partitions, slow disks, and an operator's
+//! copies of directories.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -31,7 +32,8 @@ impl Simulation {
         Simulation(Arc::new(World::new(seed)))
     }
 
-    /// The machine with this address. A new one is turned on, and has an empty disk. URLs name machines by their addresses.
+    /// The machine with this address. A new one is turned on, and has an empty disk. URLs name
+    /// machines by their addresses.
     pub fn machine(&self, address: impl Into<IpAddr>) -> Machine {
         let address = address.into();
         self.0.change(|state| _ = state.machine(address));
@@ -53,7 +55,8 @@ impl Simulation {
         self.0.started.elapsed()
     }
 
-    /// A hash of the time, endpoints and length of every packet so far. Equal hashes show that two runs were identical.
+    /// A hash of the time, endpoints and length of every packet so far. Equal hashes show that two
+    /// runs were identical.
     pub fn trace_hash(&self) -> u64 {
         self.0.lock().trace_hash()
     }
@@ -65,8 +68,8 @@ impl Machine {
         self.address
     }
 
-    /// Kills its process. After [`Crash::Power`] any part of what was not synced is lost, and the machine is silent until it runs the
-    /// next process.
+    /// Kills its process. After [`Crash::Power`] any part of what was not synced is lost, and the
+    /// machine is silent until it runs the next process.
     pub fn crash(&self, crash: Crash) {
         self.world.change(|state| {
             let mut random = state.random.fork();
@@ -107,7 +110,8 @@ impl Machine {
         self.change(|machine| machine.clock_offset_us = -(offset.as_micros() as i64));
     }
 
-    /// Its directories, to look at them, to limit their capacity or to make operations fail. A crash replaces them.
+    /// Its directories, to look at them, to limit their capacity or to make operations fail. A
+    /// crash replaces them.
     pub fn directories(&self) -> BTreeMap<PathBuf, MemoryDisk> {
         self.world.lock().machine(self.address).directories.clone()
     }

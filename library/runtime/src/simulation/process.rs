@@ -1,6 +1,7 @@
 //! The system calls of a simulated process, and its TCP connections.
 //!
-//! Each end of a connection is a pipe to a task that stands for the network. It carries the bytes in packets, late but in order.
+//! Each end of a connection is a pipe to a task that stands for the network. It carries the bytes
+//! in packets, late but in order.
 
 use std::fmt;
 use std::io::{self, ErrorKind};

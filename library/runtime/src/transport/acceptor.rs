@@ -27,11 +27,13 @@ const MAX_UNKNOWN_PEER_FRAME_BYTES: usize = 2 << 20;
 /// The wait before a listener that failed is tried again.
 const ACCEPT_RETRY: Duration = Duration::from_millis(10);
 
-/// How many connections a member may have per lane: the end of the previous one may not have been noticed yet.
+/// How many connections a member may have per lane: the end of the previous one may not have been
+/// noticed yet.
 const MAX_MEMBER_CONNECTIONS: usize = 2;
 
-/// Accepts the peers' connections. Unknown peers cannot keep members out: connections in the handshake evict each other, those of
-/// unknown peers do the same, and members have slots of their own.
+/// Accepts the peers' connections. Unknown peers cannot keep members out: connections in the
+/// handshake evict each other, those of unknown peers do the same, and members have slots of their
+/// own.
 pub(crate) async fn accept(
     Listener { socket, tls, .. }: Listener,
     (max_handshakes, max_unknown_peers): (usize, usize),
@@ -136,7 +138,8 @@ enum Accepted {
     Http(RemoteAddr, Pin<Box<dyn Future<Output = ()> + Send>>),
 }
 
-/// Runs the handshake with a new connection; `None` if it was not accepted, and an error if that is worth a warning.
+/// Runs the handshake with a new connection; `None` if it was not accepted, and an error if that is
+/// worth a warning.
 async fn handshake(
     stream: Socket,
     remote: RemoteAddr,
@@ -228,7 +231,8 @@ async fn read_messages(
     let mut is_trusted = false;
     decoder.accept_up_to(MAX_UNKNOWN_PEER_FRAME_BYTES);
     loop {
-        // This member may have been behind, and learns of the other one only now, or from the entries that it is about to send.
+        // This member may have been behind, and learns of the other one only now, or from the
+        // entries that it is about to send.
         if !is_trusted && (transport.is_member(peer.from) || transport.is_leader(peer.from)) {
             is_trusted = true;
             decoder.accept_messages();

@@ -11,8 +11,8 @@ use tenure_peer::FrameDecoder;
 use tokio::io::AsyncReadExt;
 use tokio_util::either::Either;
 
-/// A peer that vanished without closing the connection (its machine or the network failed) is given up after
-/// this time: TCP alone would wait for minutes, even after the peer is back.
+/// A peer that vanished without closing the connection (its machine or the network failed) is given
+/// up after this time: TCP alone would wait for minutes, even after the peer is back.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The interval of probes on an idle connection.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,4 +1,5 @@
-//! The handshake: both ends of a new connection send a [`Hello`], and have the replica judge the other's.
+//! The handshake: both ends of a new connection send a [`Hello`], and have the replica judge the
+//! other's.
 
 use std::io;
 use std::sync::Arc;
@@ -50,7 +51,8 @@ pub(crate) async fn connect(
         let found = reply.hello.as_ref().map(|hello| (hello.from, hello.to));
         let result = ask(transport, |done| HandshakeStep::Replied { peer, reply, done }).await?;
         if let Some((other, _)) = found.filter(|&(other, own)| other != peer && other != own) {
-            // It may be a wiped member that was replaced, and knows no address of this cluster. It is told what is known of it.
+            // It may be a wiped member that was replaced, and knows no address of this cluster. It
+            // is told what is known of it.
             exchange(other, lane, url, transport).await?;
         }
         result.map(|()| stream).map_err(refused)

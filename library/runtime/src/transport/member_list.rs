@@ -15,12 +15,12 @@ use crate::host::Host;
 use crate::input::Input;
 use crate::view::Leadership;
 
-/// How long a removed member may continue to receive and send: so that it learns of its removal, and can send its last
-/// messages.
+/// How long a removed member may continue to receive and send: so that it learns of its removal,
+/// and can send its last messages.
 pub(crate) const REMOVAL_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
-/// The members of the newest configuration in the log and of the last one applied: entries must reach the
-/// members of both.
+/// The members of the newest configuration in the log and of the last one applied: entries must
+/// reach the members of both.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct MemberList {
     pub(crate) members: BTreeMap<NodeId, MemberInfo>,
@@ -33,7 +33,8 @@ pub(crate) struct MemberList {
 }
 
 impl MemberList {
-    /// The members in the log. A server that joins uses its contacts until its log contains a configuration.
+    /// The members in the log. A server that joins uses its contacts until its log contains a
+    /// configuration.
     pub(crate) fn of<M: StateMachine>(replica: &Replica<M>) -> MemberList {
         let record = replica.record();
         let applied = replica.applied_configuration();
@@ -47,9 +48,10 @@ impl MemberList {
         }
         let own_id = record.identity.member_id;
         let own = members.get(&own_id).or(record.contacts.get(&own_id));
-        // A server writes down which member it is. So one whose addition may still be lost with its leader is left out, and so is one
-        // whose removal is in the log: after a restart the applied members are those of a checkpoint. Without a history nobody is listed:
-        // a wiped member could join a founder that has never run, and the two would be a second cluster.
+        // A server writes down which member it is. So one whose addition may still be lost with its
+        // leader is left out, and so is one whose removal is in the log: after a restart the
+        // applied members are those of a checkpoint. Without a history nobody is listed: a wiped
+        // member could join a founder that has never run, and the two would be a second cluster.
         let is_certain = |id| applied.is_member(id) && replica.node().configuration().is_member(id);
         let listed =
             members.iter().filter(|(id, _)| record.history_id.is_some() && is_certain(**id));
@@ -100,7 +102,8 @@ impl Transport {
         urls.filter_map(|url| Some(url.parse::<Url>().ok()?.host().to_owned())).collect()
     }
 
-    /// Resolves when the log shows that a peer which was accepted with this directory must not be. It is told when it connects again.
+    /// Resolves when the log shows that a peer which was accepted with this directory must not be.
+    /// It is told when it connects again.
     pub(crate) async fn outdated(&self, peer: NodeId, directory_id: u64) {
         let is_outdated = |list: &MemberList| {
             let published = list.members.get(&peer).and_then(|member| member.directory_id);

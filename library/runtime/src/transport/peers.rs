@@ -34,7 +34,8 @@ pub(crate) struct Peers {
     unknown: VecDeque<(NodeId, Vec<Url>)>,
     /// Tasks that end when this is dropped.
     tasks: JoinSet<()>,
-    /// Runs the senders of the bulk lanes. Encoding, encrypting and writing take time in proportion to the bytes.
+    /// Runs the senders of the bulk lanes. Encoding, encrypting and writing take time in proportion
+    /// to the bytes.
     bulk_executor: Handle,
     metrics: PeerMetrics,
 }

@@ -1,5 +1,5 @@
-//! One lane to one peer, shared by two tasks: the event loop puts messages in and never waits, the sender
-//! takes them out.
+//! One lane to one peer, shared by two tasks: the event loop puts messages in and never waits, the
+//! sender takes them out.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

@@ -26,8 +26,8 @@ const CONNECT_WAIT: Duration = Duration::from_millis(100);
 const FIRST_RETRY: Duration = Duration::from_millis(10);
 /// The longest wait.
 const LAST_RETRY: Duration = Duration::from_millis(500);
-/// The longest wait while nothing listens at the peer's address, as in etcd. A peer that restarts must be reached before it campaigns,
-/// and before it ends its bootstrap if it has lost its data.
+/// The longest wait while nothing listens at the peer's address, as in etcd. A peer that restarts
+/// must be reached before it campaigns, and before it ends its bootstrap if it has lost its data.
 const LAST_RETRY_IF_DOWN: Duration = Duration::from_millis(100);
 /// How many different errors are logged while a peer cannot be reached.
 const MAX_LOGGED_ERRORS: usize = 4;
@@ -82,7 +82,8 @@ impl Sender {
                         return;
                     }
                 }
-                // Once for each new reason: a peer that was down may now reject this member's certificate.
+                // Once for each new reason: a peer that was down may now reject this member's
+                // certificate.
                 Err(error) => {
                     let error = tenure_net::tls::in_words(error).to_string();
                     if !logged_errors.contains(&error) && logged_errors.len() < MAX_LOGGED_ERRORS {
@@ -105,8 +106,8 @@ impl Sender {
         }
     }
 
-    /// Connects. Messages wait a moment for the connection; then they are outdated, and are returned. `None` if there will
-    /// be no more messages.
+    /// Connects. Messages wait a moment for the connection; then they are outdated, and are
+    /// returned. `None` if there will be no more messages.
     async fn connect(&mut self, url: &Url) -> Option<io::Result<Stream>> {
         let transport = self.transport.clone();
         let connecting = handshake::connect(self.peer, self.lane, url, &transport);
@@ -147,7 +148,8 @@ impl Sender {
         }
     }
 
-    /// Returns the messages that arrive meanwhile, since they would be outdated. Returns whether there will be more.
+    /// Returns the messages that arrive meanwhile, since they would be outdated. Returns whether
+    /// there will be more.
     async fn discard_for(&mut self, time: Duration) -> bool {
         let until = tokio::time::Instant::now() + time;
         let mut messages = Vec::new();
@@ -178,7 +180,8 @@ impl Sender {
     }
 }
 
-/// Whether the replica acts on the report that this message was not sent; all others are repeated after a timeout.
+/// Whether the replica acts on the report that this message was not sent; all others are repeated
+/// after a timeout.
 fn is_missed(message: &PeerMessage) -> bool {
     match message {
         PeerMessage::Forward(_) => true,

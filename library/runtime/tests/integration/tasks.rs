@@ -30,7 +30,8 @@ impl StateMachine for Numbers {
 
 #[tokio::test(start_paused = true)]
 async fn leader_tasks_count_without_gap_or_repeat_through_partitions_and_crashes() {
-    /// It reads only once, and not linearizably: it relies on having seen all that its predecessors did.
+    /// It reads only once, and not linearizably: it relies on having seen all that its predecessors
+    /// did.
     async fn count(leader: Leader<Numbers>, running: Arc<tokio::sync::Mutex<()>>) {
         let _running = running.try_lock().expect("the previous run has ended");
         let Ok(mut next) = leader.member().read_local(|numbers| numbers.0.len() as u64).await

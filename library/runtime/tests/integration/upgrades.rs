@@ -11,7 +11,8 @@ use tenure_runtime::{
 
 use crate::cluster::{eventually, in_time, propose, propose_until_compacted, read};
 
-/// Defines a release of an account, with these further fields in its state, its command and its output.
+/// Defines a release of an account, with these further fields in its state, its command and its
+/// output.
 macro_rules! release {
     ($name:ident $level:literal {$($state:tt)*} {$($command:tt)*} {$($output:tt)*} {$($methods:tt)*} $apply:expr) => {
         mod $name {
@@ -48,7 +49,8 @@ macro_rules! release {
 }
 
 release!(v1 1 {} {} {} { fn state_hash(&self) -> Option<u64> { Some(self.total) } } |_| ());
-// As it is written without a thought for the old members: it counts from whenever it runs, and hashes the count.
+// As it is written without a thought for the old members: it counts from whenever it runs, and
+// hashes the count.
 release!(v2 2 { #[serde(default)] pub(super) count: u64, #[serde(default)] pub(super) opening: u64 }
     { #[serde(default)] pub(super) note: String } { pub(super) fee: u64 }
     {

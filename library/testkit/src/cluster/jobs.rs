@@ -1,4 +1,5 @@
-//! The jobs of the members: the network and the workers. After each job the member's state is compared with its reference.
+//! The jobs of the members: the network and the workers. After each job the member's state is
+//! compared with its reference.
 
 use tenure_raft::{Event as RaftEvent, Index, NodeId, Time};
 use tenure_replica::identity::{Hello, Verdict};
@@ -69,7 +70,8 @@ impl<Old: Testable, New: Testable> Cluster<'_, Old, New> {
         self.drain(id)
     }
 
-    /// Runs the handshake if `from` is not connected to the current process of `to`. None if it fails, or `to` is down.
+    /// Runs the handshake if `from` is not connected to the current process of `to`. None if it
+    /// fails, or `to` is down.
     fn connect(&mut self, from: NodeId, to: NodeId) -> Option<()> {
         let crashes = self.hosts.get(&to)?.crashes;
         if either!(self.process(from)?, it => it.connections.get(&to)) == Some(&crashes) {
@@ -152,7 +154,8 @@ fn poll<'a, M: Testable, Old: Testable, New: Testable>(
         }
         Job::Reply { request, reply, index } => {
             let pending = process.requests.remove(&request);
-            // The output of a retry may be that of the other release, with defaults for what that lacks.
+            // The output of a retry may be that of the other release, with defaults for what that
+            // lacks.
             let is_comparable =
                 checker.old.is_none() || pending.as_ref().is_some_and(|it| !it.is_of_session);
             let reply = match reply {

@@ -194,8 +194,8 @@ fn a_timer_that_does_not_advance_is_found() {
     assert!(matches!(violation::<Alarm>(), Violation::Timer { .. }));
 }
 
-/// Uses the optional methods: values that expire, slow commands, incremental snapshots, a hash; with `FORKS` a fork, and
-/// otherwise the index of a machine with its own storage.
+/// Uses the optional methods: values that expire, slow commands, incremental snapshots, a hash;
+/// with `FORKS` a fork, and otherwise the index of a machine with its own storage.
 #[derive(Clone, PartialEq, Default, Debug)]
 struct Journal<const FORKS: bool> {
     /// By the index of their entries.
@@ -291,7 +291,8 @@ fn the_optional_methods_work_with_and_without_a_fork() {
         .expect("without");
 }
 
-/// An append-only list in files, each of which ends at the position that is its cursor. A snapshot has only the length.
+/// An append-only list in files, each of which ends at the position that is its cursor. A snapshot
+/// has only the length.
 #[derive(Clone, Default)]
 struct Ledger {
     len: u64,

@@ -10,7 +10,8 @@ use tenure_replica::{
 };
 use tenure_testkit::{Random, Simulation, Testable};
 
-/// Defines a release of an account, with these further fields in its state, its command and its output.
+/// Defines a release of an account, with these further fields in its state, its command and its
+/// output.
 macro_rules! release {
     ($name:ident $level:literal {$($state:tt)*} {$($command:tt)*} {$($output:tt)*} |$this:ident, $context:ident, $deposit:ident| $apply:block) => {
         mod $name {
@@ -119,7 +120,8 @@ fn an_output_that_a_retry_cannot_decode_is_found() {
     );
 }
 
-/// A sum that is encoded by hand. Its second release widens the command and the state from one byte to two.
+/// A sum that is encoded by hand. Its second release widens the command and the state from one byte
+/// to two.
 #[derive(Clone, PartialEq, Default, Debug)]
 struct Sum<const LEVEL: u8, const BUG: u8 = 0>(u16);
 

@@ -1,5 +1,5 @@
-//! The power fails during each change that a workload makes to the disk, and then during each change that the
-//! recovery makes. All synced data must be there, and no batch may be incomplete.
+//! The power fails during each change that a workload makes to the disk, and then during each
+//! change that the recovery makes. All synced data must be there, and no batch may be incomplete.
 
 use tenure_disk::{Crash, Disk, MemoryDisk, Operation};
 use tenure_wal::{Options, WalError};
@@ -41,14 +41,15 @@ fn workload() -> Vec<Op> {
     ]
 }
 
-/// Runs the workload until it is finished or the power fails, and returns the contents that may then be
-/// found.
+/// Runs the workload until it is finished or the power fails, and returns the contents that may
+/// then be found.
 fn run(disk: &MemoryDisk, options: Options) -> (Model, bool) {
     let mut pair = match Pair::open(disk.clone(), options, Model::default()) {
         Ok(pair) => pair,
         Err((model, _)) => return (model, false),
     };
-    // On a full disk a failed removal of a spare is ignored, so a power failure there would not be reported.
+    // On a full disk a failed removal of a spare is ignored, so a power failure there would not be
+    // reported.
     let is_skipped = |op: &Op| matches!(op, Op::Prepare { .. }) && disk.capacity_bytes().is_some();
     for op in workload().into_iter().filter(|op| !is_skipped(op)) {
         if let Err(error) = pair.apply(&op) {
@@ -126,7 +127,8 @@ fn the_process_may_die_during_any_change_and_the_power_fail_later() {
         disk.crash(Crash::Process, 0);
         let crashed = disk.fork();
         let pair = reopen(&disk, model);
-        // Everything that recovery has returned is durable, even if it was never synced when it was written.
+        // Everything that recovery has returned is durable, even if it was never synced when it was
+        // written.
         let model = pair.model.clone();
         for seed in 0..10 {
             let disk = disk.fork();
@@ -172,7 +174,8 @@ fn the_power_may_fail_during_any_change_of_a_recovery() {
     }
 }
 
-/// Iterates over all sequences of choices, like the digits of a number whose bases become known on the way.
+/// Iterates over all sequences of choices, like the digits of a number whose bases become known on
+/// the way.
 #[derive(Default)]
 struct AllChoices {
     digits: Vec<(u64, u64)>,

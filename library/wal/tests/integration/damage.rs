@@ -1,5 +1,5 @@
-//! Damaged bytes: flipped, moved, lost, old, forged, or not ours at all. Data that a later record proves to
-//! be synced is never lost silently, and no bytes can make the log panic.
+//! Damaged bytes: flipped, moved, lost, old, forged, or not ours at all. Data that a later record
+//! proves to be synced is never lost silently, and no bytes can make the log panic.
 
 use proptest::prelude::*;
 use tenure_disk::{Crash, Disk, DiskFile, MemoryDisk};
@@ -30,7 +30,8 @@ fn pair(disk: &MemoryDisk) -> Pair<MemoryDisk> {
     Pair::open(disk.clone(), SMALL, Model::default()).unwrap_or_else(|(_, error)| panic!("{error}"))
 }
 
-/// A log of three segments, closed cleanly; and the offsets at which the records of the last one end.
+/// A log of three segments, closed cleanly; and the offsets at which the records of the last one
+/// end.
 fn small_log() -> (MemoryDisk, Contents) {
     let disk = MemoryDisk::new();
     let mut pair = pair(&disk);
@@ -73,8 +74,8 @@ fn any_flipped_byte_of_a_closed_log_is_noticed() {
                 }
                 Err(WalError::UnsupportedVersion { .. }) => assert!((8..12).contains(&offset)),
                 Err(error) => panic!("byte {offset} of {name}: {error}"),
-                // The last record only says that all others were synced, or that another segment follows,
-                // which is there.
+                // The last record only says that all others were synced, or that another segment
+                // follows, which is there.
                 Ok(found) => {
                     assert_eq!(found, state, "byte {offset} of {name}");
                     assert!(offset >= written - 88, "byte {offset} of {name}");
@@ -214,8 +215,8 @@ fn a_segment_that_is_missing_or_shortened_is_noticed() {
     for (missing, is_noticed) in [(1, false), (2, true), (3, true)] {
         let (disk, _) = small_log();
         disk.remove(&segment(missing)).expect("there");
-        // Without its oldest segment a log looks like a compacted one; the caller must compare it with its
-        // checkpoint (ADR 4).
+        // Without its oldest segment a log looks like a compacted one; the caller must compare it
+        // with its checkpoint (ADR 4).
         assert_eq!(open(&disk).is_err(), is_noticed, "segment {missing}");
     }
     for len in [0, 100, HEADER_BYTES, HEADER_BYTES + 1000] {
@@ -273,12 +274,13 @@ fn records_of(options: Options, data: &[u8]) -> Vec<u8> {
 
 #[test]
 fn a_value_cannot_pose_as_a_record() {
-    // An attacker who knows the format and the salt can put a forged record into a value, at a valid position
-    // for a record, which claims that everything before it had been synced.
+    // An attacker who knows the format and the salt can put a forged record into a value, at a
+    // valid position for a record, which claims that everything before it had been synced.
     let data_offset = 2 * 88 + 24;
     let forge = |options| {
         let padded = records_of(options, &[0; 400]);
-        // The last record of such a log comes after 400 bytes of data. Put that record into the data.
+        // The last record of such a log comes after 400 bytes of data. Put that record into the
+        // data.
         let end = (data_offset + 400_usize).next_multiple_of(8);
         (end, padded[end..end + 88].to_vec())
     };
@@ -352,7 +354,8 @@ fn stale_record_after_a_truncated_tail_is_not_recovered() {
 
 #[test]
 fn record_from_a_diverged_copy_of_the_log_is_detected() {
-    // Two continuations of one disk. In each, a record is written at the same place, and one after it.
+    // Two continuations of one disk. In each, a record is written at the same place, and one after
+    // it.
     let disk = MemoryDisk::new();
     let (wal, _) = Wal::open(disk.clone(), SMALL).expect("nothing fails");
     drop(wal);
@@ -394,8 +397,8 @@ fn segment_from_a_diverged_copy_of_the_log_is_detected() {
     assert!(text.contains("its header does not continue the segment before it"), "{text}");
 }
 
-/// Overwrites a range of a file, durably, and opens the log. The log must be refused or complete, unless the
-/// range includes the last record, because then nothing proves that the rest was synced.
+/// Overwrites a range of a file, durably, and opens the log. The log must be refused or complete,
+/// unless the range includes the last record, because then nothing proves that the rest was synced.
 fn scribble(which: usize, offset: usize, noise: &[u8]) -> Result<(), TestCaseError> {
     let (disk, state) = small_log();
     let name = &segments(&disk)[which];

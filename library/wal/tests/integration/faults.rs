@@ -1,4 +1,5 @@
-//! A disk with errors: after one failure the log stays failed, and everything acknowledged before is safe.
+//! A disk with errors: after one failure the log stays failed, and everything acknowledged before
+//! is safe.
 
 use tenure_disk::{Crash, Disk, DiskFile, Fault, FaultKind, MemoryDisk, Operation};
 use tenure_wal::{MAX_BATCH_BYTES, Options, Position, Wal, WalError};
@@ -66,8 +67,8 @@ fn page_cache_is_not_trusted_after_a_failed_sync() {
     pair.apply(&append(1000)).expect("nothing fails");
     disk.inject(Fault { operation: Operation::Sync, after: 0, kind: FaultKind::InputOutput });
     pair.wal.sync().expect_err("the sync fails");
-    // The process is restarted. It reads the entry, and its own sync succeeds. But the system considers the
-    // lost pages clean, so the log must write them again before it returns the entry.
+    // The process is restarted. It reads the entry, and its own sync succeeds. But the system
+    // considers the lost pages clean, so the log must write them again before it returns the entry.
     disk.crash(Crash::Process, 0);
     let (_, recovered) = Wal::open(disk.clone(), SMALL).expect("the entry can be read");
     let recovered = Contents::from(recovered);
@@ -153,7 +154,8 @@ fn a_full_disk_is_a_clear_error_and_nothing_is_lost() {
         assert!(error.to_string().contains("free some space on its volume"), "{error}");
         pair.check();
     }
-    // There is still space for a small append, and the log continues when there is space for a segment.
+    // There is still space for a small append, and the log continues when there is space for a
+    // segment.
     pair.apply(&append(10)).expect("it fits");
     disk.set_capacity_bytes(None);
     pair.apply(&append(3000)).expect("there is space again");

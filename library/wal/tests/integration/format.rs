@@ -1,4 +1,5 @@
-//! The bytes match `docs/internals/log-format.md`: a log is written, and parsed here according to the tables.
+//! The bytes match `docs/internals/log-format.md`: a log is written, and parsed here according to
+//! the tables.
 
 use tenure_disk::MemoryDisk;
 use tenure_wal::{Options, Position, Wal};
@@ -29,7 +30,8 @@ fn fields(mut bytes: &[u8], sizes: &[usize]) -> Vec<u64> {
 struct ReadRecord {
     chain: u64,
     kind: u64,
-    /// hard state present, segment, offset, epoch, synced offset, term, vote, index, term, entry count
+    /// hard state present, segment, offset, epoch, synced offset, term, vote, index, term, entry
+    /// count
     fields: Vec<u64>,
     checksum: u64,
     body: Vec<u8>,

@@ -1,4 +1,5 @@
-//! Segments start small and grow with the write rate, and a full disk leaves a small log as much space as a large one.
+//! Segments start small and grow with the write rate, and a full disk leaves a small log as much
+//! space as a large one.
 
 use tenure_disk::MemoryDisk;
 use tenure_wal::{Options, Record, Wal, WalError};
@@ -53,7 +54,8 @@ impl Log {
         self.disk.set_capacity_bytes(Some(self.disk.used_bytes()));
     }
 
-    /// Appends until the log reports a lack of space; returns how many more appends it accepts after that.
+    /// Appends until the log reports a lack of space; returns how many more appends it accepts
+    /// after that.
     fn appends_after_the_warning(&mut self) -> u64 {
         while !self.wal.lacks_space() {
             self.append(0).expect("the warning comes first");
@@ -132,7 +134,8 @@ fn segments_keep_their_size_across_a_restart() {
     assert_eq!(log.segments_kib(), [16, 16, 32, 64, 64]);
 }
 
-/// That space is for the writes in flight, and for the deletes and compactions that free the disk (ADR 12).
+/// That space is for the writes in flight, and for the deletes and compactions that free the disk
+/// (ADR 12).
 #[test]
 fn a_full_size_segment_is_left_when_the_lack_of_space_is_reported() {
     for appends_before in [0, 20, 50, 100, 200, 300] {

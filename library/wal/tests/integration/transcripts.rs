@@ -1,8 +1,8 @@
 //! Runs the scripts in `tests/scripts`, each of them a scenario of a log and its disk.
 //!
-//! After every command the log is compared with a list in memory. Then the power fails on a copy of the disk
-//! in several ways, each of which must leave a state that the log has had since the last sync.
-//! `UPDATE_GOLDENFILES=1 cargo test -p tenure-wal transcripts` writes the outputs again.
+//! After every command the log is compared with a list in memory. Then the power fails on a copy of
+//! the disk in several ways, each of which must leave a state that the log has had since the last
+//! sync. `UPDATE_GOLDENFILES=1 cargo test -p tenure-wal transcripts` writes the outputs again.
 
 use std::error::Error;
 use std::fmt::Write as _;
@@ -144,8 +144,8 @@ impl Story {
         Ok(String::new())
     }
 
-    /// `crash process`, or `crash power keep=0,1,9`: the disk's choices in order; the last one is repeated
-    /// for all further choices (see `MemoryDisk::crash_choosing`).
+    /// `crash process`, or `crash power keep=0,1,9`: the disk's choices in order; the last one is
+    /// repeated for all further choices (see `MemoryDisk::crash_choosing`).
     fn crash(&mut self, args: &mut ArgumentConsumer<'_>) -> Output {
         let crash = match args.next_pos() {
             Some("process") => Crash::Process,

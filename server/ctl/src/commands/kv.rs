@@ -24,7 +24,8 @@ pub struct CompactArguments {
     /// The oldest revision that can still be read afterwards
     #[arg(value_name = "REVISION")]
     revision: Vec<String>,
-    /// Make etcd wait until it has removed the history from its database. Tenure always frees disk space in the background
+    /// Make etcd wait until it has removed the history from its database. Tenure always frees disk
+    /// space in the background
     #[arg(long)]
     physical: bool,
 }
@@ -36,8 +37,8 @@ pub(crate) fn client(options: &Options, connection: Connection) -> KvClient<Conn
         .max_decoding_message_size(options.receive_limit_bytes())
 }
 
-/// A request above the size limit is never sent. (The library would break the connection instead, and the
-/// outcome of the request would be unclear.)
+/// A request above the size limit is never sent. (The library would break the connection instead,
+/// and the outcome of the request would be unclear.)
 pub(crate) fn check_size(options: &Options, request: &impl Message) -> Result<(), Failure> {
     let found = request.encoded_len();
     let limit = options.send_limit_bytes();

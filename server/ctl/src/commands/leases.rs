@@ -104,7 +104,8 @@ pub(crate) async fn revoke(options: &Options, arguments: &LeaseArguments) -> Res
     print(&printer.revoked(id, response.get_ref()))
 }
 
-/// A client for responses that list keys or leases, which can exceed tonic's default limit of 4 MiB.
+/// A client for responses that list keys or leases, which can exceed tonic's default limit of 4
+/// MiB.
 fn client(options: &Options, connection: Connection) -> LeaseClient<Connection> {
     LeaseClient::new(connection).max_decoding_message_size(options.receive_limit_bytes())
 }

@@ -29,8 +29,8 @@ const ELECTION_TTL_S: i64 = 60;
 #[derive(Clone, Debug, clap::Args)]
 #[command(override_usage = "tenure lock [OPTIONS] <NAME> [--] [COMMAND] [ARGUMENTS]")]
 pub struct LockArguments {
-    /// The lock, and the command to run while it is held; it finds the lock's key in ETCD_LOCK_KEY and its fencing token in
-    /// ETCD_LOCK_REV. Put `--` before a command that has options
+    /// The lock, and the command to run while it is held; it finds the lock's key in ETCD_LOCK_KEY
+    /// and its fencing token in ETCD_LOCK_REV. Put `--` before a command that has options
     #[arg(value_name = "NAME COMMAND")]
     name_and_command: Vec<OsString>,
     /// The TTL of the lock's lease in seconds: how long the lock lasts after this process has died

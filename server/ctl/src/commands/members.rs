@@ -83,8 +83,8 @@ pub struct PromoteArguments {
 pub struct ReplaceArguments {
     /// The id of the voter to be replaced
     old: String,
-    /// The id of the learner that replaces it and gets its voting weight: added with `member add --learner`,
-    /// started, and caught up
+    /// The id of the learner that replaces it and gets its voting weight: added with
+    /// `member add --learner`, started, and caught up
     new: String,
     /// Do it even if the reachable members would no longer be a quorum
     #[arg(long)]

@@ -1,7 +1,8 @@
 //! Puts keys from a backup back into a running cluster, for `backup restore --prefix`.
 //!
-//! These are ordinary writes, with new revisions, which watchers see. Each is conditional on the key being as it was when it was compared, so
-//! a concurrent write is never overwritten, and the command can be repeated.
+//! These are ordinary writes, with new revisions, which watchers see. Each is conditional on the
+//! key being as it was when it was compared, so a concurrent write is never overwritten, and the
+//! command can be repeated.
 //!
 //! The exception is a value at the size limit, which leaves no room for a condition. Its key is
 //! compared just before a plain put, and a write between the two is reported afterwards.
@@ -94,7 +95,8 @@ struct Writer<'a> {
 }
 
 impl PutBack {
-    /// `old` are the keys of the backup that have the prefix, in order. An error is a message for the user.
+    /// `old` are the keys of the backup that have the prefix, in order. An error is a message for
+    /// the user.
     pub async fn run(
         self,
         options: &Options,

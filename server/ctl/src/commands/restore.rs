@@ -1,4 +1,5 @@
-//! The arguments of `snapshot restore`. The command itself writes a data directory, so the server executes it.
+//! The arguments of `snapshot restore`. The command itself writes a data directory, so the server
+//! executes it.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -20,7 +21,8 @@ pub struct RestoreArguments {
     /// With --keep-revisions: raise the revision by exactly this much
     #[arg(long, value_name = "COUNT", default_value_t = 0, requires = "mark_compacted")]
     pub bump_revision: u64,
-    /// With --keep-revisions: mark everything up to the new revision as compacted, so that watches restart
+    /// With --keep-revisions: mark everything up to the new revision as compacted, so that watches
+    /// restart
     #[arg(long)]
     pub mark_compacted: bool,
 }
@@ -31,7 +33,8 @@ pub struct MemberArguments {
     /// The directory to create [default for `snapshot restore`: NAME.etcd]
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<OsString>,
-    /// The directory for the log, if the member is started with this flag [default: DATA-DIR/member/wal]
+    /// The directory for the log, if the member is started with this flag [default:
+    /// DATA-DIR/member/wal]
     #[arg(long, value_name = "DIR")]
     pub wal_dir: Option<OsString>,
     /// Name of the member
@@ -46,10 +49,12 @@ pub struct MemberArguments {
     /// The peer URLs that the member advertises [default: http://localhost:2380]
     #[arg(long, value_name = "URLS")]
     pub initial_advertise_peer_urls: Option<OsString>,
-    /// Continue at the restored revision, with its history, as etcd does. Only safe if no client has seen a later revision
+    /// Continue at the restored revision, with its history, as etcd does. Only safe if no client
+    /// has seen a later revision
     #[arg(long)]
     pub keep_revisions: bool,
-    /// Let clients renew the restored leases, as etcd does. Only safe if no lock was acquired after the restored state
+    /// Let clients renew the restored leases, as etcd does. Only safe if no lock was acquired after
+    /// the restored state
     #[arg(long)]
     pub keep_leases: bool,
 }

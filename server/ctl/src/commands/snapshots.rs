@@ -1,4 +1,5 @@
-//! `snapshot save`: the state as an etcd database file; and `snapshot status`: a summary of such a file.
+//! `snapshot save`: the state as an etcd database file; and `snapshot status`: a summary of such a
+//! file.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
@@ -54,8 +55,8 @@ pub(crate) async fn save(options: &Options, arguments: &SaveArguments) -> Result
     print(format!("Snapshot saved at {}\nServer version {version}\n", path.display()).as_bytes())
 }
 
-/// Writes the chunks to a file, and syncs it. The last bytes are the checksum of those before them, and are part of the
-/// file. Returns the version of the server.
+/// Writes the chunks to a file, and syncs it. The last bytes are the checksum of those before them,
+/// and are part of the file. Returns the version of the server.
 async fn receive(mut chunks: Streaming<SnapshotResponse>, path: &Path) -> io::Result<String> {
     let mut file: File =
         OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;

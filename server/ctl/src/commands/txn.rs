@@ -1,5 +1,5 @@
-//! `txn`: a transaction typed by hand, in etcdctl's syntax: comparisons, then the requests if they hold,
-//! then the requests if not; an empty line ends each part.
+//! `txn`: a transaction typed by hand, in etcdctl's syntax: comparisons, then the requests if they
+//! hold, then the requests if not; an empty line ends each part.
 //!
 //! ```text
 //! mod("key1") > "0"
@@ -87,8 +87,8 @@ fn read_part<T>(
             .read_line(&mut line)
             .map_err(|error| invalid(format!("cannot read the input: {error}")))?;
         if !line.ends_with('\n') {
-            // An input without the final empty line may have been cut off, and half a transaction is a
-            // different one.
+            // An input without the final empty line may have been cut off, and half a transaction
+            // is a different one.
             return Err(invalid(
                 "EOF: each of the three parts must end with an empty line, even the last",
             ));

@@ -32,8 +32,8 @@ pub struct WatchArguments {
     /// ETCDCTL_WATCH_RANGE_END)
     #[arg(value_name = "KEY RANGE_END")]
     range: Vec<OsString>,
-    /// A command to run for each event, which is in ETCD_WATCH_EVENT_TYPE, ETCD_WATCH_KEY and ETCD_WATCH_VALUE;
-    /// ETCD_WATCH_REVISION is the revision of the response
+    /// A command to run for each event, which is in ETCD_WATCH_EVENT_TYPE, ETCD_WATCH_KEY and
+    /// ETCD_WATCH_VALUE; ETCD_WATCH_REVISION is the revision of the response
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<OsString>,
     /// Watch all keys that begin with the key
@@ -84,8 +84,8 @@ impl WatchArguments {
     }
 }
 
-/// `tenure watch`: prints the events until the server cancels the watch. `progress` changes when a progress
-/// notification is requested.
+/// `tenure watch`: prints the events until the server cancels the watch. `progress` changes when a
+/// progress notification is requested.
 pub(crate) async fn watch(
     options: &Options,
     arguments: WatchArguments,
@@ -99,9 +99,10 @@ pub(crate) async fn watch(
     Err(Failure::new(exit::INTERRUPTED, "watch is canceled by the server"))
 }
 
-/// Passes the responses of a watch to `take`, until the server cancels it; returns the reason. When an endpoint fails,
-/// the watch resumes on another one, after the last revision received. That includes the revision of a progress
-/// notification, since earlier ones may be compacted. Notifications are only passed to `take` if they were requested.
+/// Passes the responses of a watch to `take`, until the server cancels it; returns the reason. When
+/// an endpoint fails, the watch resumes on another one, after the last revision received. That
+/// includes the revision of a progress notification, since earlier ones may be compacted.
+/// Notifications are only passed to `take` if they were requested.
 pub(crate) async fn follow(
     options: &Options,
     mut request: WatchCreateRequest,
@@ -182,8 +183,8 @@ fn next_revision(start: i64, response: &WatchResponse) -> i64 {
     let last = response.events.last().and_then(|event| event.kv.as_ref());
     match (last, &response.header) {
         (Some(last), _) => last.mod_revision + 1,
-        // The watch is for new events: it resumes after the current revision. A watch from a past revision has received
-        // nothing yet.
+        // The watch is for new events: it resumes after the current revision. A watch from a past
+        // revision has received nothing yet.
         (None, Some(header)) if start == 0 && response.created => header.revision + 1,
         // A watch for future events only may be notified of a revision before them.
         (None, Some(header)) if is_progress(response) => start.max(header.revision + 1),

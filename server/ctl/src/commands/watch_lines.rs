@@ -1,5 +1,5 @@
-//! `watch --interactive`: each line of standard input starts another watch, or requests the progress of all
-//! watches.
+//! `watch --interactive`: each line of standard input starts another watch, or requests the
+//! progress of all watches.
 
 use std::ffi::OsString;
 use std::rc::Rc;

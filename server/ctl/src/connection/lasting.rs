@@ -23,8 +23,8 @@ impl Lasting<'_> {
         Ok(Lasting { options, connection, replaced: 0 })
     }
 
-    /// Retries a request until it gets a response, on one endpoint after another. It may be executed twice, so it must
-    /// be idempotent.
+    /// Retries a request until it gets a response, on one endpoint after another. It may be
+    /// executed twice, so it must be idempotent.
     pub(crate) async fn request<T>(
         &mut self,
         call: impl AsyncFn(Connection) -> Result<T, Status>,

@@ -1,7 +1,8 @@
 //! Observes the server's connection preface (RFC 9113, §3.4), which tonic does not wait for.
 //!
-//! The kernel accepts a TCP connection also for a server that is frozen, or that expects another protocol. Such an endpoint must count as
-//! unreachable: then a write can safely go to the next one, and a command that retries lost connections does not do so forever.
+//! The kernel accepts a TCP connection also for a server that is frozen, or that expects another
+//! protocol. Such an endpoint must count as unreachable: then a write can safely go to the next
+//! one, and a command that retries lost connections does not do so forever.
 
 use std::io;
 use std::pin::Pin;
@@ -55,8 +56,9 @@ impl AsyncRead for Observed {
 }
 
 impl Observed {
-    /// Hides the errors of writes until the first read, which then fails too, but with the reason. In TLS 1.3 a server rejects a
-    /// certificate after the client has finished its handshake and begun to write, and the alert is still there to be read.
+    /// Hides the errors of writes until the first read, which then fails too, but with the reason.
+    /// In TLS 1.3 a server rejects a certificate after the client has finished its handshake and
+    /// begun to write, and the alert is still there to be read.
     fn until_read<T>(&self, written: io::Result<T>, success: T) -> Poll<io::Result<T>> {
         Poll::Ready(if self.sender.is_some() { written.or(Ok(success)) } else { written })
     }

@@ -25,7 +25,8 @@ enum Behaviour {
     Hang,
 }
 
-/// A server that counts its requests. Its responses are empty messages, which are valid for every method.
+/// A server that counts its requests. Its responses are empty messages, which are valid for every
+/// method.
 #[derive(Clone)]
 struct Member {
     behaviour: Behaviour,
@@ -120,7 +121,8 @@ async fn request_without_a_response_times_out() {
     assert!(failure.contains("may have been applied"), "{failure}");
 }
 
-/// A server that is not one of HTTP/2: it sends these bytes, and then waits for the client to leave.
+/// A server that is not one of HTTP/2: it sends these bytes, and then waits for the client to
+/// leave.
 async fn other_server(response: &'static [u8]) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address").to_string();

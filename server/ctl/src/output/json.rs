@@ -1,5 +1,5 @@
-//! `-w json`: the messages as Go's encoding/json formats etcd's structures: numbers as numbers, bytes
-//! in base64, zero fields omitted. (Not the protobuf JSON of the HTTP gateway.)
+//! `-w json`: the messages as Go's encoding/json formats etcd's structures: numbers as numbers,
+//! bytes in base64, zero fields omitted. (Not the protobuf JSON of the HTTP gateway.)
 
 use std::fmt::Write;
 
@@ -119,8 +119,8 @@ pub(super) fn txn(response: &TxnResponse) -> String {
     txn_json(response).0
 }
 
-/// All members, and the added one, if there is one. `--hex` applies only to ids, and in this command
-/// only here.
+/// All members, and the added one, if there is one. `--hex` applies only to ids, and in this
+/// command only here.
 pub(super) fn members(
     header: Option<&ResponseHeader>,
     added: Option<&Member>,

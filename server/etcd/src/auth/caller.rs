@@ -1,8 +1,8 @@
 //! Which user a request comes from: the token in its metadata, or else the client's certificate.
 //!
-//! A client decides how long its request takes to arrive, and how long a stream stays open. So the check of the
-//! headers only rejects unauthenticated clients cheaply. It is repeated when the request has arrived, and for each
-//! request of a stream.
+//! A client decides how long its request takes to arrive, and how long a stream stays open. So the
+//! check of the headers only rejects unauthenticated clients cheaply. It is repeated when the
+//! request has arrived, and for each request of a stream.
 
 use std::sync::Arc;
 
@@ -30,7 +30,8 @@ pub(crate) struct Credentials {
 
 impl Credentials {
     pub(crate) fn new(headers: &HeaderMap, common_name: Option<Arc<str>>) -> Credentials {
-        // As in etcd: a gRPC gateway marks its calls, so that its callers do not get the user of its certificate.
+        // As in etcd: a gRPC gateway marks its calls, so that its callers do not get the user of
+        // its certificate.
         let common_name = common_name.filter(|_| !headers.contains_key("grpcgateway-accept"));
         Credentials { token: token(headers).cloned(), common_name }
     }
@@ -65,12 +66,14 @@ fn token(headers: &HeaderMap) -> Option<&HeaderValue> {
     headers.get(TOKEN).or_else(|| headers.get(header::AUTHORIZATION))
 }
 
-/// Whether there is nobody to identify: users are known to be disabled, and no token says that they may be enabled by now.
+/// Whether there is nobody to identify: users are known to be disabled, and no token says that they
+/// may be enabled by now.
 pub(crate) fn is_anybody(service: &Service, headers: &HeaderMap) -> bool {
     service.knows_users() && !service.is_auth_enabled() && token(headers).is_none()
 }
 
-/// The caller of a gRPC call, if it has shown a token. Refuses a call that its caller may not make, whatever the request says.
+/// The caller of a gRPC call, if it has shown a token. Refuses a call that its caller may not make,
+/// whatever the request says.
 pub(crate) async fn identify(
     service: &Service,
     path: &str,
@@ -85,11 +88,13 @@ pub(crate) async fn identify(
     let identified = async {
         ready::wait(service, kind).await?;
         let caller = match credentials.caller(service).await {
-            // As in etcd, the stream opens and each watch is cancelled: only then does jetcd authenticate again and retry.
+            // As in etcd, the stream opens and each watch is cancelled: only then does jetcd
+            // authenticate again and retry.
             Err(error) if name == WATCH && error == Error::INVALID_TOKEN => None,
             caller => caller.map_err(to_status)?,
         };
-        // An anonymous call is refused before its request is read. (A watch is created first, and then cancelled.)
+        // An anonymous call is refused before its request is read. (A watch is created first, and
+        // then cancelled.)
         let is_left_to_handler = rule == Rule::Request && (caller.is_some() || name == WATCH);
         if is_left_to_handler || !service.is_auth_enabled() {
             return Ok(caller);

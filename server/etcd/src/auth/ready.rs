@@ -1,5 +1,6 @@
-//! Holds calls back until this member can authorize them. Without a quorum it can still report its status and its members, if its
-//! log contains no change of users. If lost values keep it from catching up, it also lists its alarms.
+//! Holds calls back until this member can authorize them. Without a quorum it can still report its
+//! status and its members, if its log contains no change of users. If lost values keep it from
+//! catching up, it also lists its alarms.
 
 use std::time::Duration;
 

@@ -1,6 +1,7 @@
 //! Reads a snapshot: a file of etcd's database, from etcd or from Tenure.
 //!
-//! It may be larger than the memory. Large values stay in the file until the member's first checkpoint copies them.
+//! It may be larger than the memory. Large values stay in the file until the member's first
+//! checkpoint copies them.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -38,8 +39,9 @@ const MAX_TERM: u64 = 1 << 61;
 pub struct RestoreOptions {
     /// Accept a file without a checksum: one that was copied from a data directory.
     pub skips_hash_check: bool,
-    /// Whether the cluster continues at the snapshot's revision, with its history, instead of [beginning a
-    /// timeline](tenure_store::Store::begin_timeline). Clients may then see a revision twice.
+    /// Whether the cluster continues at the snapshot's revision, with its history, instead of
+    /// [beginning a timeline](tenure_store::Store::begin_timeline). Clients may then see a revision
+    /// twice.
     pub keeps_revisions: bool,
     /// Whether leases can still be renewed. A client may then hold a lock that the snapshot lacks.
     pub keep_leases: bool,
@@ -135,7 +137,8 @@ pub fn read_snapshot(file: File, options: RestoreOptions) -> Result<(Kv, u64), R
     Ok((load(file, options, Imported { tree, begins_timeline, ..Imported::default() })?, term))
 }
 
-/// The state in the database of an etcd member, with its alarms. The last entry in it has the index `applied_index`.
+/// The state in the database of an etcd member, with its alarms. The last entry in it has the index
+/// `applied_index`.
 pub fn read_database(file: File, applied_index: u64) -> Result<Kv, RestoreError> {
     let mut members = Vec::new();
     read(&file, "alarm", |key, _| members.push(AlarmMember::decode(key)))?;
@@ -242,8 +245,8 @@ fn record(key: &[u8], value: Bytes, is_small_state: bool) -> Option<(Revision, E
         KeyValue::decode(value).ok()?;
     let kind = if is_deletion { EventKind::Delete } else { EventKind::Put };
     let mod_revision = revision.main;
-    // `etcdutl snapshot restore --bump-revision` leaves an empty record, which HashKV covers from then on. As in etcd, it is kept as
-    // a put of the empty key, which no request can reach.
+    // `etcdutl snapshot restore --bump-revision` leaves an empty record, which HashKV covers from
+    // then on. As in etcd, it is kept as a put of the empty key, which no request can reach.
     let (create_revision, version) =
         if key.is_empty() { (mod_revision, 1) } else { (create_revision, version) };
     // Copies: as slices they would keep their whole page in memory.
@@ -306,7 +309,8 @@ fn leases_and_users(file: &File, mut imported: Imported) -> Result<Imported, Res
     Ok(imported)
 }
 
-/// Before 3.7, etcd takes any bytes for a name. Each one that is not UTF-8 becomes a character of Unicode's last private use plane.
+/// Before 3.7, etcd takes any bytes for a name. Each one that is not UTF-8 becomes a character of
+/// Unicode's last private use plane.
 fn escaped(name: &[u8]) -> String {
     let escape = |&byte: &u8| char::from_u32(0x10_0000 + u32::from(byte)).expect("a character");
     name.utf8_chunks()

@@ -1,7 +1,8 @@
-//! Snapshots that operators save: the state as a file of etcd's database, which `etcdutl` reads and etcd starts from.
+//! Snapshots that operators save: the state as a file of etcd's database, which `etcdutl` reads and
+//! etcd starts from.
 //!
-//! The file is written while it is sent, from a state that nothing changes, so it takes little memory, however slowly the client
-//! reads.
+//! The file is written while it is sent, from a state that nothing changes, so it takes little
+//! memory, however slowly the client reads.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -37,8 +38,8 @@ pub(crate) const ZNODES_BUCKET: &str = "tenureZnodes";
 /// The chunks of a file.
 pub(crate) type SnapshotStream = ReceiverStream<Result<SnapshotResponse, Status>>;
 
-/// Begins to send a state. Until it is sent it keeps everything that was overwritten or deleted since, so the client must keep up a
-/// minimum rate.
+/// Begins to send a state. Until it is sent it keeps everything that was overwritten or deleted
+/// since, so the client must keep up a minimum rate.
 pub(crate) fn stream(
     pool: &BlockingPool,
     state: Snapshot,
@@ -127,7 +128,8 @@ fn read_offline() -> ReadValue {
     })
 }
 
-/// Writes the database of an etcd member. `own` may change the pairs of each bucket but that of the keys.
+/// Writes the database of an etcd member. `own` may change the pairs of each bucket but that of the
+/// keys.
 pub fn write_database(
     state: &Snapshot,
     mut own: impl FnMut(&str, &mut Vec<(Bytes, Bytes)>),

@@ -1,7 +1,9 @@
-//! Large responses in chunks: the bytes of the whole protobuf message, without ever holding the message in memory.
+//! Large responses in chunks: the bytes of the whole protobuf message, without ever holding the
+//! message in memory.
 //!
-//! gRPC sends the length of a message first. So the lengths are summed up first; then pairs are encoded chunk by chunk,
-//! as fast as the client reads them. A large value is passed on from the store without a copy.
+//! gRPC sends the length of a message first. So the lengths are summed up first; then pairs are
+//! encoded chunk by chunk, as fast as the client reads them. A large value is passed on from the
+//! store without a copy.
 
 use std::collections::VecDeque;
 
@@ -20,7 +22,8 @@ use crate::convert::response::Responder;
 pub(crate) const MAX_MESSAGE_BYTES: usize = i32::MAX as usize;
 /// A value of this size is not copied.
 const LONG_VALUE_BYTES: usize = 16 << 10;
-/// So many pairs of a range in a transaction are kept until they are sent. More of them are read again then.
+/// So many pairs of a range in a transaction are kept until they are sent. More of them are read
+/// again then.
 const FEW_PAIRS: usize = 256;
 
 /// Numbers of fields.
@@ -86,7 +89,8 @@ impl Chunks {
         Chunks::of_selection(responder.header(selection.revision), selection).bounded()
     }
 
-    /// All of the response to a range but its header. None if that is longer than `max_bytes`, or a value cannot be read.
+    /// All of the response to a range but its header. None if that is longer than `max_bytes`, or a
+    /// value cannot be read.
     pub(crate) fn encode_range(
         selection: store::Selection,
         max_bytes: usize,
@@ -129,7 +133,8 @@ impl Chunks {
         Chunks::of_delete(responder.header(response.revision), response).bounded()
     }
 
-    /// The response to a transaction. This takes as long as its reads do, unless `is_over` tells to end.
+    /// The response to a transaction. This takes as long as its reads do, unless `is_over` tells to
+    /// end.
     pub(crate) fn txn(
         responder: Responder,
         response: store::TxnResponse,

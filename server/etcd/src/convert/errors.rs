@@ -42,16 +42,16 @@ pub(crate) fn to_status(error: Error) -> Status {
     }
 }
 
-/// The status for an error in the response to a write that was executed. `Unavailable` would mean a refused write, which
-/// clients retry.
+/// The status for an error in the response to a write that was executed. `Unavailable` would mean a
+/// refused write, which clients retry.
 pub(crate) fn executed_status(error: Error) -> Status {
     let Error::Rejected(Rejection::Unreadable(error)) = error else { return to_status(error) };
     let cause = UnreadableValue(error);
     Status::data_loss(format!("tenure: the write was executed, but its response is lost: {cause}"))
 }
 
-/// etcd's Lock and Election services are clients of their own member, and errors of that member lose their code on the way.
-/// Errors after which the client should retry keep it here.
+/// etcd's Lock and Election services are clients of their own member, and errors of that member
+/// lose their code on the way. Errors after which the client should retry keep it here.
 pub(crate) fn as_etcd(status: Status) -> Status {
     match status.code() {
         Code::Unavailable | Code::ResourceExhausted => status,

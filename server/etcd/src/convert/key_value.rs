@@ -1,7 +1,8 @@
-//! Pairs as protobuf, from where they are in memory. A message of its own for each would cost more than to encode it: it counts
-//! the references to key and value.
+//! Pairs as protobuf, from where they are in memory. A message of its own for each would cost more
+//! than to encode it: it counts the references to key and value.
 //!
-//! Fields are in the order of their numbers, and zero values are omitted, as in prost; a test compares the two.
+//! Fields are in the order of their numbers, and zero values are omitted, as in prost; a test
+//! compares the two.
 
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
 use tenure_store::KeyValueRef;

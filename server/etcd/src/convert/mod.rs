@@ -1,8 +1,9 @@
-//! Translation between etcd's messages and ours: the only place where a client's request becomes one of the store, a
-//! response of the store one to a client, and a refusal or a failure one of etcd's errors.
+//! Translation between etcd's messages and ours: the only place where a client's request becomes
+//! one of the store, a response of the store one to a client, and a refusal or a failure one of
+//! etcd's errors.
 //!
-//! Not known here: sockets, tasks, which member leads, what a request means. This module only translates, and refuses
-//! what it cannot translate.
+//! Not known here: sockets, tasks, which member leads, what a request means. This module only
+//! translates, and refuses what it cannot translate.
 
 pub(crate) mod chunked_encoder;
 pub(crate) mod errors;

@@ -1,8 +1,8 @@
 //! Translates client requests into requests of the store.
 //!
-//! Nothing is refused here: values that the API does not define (an unknown enum number, an empty operation)
-//! are passed on, so that the store's checks can answer in etcd's order. Keys and values remain slices of
-//! the buffer in which they arrived.
+//! Nothing is refused here: values that the API does not define (an unknown enum number, an empty
+//! operation) are passed on, so that the store's checks can answer in etcd's order. Keys and values
+//! remain slices of the buffer in which they arrived.
 
 use bytes::Bytes;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -79,7 +79,8 @@ impl IntoStore for pb::TxnRequest {
 impl IntoStore for pb::RequestOp {
     type Form = store::RequestOp;
 
-    // Nesting is bounded: prost decodes no message deeper than 100 levels, which is 50 transactions.
+    // Nesting is bounded: prost decodes no message deeper than 100 levels, which is 50
+    // transactions.
     fn into_store(self) -> store::RequestOp {
         match self.request {
             Some(Request::RequestRange(range)) => store::RequestOp::Range(range.into_store()),
@@ -146,7 +147,8 @@ fn relation(number: i32) -> store::Relation {
     }
 }
 
-/// Target and union may disagree: then the given side reads as zero (etcd's `GetVersion()` and so on).
+/// Target and union may disagree: then the given side reads as zero (etcd's `GetVersion()` and so
+/// on).
 fn operand(target: i32, union: Option<TargetUnion>) -> store::Operand {
     match CompareTarget::try_from(target) {
         Ok(CompareTarget::Version) => store::Operand::Version(match union {

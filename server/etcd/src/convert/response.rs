@@ -1,7 +1,7 @@
 //! Translates responses of the store into responses to clients.
 //!
-//! The store knows the revision of a response; the member, its cluster and its term are added here. Its values must be
-//! loaded.
+//! The store knows the revision of a response; the member, its cluster and its term are added here.
+//! Its values must be loaded.
 
 use pb::response_op::Response;
 use tenure_api::pb::authpb::{self, permission::Type};

@@ -1,8 +1,9 @@
 //! Accepts HTTP/2 requests whatever their `:authority` is.
 //!
 //! gRPC clients send their target there: a list of addresses, the path of a Unix socket, or
-//! `#initially=[127.0.0.1:2379]` (etcd's Go client 3.5.0). etcd ignores the field. h2 resets the stream, before any
-//! handler sees it, unless the field is a host and a port. Nothing here needs it, so it is overwritten as it is read.
+//! `#initially=[127.0.0.1:2379]` (etcd's Go client 3.5.0). etcd ignores the field. h2 resets the
+//! stream, before any handler sees it, unless the field is a host and a port. Nothing here needs
+//! it, so it is overwritten as it is read.
 
 mod masker;
 

@@ -1,5 +1,6 @@
-//! Ends a call when its client no longer wants it: at its deadline (`grpc-timeout`), or, for a stream with `hasleader`,
-//! when this member has had no leader for a while, so that the client moves to another member.
+//! Ends a call when its client no longer wants it: at its deadline (`grpc-timeout`), or, for a
+//! stream with `hasleader`, when this member has had no leader for a while, so that the client
+//! moves to another member.
 
 use std::future::pending;
 use std::pin::Pin;
@@ -124,7 +125,8 @@ struct Cancellable {
     body: Body,
     cancellation: Cancellation,
     messages: Messages,
-    /// These are made when the body has to be waited for; a response that is ready at once never needs them.
+    /// These are made when the body has to be waited for; a response that is ready at once never
+    /// needs them.
     timer: Option<Pin<Box<Sleep>>>,
     leader_lost: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
 }
@@ -152,8 +154,8 @@ impl Cancellable {
     fn end(&mut self, mut status: Status) -> Result<Frame<Bytes>, Status> {
         self.body = Body::empty();
         if self.messages.is_incomplete() {
-            // Trailers here would be a protocol error. Clients read a reset with CANCEL after their deadline as
-            // DEADLINE_EXCEEDED; hyper takes the code from the error's source.
+            // Trailers here would be a protocol error. Clients read a reset with CANCEL after their
+            // deadline as DEADLINE_EXCEEDED; hyper takes the code from the error's source.
             status.set_source(Arc::new(h2::Error::from(h2::Reason::CANCEL)));
             return Err(status);
         }
@@ -228,7 +230,8 @@ mod tests {
         leadership
     }
 
-    /// A call with this header: the leadership that it sees, the producer of its response, and the response.
+    /// A call with this header: the leadership that it sees, the producer of its response, and the
+    /// response.
     async fn call(
         name: HeaderName,
         value: &'static str,

@@ -1,8 +1,9 @@
 //! Large responses: a message that is sent in chunks, as fast as its client reads them.
 //!
-//! tonic encodes a message as a whole. So a handler returns an empty message together with a [`LargeResponse`] (an extension of the
-//! response), and [`unfold`], which wraps all services, replaces it by the chunks: the same bytes, under HTTP/2's flow
-//! control. If a client does not read its response, it finds its stream reset after a while.
+//! tonic encodes a message as a whole. So a handler returns an empty message together with a
+//! [`LargeResponse`] (an extension of the response), and [`unfold`], which wraps all services,
+//! replaces it by the chunks: the same bytes, under HTTP/2's flow control. If a client does not
+//! read its response, it finds its stream reset after a while.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,5 +1,5 @@
-//! Differences between our gRPC library and grpc-go, which clients of etcd rely on: which requests are calls, the error for an
-//! unknown method, and when a response is compressed.
+//! Differences between our gRPC library and grpc-go, which clients of etcd rely on: which requests
+//! are calls, the error for an unknown method, and when a response is compressed.
 
 use std::sync::LazyLock;
 
@@ -23,8 +23,8 @@ const GRPC_ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 const GRPC_ACCEPT_ENCODING: &str = "grpc-accept-encoding";
 
 /// Whether a request is a call of gRPC: over HTTP/2, with gRPC's content type. Other types, such as
-/// `text/plain`, a browser sends to a foreign server without asking it first, and with the certificate of the person before it:
-/// any page could make calls in that person's name.
+/// `text/plain`, a browser sends to a foreign server without asking it first, and with the
+/// certificate of the person before it: any page could make calls in that person's name.
 pub(crate) fn is_call(version: Version, headers: &HeaderMap) -> bool {
     let content_type = headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
     let rest = content_type.and_then(|content_type| content_type.strip_prefix(b"application/grpc"));
@@ -46,8 +46,9 @@ pub(crate) fn response(body: Body, is_compressed: bool) -> Response<Body> {
     response
 }
 
-/// Wraps the library's services: a request may be compressed, and then its response is too; the error for an unknown method names
-/// it; and a message that is too long is refused with etcd's text.
+/// Wraps the library's services: a request may be compressed, and then its response is too; the
+/// error for an unknown method names it; and a message that is too long is refused with etcd's
+/// text.
 pub(crate) async fn as_grpc_go<B, F>(
     mut request: Request<B>,
     next: impl FnOnce(Request<B>) -> F,
@@ -60,7 +61,8 @@ where
     }
     let path = request.uri().path().to_owned();
     let response = next(request).await;
-    // The status is in the headers only if the request was refused before it was read, or at once by a handler.
+    // The status is in the headers only if the request was refused before it was read, or at once
+    // by a handler.
     let Some(status) = Status::from_header_map(response.headers()) else { return response };
     // An existing handler returns its own error.
     if status.code() == Code::Unimplemented && status.message().is_empty() {
@@ -69,8 +71,9 @@ where
     oversize::in_etcds_words(&status).map_or(response, Status::into_http)
 }
 
-/// Compresses a response if the request is compressed. That is grpc-go's only criterion; our library would compress
-/// whenever the client could read it, and so spend CPU time for clients that never asked for it.
+/// Compresses a response if the request is compressed. That is grpc-go's only criterion; our
+/// library would compress whenever the client could read it, and so spend CPU time for clients that
+/// never asked for it.
 fn answer_as_asked(headers: &mut HeaderMap) -> Result<(), Status> {
     let encoding = headers.get(GRPC_ENCODING).map(HeaderValue::as_bytes);
     match encoding {

@@ -1,21 +1,23 @@
-//! Messages that are too long for gRPC: refused by their length, before anything is decoded, with etcd's text.
+//! Messages that are too long for gRPC: refused by their length, before anything is decoded, with
+//! etcd's text.
 //!
-//! A message that is short on the wire can be long in memory (an empty operation of a transaction takes two
-//! bytes there, and a hundred and fifty here), so the limit has to be checked before decoding. The library
-//! does that, but it has its own error texts.
+//! A message that is short on the wire can be long in memory (an empty operation of a transaction
+//! takes two bytes there, and a hundred and fifty here), so the limit has to be checked before
+//! decoding. The library does that, but it has its own error texts.
 
 use std::fmt::Display;
 
 use tonic::{Code, Status};
 
-/// Messages that exceed the request limit by up to this much are still decoded, and refused with etcd's own
-/// error.
+/// Messages that exceed the request limit by up to this much are still decoded, and refused with
+/// etcd's own error.
 const TRANSPORT_SLACK_BYTES: usize = 512 << 10;
 /// The beginning and the continuation of the library's error for a message that is too long.
 const FOUND: &str = "Error, decoded message length too large: found ";
 const LIMIT: &str = " bytes, the limit is: ";
 
-/// The beginning of the library's error for a message that becomes too long when it is decompressed.
+/// The beginning of the library's error for a message that becomes too long when it is
+/// decompressed.
 const UNPACKED: &str = "Error decompressing: size limit, of ";
 const EXCEEDED: &str = " bytes, exceeded while decompressing message";
 

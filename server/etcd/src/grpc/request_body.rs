@@ -1,9 +1,12 @@
-//! Limits for requests that are arriving or in flight: their memory, and the pauses between their chunks.
+//! Limits for requests that are arriving or in flight: their memory, and the pauses between their
+//! chunks.
 //!
-//! The library reads a message chunk by chunk into memory until it is complete, and a client may send all but the last
-//! byte of any number of messages. So the bytes read are counted until the request has been answered ([`tenure_service::admission::memory_budget`]).
-//! Requests for which there is no memory are refused, as are requests that stop arriving. (Waiting instead, with the bytes
-//! unread in the connection's window, would block those requests of the connection that are nearly complete.)
+//! The library reads a message chunk by chunk into memory until it is complete, and a client may
+//! send all but the last byte of any number of messages. So the bytes read are counted until the
+//! request has been answered ([`tenure_service::admission::memory_budget`]). Requests for which
+//! there is no memory are refused, as are requests that stop arriving. (Waiting instead, with the
+//! bytes unread in the connection's window, would block those requests of the connection that are
+//! nearly complete.)
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -42,9 +45,11 @@ pub(crate) struct Counted<B> {
     message: Message,
     /// What the current message needs so far.
     message_bytes: usize,
-    /// What was taken: enough for the largest message. It may still be there when the next one begins, or the buffer that it was in.
+    /// What was taken: enough for the largest message. It may still be there when the next one
+    /// begins, or the buffer that it was in.
     reserved_bytes: usize,
-    /// Whether the client may send any number of messages. Otherwise it has to end the request after the first.
+    /// Whether the client may send any number of messages. Otherwise it has to end the request
+    /// after the first.
     is_stream: bool,
     /// Whether a message has begun to arrive.
     has_begun: bool,
@@ -107,7 +112,8 @@ impl<B> Counted<B> {
                 let [compression, length @ ..] = *prefix;
                 *missing_bytes = u32::from_be_bytes(length) as usize;
                 if compression != 0 {
-                    // Its largest possible size when decompressed, up to the longest allowed message.
+                    // Its largest possible size when decompressed, up to the longest allowed
+                    // message.
                     *message_bytes +=
                         missing_bytes.saturating_mul(MAX_EXPANSION).min(self.max_message_bytes);
                 }

@@ -1,7 +1,8 @@
-//! Responses on their way to a client, which count as memory of that client until they have been sent.
+//! Responses on their way to a client, which count as memory of that client until they have been
+//! sent.
 //!
-//! The library keeps a response until the client's flow-control window has space for it, and a client may leave that closed for
-//! any time.
+//! The library keeps a response until the client's flow-control window has space for it, and a
+//! client may leave that closed for any time.
 
 use std::convert::Infallible;
 use std::pin::Pin;

@@ -1,8 +1,8 @@
 //! Calls with one message each way, without the library's streams.
 //!
-//! The library treats every call as a stream in both directions, with a buffer of 8 KiB for each. For a small put or get that is more
-//! work than the request itself. So those calls come here, unless they are
-//! compressed. Their handlers are the same either way.
+//! The library treats every call as a stream in both directions, with a buffer of 8 KiB for each.
+//! For a small put or get that is more work than the request itself. So those calls come here,
+//! unless they are compressed. Their handlers are the same either way.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -19,8 +19,8 @@ use tonic::metadata::{GRPC_CONTENT_TYPE, MetadataMap};
 use crate::grpc::request_body::PREFIX_BYTES;
 use crate::grpc::response_body::Call;
 
-/// Reads a request, has it handled, and encodes the response. `admit` is told the message's length with each chunk that arrives,
-/// and may refuse it.
+/// Reads a request, has it handled, and encodes the response. `admit` is told the message's length
+/// with each chunk that arrives, and may refuse it.
 pub(crate) fn call<B, In, Out, F>(
     request: Request<B>,
     admit: impl FnMut(usize) -> Result<(), Status> + Send + 'static,

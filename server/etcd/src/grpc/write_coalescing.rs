@@ -1,9 +1,11 @@
-//! Buffers what a connection sends, so that the frames of many small responses are written with one system call.
+//! Buffers what a connection sends, so that the frames of many small responses are written with one
+//! system call.
 //!
-//! h2 appends small frames to a buffer of its own and writes that at once. Which frames count as small depends on the
-//! stream: below 256 bytes if the stream supports vectored writes, since h2 then writes a frame's head and content without
-//! copying the content; below 1 KiB otherwise. So most responses to a `Range` needed their own system call, which costs more
-//! than the rest of a small read. This stream reports no support for vectored writes, and joins the chunks of a larger
+//! h2 appends small frames to a buffer of its own and writes that at once. Which frames count as
+//! small depends on the stream: below 256 bytes if the stream supports vectored writes, since h2
+//! then writes a frame's head and content without copying the content; below 1 KiB otherwise. So
+//! most responses to a `Range` needed their own system call, which costs more than the rest of a
+//! small read. This stream reports no support for vectored writes, and joins the chunks of a larger
 //! frame itself.
 
 use std::io::{self, IoSlice};
@@ -122,7 +124,8 @@ mod tests {
 
     #[tokio::test]
     async fn everything_arrives_in_order_however_it_was_written() {
-        // Tests writes with lengths around the limits, through a pipe that takes a few bytes at a time.
+        // Tests writes with lengths around the limits, through a pipe that takes a few bytes at a
+        // time.
         let small = [MAX_COPIED_BYTES; 2 * MAX_HELD_BYTES / MAX_COPIED_BYTES];
         let odd = [1, MAX_COPIED_BYTES - 1, 7, MAX_COPIED_BYTES + 1, 5, 3 * MAX_HELD_BYTES, 0, 9];
         let sizes = [&small[..], &odd].concat();

@@ -1,13 +1,16 @@
-//! Requests over plain HTTP may come from the scripts of any web page that a person near the member has opened: `--cors` says
-//! which pages may read the responses, `--host-whitelist` by which names the member can be called.
+//! Requests over plain HTTP may come from the scripts of any web page that a person near the member
+//! has opened: `--cors` says which pages may read the responses, `--host-whitelist` by which names
+//! the member can be called.
 //!
-//! Browsers keep to the first, as they tell a server where a page is from (`ClientId`) and obey its `Access-Control` headers. The
-//! second is against pages that have their own name resolved to the member's address (DNS rebinding): to the browser these are
-//! one site. A certificate protects from that, so encrypted connections are not checked.
+//! Browsers keep to the first, as they tell a server where a page is from (`ClientId`) and obey its
+//! `Access-Control` headers. The second is against pages that have their own name resolved to the
+//! member's address (DNS rebinding): to the browser these are one site. A certificate protects from
+//! that, so encrypted connections are not checked.
 //!
-//! gRPC needs neither. Only HTTP/2 with gRPC's content type is a call (`grpc::is_call`). Browsers speak HTTP/2 on encrypted
-//! connections alone, and before they send this type to a foreign server they ask (`OPTIONS`): no response of ours lets a page use
-//! the certificate of the person before it.
+//! gRPC needs neither. Only HTTP/2 with gRPC's content type is a call (`grpc::is_call`). Browsers
+//! speak HTTP/2 on encrypted connections alone, and before they send this type to a foreign server
+//! they ask (`OPTIONS`): no response of ours lets a page use the certificate of the person before
+//! it.
 
 use axum::http::uri::Authority;
 use axum::http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
@@ -37,7 +40,8 @@ impl Cors {
         Cors { origins: texts, hosts: hosts.to_vec() }
     }
 
-    /// Which pages may read the response to a request; or the response, if the request must not be served, or only asks for that.
+    /// Which pages may read the response to a request; or the response, if the request must not be
+    /// served, or only asks for that.
     pub(crate) fn admit<B>(
         &self,
         request: &Request<B>,
@@ -58,8 +62,9 @@ impl Cors {
         }
     }
 
-    /// Whether a WebSocket may be opened. Browsers do not apply CORS to these, so its rule is applied here: a foreign
-    /// page must be allowed, and `*` does not cover credentials that the browser adds by itself.
+    /// Whether a WebSocket may be opened. Browsers do not apply CORS to these, so its rule is
+    /// applied here: a foreign page must be allowed, and `*` does not cover credentials that the
+    /// browser adds by itself.
     pub(crate) fn admits_websocket<B>(
         &self,
         request: &Request<B>,

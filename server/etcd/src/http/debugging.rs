@@ -21,7 +21,8 @@ use crate::options::OnLogLevel;
 /// Where etcd had it until 3.4.
 const LOG_LEVEL: &str = "/config/local/log";
 const MAX_BODY_BYTES: usize = 256;
-/// The ends of the names of flags whose values are secrets. A digest is open to guessing, and the user may be `NAME:PASSWORD`.
+/// The ends of the names of flags whose values are secrets. A digest is open to guessing, and the
+/// user may be `NAME:PASSWORD`.
 const SECRET_FLAGS: [&str; 4] = ["-password", "-digest", "-discovery-user", "-discovery-token"];
 
 /// The endpoints.

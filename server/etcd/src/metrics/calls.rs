@@ -1,5 +1,6 @@
-//! The gRPC calls: how many there were, what they carried and how they ended, under the names that grpc-go's servers use. etcd's
-//! alerts rest on them, and its dashboard takes the calls that have begun and not ended for the open streams.
+//! The gRPC calls: how many there were, what they carried and how they ended, under the names that
+//! grpc-go's servers use. etcd's alerts rest on them, and its dashboard takes the calls that have
+//! begun and not ended for the open streams.
 
 use std::collections::HashMap;
 use std::pin::Pin;
@@ -123,7 +124,8 @@ impl CallMetrics {
     }
 }
 
-/// A call in flight. It has ended when this is dropped; if it has no status by then, its client has given it up.
+/// A call in flight. It has ended when this is dropped; if it has no status by then, its client has
+/// given it up.
 pub(crate) struct Call {
     method: Arc<Method>,
     began: Instant,

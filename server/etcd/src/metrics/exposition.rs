@@ -1,8 +1,9 @@
 //! Metrics in the Prometheus text format 0.0.4, which etcd uses and every scraper reads.
 //!
-//! The library writes OpenMetrics, a similar but different format: it ends with `# EOF`, has types that the older
-//! format does not know (a scraper rejects the whole response for one of them), and names a counter without the
-//! `_total` of its sample. A scraper relies on the content type, so the two must not be mixed.
+//! The library writes OpenMetrics, a similar but different format: it ends with `# EOF`, has types
+//! that the older format does not know (a scraper rejects the whole response for one of them), and
+//! names a counter without the `_total` of its sample. A scraper relies on the content type, so the
+//! two must not be mixed.
 
 use std::fmt::{self, Write};
 

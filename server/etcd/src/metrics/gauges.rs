@@ -29,7 +29,8 @@ pub(crate) struct Moment {
     pub(crate) refusals: Vec<(Limit, u64)>,
 }
 
-/// The gauges of one scrape. Nothing stays of them, so a member that was removed leaves no sample behind.
+/// The gauges of one scrape. Nothing stays of them, so a member that was removed leaves no sample
+/// behind.
 #[derive(Default)]
 struct Gauges(Registry);
 

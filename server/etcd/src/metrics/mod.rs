@@ -1,7 +1,9 @@
-//! The metrics: under etcd's names, so that its dashboards and alerts work, and under `tenure_` what etcd does not have.
+//! The metrics: under etcd's names, so that its dashboards and alerts work, and under `tenure_`
+//! what etcd does not have.
 //!
-//! What happens is counted when it happens: here, in [`calls`] and in the runtime. What a member is at a moment is read
-//! when a scraper asks: [`gauges`], [`process`]. docs/reference/metrics.md lists them all, and a test keeps it true.
+//! What happens is counted when it happens: here, in [`calls`] and in the runtime. What a member is
+//! at a moment is read when a scraper asks: [`gauges`], [`process`]. docs/reference/metrics.md
+//! lists them all, and a test keeps it true.
 
 mod calls;
 mod exposition;

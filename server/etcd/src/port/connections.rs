@@ -1,7 +1,7 @@
 //! The port for clients: HTTP/1.1 and HTTP/2 on one port.
 //!
-//! A connection is closed if it sends nothing at first, or if it stops in the middle of a request's headers: otherwise it would hold a
-//! descriptor indefinitely.
+//! A connection is closed if it sends nothing at first, or if it stops in the middle of a request's
+//! headers: otherwise it would hold a descriptor indefinitely.
 
 use std::io;
 use std::pin::Pin;
@@ -30,21 +30,23 @@ use crate::port::router::{ConnectionServices, Scope, Services};
 
 /// This many bytes show whether it is HTTP/2: its preface.
 const FIRST_BYTES: usize = 24;
-/// How long the headers of an HTTP/1.1 request may take, and how long a connection may be idle between requests.
-/// Scrapers come back within two minutes.
+/// How long the headers of an HTTP/1.1 request may take, and how long a connection may be idle
+/// between requests. Scrapers come back within two minutes.
 const HEADERS_TIMEOUT: Duration = Duration::from_secs(150);
-/// How many requests may have been cancelled before the server has looked at them. After a pause of any kind it looks at
-/// all of them at once, and must not treat the whole connection as hostile then.
+/// How many requests may have been cancelled before the server has looked at them. After a pause of
+/// any kind it looks at all of them at once, and must not treat the whole connection as hostile
+/// then.
 const MAX_CANCELLED_UNSEEN: usize = 16 << 10;
-/// How many frames may arrive for requests that are over and forgotten. An upload that is refused can leave
-/// dozens, and they are counted over the whole life of the connection.
+/// How many frames may arrive for requests that are over and forgotten. An upload that is refused
+/// can leave dozens, and they are counted over the whole life of the connection.
 const MAX_LATE_FRAMES: usize = 1 << 20;
 /// How much unread request data a connection may have in flight.
 const CONNECTION_WINDOW_BYTES: u32 = 4 * STREAM_WINDOW_BYTES;
 /// How long the headers of an HTTP/1.1 request may be. Nobody counts them before they are complete.
 const MAX_HEADERS_BYTES: usize = 32 << 10;
 
-/// Serves clients at these listeners. The tasks finish their requests and end when the service [stops](Service::stopping).
+/// Serves clients at these listeners. The tasks finish their requests and end when the service
+/// [stops](Service::stopping).
 pub fn serve(
     service: Service,
     options: Options,
@@ -106,7 +108,8 @@ impl ClientPort {
         if let Err(error) = graceful.watch(connection).await {
             tracing::debug!(%error, "client connection failed");
         }
-        // Here, so that a WebSocket keeps the connection's descriptor permit and can be evicted like it.
+        // Here, so that a WebSocket keeps the connection's descriptor permit and can be evicted
+        // like it.
         upgrade.run().await;
     }
 }

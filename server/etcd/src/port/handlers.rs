@@ -1,8 +1,9 @@
 //! Calls the handlers of the gRPC methods.
 //!
-//! tonic's generated servers compile its codecs, streams and bodies again for the message types of every method. Here
-//! a message is bytes until its handler needs it, so that all of that is compiled once (ADR 34). The services still
-//! implement the generated traits, which keep their signatures true to the .proto files.
+//! tonic's generated servers compile its codecs, streams and bodies again for the message types of
+//! every method. Here a message is bytes until its handler needs it, so that all of that is
+//! compiled once (ADR 34). The services still implement the generated traits, which keep their
+//! signatures true to the .proto files.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -62,7 +63,8 @@ impl Handlers {
             || matches!(name, "v3lockpb.Lock" | "v3electionpb.Election")
     }
 
-    /// Serves a call. An unknown method gets `Unimplemented` without a message, as from a generated server.
+    /// Serves a call. An unknown method gets `Unimplemented` without a message, as from a generated
+    /// server.
     pub(crate) async fn call(&self, request: http::Request<Body>) -> http::Response<Body> {
         if request.uri().path() == KEEP_ALIVE {
             return self
@@ -144,7 +146,8 @@ impl<'a> ServerStreamingService<Bytes> for Bound<'a> {
     type ResponseStream = Messages;
     type Future = Reply<'a, Messages>;
 
-    /// The request has arrived, perhaps long after its headers: the caller may have lost its permissions since.
+    /// The request has arrived, perhaps long after its headers: the caller may have lost its
+    /// permissions since.
     fn call(&mut self, mut request: Request<Bytes>) -> Self::Future {
         let Bound { handlers, path, method } = *self;
         Box::pin(async move {

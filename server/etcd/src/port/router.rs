@@ -1,7 +1,8 @@
 //! Everything that the client port serves: the gRPC services, and the HTTP endpoints.
 //!
-//! Each step around a gRPC call, for any service, is one function here. As layers of a router, each step would cost
-//! every call a box and a copy of all inner layers: together a sixth of a small read.
+//! Each step around a gRPC call, for any service, is one function here. As layers of a router, each
+//! step would cost every call a box and a copy of all inner layers: together a sixth of a small
+//! read.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -114,7 +115,8 @@ impl Services {
         }
     }
 
-    /// Responds to a request of the JSON gateway. As in etcd, the client's certificate names no user there.
+    /// Responds to a request of the JSON gateway. As in etcd, the client's certificate names no
+    /// user there.
     async fn serve_json(
         self: &Arc<Self>,
         reserved: Arc<Reservation>,
@@ -133,8 +135,8 @@ impl Services {
 
     /// The steps around each gRPC call, from the outermost on.
     ///
-    /// This is no `async fn`, and the steps do not wrap each other: each such layer would hold another copy of the whole request,
-    /// and that copying took a tenth of a small read.
+    /// This is no `async fn`, and the steps do not wrap each other: each such layer would hold
+    /// another copy of the whole request, and that copying took a tenth of a small read.
     fn respond(
         self: &Arc<Self>,
         service: Service,
@@ -189,7 +191,8 @@ impl Services {
         self.call(service, request).await
     }
 
-    /// Passes a request to its handler: the most frequent ones directly, the others through the library.
+    /// Passes a request to its handler: the most frequent ones directly, the others through the
+    /// library.
     fn call(&self, service: Service, request: CallRequest) -> Call {
         let handlers = self.handlers.clone();
         let max_bytes = self.max_message_bytes;
@@ -249,7 +252,8 @@ impl Services {
     }
 }
 
-/// Checks the token again if the message has arrived long after the headers: the client decides when.
+/// Checks the token again if the message has arrived long after the headers: the client decides
+/// when.
 async fn still_identified<T>(
     handle: &Handle,
     request: &mut tonic::Request<T>,
@@ -316,7 +320,8 @@ impl ConnectionServices {
         client: Arc<Client>,
     ) -> ConnectionServices {
         let certificate = services.is_certificate_a_user.then(|| stream.certificate()).flatten();
-        // As in etcd, a certificate without one is a caller without roles, which is more than an anonymous one.
+        // As in etcd, a certificate without one is a caller without roles, which is more than an
+        // anonymous one.
         let common_name = certificate.as_ref().map(|it| it.common_name().unwrap_or_default());
         ConnectionServices {
             services: services.clone(),

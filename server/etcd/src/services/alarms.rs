@@ -1,7 +1,8 @@
-//! Alarms, as clients see them: those in the state, the members that lack space now, and this member if it has lost values.
+//! Alarms, as clients see them: those in the state, the members that lack space now, and this
+//! member if it has lost values.
 //!
-//! Lack of space refuses puts for as long as it lasts, whatever an operator does. Its alarm still fits etcd's procedure (compact,
-//! defragment, disarm): see [`NoSpaceAlarm`].
+//! Lack of space refuses puts for as long as it lasts, whatever an operator does. Its alarm still
+//! fits etcd's procedure (compact, defragment, disarm): see [`NoSpaceAlarm`].
 
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb as pb;
@@ -37,7 +38,8 @@ fn show(Alarm { kind, member }: Alarm) -> pb::AlarmMember {
     pb::AlarmMember { member_id: member, alarm: alarm.into() }
 }
 
-/// Whether the data of this member is in doubt. If another member has diverged, that one stops, and this one serves on.
+/// Whether the data of this member is in doubt. If another member has diverged, that one stops, and
+/// this one serves on.
 pub(crate) fn is_corrupt(status: &tenure_kv::Status) -> bool {
     status.alarms.iter().any(|alarm| alarm.kind == AlarmKind::Corrupt)
 }
@@ -66,8 +68,9 @@ pub(crate) async fn alarm(
     let access = if action == AlarmAction::Get { Access::AnyUser } else { Access::Root };
     handle.service.permit_here(access).await.map_err(to_status)?;
     let mut status = handle.status().await?;
-    // This member may not know the latest alarms; in etcd, even a list of them goes through the log. But a full disk or a lost
-    // value can keep a member from catching up, and is then what the operator has to be told.
+    // This member may not know the latest alarms; in etcd, even a list of them goes through the
+    // log. But a full disk or a lost value can keep a member from catching up, and is then what the
+    // operator has to be told.
     let has_to_catch_up = match action {
         AlarmAction::Get => status.replica.short.is_empty() && !status.has_lost_values,
         AlarmAction::Activate => false,

@@ -268,8 +268,8 @@ impl Auth for AuthService {
 }
 
 impl AuthService {
-    /// The hash to be stored: that of the password, or else the one that the client has computed, in base64. With
-    /// neither it is empty, and no password matches it.
+    /// The hash to be stored: that of the password, or else the one that the client has computed,
+    /// in base64. With neither it is empty, and no password matches it.
     async fn hash(&self, password: String, hashed_password: &str) -> Result<Bytes, Status> {
         if !password.is_empty() {
             return self.handle.service.hash_password(password).await.map_err(to_status);

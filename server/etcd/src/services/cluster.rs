@@ -72,7 +72,8 @@ fn node_id(id: u64) -> Result<NodeId, ApiError> {
     NodeId::new(id).ok_or(ApiError::MemberNotFound)
 }
 
-/// Makes a change in the name of the handle's caller. Returns the header of the response, and the members.
+/// Makes a change in the name of the handle's caller. Returns the header of the response, and the
+/// members.
 async fn make(
     handle: &Handle,
     change: MemberChange,

@@ -1,5 +1,6 @@
-//! Downgrades of the cluster, as far as clients see them: while one is announced, every member reports the older version as that
-//! of the cluster and its storage. Tenure's own format does not depend on it, so nothing is converted.
+//! Downgrades of the cluster, as far as clients see them: while one is announced, every member
+//! reports the older version as that of the cluster and its storage. Tenure's own format does not
+//! depend on it, so nothing is converted.
 
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb as pb;

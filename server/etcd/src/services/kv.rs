@@ -29,7 +29,8 @@ pub(crate) struct KvService {
     ranges: SharedRanges,
 }
 
-/// How many keys all comparisons of a transaction that only reads may look at: a few seconds of work.
+/// How many keys all comparisons of a transaction that only reads may look at: a few seconds of
+/// work.
 const MAX_COMPARED_KEYS: usize = 1 << 26;
 
 impl KvService {
@@ -303,8 +304,8 @@ impl KvService {
         Ok(LargeResponse::new(&self.handle.service, chunks, permit).respond())
     }
 
-    /// Waits for the permits to read much and to send a large response. A queued request holds no state: it takes a new
-    /// one afterwards.
+    /// Waits for the permits to read much and to send a large response. A queued request holds no
+    /// state: it takes a new one afterwards.
     async fn admit_large_read(
         &self,
         is_serializable: bool,

@@ -183,7 +183,8 @@ impl Renewing {
         Ok(())
     }
 
-    /// As in etcd, each renewal is authorized on its own: the token may have expired since the stream was opened.
+    /// As in etcd, each renewal is authorized on its own: the token may have expired since the
+    /// stream was opened.
     async fn permit(&self, lease: i64) -> Result<(), Status> {
         if !self.handle.service.is_auth_enabled() {
             return Ok(());

@@ -1,7 +1,9 @@
-//! Responses that list things of which there may be any number: leases, the keys of a lease, users, roles.
+//! Responses that list things of which there may be any number: leases, the keys of a lease, users,
+//! roles.
 //!
-//! A long one would keep a thread from serving others, and a client may ask for a thousand at a time. So it is made like the response to
-//! a large read: on the blocking pool, and when it is the client's turn.
+//! A long one would keep a thread from serving others, and a client may ask for a thousand at a
+//! time. So it is made like the response to a large read: on the blocking pool, and when it is the
+//! client's turn.
 
 use prost::Message;
 use tenure_api::ApiError;

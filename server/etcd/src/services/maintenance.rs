@@ -112,8 +112,8 @@ impl Maintenance for MaintenanceService {
         Ok(Response::new(responder.hash_kv(store_revision, hash)))
     }
 
-    /// etcd hashes its file, for tests only; here the state is hashed, which is equal on all members at
-    /// equal applied indexes.
+    /// etcd hashes its file, for tests only; here the state is hashed, which is equal on all
+    /// members at equal applied indexes.
     async fn hash(
         &self,
         request: Request<pb::HashRequest>,

@@ -1,6 +1,7 @@
 //! A range in chunks, for a stream: all chunks are of one revision, and are cut as in etcd.
 //!
-//! The selected pairs are divided into chunks, and each is built when the previous one is being sent.
+//! The selected pairs are divided into chunks, and each is built when the previous one is being
+//! sent.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -59,7 +60,8 @@ impl RangeChunks {
         if self.is_over {
             return Ok(None);
         }
-        // After many small pairs the count is high, and large values would be loaded by the thousand.
+        // After many small pairs the count is high, and large values would be loaded by the
+        // thousand.
         let mut kvs = Vec::new();
         let mut bytes = 0;
         while kvs.len() < self.chunk_keys

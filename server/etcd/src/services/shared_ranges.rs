@@ -1,7 +1,9 @@
-//! Large ranges that many clients ask for at once, as the agents of a fleet do when they start or reconnect.
+//! Large ranges that many clients ask for at once, as the agents of a fleet do when they start or
+//! reconnect.
 //!
-//! The result of a request at one revision never changes. So the second client that sends the same request encodes all of it, and the
-//! others share those bytes. A range that only one client reads is not affected: it is still encoded as fast as it is read.
+//! The result of a request at one revision never changes. So the second client that sends the same
+//! request encodes all of it, and the others share those bytes. A range that only one client reads
+//! is not affected: it is still encoded as fast as it is read.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -26,8 +28,9 @@ pub(crate) type Shared = Arc<OnceLock<Option<Bytes>>>;
 pub(crate) struct SharedRanges(Arc<Mutex<VecDeque<(RangeRequest, Shared)>>>);
 
 impl SharedRanges {
-    /// The place for the response to a request on a state at `revision`, if another client has just sent the same one. The caller
-    /// must have checked the permission for it, and that the state has not compacted what it reads.
+    /// The place for the response to a request on a state at `revision`, if another client has just
+    /// sent the same one. The caller must have checked the permission for it, and that the state
+    /// has not compacted what it reads.
     pub(crate) fn find(&self, request: &RangeRequest, revision: i64) -> Option<Shared> {
         let revision = if request.revision > 0 { request.revision } else { revision };
         let wanted = RangeRequest { revision, ..request.clone() };

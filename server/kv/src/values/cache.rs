@@ -1,7 +1,7 @@
 //! The values that were read recently.
 //!
-//! There are two generations. When the young one is full, the old one is dropped; a hit in the old one moves the value to the young
-//! one. That approximates LRU without a list.
+//! There are two generations. When the young one is full, the old one is dropped; a hit in the old
+//! one moves the value to the young one. That approximates LRU without a list.
 
 use std::hash::{BuildHasherDefault, DefaultHasher};
 

@@ -1,5 +1,6 @@
-//! Compresses each value by itself with zstd, so that it can be read by itself. What the values of a file have in common is in a
-//! dictionary, which is simply a sample of them: training one would take longer than compressing the file.
+//! Compresses each value by itself with zstd, so that it can be read by itself. What the values of
+//! a file have in common is in a dictionary, which is simply a sample of them: training one would
+//! take longer than compressing the file.
 
 #[cfg(not(target_family = "wasm"))]
 pub(super) use self::zstd::{Compressor, decompress};
@@ -56,7 +57,8 @@ mod zstd {
     }
 }
 
-/// zstd needs a C library, which the laboratory's engine for browsers does not have. The simulator compresses nothing.
+/// zstd needs a C library, which the laboratory's engine for browsers does not have. The simulator
+/// compresses nothing.
 #[cfg(target_family = "wasm")]
 pub(super) enum Compressor {}
 

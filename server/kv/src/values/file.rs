@@ -96,8 +96,8 @@ impl ValueFile for File {
     }
 }
 
-/// Writes a file with these values, which are ascending. Those that `get` does not return are left out. Returns how many were
-/// written.
+/// Writes a file with these values, which are ascending. Those that `get` does not return are left
+/// out. Returns how many were written.
 pub(super) fn write(
     out: &mut dyn Write,
     values: &[ValueRef],
@@ -128,7 +128,8 @@ pub(super) fn write(
     out.write_all(&tail).map(|()| count)
 }
 
-/// A compressor with its dictionary; none if values that are not in the dictionary hardly shrink, like encrypted ones.
+/// A compressor with its dictionary; none if values that are not in the dictionary hardly shrink,
+/// like encrypted ones.
 fn compressor_for(
     values: &[ValueRef],
     get: &mut dyn FnMut(ValueRef) -> Option<Bytes>,

@@ -92,7 +92,8 @@ impl ValueFile for Lost {
     }
 }
 
-/// The files of a checkpoint. Their revisions may overlap, after a merge, a repair or a snapshot from another member.
+/// The files of a checkpoint. Their revisions may overlap, after a merge, a repair or a snapshot
+/// from another member.
 #[derive(Clone, Debug, Default)]
 pub(super) struct FileSet {
     /// The newest first: its copy of a value counts.

@@ -1,4 +1,5 @@
-//! Repairs damaged values from the other members. A value is requested by its revision, and verified by the checksum in its record.
+//! Repairs damaged values from the other members. A value is requested by its revision, and
+//! verified by the checksum in its record.
 //!
 //! ```text
 //! request   = reference…
@@ -90,7 +91,8 @@ pub(crate) fn serve(store: &Store, request: &Bytes) -> Option<Bytes> {
     (!out.is_empty()).then(|| out.into())
 }
 
-/// Takes the values of a response that are still damaged. They are unsaved until the next checkpoint. Returns whether there were any.
+/// Takes the values of a response that are still damaged. They are unsaved until the next
+/// checkpoint. Returns whether there were any.
 pub(crate) fn repair(storage: &mut Storage, store: &mut Store, response: &Bytes) -> bool {
     let mut response = response.clone();
     let mut is_repaired = false;

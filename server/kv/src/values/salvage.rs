@@ -1,8 +1,9 @@
 //! Replays a log offline although values are lost, to save the rest of the state.
 //!
-//! A command that needs a lost value may have been executed before the damage, and later commands may build on its revision. So it
-//! is not skipped, but gets a substitute: an operand of its own that has the value's length and checksum, or else a placeholder with
-//! those. A copy that `ignore_value` makes of it then has the right record, and is as lost as the original.
+//! A command that needs a lost value may have been executed before the damage, and later commands
+//! may build on its revision. So it is not skipped, but gets a substitute: an operand of its own
+//! that has the value's length and checksum, or else a placeholder with those. A copy that
+//! `ignore_value` makes of it then has the right record, and is as lost as the original.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +17,8 @@ pub struct Salvaged {
     pub state: Snapshot,
     /// Those values.
     pub lost: Vec<LostValue>,
-    /// The indexes of the entries that were applied with a placeholder. A comparison in them may have had another result.
+    /// The indexes of the entries that were applied with a placeholder. A comparison in them may
+    /// have had another result.
     pub uncertain_entries: Vec<u64>,
 }
 
@@ -71,7 +73,8 @@ impl Salvage {
     }
 }
 
-/// Bytes with the length and the checksum of a value. Four bytes at the end can give a CRC any result.
+/// Bytes with the length and the checksum of a value. Four bytes at the end can give a CRC any
+/// result.
 fn placeholder(lost: ValueRef) -> Bytes {
     /// That of CRC-32C, with the lowest power first.
     const POLYNOMIAL: u32 = 0x82f6_3b78;

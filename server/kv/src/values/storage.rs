@@ -1,8 +1,8 @@
-//! What each checkpoint does with the files: it writes the unsaved values, removes files that are no longer needed, and rewrites
-//! those that are sparse, small or damaged.
+//! What each checkpoint does with the files: it writes the unsaved values, removes files that are
+//! no longer needed, and rewrites those that are sparse, small or damaged.
 //!
-//! What is needed is decided by the state of that checkpoint, never by a later one: a replay of the log may need a value that a
-//! later compaction has dropped.
+//! What is needed is decided by the state of that checkpoint, never by a later one: a replay of the
+//! log may need a value that a later compaction has dropped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -18,8 +18,8 @@ use tenure_store::{
 use super::file::{self, File};
 use super::file_set::{FileSet, Listed, Lost};
 
-/// The records are scanned when compactions have dropped this part of the state. So a scan costs little for each record that was
-/// dropped, and at most this part is not reclaimed.
+/// The records are scanned when compactions have dropped this part of the state. So a scan costs
+/// little for each record that was dropped, and at most this part is not reclaimed.
 const SCAN_FRACTION: u64 = 16;
 /// A file with less than this part of a full one is small, and so many small ones are merged.
 const SMALL_FRACTION: u64 = 8;
@@ -30,13 +30,17 @@ const MAX_FILE_BYTES: u64 = 2 << 30;
 /// How a member stores values. Members may differ in all of this.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ValueOptions {
-    /// Values of at least this size go to files. Above [`MOVABLE_VALUE_BYTES`] the index takes more memory than is accounted for.
+    /// Values of at least this size go to files. Above [`MOVABLE_VALUE_BYTES`] the index takes more
+    /// memory than is accounted for.
     pub threshold_bytes: usize,
-    /// While the keys and their history take less memory than this, only [large](tenure_store::LARGE_VALUE_BYTES) values go to files.
+    /// While the keys and their history take less memory than this, only
+    /// [large](tenure_store::LARGE_VALUE_BYTES) values go to files.
     pub small_state_bytes: u64,
-    /// The size of the values in a full file, before compression. A checkpoint rewrites about as much at most.
+    /// The size of the values in a full file, before compression. A checkpoint rewrites about as
+    /// much at most.
     pub file_bytes: u64,
-    /// How many files there should be at most: each takes a file descriptor. Full files grow beyond `file_bytes` to stay within it.
+    /// How many files there should be at most: each takes a file descriptor. Full files grow beyond
+    /// `file_bytes` to stay within it.
     pub max_files: usize,
     /// Whether values are compressed.
     pub compresses: bool,
@@ -186,14 +190,16 @@ impl Storage {
         self.damaged.iter().map(|value| value.revision).collect()
     }
 
-    /// The size of the values in a full file. There are only a few small files, so this bounds the number of all.
+    /// The size of the values in a full file. There are only a few small files, so this bounds the
+    /// number of all.
     fn full_file_bytes(&self) -> u64 {
         let large_files = self.options.max_files.saturating_sub(MAX_SMALL_FILES).max(1) as u64;
         let needed_bytes = (self.totals.plain_bytes * SMALL_FRACTION).div_ceil(large_files);
         needed_bytes.min(MAX_FILE_BYTES).max(self.options.file_bytes)
     }
 
-    /// The space that the next checkpoint needs for files. If it cannot rewrite several, it rewrites one, which makes room for the next.
+    /// The space that the next checkpoint needs for files. If it cannot rewrite several, it
+    /// rewrites one, which makes room for the next.
     pub(crate) fn next_write_bytes(&self, store: &Store) -> u64 {
         let unsaved_bytes = store.values().unsaved_bytes();
         // With their table.
@@ -299,7 +305,8 @@ impl Storage {
         Ok(())
     }
 
-    /// Finds out which values are needed, and forgets the others. Returns those that this member lacks.
+    /// Finds out which values are needed, and forgets the others. Returns those that this member
+    /// lacks.
     fn scan(&mut self, store: &mut Store) -> Vec<ValueRef> {
         let mut unsaved = BTreeSet::new();
         let mut damaged = OrdSet::new();
@@ -316,7 +323,8 @@ impl Storage {
         }
         let unsaved_revisions: BTreeSet<_> =
             store.values().unsaved().map(|(value, _)| value.revision).collect();
-        // A value that is in its record counts too: in a segment from another member, that record may have it by reference.
+        // A value that is in its record counts too: in a segment from another member, that record
+        // may have it by reference.
         let needed = store.puts().filter(|&(revision, value)| {
             // Its checksum is computed only if a repair has brought a copy.
             if !unsaved_revisions.contains(&revision)

@@ -4,8 +4,9 @@
 //! entry = main_delta sub length saved_bytes crc:4     unsigned LEB128, except for the CRC32C of the plain value
 //! ```
 //!
-//! Entries ascend by revision. `main_delta` is the difference to the entry before, and `saved_bytes` what compression has saved. Each
-//! value begins where the one before it ends. There are millions of entries, so they stay encoded in memory, with a sparse index.
+//! Entries ascend by revision. `main_delta` is the difference to the entry before, and
+//! `saved_bytes` what compression has saved. Each value begins where the one before it ends. There
+//! are millions of entries, so they stay encoded in memory, with a sparse index.
 
 use std::ops::Range;
 
@@ -114,7 +115,8 @@ impl Cursor {
     }
 }
 
-/// Appends the entry of a value that takes `stored_bytes` in the file. `previous_main` is 0 for the first one.
+/// Appends the entry of a value that takes `stored_bytes` in the file. `previous_main` is 0 for the
+/// first one.
 pub(super) fn put_entry(value: ValueRef, stored_bytes: u32, previous_main: i64, out: &mut Vec<u8>) {
     let delta =
         u64::try_from(value.revision.main - previous_main).expect("values ascend by revision");

@@ -23,8 +23,9 @@ const READ_AHEAD: usize = 128;
 const MAX_BATCH_BYTES: usize = 256 << 10;
 /// With this much output that the caller has not taken, a connection's requests wait.
 const MAX_OUTPUT_BYTES: usize = 1 << 20;
-/// Events cannot wait. When those of all connections cost this much, a connection with more than an equal share of it is closed. That
-/// limits their memory to twice as much, and the time of one [`Processor::advance`] to a fraction of a second.
+/// Events cannot wait. When those of all connections cost this much, a connection with more than an
+/// equal share of it is closed. That limits their memory to twice as much, and the time of one
+/// [`Processor::advance`] to a fraction of a second.
 const MAX_EVENT_BYTES: usize = 32 << 20;
 /// Checking this many bytes of an ACL costs as much as one byte of an event.
 const ACL_DISCOUNT: usize = 8;
@@ -93,10 +94,12 @@ pub struct Usage {
     pub is_closed: bool,
 }
 
-/// Serves the connections of one member. The caller numbers them, never using a number twice, and attaches a `T` to each request.
+/// Serves the connections of one member. The caller numbers them, never using a number twice, and
+/// attaches a `T` to each request.
 ///
-/// After [`Processor::push`] and for each of [`Processor::take_ready`], the caller must [poll](Processor::poll) the connection and
-/// [take its output](Processor::take_output), until there is none.
+/// After [`Processor::push`] and for each of [`Processor::take_ready`], the caller must
+/// [poll](Processor::poll) the connection and [take its output](Processor::take_output), until
+/// there is none.
 #[derive(Debug, Clone)]
 pub struct Processor<T> {
     /// The tree after all outcomes so far.
@@ -110,7 +113,8 @@ pub struct Processor<T> {
 }
 
 impl<T> Processor<T> {
-    /// A processor without connections. If `are_reads_linearizable`, each read is served as if it followed a sync.
+    /// A processor without connections. If `are_reads_linearizable`, each read is served as if it
+    /// followed a sync.
     pub fn new(tree: Tree, are_reads_linearizable: bool) -> Processor<T> {
         let (connections, by_session, watches, ready) = Default::default();
         Processor {
@@ -163,16 +167,18 @@ impl<T> Processor<T> {
         )
     }
 
-    /// At most how much memory only the unsent responses of a connection keep alive, counting those that were taken last.
+    /// At most how much memory only the unsent responses of a connection keep alive, counting those
+    /// that were taken last.
     pub fn pinned_bytes(&self, id: u64) -> u64 {
         let pinned = self.connections.get(&id).into_iter().flat_map(|connection| connection.pinned);
         pinned.map(|it| it.bytes.min(self.tree.replaced_bytes().saturating_sub(it.since))).sum()
     }
 
-    // ---- From clients -------------------------------------------------------------------------------
+    // ---- From clients ---------------------------------------------------------------------------
 
-    /// Adds a connection, and returns the command to propose for its handshake. That goes through the log also for an existing
-    /// session: it fences the old connection, and afterwards this member has everything that the client has seen.
+    /// Adds a connection, and returns the command to propose for its handshake. That goes through
+    /// the log also for an existing session: it fences the old connection, and afterwards this
+    /// member has everything that the client has seen.
     pub fn connect(
         &mut self,
         now: Time,
@@ -196,7 +202,8 @@ impl<T> Processor<T> {
         TreeCommand::Connect(connect)
     }
 
-    /// Replaces what a connection has proved, for its later requests and events. Here and in the handshake, identities are sorted.
+    /// Replaces what a connection has proved, for its later requests and events. Here and in the
+    /// handshake, identities are sorted.
     pub fn set_identities(&mut self, id: u64, identities: Arc<[Identity]>) {
         if let Some(connection) = self.connections.get_mut(&id) {
             connection.identities = identities;
@@ -214,8 +221,9 @@ impl<T> Processor<T> {
         connection.queue.push_back(Pending { tag, request, identities, bytes });
     }
 
-    /// Serves the reads that need not wait. Returns the next command to propose, with its size; if that fails, the caller must
-    /// [report that](Processor::on_failure). `time_ms` is the time of day.
+    /// Serves the reads that need not wait. Returns the next command to propose, with its size; if
+    /// that fails, the caller must [report that](Processor::on_failure). `time_ms` is the time of
+    /// day.
     pub fn poll(&mut self, id: u64, now: Time, time_ms: i64) -> Option<(TreeCommand, usize)> {
         let connection = self.connections.get_mut(&id).filter(|it| !it.is_closed)?;
         let session = connection.session?;
@@ -225,7 +233,8 @@ impl<T> Processor<T> {
             age_us < grace_us && pending.request.is_local(self.are_reads_linearizable)
         };
         let mut has_served = false;
-        // The oldest reads precede the entry in flight, so they need not wait for it, even if it has a barrier for them.
+        // The oldest reads precede the entry in flight, so they need not wait for it, even if it
+        // has a barrier for them.
         while connection.output_bytes < MAX_OUTPUT_BYTES
             && connection.queue.front().is_some_and(is_local)
         {
@@ -275,8 +284,8 @@ impl<T> Processor<T> {
         self.ready.insert(id);
     }
 
-    /// Removes some watches of a closed connection, and returns whether that was all. Removing a million at once would hold up the
-    /// other connections for half a second.
+    /// Removes some watches of a closed connection, and returns whether that was all. Removing a
+    /// million at once would hold up the other connections for half a second.
     pub fn release_watches(&mut self, id: u64) -> bool {
         self.watches.remove_some(id, RELEASED_WATCHES)
     }
@@ -290,9 +299,10 @@ impl<T> Processor<T> {
         self.ready.remove(&id);
     }
 
-    // ---- From the log -------------------------------------------------------------------------------
+    // ---- From the log ---------------------------------------------------------------------------
 
-    /// Processes the outcomes of the entries that the member has applied since the last call. `tree` is the result of them.
+    /// Processes the outcomes of the entries that the member has applied since the last call.
+    /// `tree` is the result of them.
     pub fn advance<'a>(&mut self, outcomes: impl IntoIterator<Item = &'a Outcome>, tree: Tree) {
         let mut zxid = self.tree.zxid();
         for outcome in outcomes {
@@ -309,7 +319,8 @@ impl<T> Processor<T> {
         std::mem::take(&mut self.ready)
     }
 
-    /// After a snapshot from the leader, events are missing and sessions may have moved. Clients repair both by reconnecting.
+    /// After a snapshot from the leader, events are missing and sessions may have moved. Clients
+    /// repair both by reconnecting.
     fn check_continuity(&mut self, reached: i64, next: i64) {
         if reached != next {
             for id in self.by_session.values().copied().collect::<Vec<_>>() {
@@ -319,7 +330,8 @@ impl<T> Processor<T> {
     }
 
     fn on_outcome(&mut self, outcome: &Outcome) {
-        // An entry may be applied just after it has timed out, when the connection has proposed its next one.
+        // An entry may be applied just after it has timed out, when the connection has proposed its
+        // next one.
         let is_awaited = |id: &u64| {
             let in_flight = self.connections.get(id).and_then(|connection| connection.in_flight);
             in_flight.is_some_and(|it| it.time_ms == outcome.time_ms)
@@ -473,7 +485,8 @@ impl<T> Connection<T> {
         self.send(Output::Response { tag, zxid: tree.zxid(), result });
     }
 
-    /// Moves the writes of the oldest requests into a batch. Also returns how many requests it covers, and their size.
+    /// Moves the writes of the oldest requests into a batch. Also returns how many requests it
+    /// covers, and their size.
     fn next_batch(&mut self, max_bytes: usize) -> (Vec<Write>, usize, usize) {
         let mut writes = Vec::new();
         let mut requests = 0;

@@ -83,7 +83,8 @@ impl Reading<'_, '_> {
         }
     }
 
-    /// A one-shot watch whose znode has changed since is triggered at once. Persistent ones report nothing that they have missed.
+    /// A one-shot watch whose znode has changed since is triggered at once. Persistent ones report
+    /// nothing that they have missed.
     fn set_watches(
         &mut self,
         SetWatches { zxid, data, exist, child, persistent, recursive }: SetWatches,

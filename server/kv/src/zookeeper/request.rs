@@ -76,7 +76,8 @@ pub struct SetWatches {
     pub recursive: Vec<Bytes>,
 }
 
-/// The result of a request that has succeeded. Lists are made by the caller, from a tree that no longer changes.
+/// The result of a request that has succeeded. Lists are made by the caller, from a tree that no
+/// longer changes.
 #[derive(Debug, Clone)]
 pub enum Response {
     /// Nothing to report.
@@ -146,7 +147,8 @@ pub enum Output<T> {
     Connected(Result<Session, Refusal>),
     /// A watch was triggered.
     Event {
-        /// The transaction; -1 if the client has missed it, and [`Read::SetWatches`] has found that out.
+        /// The transaction; -1 if the client has missed it, and [`Read::SetWatches`] has found that
+        /// out.
         zxid: i64,
         /// What has happened.
         event: EventType,

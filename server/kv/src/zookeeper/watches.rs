@@ -1,4 +1,5 @@
-//! The watches of all connections of a member. They are lost with their connection; the client sets them again.
+//! The watches of all connections of a member. They are lost with their connection; the client sets
+//! them again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -95,7 +96,8 @@ impl Watches {
         false
     }
 
-    /// The connections that get an event for a change, ascending, once for each watched path. Their one-shot watches are used up.
+    /// The connections that get an event for a change, ascending, once for each watched path. Their
+    /// one-shot watches are used up.
     pub(super) fn trigger(&mut self, path: &[u8], event: EventType) -> Vec<u64> {
         let mut connections = Vec::new();
         let triggered = WatchKinds::triggered_by(event);

@@ -1,5 +1,5 @@
-//! A member loses power, or its process crashes, at every change that it makes to any of its disks. After the restart
-//! nothing acknowledged is lost, nothing panics, and the member continues.
+//! A member loses power, or its process crashes, at every change that it makes to any of its disks.
+//! After the restart nothing acknowledged is lost, nothing panics, and the member continues.
 
 use tenure_disk::{Crash, MemoryDisk};
 use tenure_kv::{KvReplica, Written};
@@ -27,8 +27,8 @@ pub(crate) fn crash(disks: &Disks, (crash, seed): (Crash, u64)) {
 
 type Request = Box<dyn FnOnce(&mut Cluster) -> RequestId>;
 
-/// Every write puts a key. The second of every four also puts another key, which the third deletes; then the history is
-/// compacted.
+/// Every write puts a key. The second of every four also puts another key, which the third deletes;
+/// then the history is compacted.
 fn requests(number: u64) -> Vec<Request> {
     let mut requests: Vec<Request> =
         vec![Box::new(move |cluster| cluster.put(1, &format!("key {number}"), "value"))];
@@ -101,7 +101,8 @@ fn come_back(disks: &Disks, acknowledged: u64) -> Cluster {
     cluster
 }
 
-/// Crashes at every change of one of the disks. Returns how many files the checkpoints have in the end.
+/// Crashes at every change of one of the disks. Returns how many files the checkpoints have in the
+/// end.
 fn cut_everywhere(which: fn(&Disks) -> &MemoryDisk, writes: u64, at_least: u64) -> usize {
     for changes in 0.. {
         let disks = Disks::default();
@@ -151,7 +152,8 @@ fn survives_power_loss_at_every_change_of_the_checkpoints() {
     assert!(segments >= 3, "checkpoints have several files, not only {segments}");
 }
 
-/// Two members write without the third, which is then sent a checkpoint and loses power during the transfer.
+/// Two members write without the third, which is then sent a checkpoint and loses power during the
+/// transfer.
 fn behind() -> (Cluster, u64, u64) {
     let mut cluster = Cluster::new(options());
     let leader = cluster.await_leader();

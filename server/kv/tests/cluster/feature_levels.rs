@@ -1,5 +1,5 @@
-//! Members of two versions in one cluster: a command that one of them does not understand is never executed
-//! by only some of them.
+//! Members of two versions in one cluster: a command that one of them does not understand is never
+//! executed by only some of them.
 
 use tenure_kv::{Kv, KvReplica};
 use tenure_replica::{FeatureLevel, Halt, Incompatible, Options, Reply, StateMachine};

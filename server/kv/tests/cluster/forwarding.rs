@@ -1,5 +1,5 @@
-//! Forwarded writes on a network that loses, duplicates and delays messages: each write is executed at most once, and
-//! its reported outcome is true.
+//! Forwarded writes on a network that loses, duplicates and delays messages: each write is executed
+//! at most once, and its reported outcome is true.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -64,9 +64,9 @@ fn a_doubled_forward_is_executed_once() {
     assert_eq!(cluster.get_versioned(follower, "key"), Some(("value".to_owned(), 1)));
 }
 
-/// The scenario: A leads and takes B's write, then is partitioned together with the write and steps down. A second copy
-/// of the forward reaches A. If A answered "not the leader, not taken", B would offer the write to the next leader; but
-/// A's entry could still be committed.
+/// The scenario: A leads and takes B's write, then is partitioned together with the write and steps
+/// down. A second copy of the forward reaches A. If A answered "not the leader, not taken", B would
+/// offer the write to the next leader; but A's entry could still be committed.
 #[test]
 fn a_duplicate_forward_is_not_rejected_if_the_original_is_in_a_log() {
     let mut cluster = Cluster::new(Options::default());
@@ -170,7 +170,8 @@ fn a_lost_forward_costs_a_retry_and_not_the_whole_timeout() {
     assert_eq!(cluster.get_versioned(follower, "key"), Some(("value".to_owned(), 1)));
 }
 
-/// A slow leader has lost nothing: it is rarely asked, only by numbers, and nothing is sent to it twice.
+/// A slow leader has lost nothing: it is rarely asked, only by numbers, and nothing is sent to it
+/// twice.
 #[test]
 fn a_slow_request_is_not_sent_twice() {
     let mut cluster = Cluster::new(Options { forward_repeat_us: 200_000, ..Options::default() });
@@ -225,7 +226,8 @@ fn only_what_was_lost_is_sent_again() {
     assert_eq!(*sent.borrow(), 9);
 }
 
-/// The bytes that may be pending are limited. A write that waits meanwhile is certainly not executed when it times out.
+/// The bytes that may be pending are limited. A write that waits meanwhile is certainly not
+/// executed when it times out.
 #[test]
 fn forwarded_bytes_in_flight_are_bounded() {
     let mut cluster = Cluster::new(Options { max_forwarded_bytes: 200, ..Options::default() });

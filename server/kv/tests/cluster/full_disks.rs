@@ -1,5 +1,5 @@
-//! Full disks: no member stops, writes that need space are refused before the reserve is used, and writes that free space
-//! continue.
+//! Full disks: no member stops, writes that need space are refused before the reserve is used, and
+//! writes that free space continue.
 
 use tenure_disk::{Disk, DiskFile, MemoryDisk};
 use tenure_kv::KvReplica;

@@ -1,5 +1,5 @@
-//! Members in one process, on simulated disks, with a network that delivers immediately whatever a test lets pass: the
-//! smallest complete system.
+//! Members in one process, on simulated disks, with a network that delivers immediately whatever a
+//! test lets pass: the smallest complete system.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
@@ -220,7 +220,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Makes the member of these disks, which does not run, the only one of its cluster, as a server does.
+    /// Makes the member of these disks, which does not run, the only one of its cluster, as a
+    /// server does.
     pub(crate) fn go_on_alone(&self, disks: &Disks) -> Result<(), Box<dyn Error>> {
         let how = how(MemberRecord::load(&disks.member)?.ok_or("it has never run")?, &self.options);
         let mut state = State::new(machine(), Index(0));

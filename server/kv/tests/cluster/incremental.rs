@@ -89,7 +89,8 @@ fn p3_bytes_written_are_proportional_to_the_changes() {
     }
     let whole_bytes = machine.whole_bytes();
     let changed_bytes = CHECKPOINTS * whole_bytes / 100;
-    // Each record is written at most six times (six binary digits), and a complete checkpoint once all has changed.
+    // Each record is written at most six times (six binary digits), and a complete checkpoint once
+    // all has changed.
     let most = 8 * changed_bytes + whole_bytes;
     assert!(machine.written_bytes < most, "{} bytes for {changed_bytes}", machine.written_bytes);
     assert!(machine.written_bytes > changed_bytes, "nothing is missing");

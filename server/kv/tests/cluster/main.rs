@@ -1,5 +1,5 @@
-//! Clusters of simulated members: what they guarantee, what happens to forwarded writes on a bad network, and
-//! what a crash at any moment leaves behind.
+//! Clusters of simulated members: what they guarantee, what happens to forwarded writes on a bad
+//! network, and what a crash at any moment leaves behind.
 
 mod comparison;
 mod crashes;

@@ -255,8 +255,8 @@ fn one_member_takes_the_place_of_another_in_one_step() {
     cluster.assert_equal_states();
 }
 
-/// The old leader may or may not have begun the change. Its successor is asked: there the change is already done, or it
-/// is begun again. It is answered once, and done once.
+/// The old leader may or may not have begun the change. Its successor is asked: there the change is
+/// already done, or it is begun again. It is answered once, and done once.
 #[test]
 fn a_membership_change_survives_a_leader_change() {
     for ticks_before in 0..4 {
@@ -496,16 +496,16 @@ fn deposed_leader_does_not_confirm_a_change_from_stale_state() {
     assert_eq!(cluster.info(new, old).peer_urls, url(old));
 }
 
-/// The last thing that a removed member receives is its own removal, even if the leader has applied more when it
-/// reports that this is done.
+/// The last thing that a removed member receives is its own removal, even if the leader has applied
+/// more when it reports that this is done.
 #[test]
 fn a_follower_that_is_asked_to_remove_itself_answers_under_load() {
     let (mut cluster, leader) = cluster();
     let gone = follower_of(leader);
     put(&mut cluster, leader, "all are equal");
     let other = follower_of(gone);
-    // Without replies C-new, the second entry from here, is not committed. Later entries are committed, and applied,
-    // together with it.
+    // Without replies C-new, the second entry from here, is not committed. Later entries are
+    // committed, and applied, together with it.
     let joint = cluster.members[&leader].replica.node().log().last_index().next();
     cluster.network = Box::new(move |_, to, message| {
         let is_late = matches!(message, PeerMessage::Raft(Envelope {
@@ -531,7 +531,8 @@ fn a_follower_that_is_asked_to_remove_itself_answers_under_load() {
     assert!(matches!(cluster.members[&gone].replies[&request], Reply::Change(Ok(_))));
 }
 
-/// A restarted leader leads before it has applied its log: its flags must not undo what is in the log.
+/// A restarted leader leads before it has applied its log: its flags must not undo what is in the
+/// log.
 #[test]
 fn peer_url_update_survives_a_restart_with_the_old_flags() {
     let (mut cluster, leader) = cluster();

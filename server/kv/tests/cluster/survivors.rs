@@ -32,8 +32,9 @@ fn tells_commit(message: &PeerMessage) -> bool {
     }
 }
 
-/// Three members write; then two are lost, and the third was never told that the last writes are committed, although its
-/// acknowledgement committed them. Returns its number, its disks, and its cluster.
+/// Three members write; then two are lost, and the third was never told that the last writes are
+/// committed, although its acknowledgement committed them. Returns its number, its disks, and its
+/// cluster.
 fn loss() -> (u64, Disks, Cluster) {
     let mut cluster = Cluster::new(options());
     let leader = cluster.await_leader();

@@ -32,8 +32,9 @@ fn m7_a_write_at_any_member_is_read_at_every_member() {
     cluster.assert_equal_states();
 }
 
-/// A command of one megabyte whose response has two hundred million pairs, more than any member could hold. Only the
-/// member that took the request makes the response, when it is sent; other members do not, and neither does a restart.
+/// A command of one megabyte whose response has two hundred million pairs, more than any member
+/// could hold. Only the member that took the request makes the response, when it is sent; other
+/// members do not, and neither does a restart.
 #[test]
 fn responses_are_built_only_for_waiting_clients() {
     let mut cluster = Cluster::new(Options::default());
@@ -92,7 +93,8 @@ fn e8_a_write_at_an_isolated_leader_is_neither_acknowledged_nor_applied() {
     cluster.await_reply(new, kept);
     assert!(!cluster.members[&old].replies.contains_key(&lost), "nothing is known of it yet");
     cluster.cut_off = None;
-    // Once an entry of the new term is applied, the old attempt is certainly over, and the write is proposed again.
+    // Once an entry of the new term is applied, the old attempt is certainly over, and the write is
+    // proposed again.
     assert!(matches!(
         cluster.await_reply(old, lost),
         Reply::Write(Ok(Written { result: Ok(_), .. }))
@@ -290,7 +292,8 @@ fn p3_incremental_parts_are_appended_to_a_received_checkpoint() {
     cluster.members[&behind].replica.store().check_invariants();
 }
 
-/// A member that has a checkpoint of its own is sent only the parts above it, and stores them after its own.
+/// A member that has a checkpoint of its own is sent only the parts above it, and stores them after
+/// its own.
 #[test]
 fn p3_a_follower_is_sent_only_what_it_lacks() {
     let mut cluster =

@@ -132,8 +132,8 @@ fn an_unknown_peer_changes_nothing_where_there_is_a_leader() {
     assert_eq!(cluster.leader(), Some(leader));
 }
 
-/// Thesis §4.2.2: a member may be so far behind that it knows none of the remaining members. It must still be
-/// able to catch up.
+/// Thesis §4.2.2: a member may be so far behind that it knows none of the remaining members. It
+/// must still be able to catch up.
 #[test]
 fn a_leaderless_member_accepts_only_raft_messages_from_unknown_peers() {
     let mut cluster = Cluster::new(Options::default());

@@ -15,7 +15,8 @@ use crate::translate::{Meaning, UnknownEntry, is_undecidable, meaning, translate
 const MAX_CONTEXTS: usize = 4_096;
 
 impl Bridge {
-    /// A message of an etcd has arrived. After an error the member must stop: it cannot follow this leader.
+    /// A message of an etcd has arrived. After an error the member must stop: it cannot follow this
+    /// leader.
     pub fn on_message(
         &mut self,
         now: Time,
@@ -93,8 +94,8 @@ impl Bridge {
         Ok(())
     }
 
-    /// etcd's leader has sent a snapshot. Returns whether the member needs it: then it gets no further input, and must be restarted
-    /// with that state.
+    /// etcd's leader has sent a snapshot. Returns whether the member needs it: then it gets no
+    /// further input, and must be restarted with that state.
     pub fn on_snapshot(
         &mut self,
         now: Time,
@@ -113,7 +114,8 @@ impl Bridge {
             return false;
         }
         let commit_index = node.log().commit_index();
-        // With all that may have been applied or compacted here, the snapshot fits the log or replaces it.
+        // With all that may have been applied or compacted here, the snapshot fits the log or
+        // replaces it.
         let is_requested = self.resync.is_some() && last.index >= commit_index;
         if is_requested || last.index > commit_index && !node.log().matches(last) {
             self.is_installing = true;
@@ -135,7 +137,8 @@ impl Bridge {
         false
     }
 
-    /// None if the message is to be ignored. After the fence, etcd must not even learn of the new term: it would campaign above it.
+    /// None if the message is to be ignored. After the fence, etcd must not even learn of the new
+    /// term: it would campaign above it.
     fn sender_of(&self, replica: &Replica, message: &raftpb::Message) -> Option<NodeId> {
         let is_for_us = message.to == replica.node().id().as_u64()
             && (1..Term::FENCE.0).contains(&message.term);

@@ -1,7 +1,9 @@
-//! A replica among etcd's members: translates between the two protocols, and decides when to switch. It does no I/O.
+//! A replica among etcd's members: translates between the two protocols, and decides when to
+//! switch. It does no I/O.
 //!
-//! Safety does not depend on anything here but the translation: the terms keep the protocols apart (see [`Term::FENCE`]). The rest
-//! keeps an etcd in the lead for as long as there is one, because the switch strands the clients of every etcd that is left.
+//! Safety does not depend on anything here but the translation: the terms keep the protocols apart
+//! (see [`Term::FENCE`]). The rest keeps an etcd in the lead for as long as there is one, because
+//! the switch strands the clients of every etcd that is left.
 
 mod inbound;
 mod outbound;
@@ -40,7 +42,8 @@ pub type Transport<'a> = &'a mut dyn FnMut(raftpb::Message) -> bool;
 pub struct Options {
     /// What entries do.
     pub rules: Rules,
-    /// How long the etcd members that run may fail to elect a leader, in microseconds. Then they are not waited for any more.
+    /// How long the etcd members that run may fail to elect a leader, in microseconds. Then they
+    /// are not waited for any more.
     pub patience_us: u64,
 }
 
@@ -144,8 +147,8 @@ impl Bridge {
         replica.allow_switch(now, is_allowed && !self.is_installing && !self.needs_etcd(replica));
     }
 
-    /// Whether the member needs a snapshot that perhaps only an etcd can give, which it could not after the switch. A member that
-    /// campaigns needs none.
+    /// Whether the member needs a snapshot that perhaps only an etcd can give, which it could not
+    /// after the switch. A member that campaigns needs none.
     fn needs_etcd(&self, replica: &Replica) -> bool {
         let log = replica.node().log();
         let has_unknown_entry =
@@ -205,8 +208,9 @@ impl Bridge {
         }
     }
 
-    /// An etcd campaigns with a shorter log than ours, and this member, which never campaigns, must refuse it. So it passes on the
-    /// appends that the lost leader did not get to send there. To the candidate they are delayed messages, which Raft tolerates.
+    /// An etcd campaigns with a shorter log than ours, and this member, which never campaigns, must
+    /// refuse it. So it passes on the appends that the lost leader did not get to send there. To
+    /// the candidate they are delayed messages, which Raft tolerates.
     fn relay(&self, candidate: NodeId, last: EntryId, transport: Transport<'_>) {
         let lacked = self.appends.iter().map(|(append, _)| append).filter(|append| {
             append.from != candidate.as_u64()
@@ -220,7 +224,8 @@ impl Bridge {
         }
     }
 
-    /// etcd's leader wants this member to take over, as it does when it is stopped. Returns whether to campaign.
+    /// etcd's leader wants this member to take over, as it does when it is stopped. Returns whether
+    /// to campaign.
     fn on_timeout_now(&self, replica: &Replica, leader: NodeId, transport: Transport<'_>) -> bool {
         let successor = self.etcd_besides(replica, leader);
         let tenures = 1 + other_voters(replica)
@@ -232,7 +237,8 @@ impl Bridge {
         {
             return true;
         }
-        // The leader takes no writes until the transfer has ended. A transfer to the leader itself cancels it.
+        // The leader takes no writes until the transfer has ended. A transfer to the leader itself
+        // cancels it.
         transport(transfer(replica, leader, successor.unwrap_or(leader)));
         false
     }

@@ -13,8 +13,9 @@ use super::{Bridge, Transport};
 use crate::format::raftpb::{self, kind};
 use crate::translate;
 
-/// A proposal for the leader of a term. etcd's own have no term, and may be appended by a later leader. With one, it is ignored
-/// once that term is over: so the replica knows when a write was not executed, and can propose it again.
+/// A proposal for the leader of a term. etcd's own have no term, and may be appended by a later
+/// leader. With one, it is ignored once that term is over: so the replica knows when a write was
+/// not executed, and can propose it again.
 pub(super) fn proposal(
     from: NodeId,
     leader: NodeId,
@@ -49,7 +50,8 @@ impl Bridge {
             PeerMessage::ChangeMembers(request) if request.term < Term::FENCE => {
                 change_members(now, replica, to, request, transport);
             }
-            // Its etcd may have led this member, which does not forget a leader while it is no voter in its own log.
+            // Its etcd may have led this member, which does not forget a leader while it is no
+            // voter in its own log.
             PeerMessage::Raft(_) => return Some(message),
             // etcd cannot tell whether it has a proposal, and would execute a repeated one twice.
             _ if replica.node().follows_predecessor() && replica.node().leader_id() == Some(to) => {
@@ -150,8 +152,8 @@ fn forward_writes(
     }
 }
 
-/// Only this member's own name and client URLs are passed on. etcd checks other changes before it proposes them, by what only the
-/// member that was asked knows.
+/// Only this member's own name and client URLs are passed on. etcd checks other changes before it
+/// proposes them, by what only the member that was asked knows.
 fn change_members(
     now: Time,
     replica: &mut Replica,

@@ -1,13 +1,17 @@
-//! Makes etcd's leader send a snapshot, for a member that has [rejected](tenure_replica::Settlement::Rejected) its state.
+//! Makes etcd's leader send a snapshot, for a member that has
+//! [rejected](tenure_replica::Settlement::Rejected) its state.
 //!
-//! etcd's peer protocol has no such request, and its client API may need credentials that a member does not have. A leader sends a
-//! snapshot only to a follower that needs an entry which the leader has discarded. So the member claims to need the first entry:
+//! etcd's peer protocol has no such request, and its client API may need credentials that a member
+//! does not have. A leader sends a snapshot only to a follower that needs an entry which the leader
+//! has discarded. So the member claims to need the first entry:
 //!
-//! 1. The leader does not believe that of a follower that has acknowledged entries in its term. So it is told to campaign again,
-//!    which takes a round trip, as in a leadership transfer (thesis §3.10).
-//! 2. In the new term the member rejects every append. That is safe: it keeps its log, and votes by it.
-//! 3. The leader of a young cluster still has the first entry, and sends it. Then the member proposes entries without an effect until
-//!    the leader has compacted its log, and begins again.
+//! 1. The leader does not believe that of a follower that has acknowledged entries in its term. So
+//!    it is told to campaign again, which takes a round trip, as in a leadership transfer (thesis
+//!    §3.10).
+//! 2. In the new term the member rejects every append. That is safe: it keeps its log, and votes by
+//!    it.
+//! 3. The leader of a young cluster still has the first entry, and sends it. Then the member
+//!    proposes entries without an effect until the leader has compacted its log, and begins again.
 
 use tenure_kv::Replica;
 use tenure_raft::{Index, Term, Time};
@@ -18,8 +22,8 @@ use super::{Transport, outbound};
 use crate::format::raftpb::{self, kind};
 use crate::translate;
 
-/// The lengths to which the log is filled, one after the other. etcd compacts it first after 100 entries since 3.6, and before that
-/// after `--snapshot-count`, which is 100,000 by default.
+/// The lengths to which the log is filled, one after the other. etcd compacts it first after 100
+/// entries since 3.6, and before that after `--snapshot-count`, which is 100,000 by default.
 const FILLED_LENGTHS: [u64; 4] = [1_100, 11_000, 110_000, 1_100_000];
 /// How many of those entries are proposed at a time.
 const FILL_ENTRIES: u64 = 4_000;
@@ -37,7 +41,8 @@ pub(super) struct Resync {
     fill_to: Index,
     /// nor before this time.
     not_before: Time,
-    /// The next entries are proposed when this index is committed, or at this time if the last ones were lost.
+    /// The next entries are proposed when this index is committed, or at this time if the last ones
+    /// were lost.
     filling: (Index, Time),
 }
 
@@ -46,7 +51,8 @@ pub(super) fn is_needed(replica: &Replica) -> bool {
     matches!(replica.settlement(), Settlement::Rejected(_))
 }
 
-/// Whether etcd may have put the permissions of a role into another order than this member. The effect of later grants depends on it.
+/// Whether etcd may have put the permissions of a role into another order than this member. The
+/// effect of later grants depends on it.
 pub(super) fn may_be_reordered(before: &Users, after: &Users) -> bool {
     let is_ambiguous = |permissions: &[Permission]| {
         permissions.len() > MAX_STABLE_PERMISSIONS
@@ -114,7 +120,8 @@ impl Resync {
         }
     }
 
-    /// The leader's snapshot lacks committed entries. After a restart it may need this member to commit them again.
+    /// The leader's snapshot lacks committed entries. After a restart it may need this member to
+    /// commit them again.
     pub(super) fn on_stale_snapshot(&mut self, now: Time, term: Term) {
         (self.acknowledged_in, self.not_before) =
             (self.acknowledged_in.max(term), now.after(PAUSE_US));

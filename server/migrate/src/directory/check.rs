@@ -15,7 +15,8 @@ use crate::format::members::{Members, hex};
 use crate::format::wal::End;
 use crate::translate::Rules;
 
-/// What a member reserves besides its state: two segments of the log, and the headroom of a checkpoint.
+/// What a member reserves besides its state: two segments of the log, and the headroom of a
+/// checkpoint.
 const RESERVE_BYTES: u64 = 192 << 20;
 
 /// What a directory of etcd has.
@@ -36,7 +37,8 @@ pub struct Report {
     warnings: Vec<&'static str>,
 }
 
-/// Reads a directory as a take-over would. Its etcd may be running: then the result may be out of date, and an error spurious.
+/// Reads a directory as a take-over would. Its etcd may be running: then the result may be out of
+/// date, and an error spurious.
 pub fn check(
     layout: &Layout,
     max_learners: usize,

@@ -1,8 +1,10 @@
-//! Writes the data directory of an etcd member, with the same ids, from that of a stopped Tenure member.
+//! Writes the data directory of an etcd member, with the same ids, from that of a stopped Tenure
+//! member.
 //!
-//! Members are exported one by one, and their logs may end differently. etcd would take equal positions for equal states. So each
-//! directory begins at the same index, in a term that is a checksum of its state: etcd members with different states never agree on
-//! their logs, and commit nothing together.
+//! Members are exported one by one, and their logs may end differently. etcd would take equal
+//! positions for equal states. So each directory begins at the same index, in a term that is a
+//! checksum of its state: etcd members with different states never agree on their logs, and commit
+//! nothing together.
 
 use std::fmt;
 use std::fs::{self, File};
@@ -45,7 +47,8 @@ pub struct Exported {
     znodes: usize,
 }
 
-/// Exports the member in `data_dir` to `output`, which must be empty or missing. With `member`, the directory is for the member of that name.
+/// Exports the member in `data_dir` to `output`, which must be empty or missing. With `member`, the
+/// directory is for the member of that name.
 pub fn export(
     data_dir: &Path,
     wal_dir: Option<&Path>,
@@ -172,7 +175,8 @@ fn write_member(
     write_durably(&wal_dir.join(wal::segment_name(0, 0)), &wal::encode_segment(&records))
 }
 
-/// Adds what a member's database has and a backup has not. It names no version, so that any etcd from 3.5 on takes it for its own.
+/// Adds what a member's database has and a backup has not. It names no version, so that any etcd
+/// from 3.5 on takes it for its own.
 fn own_pairs(
     bucket: &str,
     pairs: &mut Vec<(Bytes, Bytes)>,

@@ -1,4 +1,5 @@
-//! Where the files of both programs are. They share the directories `member/snap` and `member/wal`, with different file names.
+//! Where the files of both programs are. They share the directories `member/snap` and `member/wal`,
+//! with different file names.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};
@@ -12,8 +13,8 @@ use tenure_runtime::Options;
 use crate::error::{MigrateError, failed};
 use crate::format::wal;
 
-/// etcd takes a directory without a `*.wal` file for an empty one: it replaces the log, and serves an empty store under
-/// the same cluster id. With such a file that it cannot read, it exits.
+/// etcd takes a directory without a `*.wal` file for an empty one: it replaces the log, and serves
+/// an empty store under the same cluster id. With such a file that it cannot read, it exits.
 const WAL_GUARD: &str = "tenure.wal";
 const WAL_GUARD_TEXT: &str = "This directory holds the data of Tenure, which etcd cannot read. This file keeps etcd from \
     starting here and replacing it.\nTo move to etcd, use `tenure migrate export`.\n";
@@ -21,8 +22,9 @@ const WAL_GUARD_TEXT: &str = "This directory holds the data of Tenure, which etc
 const PROXY_GUARD: &str = "proxy";
 /// Where etcd's files are kept, within the directory that they were in: it may be a mount point.
 const BACKUP_DIR: &str = "etcd-backup";
-/// Beside the backup of the database, from before the first file is moved until the member has its identity. Without it, the backup
-/// is never read: the member may have voted and acknowledged entries since.
+/// Beside the backup of the database, from before the first file is moved until the member has its
+/// identity. Without it, the backup is never read: the member may have voted and acknowledged
+/// entries since.
 const UNFINISHED: &str = "unfinished";
 
 /// The directories of a member.
@@ -53,7 +55,8 @@ impl Layout {
         self.data_dir.join(MEMBER_DIR).join(CHECKPOINT_DIR)
     }
 
-    /// Where the log is without `--wal-dir`. It is guarded in any case: etcd may be started without the flag.
+    /// Where the log is without `--wal-dir`. It is guarded in any case: etcd may be started without
+    /// the flag.
     fn default_log_dir(&self) -> PathBuf {
         self.data_dir.join(MEMBER_DIR).join(LOG_DIR)
     }
@@ -62,12 +65,14 @@ impl Layout {
         self.snap_dir().join(BACKUP_DIR).join(UNFINISHED)
     }
 
-    /// The database that a leader has sent, and its id with the snapshot message. The second exists once the member has accepted them.
+    /// The database that a leader has sent, and its id with the snapshot message. The second exists
+    /// once the member has accepted them.
     pub(crate) fn received_snapshot(&self) -> (PathBuf, PathBuf) {
         (self.snap_dir().join("received-database"), self.snap_dir().join("received-snapshot"))
     }
 
-    /// Fails if the data directory is missing, or if one of the directories cannot be listed: it would look empty.
+    /// Fails if the data directory is missing, or if one of the directories cannot be listed: it
+    /// would look empty.
     pub fn check_access(&self) -> Result<(), MigrateError> {
         fs::read_dir(&self.data_dir).map_err(failed("read", &self.data_dir))?;
         for directory in [self.snap_dir(), self.log_dir.clone()] {
@@ -105,7 +110,8 @@ impl Layout {
             .map(|(_, path)| path)
     }
 
-    /// The names and paths of etcd's files of a directory, in the order of the names, also if an interrupted take-over has moved them.
+    /// The names and paths of etcd's files of a directory, in the order of the names, also if an
+    /// interrupted take-over has moved them.
     pub(crate) fn etcd_files(&self, directory: &Path) -> Vec<(String, PathBuf)> {
         let mut found = if self.unfinished().exists() {
             files(&directory.join(BACKUP_DIR))
@@ -123,7 +129,8 @@ impl Layout {
         found
     }
 
-    /// Whether the data directory has nothing in it, except what is left when an operator removes only `member`.
+    /// Whether the data directory has nothing in it, except what is left when an operator removes
+    /// only `member`.
     pub fn is_empty(&self) -> bool {
         let mut entries = self.data_dir.read_dir().into_iter().flatten();
         entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == PROXY_GUARD))
@@ -141,7 +148,8 @@ impl Layout {
         Ok(())
     }
 
-    /// Guards the directory, and moves etcd's files aside. Until [`Layout::finish`] they are still found.
+    /// Guards the directory, and moves etcd's files aside. Until [`Layout::finish`] they are still
+    /// found.
     pub(crate) fn move_aside(&self) -> Result<(), MigrateError> {
         self.keep_etcd_out()?;
         let directories = [self.snap_dir(), self.log_dir.clone()];
@@ -238,7 +246,8 @@ fn extension(name: &str) -> &str {
 }
 
 fn is_etcds(name: &str) -> bool {
-    // A defragmentation writes `db.tmp.` and a number, and a snapshot is received as `tmp` and a number.
+    // A defragmentation writes `db.tmp.` and a number, and a snapshot is received as `tmp` and a
+    // number.
     let is_temporary = ["db.tmp.", "tmp"]
         .into_iter()
         .filter_map(|it| name.strip_prefix(it))

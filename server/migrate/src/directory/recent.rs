@@ -1,5 +1,6 @@
-//! The last entries that a database has, which a take-over keeps in the log. With them, a member that is a little behind catches up
-//! on its own database. A snapshot would make it a copy, which is no witness when the members compare their states (ADR 43).
+//! The last entries that a database has, which a take-over keeps in the log. With them, a member
+//! that is a little behind catches up on its own database. A snapshot would make it a copy, which
+//! is no witness when the members compare their states (ADR 43).
 
 use std::collections::VecDeque;
 
@@ -27,7 +28,8 @@ pub(super) fn id_of(entry: &raftpb::Entry) -> EntryId {
 }
 
 impl Recent {
-    /// The next entry of the WAL. It replaces those from its index on, and all of them if it follows a gap.
+    /// The next entry of the WAL. It replaces those from its index on, and all of them if it
+    /// follows a gap.
     pub(super) fn push(&mut self, entry: raftpb::Entry) {
         while let Some(replaced) =
             self.entries.pop_back_if(|last| Some(last.index) != entry.index.checked_sub(1))
@@ -41,8 +43,9 @@ impl Recent {
         }
     }
 
-    /// The entries up to `last` that follow the last change of the members, and the id of the entry before them. `marks` are the index
-    /// and the term of each snapshot: one from a leader leaves the entries that it has replaced in the WAL.
+    /// The entries up to `last` that follow the last change of the members, and the id of the entry
+    /// before them. `marks` are the index and the term of each snapshot: one from a leader leaves
+    /// the entries that it has replaced in the WAL.
     pub(super) fn through(
         mut self,
         last: EntryId,

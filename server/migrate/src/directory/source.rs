@@ -1,8 +1,9 @@
 //! Reads the files of a stopped etcd member, all but the keys in its database. It changes nothing.
 //!
-//! The database has the entries up to its `consistent_index`. The WAL has later ones, and does not tell which of them are committed:
-//! its commit index is only a lower bound. The members come from the newest snapshot file and the entries after it, as in etcd up to
-//! 3.6: those in a database may be of the cluster that it was restored from.
+//! The database has the entries up to its `consistent_index`. The WAL has later ones, and does not
+//! tell which of them are committed: its commit index is only a lower bound. The members come from
+//! the newest snapshot file and the entries after it, as in etcd up to 3.6: those in a database may
+//! be of the cluster that it was restored from.
 
 use std::fs::{self, File};
 use std::io::BufReader;
@@ -32,7 +33,8 @@ pub(crate) struct Source {
     pub(crate) cluster_id: u64,
     pub(crate) member_id: NodeId,
     pub(crate) database: Database,
-    /// The last entry that is known to have no effect beyond the database, and the members at that point.
+    /// The last entry that is known to have no effect beyond the database, and the members at that
+    /// point.
     pub(crate) snapshot: Snapshot,
     pub(crate) removed: Vec<NodeId>,
     /// The entry before those of `log`: that of the snapshot, or an earlier one.
@@ -399,8 +401,9 @@ fn read_log(segments: &[PathBuf], take: &mut dyn FnMut(Record)) -> Result<End, M
     Ok(End::Clean)
 }
 
-/// The entry from which the members are replayed, the database, and the members at that entry. It is the newest snapshot that has a
-/// file and that the WAL confirms; else the beginning of the log; else the last entry in the database, as in etcd 3.7.
+/// The entry from which the members are replayed, the database, and the members at that entry. It
+/// is the newest snapshot that has a file and that the WAL confirms; else the beginning of the log;
+/// else the last entry in the database, as in etcd 3.7.
 fn base(layout: &Layout, outline: &Outline) -> Result<(EntryId, Database, V2Store), MigrateError> {
     let snap_dir = layout.snap_dir();
     let files = layout.etcd_files(&layout.snap_dir());

@@ -1,7 +1,9 @@
 //! Turns the data directory of a stopped etcd member into that of a Tenure member, in place.
 //!
-//! 1. Tenure's checkpoint and log are written beside etcd's files. etcd would still start, with all its data.
-//! 2. The guards are written, and etcd's files are moved aside. From now on etcd refuses the directory.
+//! 1. Tenure's checkpoint and log are written beside etcd's files. etcd would still start, with all
+//!    its data.
+//! 2. The guards are written, and etcd's files are moved aside. From now on etcd refuses the
+//!    directory.
 //! 3. The directory gets its identity. Only now can the member vote or acknowledge anything.
 //!
 //! After a crash before the end, everything is done again.

@@ -1,4 +1,5 @@
-//! etcd's records of the members, which are JSON: in configuration changes, in the database, in the v2 store, and at `/members`.
+//! etcd's records of the members, which are JSON: in configuration changes, in the database, in the
+//! v2 store, and at `/members`.
 
 use std::collections::BTreeMap;
 

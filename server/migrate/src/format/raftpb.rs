@@ -90,7 +90,8 @@ pub struct HardState {
     pub commit: u64,
 }
 
-/// A snapshot. Its data is the v2 store, which has the members; the keys are in a database beside it.
+/// A snapshot. Its data is the v2 store, which has the members; the keys are in a database beside
+/// it.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Snapshot {
     #[prost(bytes = "bytes", tag = "1")]

@@ -4,9 +4,11 @@
 use bytes::Bytes;
 use tenure_api::pb::etcdserverpb as pb;
 
-/// `InternalRaftRequest`: one field besides the header and `proposal` is set. Those without an effect are not decoded.
+/// `InternalRaftRequest`: one field besides the header and `proposal` is set. Those without an
+/// effect are not decoded.
 ///
-/// `proposal` is not a field of etcd, which keeps it in the entry and ignores it: by it a Tenure member recognises its own requests.
+/// `proposal` is not a field of etcd, which keeps it in the entry and ignores it: by it a Tenure
+/// member recognises its own requests.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Request {
     #[prost(message, optional, tag = "100")]

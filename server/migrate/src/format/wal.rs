@@ -96,9 +96,11 @@ pub enum WalError {
 pub enum End {
     /// After its last record.
     Clean,
-    /// In an incomplete record at this offset. In the last segment, a crash may have interrupted the write.
+    /// In an incomplete record at this offset. In the last segment, a crash may have interrupted
+    /// the write.
     Torn(u64),
-    /// With a gap at this offset, which more data follows: a long write that was interrupted, or a lost sector.
+    /// With a gap at this offset, which more data follows: a long write that was interrupted, or a
+    /// lost sector.
     Gap(u64),
 }
 

@@ -69,7 +69,8 @@ impl Client {
             None => timeout(self.timeout, self.connect(url)).await??,
         };
         let response = sender.send_request(request).await.map_err(io::Error::other)?;
-        // It is ready again when the body has been read. A connection that is dropped here stays open until then.
+        // It is ready again when the body has been read. A connection that is dropped here stays
+        // open until then.
         let mut idle = lock(&self.idle);
         idle.push((url.clone(), sender));
         let surplus = idle.len().saturating_sub(MAX_IDLE_CONNECTIONS);

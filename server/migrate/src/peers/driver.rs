@@ -20,7 +20,8 @@ use crate::bridge::{self, Bridge};
 use crate::format::raftpb;
 use crate::translate::Rules;
 
-/// For how many election timeouts etcd members may fail to elect a leader. An election takes up to two.
+/// For how many election timeouts etcd members may fail to elect a leader. An election takes up to
+/// two.
 const PATIENCE: u32 = 10;
 
 pub(super) struct Driver {

@@ -61,7 +61,8 @@ pub(super) fn new(shared: Arc<Shared>) -> HttpHandler {
     })
 }
 
-/// Never with 403 or 410: an etcd then exits as a removed member, and some supervisors delete its data.
+/// Never with 403 or 410: an etcd then exits as a removed member, and some supervisors delete its
+/// data.
 async fn respond(
     shared: Arc<Shared>,
     request: Request<Incoming>,
@@ -78,7 +79,8 @@ async fn respond(
         (_, path) if path.starts_with("/raft") => {
             raft(&shared, request).await.unwrap_or_else(|(code, why)| error(code, &why))
         }
-        // From a member that has not noticed yet that its leader was replaced. It would take 404 for "no such lease", and tell its client.
+        // From a member that has not noticed yet that its leader was replaced. It would take 404
+        // for "no such lease", and tell its client.
         (_, path) if path.starts_with("/leases") || path.starts_with("/members/promote") => {
             error(StatusCode::SERVICE_UNAVAILABLE, "this member is not etcd's leader")
         }
@@ -233,7 +235,8 @@ async fn receive_snapshot(shared: &Arc<Shared>, body: Body) -> io::Result<()> {
     };
     let stored = stored.await;
     let shared = shared.clone();
-    // In a task of its own: once the bridge has accepted it, the member must restart, also if the connection breaks.
+    // In a task of its own: once the bridge has accepted it, the member must restart, also if the
+    // connection breaks.
     let deciding = tokio::spawn(async move {
         let (reply, is_accepted) = oneshot::channel();
         if stored.is_ok()

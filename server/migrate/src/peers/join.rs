@@ -1,4 +1,5 @@
-//! The first start of a member among etcd's: what it asks the others before it takes a place in their cluster.
+//! The first start of a member among etcd's: what it asks the others before it takes a place in
+//! their cluster.
 
 use std::time::Duration;
 
@@ -25,7 +26,8 @@ use crate::format::{NEWEST_MINOR, OLDEST_FOLLOWED_MINOR, minor_version};
 
 /// How long a member may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long the members are asked. One that does not know this server yet soon will, if the server was added.
+/// How long the members are asked. One that does not know this server yet soon will, if the server
+/// was added.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn client(options: &Options) -> Result<Client, MigrateError> {
@@ -64,7 +66,8 @@ async fn check_versions(client: &Client, urls: &[Url]) -> Result<(), MigrateErro
     Ok(())
 }
 
-/// Takes over a directory that [is etcd's](Layout::is_etcds). It blocks the runtime while it reads and writes.
+/// Takes over a directory that [is etcd's](Layout::is_etcds). It blocks the runtime while it reads
+/// and writes.
 pub async fn take_over(
     options: &Options,
     memory_budget_bytes: Option<u64>,
@@ -76,7 +79,8 @@ pub async fn take_over(
     take_over::convert(options, source, memory_budget_bytes)
 }
 
-/// Fails if the files are those of another member, by its name. A new name is no mistake: etcd permits it.
+/// Fails if the files are those of another member, by its name. A new name is no mistake: etcd
+/// permits it.
 fn check_name(options: &Options, source: &Source) -> Result<(), MigrateError> {
     let members = Members::of(&source.snapshot.configuration).by_id;
     match members.get(&source.member_id).map(|own| &own.info.name) {
@@ -125,8 +129,8 @@ async fn check_peers(options: &Options, source: &Source) -> Result<(), MigrateEr
     }
 }
 
-/// For a member with an empty data directory: if the others in `--initial-cluster` are a running etcd cluster, it takes the place that
-/// was added there for it. Otherwise this does nothing.
+/// For a member with an empty data directory: if the others in `--initial-cluster` are a running
+/// etcd cluster, it takes the place that was added there for it. Otherwise this does nothing.
 pub async fn join(options: &Options) -> Result<(), MigrateError> {
     let (own, others) = options.initial_peer_urls().map_err(StartError::from)?;
     let client = client(options)?;

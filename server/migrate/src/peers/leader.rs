@@ -29,7 +29,8 @@ struct TimeToLiveResponse {
 }
 
 impl Shared {
-    /// Repeats an attempt with the current leader until it succeeds; none if the member switches first.
+    /// Repeats an attempt with the current leader until it succeeds; none if the member switches
+    /// first.
     async fn with_leader<T, F: Future<Output = Option<T>>>(
         &self,
         attempt: impl Fn(Url) -> F,
@@ -56,7 +57,8 @@ impl Shared {
         timeout(self.request_timeout, attempts).await.map_err(|_| Failure::TimedOut)
     }
 
-    /// Posts a request about a lease. `ttl` reads the response; `missing` stands for a lease that does not exist.
+    /// Posts a request about a lease. `ttl` reads the response; `missing` stands for a lease that
+    /// does not exist.
     async fn ask_about_lease(
         &self,
         path: &str,
@@ -81,7 +83,8 @@ impl Shared {
         .await
     }
 
-    /// Waits until an etcd has applied all that it knows to be committed, as it does before it looks up a lease. None if it has not.
+    /// Waits until an etcd has applied all that it knows to be committed, as it does before it
+    /// looks up a lease. None if it has not.
     pub(super) async fn await_apply(&self, url: &Url) -> Option<()> {
         let body = TimeToLiveRequest { request: Some(pb::LeaseTimeToLiveRequest::default()) }
             .encode_to_vec();

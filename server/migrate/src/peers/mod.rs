@@ -1,7 +1,8 @@
 //! etcd's peer protocol: HTTP/1.1 at the peer port.
 //!
-//! Each member requests a stream from every other one, and receives that member's messages in the response. A member that has no
-//! stream to write to posts its messages, and a leader always posts its snapshots. Tenure members find each other by the same request.
+//! Each member requests a stream from every other one, and receives that member's messages in the
+//! response. A member that has no stream to write to posts its messages, and a leader always posts
+//! its snapshots. Tenure members find each other by the same request.
 
 mod client;
 mod driver;
@@ -101,7 +102,8 @@ struct Shared {
     posts: Semaphore,
     /// A snapshot is ready to be installed, or has replaced the state.
     restart: Notify,
-    /// Whether the member may accept clients: its keys are those of an etcd, or of the state that was chosen at the switch.
+    /// Whether the member may accept clients: its keys are those of an etcd, or of the state that
+    /// was chosen at the switch.
     is_verified: watch::Sender<bool>,
     /// The leader whose keys this member has found equal to its own, unless they are a copy.
     vouched: Mutex<Option<NodeId>>,
@@ -121,8 +123,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A member's part in etcd's peer protocol. Every member responds to `/version` and `/members`; one that has taken over from etcd
-/// follows it until the switch.
+/// A member's part in etcd's peer protocol. Every member responds to `/version` and `/members`; one
+/// that has taken over from etcd follows it until the switch.
 #[derive(Clone)]
 pub struct Migration {
     shared: Arc<Shared>,
@@ -193,12 +195,14 @@ impl Migration {
         })
     }
 
-    /// Resolves when the member may accept clients: its keys are those of an etcd, or its state is settled.
+    /// Resolves when the member may accept clients: its keys are those of an etcd, or its state is
+    /// settled.
     pub async fn verified(&self) {
         let _ = self.shared.is_verified.subscribe().wait_for(|&is_verified| is_verified).await;
     }
 
-    /// Resolves when the member has received a snapshot, and is to be started again after [`finish_snapshot`](crate::finish_snapshot).
+    /// Resolves when the member has received a snapshot, and is to be started again after
+    /// [`finish_snapshot`](crate::finish_snapshot).
     pub async fn needs_restart(&self) {
         self.shared.restart.notified().await;
     }

@@ -1,4 +1,5 @@
-//! The streams of Raft messages, in both directions: each message after its length, in 8 bytes, big endian.
+//! The streams of Raft messages, in both directions: each message after its length, in 8 bytes, big
+//! endian.
 
 use std::convert::Infallible;
 use std::io;
@@ -88,11 +89,13 @@ impl Reader {
     }
 }
 
-/// The body of a stream that an etcd has requested. It ends at the switch. etcd also requests one for appends alone, and takes a
-/// member for inactive without it: that one has no `peer`, and stays idle.
+/// The body of a stream that an etcd has requested. It ends at the switch. etcd also requests one
+/// for appends alone, and takes a member for inactive without it: that one has no `peer`, and stays
+/// idle.
 ///
-/// etcd's own stream of appends to the replaced member breaks some time after this one has started. etcd then takes this member for
-/// inactive, and refuses to add members, until a stream is opened again. So the idle one ends, at intervals that grow.
+/// etcd's own stream of appends to the replaced member breaks some time after this one has started.
+/// etcd then takes this member for inactive, and refuses to add members, until a stream is opened
+/// again. So the idle one ends, at intervals that grow.
 pub(super) fn body(shared: Arc<Shared>, peer: Option<NodeId>) -> Body {
     let max_age = if peer.is_some() { Duration::MAX } else { shared.started.elapsed() * 3 / 2 };
     let (sender, queue) = mpsc::channel(MAX_QUEUED);
@@ -116,7 +119,8 @@ pub(super) fn body(shared: Arc<Shared>, peer: Option<NodeId>) -> Body {
     ))
 }
 
-/// Receives the messages of a member while it is an etcd, and reports what runs at its URLs. It ends when it is aborted.
+/// Receives the messages of a member while it is an etcd, and reports what runs at its URLs. It
+/// ends when it is aborted.
 pub(super) async fn dial(shared: Arc<Shared>, peer: NodeId, urls: Vec<Url>) {
     let mut logged = Vec::new();
     for url in urls.iter().cycle() {

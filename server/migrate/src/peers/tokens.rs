@@ -1,5 +1,6 @@
-//! etcd's simple tokens. An entry makes each on all members; a member keeps them in memory, and ends one that it has not seen used
-//! for some time. After a restart or the switch, clients log in again.
+//! etcd's simple tokens. An entry makes each on all members; a member keeps them in memory, and
+//! ends one that it has not seen used for some time. After a restart or the switch, clients log in
+//! again.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -83,7 +84,8 @@ impl Tokens {
         }
     }
 
-    /// The user of a token, which counts as used. The index is no secret, and only tells etcd how long to wait.
+    /// The user of a token, which counts as used. The index is no secret, and only tells etcd how
+    /// long to wait.
     pub(super) fn user_of(&self, text: &str) -> Option<String> {
         let (prefix, _) = text.split_once('.')?;
         let mut tokens = lock(&self.by_prefix);

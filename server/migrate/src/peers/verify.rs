@@ -1,9 +1,12 @@
-//! Compares this member's keys with those of etcd's leader, by HashKV: before it serves, and for as long as it follows.
+//! Compares this member's keys with those of etcd's leader, by HashKV: before it serves, and for as
+//! long as it follows.
 //!
-//! If they differ, this member has most likely executed an entry otherwise than etcd, and takes the leader's snapshot. But that would
-//! spread a fault of the leader's own database. So it first looks for evidence against the leader: see [`Verifier::judge`].
+//! If they differ, this member has most likely executed an entry otherwise than etcd, and takes the
+//! leader's snapshot. But that would spread a fault of the leader's own database. So it first looks
+//! for evidence against the leader: see [`Verifier::judge`].
 //!
-//! etcd is never told a hash of this member: a difference would raise its CORRUPT alarm, and stop all writes.
+//! etcd is never told a hash of this member: a difference would raise its CORRUPT alarm, and stop
+//! all writes.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -27,7 +30,8 @@ const PAUSE_RATIO: u32 = 100;
 const MAX_RETRY: Duration = Duration::from_secs(5);
 /// The pause before an etcd that is behind is asked again.
 const RETRY: Duration = Duration::from_millis(200);
-/// An etcd that is behind this many times, although it has applied what it knows to be committed, lacks a change for good.
+/// An etcd that is behind this many times, although it has applied what it knows to be committed,
+/// lacks a change for good.
 const MAX_BEHIND: usize = 5;
 /// How long etcd may take.
 const HASH_TIMEOUT: Duration = Duration::from_mins(5);
@@ -42,7 +46,8 @@ enum Comparison {
     /// Up to this revision.
     Equal(i64),
     Different,
-    /// It is a Tenure member, which has found its keys equal to those of this leader, and has not copied them from there.
+    /// It is a Tenure member, which has found its keys equal to those of this leader, and has not
+    /// copied them from there.
     Vouches(NodeId),
     Impossible(&'static str),
 }
@@ -75,7 +80,8 @@ pub(super) struct Verifier {
     trusted_revision: i64,
     /// The leader whose keys were last found equal.
     matched: Option<NodeId>,
-    /// A leader that there is evidence against. The evidence may be compacted away, or its witness replaced.
+    /// A leader that there is evidence against. The evidence may be compacted away, or its witness
+    /// replaced.
     suspect: Option<NodeId>,
     /// How long this member took for its last hash.
     hash_time: Mutex<Duration>,
@@ -147,8 +153,9 @@ impl Verifier {
         }
     }
 
-    /// The leader's keys win if another member has them too, or if this member had the same as that leader before it executed further
-    /// entries. They lose if more etcd members have this member's.
+    /// The leader's keys win if another member has them too, or if this member had the same as that
+    /// leader before it executed further entries. They lose if more etcd members have this
+    /// member's.
     async fn judge(&mut self, view: &View) -> Verdict {
         let Some((leader, url)) = view.leader_id.zip(view.leader.first()) else {
             return Verdict::Unknown("no etcd member is the leader");
@@ -206,7 +213,8 @@ impl Verifier {
     }
 
     async fn try_compare(&self, url: &Url, up_to: Option<i64>) -> Option<Comparison> {
-        // A linearizable read has all that etcd had applied. It takes the longest while the member catches up.
+        // A linearizable read has all that etcd had applied. It takes the longest while the member
+        // catches up.
         let read = async || self.service.read().await.ok().map(|point| point.state);
         let state = read().await?;
         let revision = up_to.unwrap_or(state.revision());
@@ -214,7 +222,8 @@ impl Verifier {
         if revision <= compact_revision && up_to.is_some() {
             return Some(Comparison::Impossible(COMPACTED));
         }
-        // For the revision of a compaction, etcd responds with a hash that it has kept from before it. 0 stands for its latest one.
+        // For the revision of a compaction, etcd responds with a hash that it has kept from before
+        // it. 0 stands for its latest one.
         let asked = if revision > compact_revision { revision } else { 0 };
         for _ in 0..MAX_BEHIND {
             let response = self.ask(url, asked).await?;
@@ -236,7 +245,8 @@ impl Verifier {
                 ));
             }
             match response {
-                // After a compaction at 0, etcd keeps a hash for that too. Only the revisions can be compared until the next write.
+                // After a compaction at 0, etcd keeps a hash for that too. Only the revisions can
+                // be compared until the next write.
                 Response::Hash { .. } if asked == 0 && compacted == -1 && latest == revision => {
                     return Some(Comparison::Equal(self.trusted_revision));
                 }

@@ -21,7 +21,8 @@ use crate::format::members::{Member, Members, parse_id};
 use crate::format::raftpb::{self, CONF_CHANGE_ENTRY, NORMAL_ENTRY};
 use crate::format::request::{Method, Request, V2Request};
 
-/// The id of the requests that etcd's members have taken. Attempts are counted from one, so no member waits for it.
+/// The id of the requests that etcd's members have taken. Attempts are counted from one, so no
+/// member waits for it.
 const OF_ETCD: ProposalId =
     ProposalId { member: NodeId(std::num::NonZeroU64::MAX), boot: 0, attempt: 0 };
 
@@ -86,7 +87,8 @@ pub enum TokenEvent {
         /// The token, without its index.
         prefix: String,
     },
-    /// Those of a user end, or those of all users. That is assumed also if the entry is refused: a client then logs in again.
+    /// Those of a user end, or those of all users. That is assumed also if the entry is refused: a
+    /// client then logs in again.
     Logout(Option<String>),
 }
 
@@ -266,7 +268,8 @@ fn user_command(request: Request) -> Result<Option<UserCommand>, &'static str> {
                 range_end: revoke.range_end,
             })
         }
-        // What is left has no effect. Leases begin again at the switch, so their checkpoints have none either.
+        // What is left has no effect. Leases begin again at the switch, so their checkpoints have
+        // none either.
         request if request == Request::default() => return Err(UNKNOWN_REQUEST),
         _ => None,
     })

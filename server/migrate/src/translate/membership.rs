@@ -1,4 +1,5 @@
-//! The entries that change the members. etcd appends a change first and validates it when it is applied, so an invalid one is a no-op.
+//! The entries that change the members. etcd appends a change first and validates it when it is
+//! applied, so an invalid one is a no-op.
 
 use prost::Message;
 use serde_json::Value;

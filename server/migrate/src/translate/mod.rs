@@ -1,7 +1,8 @@
 //! etcd's entries as ours, and our proposals as etcd's.
 //!
-//! Members translate an entry on their own, and after the switch they replicate the results to each other. A translation depends on the
-//! entry, on the members before it, and on the same flags as in etcd.
+//! Members translate an entry on their own, and after the switch they replicate the results to each
+//! other. A translation depends on the entry, on the members before it, and on the same flags as in
+//! etcd.
 
 mod entries;
 mod membership;

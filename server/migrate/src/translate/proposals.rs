@@ -1,4 +1,5 @@
-//! Our proposals as requests for etcd's log. They come back as entries, and only then have an effect.
+//! Our proposals as requests for etcd's log. They come back as entries, and only then have an
+//! effect.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -29,8 +30,8 @@ fn header(member: NodeId) -> Header {
     Header { id: member.as_u64() << 48 | 1, ..Header::default() }
 }
 
-/// The request for a command. None if etcd has no such request, if only etcd could tell its result, or if the caller may not make it
-/// and etcd would not check that. `users` are this member's.
+/// The request for a command. None if etcd has no such request, if only etcd could tell its result,
+/// or if the caller may not make it and etcd would not check that. `users` are this member's.
 pub fn proposal(id: ProposalId, command: Command, users: &Users) -> Option<Bytes> {
     if is_undecidable(&command, users) {
         return None;
@@ -60,8 +61,9 @@ pub fn proposal(id: ProposalId, command: Command, users: &Users) -> Option<Bytes
     Some(request.encode_to_vec().into())
 }
 
-/// Before 3.7, an etcd member drops the reads of a transaction whose response it does not need, and Tenure never does. So that all
-/// members reach the same verdict, each read is accompanied by a comparison that needs the same permission and always holds.
+/// Before 3.7, an etcd member drops the reads of a transaction whose response it does not need, and
+/// Tenure never does. So that all members reach the same verdict, each read is accompanied by a
+/// comparison that needs the same permission and always holds.
 fn authorize_reads(TxnRequest { compare, success, failure }: &mut TxnRequest) {
     for operation in success.iter().chain(&*failure) {
         if let RequestOp::Range(RangeRequest { key, range_end, .. }) = operation {
@@ -210,7 +212,8 @@ fn delete_range(
     pb::DeleteRangeRequest { key, range_end, prev_kv }
 }
 
-/// None if it reads at a given revision: versions of etcd do not agree on the effect of the transaction if that read fails.
+/// None if it reads at a given revision: versions of etcd do not agree on the effect of the
+/// transaction if that read fails.
 fn range(request: RangeRequest) -> Option<pb::RangeRequest> {
     let sort_order = match request.sort_order {
         SortOrder::None => range_request::SortOrder::None,

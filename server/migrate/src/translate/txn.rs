@@ -32,8 +32,8 @@ struct Operation {
     txn: Option<Bytes>,
 }
 
-/// Decodes one level at a time: prost gives up at 50, and etcd executes as many as its `--max-txn-ops`. None if it is malformed,
-/// or nested deeper than the store allows.
+/// Decodes one level at a time: prost gives up at 50, and etcd executes as many as its
+/// `--max-txn-ops`. None if it is malformed, or nested deeper than the store allows.
 pub(super) fn decode(bytes: Bytes) -> Option<TxnRequest> {
     decode_level(bytes, MAX_TXN_DEPTH)
 }
@@ -68,8 +68,8 @@ impl Operation {
     }
 }
 
-/// Whether it is a restricted user's transaction with a range that ends before it begins. Whether etcd permits that depends on the shape of
-/// the tree in which it keeps the user's permissions.
+/// Whether it is a restricted user's transaction with a range that ends before it begins. Whether
+/// etcd permits that depends on the shape of the tree in which it keeps the user's permissions.
 pub(crate) fn is_undecidable(command: &Command, users: &Users) -> bool {
     let Command::AsUser(CallerCommand { caller, command }) = command else { return false };
     matches!(&**command, Command::Keys(KeyCommand::Txn(txn)) if has_inverted_range(txn))

@@ -1,5 +1,6 @@
-//! A model of an etcd member, at the level of its peer messages. It has what distinguishes etcd's Raft from ours: a membership change
-//! takes effect when it is applied, the commit index on disk lags, and proposals are forwarded.
+//! A model of an etcd member, at the level of its peer messages. It has what distinguishes etcd's
+//! Raft from ours: a membership change takes effect when it is applied, the commit index on disk
+//! lags, and proposals are forwarded.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -16,7 +16,8 @@ use tenure_raft::RoleKind;
 use self::etcd::Role;
 use self::world::World;
 
-/// Replaces the members in a random order, under crashes, partitions, transfers and membership changes.
+/// Replaces the members in a random order, under crashes, partitions, transfers and membership
+/// changes.
 fn play(seed: u64) -> World {
     let voters = [1, 2, 3, 3, 3, 4, 5, 5][seed as usize % 8];
     let mut world = World::new(seed, voters, voters + 2);
@@ -202,8 +203,8 @@ fn a_majority_switches_if_the_etcd_that_is_left_cannot_win() {
     world.finish();
 }
 
-/// Two members have the first of two changes, and do not know that it is committed: they go on as two of three. The other three are a
-/// majority of the five that the second change makes.
+/// Two members have the first of two changes, and do not know that it is committed: they go on as
+/// two of three. The other three are a majority of the five that the second change makes.
 #[test]
 fn a_pending_change_needs_the_former_voters_too() {
     let mut world = led_by_three();
@@ -239,6 +240,7 @@ fn a_new_member_without_entries_votes_for_the_successor_of_its_etcd_leader() {
     world.run_until("contact", |world| {
         world.tenure(2).is_some_and(|it| it.replica.node().leader_id().is_some())
     });
-    // It is no voter in its own log, so it never times out, and still takes member 1 for its etcd leader.
+    // It is no voter in its own log, so it never times out, and still takes member 1 for its etcd
+    // leader.
     world.finish();
 }

@@ -84,7 +84,8 @@ fn two_members_with_different_keys_serve_nothing_until_the_third_is_there() {
     world.finish();
 }
 
-/// Member 3 has a wrong value and leads after the switch. Member 1 lacks 40 entries, and member 2 is still down.
+/// Member 3 has a wrong value and leads after the switch. Member 1 lacks 40 entries, and member 2
+/// is still down.
 fn wrong_leader_and_lagging_follower(kept_entries: u64) -> World {
     let mut world = led_by_three();
     fill(&mut world, 10);

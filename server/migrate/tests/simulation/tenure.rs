@@ -116,7 +116,8 @@ fn import(etcd: &Etcd, applied: u64, founders: &Configuration) -> (InheritedStat
 }
 
 impl Disks {
-    /// Takes over the files of an etcd whose database has the entries up to `applied`. The log keeps `kept` of those.
+    /// Takes over the files of an etcd whose database has the entries up to `applied`. The log
+    /// keeps `kept` of those.
     pub(crate) fn take_over(
         etcd: &Etcd,
         applied: u64,

@@ -107,7 +107,7 @@ impl World {
         }
     }
 
-    // ---- Faults and operators -----------------------------------------------------------------------
+    // ---- Faults and operators -------------------------------------------------------------------
 
     pub(crate) fn crash(&mut self, number: u64) {
         match self.machines.get_mut(&number).expect("a machine") {
@@ -197,7 +197,8 @@ impl World {
         }
     }
 
-    /// Has an etcd put a new key by a request that Tenure cannot decode. Returns the number of the key.
+    /// Has an etcd put a new key by a request that Tenure cannot decode. Returns the number of the
+    /// key.
     pub(crate) fn put_opaque(&mut self, number: u64) -> u64 {
         self.next_key += 1;
         let put =
@@ -219,7 +220,7 @@ impl World {
         })
     }
 
-    // ---- Time ---------------------------------------------------------------------------------------
+    // ---- Time -----------------------------------------------------------------------------------
 
     pub(crate) fn run(&mut self, ticks: u64) {
         (0..ticks).for_each(|_| self.step());
@@ -316,7 +317,8 @@ impl World {
         }
     }
 
-    /// Messages may be lost, and be very late. They are not duplicated: etcd would execute a proposal twice.
+    /// Messages may be lost, and be very late. They are not duplicated: etcd would execute a
+    /// proposal twice.
     fn send(&mut self, from: u64, to: u64, packet: Packet) {
         match &packet {
             Packet::Etcd(message) => {
@@ -350,9 +352,10 @@ impl World {
         }
     }
 
-    // ---- Rules --------------------------------------------------------------------------------------
+    // ---- Rules ----------------------------------------------------------------------------------
 
-    /// Election safety, leader completeness and state machine safety (paper figure 3), across both protocols.
+    /// Election safety, leader completeness and state machine safety (paper figure 3), across both
+    /// protocols.
     fn check(&mut self, number: u64) {
         let (term, leads, commit, term_at): (_, _, _, Box<dyn Fn(u64) -> Option<u64>>) =
             match &self.machines[&number] {
@@ -388,7 +391,8 @@ impl World {
                 found,
                 "members agree on entry {index}"
             );
-            // A later Tenure leader may have more of etcd's entries than the first, and commit them.
+            // A later Tenure leader may have more of etcd's entries than the first, and commit
+            // them.
             let is_late =
                 term < Term::FENCE.0 && self.switched_at.is_some_and(|last| index > last.0);
             assert!(!is_late, "etcd commits nothing that the first Tenure leader lacked");
@@ -439,8 +443,8 @@ impl World {
         }
     }
 
-    /// Ends all faults and replaces all members. Then writes succeed, each acknowledged one was executed once, and all members have one
-    /// state, without a wrong value.
+    /// Ends all faults and replaces all members. Then writes succeed, each acknowledged one was
+    /// executed once, and all members have one state, without a wrong value.
     pub(crate) fn finish(&mut self) {
         (self.cut, self.loss_ppm) = Default::default();
         let numbers: Vec<u64> = self.machines.keys().copied().collect();

@@ -1,13 +1,14 @@
 //! Long reads: a few at a time, on their own threads, with a bounded queue before them.
 //!
-//! A list of a million keys or a hash of everything keeps a core busy for a second. Unlimited numbers of them would
-//! leave no time for heartbeats, and each waiting one that held a snapshot would keep memory from being freed. Here a
-//! queued read holds nothing, and the threads have a low priority (`nice`): with few processor cores a list becomes
-//! slower, but the cluster does not.
+//! A list of a million keys or a hash of everything keeps a core busy for a second. Unlimited
+//! numbers of them would leave no time for heartbeats, and each waiting one that held a snapshot
+//! would keep memory from being freed. Here a queued read holds nothing, and the threads have a low
+//! priority (`nice`): with few processor cores a list becomes slower, but the cluster does not.
 //!
-//! Hashes of everything and passwords have queues of their own: a list never waits for them. In each queue the clients have
-//! their turns one after another ([`crate::admission::fair_queue`]). The threads for passwords have the normal priority: beside one busy
-//! process, a login would otherwise take ten times as long.
+//! Hashes of everything and passwords have queues of their own: a list never waits for them. In
+//! each queue the clients have their turns one after another ([`crate::admission::fair_queue`]).
+//! The threads for passwords have the normal priority: beside one busy process, a login would
+//! otherwise take ten times as long.
 
 use std::io;
 use std::num::NonZero;
@@ -24,7 +25,8 @@ use tokio::sync::oneshot;
 use super::fair_queue::{FairQueue, Permit, Policy};
 use crate::error::{Error, Limit};
 
-/// How many large responses may be sent at the same time; each keeps the data that it has still to send.
+/// How many large responses may be sent at the same time; each keeps the data that it has still to
+/// send.
 const MAX_RESPONSES: usize = 64;
 /// How many snapshots may be sent at a time; each keeps an old state in memory.
 const MAX_BACKUPS: usize = 8;
@@ -55,8 +57,8 @@ pub struct BlockingPool {
 }
 
 impl BlockingPool {
-    /// Starts the threads: one less than there are cores for reads, as many for passwords, and one for hashes. They end when
-    /// this is dropped.
+    /// Starts the threads: one less than there are cores for reads, as many for passwords, and one
+    /// for hashes. They end when this is dropped.
     pub fn start() -> io::Result<Arc<BlockingPool>> {
         BlockingPool::on(&Host::default())
     }
@@ -127,15 +129,16 @@ impl BlockingPool {
         [&self.reads, &self.responses, &self.hashes, &self.passwords, &self.backups]
     }
 
-    /// Waits for the permits to read and send the response of a request that was already executed, and so cannot be
-    /// refused any more.
+    /// Waits for the permits to read and send the response of a request that was already executed,
+    /// and so cannot be refused any more.
     pub async fn permits_for_executed(&self) -> Result<(Permit, Permit), Error> {
         let response = self.responses.acquire_unbounded().await?;
         Ok((self.reads.acquire_unbounded().await?, response))
     }
 
-    /// Runs `work` on one of the threads, unless the caller has given up. The permits that `work` owns are held until it
-    /// is done: so there is never more work than permits, however many clients give up.
+    /// Runs `work` on one of the threads, unless the caller has given up. The permits that `work`
+    /// owns are held until it is done: so there is never more work than permits, however many
+    /// clients give up.
     pub fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -151,8 +154,8 @@ impl BlockingPool {
         run_on(&self.password_work, MAX_WORK, |_| work())
     }
 
-    /// Like [`Self::run`], for work that can end early: it is told whether to do so, because the caller has given up, or because it has
-    /// taken too long.
+    /// Like [`Self::run`], for work that can end early: it is told whether to do so, because the
+    /// caller has given up, or because it has taken too long.
     pub fn run_in_steps<T: Send + 'static>(
         &self,
         work: impl FnOnce(&dyn Fn() -> bool) -> T + Send + 'static,
@@ -160,7 +163,8 @@ impl BlockingPool {
         run_on(&self.work, MAX_WORK, work)
     }
 
-    /// The state has dropped so much of what it contained. Responses that are being sent may still need it.
+    /// The state has dropped so much of what it contained. Responses that are being sent may still
+    /// need it.
     pub fn on_dropped(&self, bytes: u64) {
         self.dropped_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
@@ -218,7 +222,8 @@ fn run_on<T: Send + 'static>(
     result
 }
 
-/// Runs `work`, which may have to wait for a client again and again, on a thread of its own, with the same low priority.
+/// Runs `work`, which may have to wait for a client again and again, on a thread of its own, with
+/// the same low priority.
 pub fn run_alone(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
     let thread = thread::Builder::new().name(name.to_owned());
     thread.spawn(|| {

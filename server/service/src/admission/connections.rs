@@ -1,7 +1,8 @@
 //! Accepts the connections of clients, of any protocol.
 //!
-//! There are so many descriptors for clients. After that a new connection takes the place of another one ([`ConnectionLimiter`]), or has to
-//! wait. A connection is closed if the client's machine is gone, or if it takes too much memory.
+//! There are so many descriptors for clients. After that a new connection takes the place of
+//! another one ([`ConnectionLimiter`]), or has to wait. A connection is closed if the client's
+//! machine is gone, or if it takes too much memory.
 
 use std::collections::VecDeque;
 use std::io;
@@ -21,18 +22,20 @@ use crate::metrics::ConnectionMetrics;
 
 /// A new connection must send its first bytes within this time.
 pub const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a connection may be silent before TCP sends keep-alive probes, and their interval: Go's values.
+/// How long a connection may be silent before TCP sends keep-alive probes, and their interval: Go's
+/// values.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 /// After this many unanswered probes the connection is closed.
 const KEEPALIVE_PROBES: u32 = 9;
-/// How much may wait in a socket's send buffer, beyond what is in flight. Otherwise the kernel copies megabytes for each client that is
-/// slow to read, outside the memory budget, although the responses may share their bytes (ADR 48).
+/// How much may wait in a socket's send buffer, beyond what is in flight. Otherwise the kernel
+/// copies megabytes for each client that is slow to read, outside the memory budget, although the
+/// responses may share their bytes (ADR 48).
 #[cfg(target_os = "linux")]
 const MAX_UNSENT_BYTES: u32 = 32 << 10;
 /// How long to wait for the slot of an evicted connection, before another one is evicted.
 const EVICTION_RETRY: Duration = Duration::from_millis(100);
-/// How many connections may wait for a place. Further ones are closed, so that their clients try another member, and so that nobody
-/// holds up those that find a place.
+/// How many connections may wait for a place. Further ones are closed, so that their clients try
+/// another member, and so that nobody holds up those that find a place.
 const MAX_WAITING: usize = 8;
 /// The wait after a connection could not be accepted, for lack of any resource.
 const RETRY: Duration = Duration::from_millis(50);
@@ -221,7 +224,8 @@ impl Acceptor {
 }
 
 impl Incoming {
-    /// Starts a task that does the TLS handshake and then runs `serve`, until that ends or the connection is evicted.
+    /// Starts a task that does the TLS handshake and then runs `serve`, until that ends or the
+    /// connection is evicted.
     pub fn spawn<F: Future<Output = ()> + Send>(
         self,
         serve: impl FnOnce(Accepted) -> F + Send + 'static,
@@ -284,7 +288,8 @@ fn prepare(socket: &Socket) -> io::Result<()> {
     let keepalive =
         TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL).with_interval(KEEPALIVE_INTERVAL);
     socket.set_tcp_keepalive(&keepalive.with_retries(KEEPALIVE_PROBES))?;
-    // Unacknowledged data is given up after the same time. On other systems the system's own, longer timeout applies.
+    // Unacknowledged data is given up after the same time. On other systems the system's own,
+    // longer timeout applies.
     #[cfg(target_os = "linux")]
     socket.set_tcp_user_timeout(Some(KEEPALIVE_INTERVAL * (KEEPALIVE_PROBES + 1)))?;
     #[cfg(target_os = "linux")]

@@ -1,4 +1,5 @@
-//! A limited capacity, and a queue in front of it that is fair among clients: one that asks a thousand times delays only itself.
+//! A limited capacity, and a queue in front of it that is fair among clients: one that asks a
+//! thousand times delays only itself.
 
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicU64, AtomicUsize};
@@ -18,13 +19,15 @@ pub(crate) struct Policy {
     pub(crate) limit: Limit,
     /// The total cost of the permits. A single one may cost more.
     pub(crate) capacity: usize,
-    /// How many requests may wait, if each costs 1. No client gets more places than it leaves to others.
+    /// How many requests may wait, if each costs 1. No client gets more places than it leaves to
+    /// others.
     pub(crate) max_waiting: usize,
     /// A request is refused after this time.
     pub(crate) max_wait: Duration,
     /// How far a client may be ahead of the others.
     pub(crate) credit: u64,
-    /// Clients decide how long they keep a permit, so none gets more permits than it leaves to others.
+    /// Clients decide how long they keep a permit, so none gets more permits than it leaves to
+    /// others.
     pub(crate) is_long_lived: bool,
 }
 
@@ -127,7 +130,8 @@ impl FairQueue {
         self.wait(1, usize::MAX).await
     }
 
-    /// Whether the current client's request would be shed now. With `only_behind_own`, only if others of its connection wait.
+    /// Whether the current client's request would be shed now. With `only_behind_own`, only if
+    /// others of its connection wait.
     pub(crate) fn would_shed(&self, cost: usize, only_behind_own: bool) -> bool {
         if self.0.waiting.load(SeqCst) == 0 {
             return false;
@@ -189,7 +193,8 @@ impl FairQueue {
 
     /// Admits requests in the scheduler's order, as long as they fit.
     fn hand_out(&self, State { scheduler, holders }: &mut State) {
-        // Before capacity is looked for: if there is none, the next permit that is dropped finds that somebody waits.
+        // Before capacity is looked for: if there is none, the next permit that is dropped finds
+        // that somebody waits.
         self.0.waiting.store(scheduler.len(), SeqCst);
         while let Some(next) = scheduler.peek(|client| self.is_eligible(holders, client))
             && let Some(permit) = self.take_for(holders, next.client(), next.cost())

@@ -1,11 +1,13 @@
 //! How many files and sockets this process may open, and how they are shared out.
 //!
-//! A member that cannot open a segment of its log has to stop, so clients and unknown peers must not be able to take the
-//! last descriptor: each use has its share of the limit, and connections above it wait in the backlog.
+//! A member that cannot open a segment of its log has to stop, so clients and unknown peers must
+//! not be able to take the last descriptor: each use has its share of the limit, and connections
+//! above it wait in the backlog.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// For checkpoints, the directory, listeners, the runtime, standard streams, name lookups, clients that wait for a place.
+/// For checkpoints, the directory, listeners, the runtime, standard streams, name lookups, clients
+/// that wait for a place.
 const OWN: u64 = 64;
 /// For value files and the segments of the log, which are all open: several hundred gibibytes.
 const MOST_DATA_FILES: u64 = 16_384;

@@ -1,8 +1,9 @@
 //! How much of a host's writes may wait: as much as it gets done in two seconds (ADR 28).
 //!
-//! A write that would wait for longer is better refused at once. No fixed number of bytes would do: a burst that one cluster
-//! takes in a moment keeps another busy for a minute. So there is no limit until writes have waited for one period without a
-//! break, and from then on it is what began in the last period.
+//! A write that would wait for longer is better refused at once. No fixed number of bytes would do:
+//! a burst that one cluster takes in a moment keeps another busy for a minute. So there is no limit
+//! until writes have waited for one period without a break, and from then on it is what began in
+//! the last period.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,7 +30,8 @@ pub(crate) struct Backlog {
 }
 
 impl Backlog {
-    /// Whether there is too much, and with such a write its connection would have more than an equal share.
+    /// Whether there is too much, and with such a write its connection would have more than an
+    /// equal share.
     pub(crate) fn refuses(&self, connection: u64, bytes: usize) -> bool {
         let own_bytes = self.cost_of(connection) + bytes;
         let share_of = |max: usize| (max / self.bytes_by_connection.len()).max(MIN_SHARE_BYTES);

@@ -1,12 +1,14 @@
 //! The clients that are connected, and the memory that is taken for each of them.
 //!
-//! Anybody may send the first half of any number of requests, leave any number of responses unread, or open any number of
-//! streams. So whatever is kept for a client is counted, with a few atomic additions for each request. When all of the memory
-//! is taken, connections are closed: of the host that takes the most, those that take the most. (If requests were refused
-//! instead, a client that has filled the memory could keep it; and fixed shares would be too small for honest clients.)
+//! Anybody may send the first half of any number of requests, leave any number of responses unread,
+//! or open any number of streams. So whatever is kept for a client is counted, with a few atomic
+//! additions for each request. When all of the memory is taken, connections are closed: of the host
+//! that takes the most, those that take the most. (If requests were refused instead, a client that
+//! has filled the memory could keep it; and fixed shares would be too small for honest clients.)
 //!
-//! What a connection needs in any case is not part of that memory: ten thousand honest clients are served, if there are descriptors
-//! for them. Only if there are even more connections, the further ones count whole.
+//! What a connection needs in any case is not part of that memory: ten thousand honest clients are
+//! served, if there are descriptors for them. Only if there are even more connections, the further
+//! ones count whole.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -30,8 +32,8 @@ const MAX_BYTES: usize = 512 << 20;
 const FREE_BYTES: usize = 64 << 10;
 /// How many connections have free bytes.
 const MAX_FREE: usize = 16 << 10;
-/// Every connection may take this much, if need be at the expense of those that take the most. Until these are closed, others may
-/// take this much in addition to the limit.
+/// Every connection may take this much, if need be at the expense of those that take the most.
+/// Until these are closed, others may take this much in addition to the limit.
 const RESERVED_BYTES: usize = 64 << 20;
 /// So much is free when connections have been closed for lack of memory.
 const FREED_BYTES: usize = 16 << 20;
@@ -41,7 +43,8 @@ const FREED_AFTER: Duration = Duration::from_secs(1);
 pub const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 /// The cost of a connection: its buffers, its task.
 const CONNECTION_BYTES: usize = 36 << 10;
-/// The cost of a request in addition to its headers and messages: its tasks, what the libraries remember of it.
+/// The cost of a request in addition to its headers and messages: its tasks, what the libraries
+/// remember of it.
 const REQUEST_BYTES: usize = 24 << 10;
 /// The cost of a header in addition to its name and value.
 const HEADER_BYTES: usize = 128;
@@ -65,11 +68,13 @@ impl ClientId {
 }
 
 tokio::task_local! {
-    /// The client that is served. That is known where a request arrives, and needed only deep below.
+    /// The client that is served. That is known where a request arrives, and needed only deep
+    /// below.
     static CURRENT_CLIENT: Arc<Client>;
 }
 
-/// Starts a task in the name of the client that is served, if this is called for one. The task may outlast the request.
+/// Starts a task in the name of the client that is served, if this is called for one. The task may
+/// outlast the request.
 pub fn spawn(task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
     match CURRENT_CLIENT.try_with(Arc::clone) {
         Ok(client) => tokio::spawn(CURRENT_CLIENT.scope(client, task)),
@@ -77,8 +82,8 @@ pub fn spawn(task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> 
     }
 }
 
-/// Counts what the client that is served may send of a request while nobody reads it, which the library keeps. Needed wherever a
-/// stream of requests is held up.
+/// Counts what the client that is served may send of a request while nobody reads it, which the
+/// library keeps. Needed wherever a stream of requests is held up.
 pub fn unread() -> Result<Option<Reservation>, Error> {
     let reserved = Reservation::for_current_client();
     reserved.as_ref().map_or(Ok(()), |reserved| reserved.take(STREAM_WINDOW_BYTES as usize))?;
@@ -156,8 +161,8 @@ impl MemoryBudget {
             .map(|(limit, count)| (limit, count.load(Ordering::Relaxed)))
     }
 
-    /// Serves a client until its connection ends, or has to be closed because it takes too much memory. Returns
-    /// whether it was evicted for that.
+    /// Serves a client until its connection ends, or has to be closed because it takes too much
+    /// memory. Returns whether it was evicted for that.
     pub async fn serve_connection<F>(
         self: &Arc<Self>,
         remote: RemoteAddr,
@@ -325,7 +330,8 @@ impl Reservation {
         Ok(Arc::new(reserved))
     }
 
-    /// Counts that a transfer of this client was ended by its [`StallTimeout`](super::stall_timeout::StallTimeout).
+    /// Counts that a transfer of this client was ended by its
+    /// [`StallTimeout`](super::stall_timeout::StallTimeout).
     pub fn on_stall(&self) {
         self.client.all.stalls.fetch_add(1, Ordering::Relaxed);
     }
@@ -358,7 +364,8 @@ impl Reservation {
         Ok(())
     }
 
-    /// Data that counts as this many bytes until it is dropped, and keeps the rest from being given back.
+    /// Data that counts as this many bytes until it is dropped, and keeps the rest from being given
+    /// back.
     pub fn hold<T>(self: &Arc<Self>, data: T, bytes: usize) -> Result<Bytes, Error>
     where
         T: AsRef<[u8]> + Send + 'static,

@@ -2,7 +2,8 @@
 //!
 //! - [`connections`] chooses the connection to evict when the [`fd_budget`] is used up;
 //! - [`memory_budget`] counts what is held for each client;
-//! - [`fair_queue`] orders who waits for [`write_admission`], the [`blocking_pool`] or a lease renewal;
+//! - [`fair_queue`] orders who waits for [`write_admission`], the [`blocking_pool`] or a lease
+//!   renewal;
 //! - [`stall_timeout`] ends requests and responses that make no progress.
 //!
 //! Each refusal names its [`Limit`](crate::Limit).

@@ -1,7 +1,9 @@
-//! What is sent in chunks, as fast as its client reads them: each is made while the one before it is being sent.
+//! What is sent in chunks, as fast as its client reads them: each is made while the one before it
+//! is being sent.
 //!
-//! Until a client has read its response, the rest of it keeps a part of the state as it was. That costs nothing while the state has
-//! it, too. What the state has dropped since counts as memory of the client. A client that reads nothing for a while is given up.
+//! Until a client has read its response, the rest of it keeps a part of the state as it was. That
+//! costs nothing while the state has it, too. What the state has dropped since counts as memory of
+//! the client. A client that reads nothing for a while is given up.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,8 +40,8 @@ pub trait Source: Send + 'static {
 /// The chunks as they come. They end with an error if the client is given up.
 pub type ResponseStream<P> = mpsc::Receiver<Result<P, Error>>;
 
-/// Makes the chunks for the client that is served. With a permit to send a large response they are made by the threads for heavy
-/// reads; without one, `source` must not block.
+/// Makes the chunks for the client that is served. With a permit to send a large response they are
+/// made by the threads for heavy reads; without one, `source` must not block.
 pub fn send<S: Source>(
     source: S,
     pool: &Arc<BlockingPool>,

@@ -1,5 +1,6 @@
-//! The order in which waiting requests are admitted: start-time fair queueing (Goyal et al., 1996) among hosts, and among the
-//! connections of each host. A client that has cost little is next, however much others have queued.
+//! The order in which waiting requests are admitted: start-time fair queueing (Goyal et al., 1996)
+//! among hosts, and among the connections of each host. A client that has cost little is next,
+//! however much others have queued.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -14,7 +15,8 @@ const FEW_FLOWS: usize = 1024;
 
 /// The waiting requests, each with a `T`.
 pub(super) struct Scheduler<T> {
-    /// How far a flow may be ahead of the others, so that a client with cheap requests is not delayed by its own.
+    /// How far a flow may be ahead of the others, so that a client with cheap requests is not
+    /// delayed by its own.
     credit: u64,
     last_number: u64,
     len: usize,
@@ -65,8 +67,8 @@ pub(super) struct Shares {
 }
 
 impl Shares {
-    /// Whether the client may have one more, without having more than it leaves to others. The connection counts twice, so that it
-    /// does not take all that its host may have.
+    /// Whether the client may have one more, without having more than it leaves to others. The
+    /// connection counts twice, so that it does not take all that its host may have.
     pub(super) fn allow_more(self, limit: usize) -> bool {
         self.of_host + self.own < limit.saturating_sub(self.all)
     }
@@ -154,7 +156,8 @@ impl<T> Scheduler<T> {
         item
     }
 
-    /// Removes a request that was cancelled, if it still waits. It does not count against its connection.
+    /// Removes a request that was cancelled, if it still waits. It does not count against its
+    /// connection.
     pub(super) fn remove(&mut self, Ticket { host, position }: Ticket) {
         if let Some(host) = self.hosts.get_mut(&host)
             && host.waiting.remove(&position).is_some()

@@ -1,4 +1,5 @@
-//! Ends transfers that make no progress. A stalled request keeps memory, and a stalled response keeps an old state.
+//! Ends transfers that make no progress. A stalled request keeps memory, and a stalled response
+//! keeps an old state.
 
 use std::time::Duration;
 
@@ -27,7 +28,8 @@ impl StallTimeout {
         StallTimeout { max_stall, last_progress: now, began: None, bytes: 0 }
     }
 
-    /// Also requires a minimum rate. A client that takes a little from time to time could otherwise go on forever.
+    /// Also requires a minimum rate. A client that takes a little from time to time could otherwise
+    /// go on forever.
     #[must_use]
     pub fn with_min_rate(self) -> StallTimeout {
         StallTimeout { began: Some(self.last_progress), ..self }

@@ -1,7 +1,8 @@
 //! Bounds the writes in flight.
 //!
-//! Writes are executed in the order of the leader's log, and the leader accepts only so many bytes at a time. A client with many
-//! large writes would take all of that. So each member has only a little in flight, and the rest waits in a fair queue by bytes.
+//! Writes are executed in the order of the leader's log, and the leader accepts only so many bytes
+//! at a time. A client with many large writes would take all of that. So each member has only a
+//! little in flight, and the rest waits in a fair queue by bytes.
 
 use std::time::Duration;
 
@@ -11,12 +12,13 @@ use super::fair_queue::{FairQueue, Permit, Policy};
 use super::memory_budget::Usage;
 use crate::error::{Error, Limit};
 
-/// How much may be in flight; one write may be larger. Eight members together stay below the leader's limit for uncommitted
-/// entries.
+/// How much may be in flight; one write may be larger. Eight members together stay below the
+/// leader's limit for uncommitted entries.
 pub(super) const MAX_BYTES: usize = 15 << 19;
 /// The cost of a write in addition to its bytes.
 const WRITE_BYTES: usize = 1 << 10;
-/// The cost of a range that a write compares or deletes: it may have many keys, and meanwhile no other write is executed.
+/// The cost of a range that a write compares or deletes: it may have many keys, and meanwhile no
+/// other write is executed.
 const RANGE_BYTES: usize = 64 << 10;
 /// After this time a write is refused: it is certainly not executed.
 pub(super) const MAX_WAIT: Duration = Duration::from_secs(5);
@@ -43,7 +45,8 @@ pub(crate) fn cost(command: &Command, size_bytes: usize) -> usize {
     WRITE_BYTES + size_bytes + (ranges * RANGE_BYTES).min(MAX_BYTES / 2)
 }
 
-/// How many ranges a transaction compares or deletes. (What it reads is read later, and holds up nobody.)
+/// How many ranges a transaction compares or deletes. (What it reads is read later, and holds up
+/// nobody.)
 fn ranges(txn: &TxnRequest) -> usize {
     let compared = txn.compare.iter().filter(|compare| !compare.range_end.is_empty()).count();
     let in_operation = |operation: &RequestOp| match operation {
@@ -68,11 +71,12 @@ impl WriteAdmission {
         self.0.usage()
     }
 
-    /// Refuses a large request that is still arriving, if as a write it would be shed now. Receiving all of them whole would take
-    /// all CPU time, and a refusal would then take seconds (ADR 28).
+    /// Refuses a large request that is still arriving, if as a write it would be shed now.
+    /// Receiving all of them whole would take all CPU time, and a refusal would then take seconds
+    /// (ADR 28).
     ///
-    /// After its first chunk it is refused only if other writes of its connection wait: an overloaded host is over its limit
-    /// at some moment of every slow upload.
+    /// After its first chunk it is refused only if other writes of its connection wait: an
+    /// overloaded host is over its limit at some moment of every slow upload.
     pub fn check_arriving(&self, size_bytes: usize, is_first_chunk: bool) -> Result<(), Error> {
         let is_shed = size_bytes >= LARGE_BYTES && self.0.would_shed(size_bytes, !is_first_chunk);
         if is_shed { Err(self.0.refuse()) } else { Ok(()) }

@@ -1,7 +1,8 @@
 //! The one decision on whom a token identifies.
 //!
-//! It is made first with the users that this member has, which may be stale. If they cannot decide it, it is made once more with those
-//! of a linearizable read. The request is authorized later, by the state that it reads or the entry that executes it.
+//! It is made first with the users that this member has, which may be stale. If they cannot decide
+//! it, it is made once more with those of a linearizable read. The request is authorized later, by
+//! the state that it reads or the entry that executes it.
 
 use std::time::Duration;
 
@@ -12,7 +13,8 @@ use super::tokens::{Issued, Token, is_signed, secret_of};
 
 /// A token, with what the member knows of it besides its users.
 pub(crate) enum Presented<'a> {
-    /// Tokens are signed with the secret in the state. The caller is known if this one was accepted before, and is in use.
+    /// Tokens are signed with the secret in the state. The caller is known if this one was accepted
+    /// before, and is in use.
     Own { text: &'a str, recalled: Option<Caller> },
     /// They are signed with a key of the members. None unless this one is, and is valid now.
     Jwt(Option<Claims>),
@@ -31,8 +33,8 @@ pub(crate) enum Identified {
     NeedsFreshState,
 }
 
-/// Decides it. `read_at` is the time of the linearizable read that `users` are from, if they are; then the result is final. An unused
-/// token lasts for `idle_time`.
+/// Decides it. `read_at` is the time of the linearizable read that `users` are from, if they are;
+/// then the result is final. An unused token lasts for `idle_time`.
 pub(crate) fn authenticate(
     token: Presented<'_>,
     users: &Users,

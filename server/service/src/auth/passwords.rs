@@ -1,5 +1,6 @@
-//! Passwords: bcrypt, on threads of its own. With the usual cost each takes about 60 ms of a processor; so the clients
-//! have their turns, and one that tries a thousand passwords does not keep others from logging in.
+//! Passwords: bcrypt, on threads of its own. With the usual cost each takes about 60 ms of a
+//! processor; so the clients have their turns, and one that tries a thousand passwords does not
+//! keep others from logging in.
 
 use std::sync::Arc;
 
@@ -15,7 +16,8 @@ const MAX_PASSWORD_BYTES: usize = 72;
 pub(crate) struct Passwords {
     pool: Arc<BlockingPool>,
     cost: u32,
-    /// The hash of a password that nobody has: a user who does not exist takes as long to check as any other.
+    /// The hash of a password that nobody has: a user who does not exist takes as long to check as
+    /// any other.
     dummy_hash: Bytes,
 }
 
@@ -64,8 +66,9 @@ impl Passwords {
     }
 }
 
-/// A hash in the form that the library reads. Clients may supply hashes, and etcd ignores their minor version, the four unused
-/// bits of the salt, and anything after the digest, such as a newline.
+/// A hash in the form that the library reads. Clients may supply hashes, and etcd ignores their
+/// minor version, the four unused bits of the salt, and anything after the digest, such as a
+/// newline.
 fn canonical(hash: &[u8]) -> Option<String> {
     const DIGITS: &[u8] = b"./ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
     /// Positions in `cost$salt` and the digest.

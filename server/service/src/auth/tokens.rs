@@ -1,8 +1,10 @@
-//! The tokens that clients get for their passwords, unless the members are given keys ([`super::jwt`]).
+//! The tokens that clients get for their passwords, unless the members are given keys
+//! ([`super::jwt`]).
 //!
-//! A token names its user, and is signed with a secret that all members have in their state. So every member accepts it, and no
-//! member has to remember it: neither a restart nor a change of leader makes clients log in again. As in etcd, a token ends when
-//! it has not been used for some time. Each member decides that by the use that it has seen itself; a token that it has not seen
+//! A token names its user, and is signed with a secret that all members have in their state. So
+//! every member accepts it, and no member has to remember it: neither a restart nor a change of
+//! leader makes clients log in again. As in etcd, a token ends when it has not been used for some
+//! time. Each member decides that by the use that it has seen itself; a token that it has not seen
 //! before must be as young as that.
 //!
 //! ```text
@@ -26,7 +28,8 @@ use super::cache::TokenCache;
 /// What a token says.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Token {
-    /// How often users and roles had changed when it was given out: a member that has seen fewer changes is behind.
+    /// How often users and roles had changed when it was given out: a member that has seen fewer
+    /// changes is behind.
     pub(crate) changes: u64,
     /// The user's credential: it changes with the password.
     pub(crate) credential: u64,
@@ -56,9 +59,10 @@ impl Issued {
         }
     }
 
-    /// The time from then until `now`. The cluster's clock needs no synchronization between machines, but it stops
-    /// without a leader, and a restart of all members sets it back to the last entry. So across terms the wall clock
-    /// counts too. A member whose wall clock is wrong then rejects old tokens early, but never a new one.
+    /// The time from then until `now`. The cluster's clock needs no synchronization between
+    /// machines, but it stops without a leader, and a restart of all members sets it back to the
+    /// last entry. So across terms the wall clock counts too. A member whose wall clock is wrong
+    /// then rejects old tokens early, but never a new one.
     pub(crate) fn age(self, now: Issued) -> Duration {
         let by_cluster_us = now.cluster_us.saturating_sub(self.cluster_us);
         let by_wall_us = if now.term == self.term { 0 } else { now.unix_us.abs_diff(self.unix_us) };
@@ -98,8 +102,9 @@ impl Token {
     }
 }
 
-/// What a user's tokens are signed with; empty if there is no secret. The credential alone would not tie a token to its password:
-/// `--force-new-cluster` may roll back the counter that it is taken from.
+/// What a user's tokens are signed with; empty if there is no secret. The credential alone would
+/// not tie a token to its password: `--force-new-cluster` may roll back the counter that it is
+/// taken from.
 pub(crate) fn secret_of(users: &Users, name: &str) -> Vec<u8> {
     let password = users.user(name).and_then(|user| user.password.as_deref());
     let password = password.filter(|_| !users.secret().is_empty());

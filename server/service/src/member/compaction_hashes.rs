@@ -1,9 +1,9 @@
 //! The hashes of the history that the last compactions computed before they removed it.
 //!
-//! etcd answers HashKV at exactly those revisions with these hashes as long as it remembers them, and so does Tenure:
-//! a client that compares members' hashes at the last compact revision gets the same from both. They are not part of
-//! the state, cost a walk over all of it, and are lost when the member stops. While one is being computed, requests
-//! for it wait.
+//! etcd answers HashKV at exactly those revisions with these hashes as long as it remembers them,
+//! and so does Tenure: a client that compares members' hashes at the last compact revision gets the
+//! same from both. They are not part of the state, cost a walk over all of it, and are lost when
+//! the member stops. While one is being computed, requests for it wait.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -20,7 +20,8 @@ const KEPT: usize = 10;
 pub(crate) struct CompactionHashes {
     pool: Arc<BlockingPool>,
     known: Mutex<BTreeMap<i64, watch::Receiver<Option<HashKv>>>>,
-    /// One is computed at a time: however many compactions there are, only one thread is busy with them.
+    /// One is computed at a time: however many compactions there are, only one thread is busy with
+    /// them.
     turn: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -31,7 +32,8 @@ impl CompactionHashes {
 
     /// The history was compacted up to `revision`; `before` is the state before the compaction.
     pub(crate) fn begin(&self, before: Snapshot, revision: i64) {
-        // A request for revision 0 means the latest. (etcd returns its hash of a compaction at 0 for it.)
+        // A request for revision 0 means the latest. (etcd returns its hash of a compaction at 0
+        // for it.)
         if revision <= 0 {
             return;
         }

@@ -1,13 +1,15 @@
 //! Ids for leases to which their clients give none.
 //!
-//! The ids of one member ascend, as etcd's do. Clients name their claim to a lock after their lease, so the claims are nearly in
-//! the order in which they came, and the one before another is found without looking at all of them.
+//! The ids of one member ascend, as etcd's do. Clients name their claim to a lock after their
+//! lease, so the claims are nearly in the order in which they came, and the one before another is
+//! found without looking at all of them.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tenure_runtime::Host;
 
-/// The bits of an id that are counted: they begin with the time of the start in milliseconds, of which each allows 256 leases.
+/// The bits of an id that are counted: they begin with the time of the start in milliseconds, of
+/// which each allows 256 leases.
 const COUNTED_BITS: u32 = 48;
 
 /// Practically unique in the cluster, since each start of a member has 15 random bits of its own.

@@ -4,8 +4,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tenure_raft::NodeId;
 
-/// How this member shows a lack of space. After it has refused a put, the alarm stays until it is disarmed or a put succeeds.
-/// Once it is disarmed, it stays off until the next refusal.
+/// How this member shows a lack of space. After it has refused a put, the alarm stays until it is
+/// disarmed or a put succeeds. Once it is disarmed, it stays off until the next refusal.
 #[derive(Default)]
 pub struct NoSpaceAlarm(Mutex<Latch>);
 
@@ -28,7 +28,8 @@ impl NoSpaceAlarm {
         *self.lock() = Latch::Raised(status.operations.puts);
     }
 
-    /// A write to znodes was accepted. Those do not count as puts, and ZooKeeper's clients know of no alarm to disarm.
+    /// A write to znodes was accepted. Those do not count as puts, and ZooKeeper's clients know of
+    /// no alarm to disarm.
     pub fn lower(&self) {
         let mut latch = self.lock();
         if matches!(*latch, Latch::Raised(_)) {

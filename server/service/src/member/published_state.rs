@@ -1,7 +1,8 @@
 //! The state for serializable reads, while the event loop waits.
 //!
-//! A read that asks the event loop for the state wakes two threads. So the event loop leaves the state here when it has been asked, and takes it
-//! back before it does anything else: no reader finds an older state than the event loop has, and no write has to copy what it changes for a
+//! A read that asks the event loop for the state wakes two threads. So the event loop leaves the
+//! state here when it has been asked, and takes it back before it does anything else: no reader
+//! finds an older state than the event loop has, and no write has to copy what it changes for a
 //! state that nobody reads.
 
 use std::sync::{Arc, PoisonError, RwLock};

@@ -1,4 +1,5 @@
-//! Passes what the event loop has applied to the other tasks: changes to the watches, znodes to their front end, users to authentication.
+//! Passes what the event loop has applied to the other tasks: changes to the watches, znodes to
+//! their front end, users to authentication.
 
 use std::sync::Arc;
 
@@ -30,7 +31,8 @@ pub(crate) struct Publisher {
     is_over_budget: bool,
     /// The value files as they were last logged.
     last_values: ValueStatus,
-    /// The revision, the compact revision and the version of the value files that the watches were last given.
+    /// The revision, the compact revision and the version of the value files that the watches were
+    /// last given.
     last_changes: (i64, i64, u64),
     /// The size of the index at that time.
     last_bytes: u64,
@@ -122,7 +124,8 @@ impl Publisher {
         let before_bytes = std::mem::replace(&mut self.last_bytes, store.index_bytes());
         self.pool.on_dropped(before_bytes.saturating_sub(self.last_bytes));
         let before = self.changes.publish(store.changes());
-        // Freeing what a compaction has dropped, values that were saved, or the history of a replaced state takes a while.
+        // Freeing what a compaction has dropped, values that were saved, or the history of a
+        // replaced state takes a while.
         if (last.1, last.2) != (latest.1, latest.2) {
             dropper.drop_in_background(before.into_garbage());
         }

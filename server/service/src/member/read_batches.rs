@@ -1,6 +1,8 @@
-//! Linearizable reads in batches: those of one scheduler turn share one request to the event loop, and one copy of the state.
+//! Linearizable reads in batches: those of one scheduler turn share one request to the event loop,
+//! and one copy of the state.
 //!
-//! A batch is closed before its request is made, so the state is at least as new as the start of every read in it.
+//! A batch is closed before its request is made, so the state is at least as new as the start of
+//! every read in it.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

@@ -25,7 +25,8 @@ const MAX_FORWARDED: usize = 8;
 pub(crate) struct Renewal {
     pub(crate) lease: i64,
     pub(crate) reply: oneshot::Sender<Result<KeptAlive, Failure>>,
-    /// Held until the renewal has ended, also if its client is gone. The only renewal of a stream needs none.
+    /// Held until the renewal has ended, also if its client is gone. The only renewal of a stream
+    /// needs none.
     pub(crate) _permit: Option<Permit>,
 }
 

@@ -20,7 +20,8 @@ impl TreeUpdate {
     }
 }
 
-/// The event loop's end. The channel is unbounded: the reader never waits for a client, and disconnects watchers before it falls far behind.
+/// The event loop's end. The channel is unbounded: the reader never waits for a client, and
+/// disconnects watchers before it falls far behind.
 pub(crate) struct TreeFeed {
     updates: mpsc::UnboundedSender<TreeUpdate>,
     notices: Vec<Notice>,

@@ -1,6 +1,8 @@
-//! Loads the values of responses: from the cache, from the page cache without blocking, or on a thread that may wait for the disk.
+//! Loads the values of responses: from the cache, from the page cache without blocking, or on a
+//! thread that may wait for the disk.
 //!
-//! A value that cannot be read is reported to the member, which repairs it from the others. The request waits for that.
+//! A value that cannot be read is reported to the member, which repairs it from the others. The
+//! request waits for that.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -111,7 +113,8 @@ impl ValueReader {
         value
     }
 
-    /// Reads a value for a scan, which would only displace what is in the cache. It blocks, so it must not be called by a task.
+    /// Reads a value for a scan, which would only displace what is in the cache. It blocks, so it
+    /// must not be called by a task.
     pub fn read(&self, stored: &StoredValue) -> Result<Bytes, Error> {
         stored.read().or_else(|first| {
             if self.0.member.host().is_simulated() {
@@ -125,7 +128,8 @@ impl ValueReader {
             // The response may be older than the repair.
             let result = self.locate(stored)?.read();
             if first.kind == RELEASED && first.errno.is_none() {
-                // It was compacted meanwhile. If it is damaged instead, the resumed watch finds that out.
+                // It was compacted meanwhile. If it is damaged instead, the resumed watch finds
+                // that out.
                 return result.map_err(|_| Error::Stalled);
             }
             let mut result = result.map_err(|error| self.on_unreadable(error));

@@ -38,7 +38,8 @@ impl Service {
         self.execute(UserCommand::SetSecret { secret: self.random_secret() }, 0).await.map(drop)
     }
 
-    /// The hash to be stored for a password. It takes tens of milliseconds of CPU time: authorize the caller first.
+    /// The hash to be stored for a password. It takes tens of milliseconds of CPU time: authorize
+    /// the caller first.
     pub async fn hash_password(&self, password: String) -> Result<Bytes, Error> {
         self.shared.passwords.hash(password, self.host().random_bytes()).await
     }

@@ -22,7 +22,8 @@ use crate::service::{Executed, Service};
 const OWN_LEASE_TTL_S: i64 = 60;
 /// How often such a lease is renewed while its claim waits.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(OWN_LEASE_TTL_S as u64 / 3);
-/// The cost of a claim in addition to its name and value: its task, what it watches. It may outlast its request.
+/// The cost of a claim in addition to its name and value: its task, what it watches. It may outlast
+/// its request.
 const CLAIM_BYTES: usize = 8 << 10;
 
 /// What is claimed, and for which client.
@@ -54,8 +55,8 @@ impl Service {
         self.execute(request, size_bytes).await
     }
 
-    /// Creates a claim and waits until it is the holder. The claim is withdrawn if the caller gives up before. Without a lease
-    /// (0) the claim gets one of its own.
+    /// Creates a claim and waits until it is the holder. The claim is withdrawn if the caller gives
+    /// up before. Without a lease (0) the claim gets one of its own.
     pub async fn lock(&self, name: Bytes, lease: i64, value: Bytes) -> Result<Held, Error> {
         let has_own_lease = lease == 0;
         let (response, outcome) = oneshot::channel();
@@ -64,7 +65,8 @@ impl Service {
             reserved.take(CLAIM_BYTES + name.len() + value.len())?;
         }
         let mut waiter = LockWaiter { service: self.clone(), name, lease, has_own_lease, value };
-        // In a task: if the caller gives up while the claim is being written, the claim must still be removed.
+        // In a task: if the caller gives up while the claim is being written, the claim must still
+        // be removed.
         memory_budget::spawn(async move {
             let _taken = reserved;
             let mut response = response;
@@ -101,7 +103,8 @@ impl LockWaiter {
             };
             match turn {
                 Ok(true) => return Ok(claim),
-                // Its lease has ended; or an earlier call for it was given up, and has withdrawn it.
+                // Its lease has ended; or an earlier call for it was given up, and has withdrawn
+                // it.
                 Ok(false) => claim = self.claim().await.map_err(as_expired)?,
                 Err(error) => {
                     self.withdraw(&claim.claim).await;
@@ -111,8 +114,8 @@ impl LockWaiter {
         }
     }
 
-    /// Writes the claim. If it is unknown whether that was done, it is written again: the client must not leave behind a claim
-    /// of which it knows nothing.
+    /// Writes the claim. If it is unknown whether that was done, it is written again: the client
+    /// must not leave behind a claim of which it knows nothing.
     async fn claim_surely(&self) -> Result<Held, Error> {
         match self.claim().await {
             Err(error) if is_unknown(&error) => self.with_retries(|| self.claim()).await,
@@ -130,10 +133,11 @@ impl LockWaiter {
         Ok(Held { claim: Claim::of(written.response, revision), revision })
     }
 
-    /// Waits until no older claim is left, and makes sure that no other call can withdraw this one. Returns false if the claim
-    /// itself is gone.
+    /// Waits until no older claim is left, and makes sure that no other call can withdraw this one.
+    /// Returns false if the claim itself is gone.
     async fn turn(&self, Held { claim, revision }: &mut Held) -> Result<bool, Error> {
-        // This member has applied the claim: if there was no older one then, it has been the holder from the beginning.
+        // This member has applied the claim: if there was no older one then, it has been the holder
+        // from the beginning.
         let (mut state, _) = self.service.state().await?;
         loop {
             let own = RangeRequest { key: claim.key.clone(), ..RangeRequest::default() };
@@ -169,7 +173,8 @@ impl LockWaiter {
         self.service.first(state, lock::predecessor(&self.name, claim.fencing_token)).await
     }
 
-    /// Waits until one of the keys is deleted after a revision. Returns the revision of the delete, if it is known.
+    /// Waits until one of the keys is deleted after a revision. Returns the revision of the delete,
+    /// if it is known.
     async fn deletion(&self, keys: [&Bytes; 2], after: i64) -> Result<Option<i64>, Error> {
         let deletes = keys.map(|key| WatchRequest {
             key: key.clone(),
@@ -197,8 +202,8 @@ impl LockWaiter {
         Ok(self.service.read().await?.state)
     }
 
-    /// Repeats a request that may be executed twice until a leader has answered it. While there is none, the claim keeps its
-    /// place.
+    /// Repeats a request that may be executed twice until a leader has answered it. While there is
+    /// none, the claim keeps its place.
     async fn with_retries<T, F>(&self, request: impl Fn() -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
@@ -230,8 +235,8 @@ impl LockWaiter {
         }
     }
 
-    /// Withdraws a claim that no client waits for any more. On a member that stops the claim stays: the client may continue
-    /// on another member, with its place kept.
+    /// Withdraws a claim that no client waits for any more. On a member that stops the claim stays:
+    /// the client may continue on another member, with its place kept.
     async fn withdraw(&self, claim: &Claim) {
         if *self.service.shared.stopping.borrow() {
             return;
@@ -244,7 +249,8 @@ impl LockWaiter {
         }
     }
 
-    /// Whether an older claim is left, so that nobody can have been told that this one is the holder.
+    /// Whether an older claim is left, so that nobody can have been told that this one is the
+    /// holder.
     async fn waits(&self, claim: &Claim) -> bool {
         let Ok(state) = self.read().await else { return false };
         matches!(self.predecessor(claim, &state).await, Ok(Some(_)))

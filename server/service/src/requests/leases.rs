@@ -29,8 +29,9 @@ impl Service {
         Ok(Executed { response: (id, ttl_s), revision })
     }
 
-    /// Queues the renewal of a lease; the result arrives later. The caller authorizes it. If the client's stream has other renewals
-    /// in flight (`is_pipelined`), it waits for a permit: a client with many leases cannot delay one with a single lease.
+    /// Queues the renewal of a lease; the result arrives later. The caller authorizes it. If the
+    /// client's stream has other renewals in flight (`is_pipelined`), it waits for a permit: a
+    /// client with many leases cannot delay one with a single lease.
     pub async fn keep_alive(
         &self,
         lease: i64,

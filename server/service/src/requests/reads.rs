@@ -5,8 +5,9 @@ use tenure_store::{Access, Budget, KeyValue, RangeRequest, Snapshot};
 use crate::error::Error;
 use crate::service::Service;
 
-/// The limit for reads that are done and sent at once. A larger read is queued, runs on the blocking pool, and is sent in chunks.
-/// The request's own limit does not help: all keys of a range are counted.
+/// The limit for reads that are done and sent at once. A larger read is queued, runs on the
+/// blocking pool, and is sent in chunks. The request's own limit does not help: all keys of a range
+/// are counted.
 pub const AT_ONCE: Budget = Budget { keys: 1024, bytes: 256 << 10 };
 
 impl Service {

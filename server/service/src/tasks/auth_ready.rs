@@ -1,7 +1,8 @@
 //! Finds out from when on this member can authorize its callers.
 //!
-//! A member that starts has the users of its last checkpoint, or none if it joins. The entries that changed them may be in its log,
-//! where it cannot apply them yet, or elsewhere. So it authorizes nobody before it has caught up once.
+//! A member that starts has the users of its last checkpoint, or none if it joins. The entries that
+//! changed them may be in its log, where it cannot apply them yet, or elsewhere. So it authorizes
+//! nobody before it has caught up once.
 
 use std::time::Duration;
 
@@ -13,8 +14,9 @@ use crate::service::{AuthReadiness, Service};
 /// How long to wait before a read that failed is tried again.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// Sets `known` as soon as this member can authorize its callers. `has_all` says whether the state at the start had all changes of users
-/// in the log, `alone_after` how long a member must be without a leader to count as alone. `lost_count` is the number of lost values.
+/// Sets `known` as soon as this member can authorize its callers. `has_all` says whether the state
+/// at the start had all changes of users in the log, `alone_after` how long a member must be
+/// without a leader to count as alone. `lost_count` is the number of lost values.
 pub(crate) async fn run(
     service: Service,
     known: watch::Sender<AuthReadiness>,

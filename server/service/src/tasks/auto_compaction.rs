@@ -1,6 +1,7 @@
 //! The leader compacts the history from time to time, in etcd's rhythm.
 //!
-//! Every member remembers when the store had which revision, so that a new leader can go on where the former one stopped.
+//! Every member remembers when the store had which revision, so that a new leader can go on where
+//! the former one stopped.
 
 use std::collections::VecDeque;
 use std::time::Duration;

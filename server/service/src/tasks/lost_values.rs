@@ -41,13 +41,15 @@ pub(crate) async fn run(
 }
 
 impl Service {
-    /// The first of the values that this member cannot read and no other has supplied, as of their last change in number.
+    /// The first of the values that this member cannot read and no other has supplied, as of their
+    /// last change in number.
     pub fn lost_values(&self) -> Arc<[LostValue]> {
         self.shared.lost_values.borrow().clone()
     }
 
-    /// A state for a backup: compacted as far as needed to leave out lost values that are only history. If keys still have lost
-    /// values, returns those instead, since a backup must not lack keys without the operator's knowledge.
+    /// A state for a backup: compacted as far as needed to leave out lost values that are only
+    /// history. If keys still have lost values, returns those instead, since a backup must not lack
+    /// keys without the operator's knowledge.
     pub async fn without_lost_history(
         &self,
         state: Snapshot,

@@ -1,5 +1,5 @@
-//! Publishes this member's memory budget through the log. The smallest budget limits the index on all members, so that a write is
-//! refused everywhere before it exhausts the memory of any.
+//! Publishes this member's memory budget through the log. The smallest budget limits the index on
+//! all members, so that a write is refused everywhere before it exhausts the memory of any.
 
 use std::time::Duration;
 
@@ -23,7 +23,8 @@ pub(crate) async fn run(service: Service, bytes: u64) {
             sleep(RETRY).await;
             continue;
         }
-        // A state that is behind may have the right budget from an earlier start, and another one since.
+        // A state that is behind may have the right budget from an earlier start, and another one
+        // since.
         match service.member().read_replica(move |replica| correction(replica, bytes)).await {
             Ok(Some(command)) if service.execute(command.clone(), 0).await.is_ok() => {}
             Ok(None) => drop(timeout(INTERVAL, changes.next()).await),

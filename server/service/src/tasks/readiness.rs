@@ -1,7 +1,8 @@
 //! When a member is ready to serve, and how it reports that: to its supervisor and in the log.
 //!
-//! A member that restarts or joins can be far behind. It is ready when it has completed a linearizable read, and has a
-//! vote unless it waits for a manual promotion: until then its clients would wait, or be refused.
+//! A member that restarts or joins can be far behind. It is ready when it has completed a
+//! linearizable read, and has a vote unless it waits for a manual promotion: until then its clients
+//! would wait, or be refused.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,7 +69,8 @@ async fn joins(
     leadership.wait_for(|now| now.is_learner && now.leader_id.is_some()).await.map(drop)
 }
 
-/// Resolves when the member has its role and has applied everything that was written before; false if it stops.
+/// Resolves when the member has its role and has applied everything that was written before; false
+/// if it stops.
 async fn catch_up(service: &Service) -> bool {
     let mut leadership = service.shared.leadership.clone();
     loop {

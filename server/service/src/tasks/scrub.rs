@@ -1,7 +1,8 @@
-//! Looks for damaged memory from time to time: each record of the state must still be what was once written.
+//! Looks for damaged memory from time to time: each record of the state must still be what was once
+//! written.
 //!
-//! Members also compare their states all the time (docs/internals/adr/0024-consistency-check.md). But that compares sums, which do not change
-//! when a bit of an old value flips.
+//! Members also compare their states all the time (docs/internals/adr/0024-consistency-check.md).
+//! But that compares sums, which do not change when a bit of an old value flips.
 
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use tokio::time::sleep;
 
 use crate::service::Service;
 
-/// Checks all records every `interval` as long as the member runs; never if it is zero. If one is damaged, the member stops.
+/// Checks all records every `interval` as long as the member runs; never if it is zero. If one is
+/// damaged, the member stops.
 pub(crate) async fn run(
     service: Service,
     faults: mpsc::UnboundedSender<String>,

@@ -1,5 +1,5 @@
-//! Generates the secret that signs tokens after a restore. A backup has users, but no secret: otherwise everybody with an old backup
-//! could sign tokens.
+//! Generates the secret that signs tokens after a restore. A backup has users, but no secret:
+//! otherwise everybody with an old backup could sign tokens.
 
 use std::time::Duration;
 

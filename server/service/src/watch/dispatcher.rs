@@ -1,9 +1,10 @@
 //! The thread that holds all watches of this member.
 //!
-//! The event loop leaves the latest [`Changes`] in a slot and continues, so watches never delay a write. This thread takes the
-//! changes out (those of many batches at once if it is behind), finds the watches that they concern, and fills the queues
-//! of the streams that have space. What a compaction has removed is in the slot too, so that no watch ends that only this thread
-//! has kept waiting.
+//! The event loop leaves the latest [`Changes`] in a slot and continues, so watches never delay a
+//! write. This thread takes the changes out (those of many batches at once if it is behind), finds
+//! the watches that they concern, and fills the queues of the streams that have space. What a
+//! compaction has removed is in the slot too, so that no watch ends that only this thread has kept
+//! waiting.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -28,9 +29,11 @@ use crate::watch::slot::{ChangesSlot, PublishedChanges};
 const MAX_WAITING_RESPONSES: usize = 256;
 /// How many requests are handled before the thread checks for changes again.
 const MAX_COMMANDS: usize = 256;
-/// How many streams are served before the same. A stream may cost a pass over a part of the history.
+/// How many streams are served before the same. A stream may cost a pass over a part of the
+/// history.
 const MAX_SERVED: usize = 64;
-/// The most that one response counts for, so that a client can receive a full outbox of revisions of any size.
+/// The most that one response counts for, so that a client can receive a full outbox of revisions
+/// of any size.
 const MAX_CHARGE_BYTES: usize = 8 << 20;
 /// How old the number of cursors in the metrics may be.
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
@@ -41,7 +44,8 @@ struct Subscriber {
     status: Arc<StreamStatus>,
     /// The memory of the watches.
     reserved: Option<Reservation>,
-    /// Permits of requests whose responses wait: no more requests are read from the client before some are delivered.
+    /// Permits of requests whose responses wait: no more requests are read from the client before
+    /// some are delivered.
     held: Vec<OwnedSemaphorePermit>,
 }
 
@@ -114,8 +118,8 @@ impl Dispatcher {
                 // The streams see that their outboxes are closed.
                 return;
             }
-            // Before the requests: a client that has the response to its write and then starts a watch must not get the
-            // write as a new event.
+            // Before the requests: a client that has the response to its write and then starts a
+            // watch must not get the write as a new event.
             if self.changes.has_more() {
                 self.match_changes();
             }
@@ -160,7 +164,8 @@ impl Dispatcher {
         while let Some(changes) = published.pop_front() {
             self.watches.on_applied(self.pins.pin(changes, Instant::now()));
             if !published.is_empty() {
-                // A watch whose queue is full reads on in the history, of which the next changes have less.
+                // A watch whose queue is full reads on in the history, of which the next changes
+                // have less.
                 self.fill_outboxes();
             }
         }
@@ -217,7 +222,8 @@ impl Dispatcher {
         }
     }
 
-    /// Counts the watches of a stream as memory of its client. If there is none left for them, the stream ends.
+    /// Counts the watches of a stream as memory of its client. If there is none left for them, the
+    /// stream ends.
     fn count(&mut self, stream: StreamId) {
         let bytes = self.watches.watch_bytes(stream);
         let reserved =
@@ -254,7 +260,8 @@ impl Dispatcher {
         self.close(stream);
     }
 
-    /// Delivers to the streams as much as they have space for; returns whether some need another turn.
+    /// Delivers to the streams as much as they have space for; returns whether some need another
+    /// turn.
     fn fill_outboxes(&mut self) -> bool {
         for _ in 0..MAX_SERVED {
             let Some(stream) = self.watches.next_ready() else { return false };
@@ -263,7 +270,8 @@ impl Dispatcher {
         true
     }
 
-    /// Delivers to a stream as much as it has space for. If it is full, the stream reports when there is space again.
+    /// Delivers to a stream as much as it has space for. If it is full, the stream reports when
+    /// there is space again.
     fn fill(&mut self, stream: StreamId) {
         let Some(subscriber) = self.streams.get_mut(&stream) else { return };
         loop {
@@ -295,8 +303,8 @@ impl Dispatcher {
     }
 }
 
-/// Counts a response of a large revision as memory of its client: while the client does not read it, no compaction frees
-/// that revision.
+/// Counts a response of a large revision as memory of its client: while the client does not read
+/// it, no compaction frees that revision.
 fn charge(
     response: &WatchResponse,
     stream: Option<&Reservation>,

@@ -115,7 +115,8 @@ impl Hub {
     }
 }
 
-/// The sending end of a client's stream. Each request needs a call of [`Requests::ready`] before it.
+/// The sending end of a client's stream. Each request needs a call of [`Requests::ready`] before
+/// it.
 pub struct Requests {
     stream: StreamId,
     hub: Hub,
@@ -124,7 +125,8 @@ pub struct Requests {
 }
 
 impl Requests {
-    /// Waits until the stream may have another request. Not reading from the client meanwhile gives it backpressure.
+    /// Waits until the stream may have another request. Not reading from the client meanwhile gives
+    /// it backpressure.
     pub async fn ready(&mut self) -> Result<(), Error> {
         if self.permit.is_none() {
             let _unread =

@@ -1,8 +1,9 @@
 //! Bounds the deleted value files that unsent events keep open.
 //!
-//! An event refers to its value until it is sent, and a watcher may stop reading at any time. So events reach the files through a
-//! *pin*, one for each set of files, which is released some time after a file of that set was deleted. A value is then read from
-//! where it is now. If it was compacted, the stream is reset, and the client that resumes its watch is told of the compaction.
+//! An event refers to its value until it is sent, and a watcher may stop reading at any time. So
+//! events reach the files through a *pin*, one for each set of files, which is released some time
+//! after a file of that set was deleted. A value is then read from where it is now. If it was
+//! compacted, the stream is reset, and the client that resumes its watch is told of the compaction.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,7 +18,8 @@ use tokio::time::Instant;
 use crate::admission::stall_timeout::MAX_STALL;
 use crate::member::value_reader::RELEASED;
 
-/// While the deleted files take more than this, a pin lasts for [`CHECK_INTERVAL`] instead of [`MAX_STALL`].
+/// While the deleted files take more than this, a pin lasts for [`CHECK_INTERVAL`] instead of
+/// [`MAX_STALL`].
 const MAX_BYTES: u64 = 128 << 20;
 /// How often old pins are checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -73,7 +75,8 @@ impl ValueFiles for Pinned {
 #[derive(Default)]
 pub(super) struct Pins {
     current: Option<Arc<Pinned>>,
-    /// The earlier ones that events may still have, each with the time at which it was first seen to have a deleted file.
+    /// The earlier ones that events may still have, each with the time at which it was first seen
+    /// to have a deleted file.
     old: Vec<(Weak<Pin>, Option<Instant>)>,
     check_at: Option<Instant>,
 }
@@ -98,7 +101,8 @@ impl Pins {
         self.check_at
     }
 
-    /// Releases the pins whose time is over. Returns the size of the deleted files that stay open; none if no check was due.
+    /// Releases the pins whose time is over. Returns the size of the deleted files that stay open;
+    /// none if no check was due.
     pub(super) fn release(&mut self, now: Instant) -> Option<u64> {
         self.check_at.take_if(|at| *at <= now)?;
         let timeout = if self.deleted_bytes(now) > MAX_BYTES { CHECK_INTERVAL } else { MAX_STALL };

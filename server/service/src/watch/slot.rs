@@ -1,8 +1,8 @@
 //! Where the event loop leaves changes for the thread of the watches.
 //!
-//! The event loop waits for nobody, so the thread may find the changes of many batches at once. The latest [`Changes`] have them
-//! all, except for what was compacted meanwhile. So the slot also has the changes from before each compaction, until the
-//! thread has taken them.
+//! The event loop waits for nobody, so the thread may find the changes of many batches at once. The
+//! latest [`Changes`] have them all, except for what was compacted meanwhile. So the slot also has
+//! the changes from before each compaction, until the thread has taken them.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,7 +11,8 @@ use std::sync::{Arc, Mutex};
 use tenure_store::watch::Changes;
 use tokio::sync::watch;
 
-/// How many compactions the thread may be behind. If there are more, watches end that need what the first one removed.
+/// How many compactions the thread may be behind. If there are more, watches end that need what the
+/// first one removed.
 const MAX_COMPACTIONS: usize = 256;
 
 /// The event loop's side.
@@ -36,8 +37,8 @@ impl ChangesSlot {
         (ChangesSlot { published: sender, is_watched }, theirs)
     }
 
-    /// Keeps the changes from before a compaction. They are taken together with the next ones that are published. Returns the
-    /// oldest if there are too many: freeing them may take a while.
+    /// Keeps the changes from before a compaction. They are taken together with the next ones that
+    /// are published. Returns the oldest if there are too many: freeing them may take a while.
     pub(crate) fn keep(&self, before: Changes) -> Option<Changes> {
         let mut surplus = None;
         self.published.send_if_modified(|published| {
@@ -50,13 +51,15 @@ impl ChangesSlot {
         surplus
     }
 
-    /// Puts the latest changes into the slot, and returns the previous ones: freeing them may take a while.
+    /// Puts the latest changes into the slot, and returns the previous ones: freeing them may take
+    /// a while.
     pub(crate) fn publish(&self, latest: Changes) -> Changes {
         let mut latest = latest;
         self.published.send_if_modified(|published| {
             let changes = &mut published.get_mut().expect("nobody panics with the lock").latest;
             std::mem::swap(changes, &mut latest);
-            // If there are no watches, the thread is only woken to let go of what was compacted, and of old files.
+            // If there are no watches, the thread is only woken to let go of what was compacted,
+            // and of old files.
             self.is_watched.load(Ordering::Acquire)
                 || changes.compact_revision() > latest.compact_revision()
                 || !changes.has_same_files(&latest)
@@ -72,7 +75,8 @@ pub(super) struct PublishedChanges {
 }
 
 impl PublishedChanges {
-    /// Waits until something is published, which then remains to be taken; false if the event loop has ended.
+    /// Waits until something is published, which then remains to be taken; false if the event loop
+    /// has ended.
     pub(super) async fn wait(&mut self) -> bool {
         let changed = self.published.changed().await;
         if changed.is_ok() {
@@ -86,12 +90,14 @@ impl PublishedChanges {
         self.published.has_changed().unwrap_or(false)
     }
 
-    /// The changes since the last time: the latest come last, and before them those that have what was compacted.
+    /// The changes since the last time: the latest come last, and before them those that have what
+    /// was compacted.
     pub(super) fn take(&mut self) -> VecDeque<Changes> {
         let published = self.published.borrow_and_update();
         let mut published = published.lock().expect("nobody panics with the lock");
         let Published { compacted, latest } = &mut *published;
-        // What the event loop has kept since it last published is newer than the latest changes here, and comes with the next.
+        // What the event loop has kept since it last published is newer than the latest changes
+        // here, and comes with the next.
         let known = compacted.partition_point(|before| before.revision() <= latest.revision());
         compacted.drain(..known).chain([latest.clone()]).collect()
     }

@@ -13,8 +13,8 @@ use crate::tables::znodes::Tree;
 use crate::wire::Reader;
 use crate::{Alarm, ClusterCommand, Event, Lease, Permission, Revision, Store, Users};
 
-/// The content of a backup besides its keys. It is loaded as it is: the checks of requests change from version to
-/// version, and limit what a running cluster may well have reached.
+/// The content of a backup besides its keys. It is loaded as it is: the checks of requests change
+/// from version to version, and limit what a running cluster may well have reached.
 #[derive(Clone, Debug, Default)]
 pub struct Imported {
     /// See [`Lease::restored`]. One with the id 0 is left out.
@@ -33,13 +33,14 @@ pub struct Imported {
     pub tree: Tree,
     /// The index of the last entry that the state contains; 0 stands for 1.
     pub applied_index: u64,
-    /// Whether the next entry, which is the first leader's, [begins a timeline](Store::begin_timeline).
+    /// Whether the next entry, which is the first leader's, [begins a
+    /// timeline](Store::begin_timeline).
     pub begins_timeline: bool,
 }
 
-/// A store with these changes, ascending by revision, as if one entry had made all of them. Up to the compact revision (-1: never
-/// compacted) there is one pair for each key at the most. Records that could not have come about so are refused, like those of a
-/// damaged checkpoint.
+/// A store with these changes, ascending by revision, as if one entry had made all of them. Up to
+/// the compact revision (-1: never compacted) there is one pair for each key at the most. Records
+/// that could not have come about so are refused, like those of a damaged checkpoint.
 pub fn import(
     revision: i64,
     compact_revision: i64,

@@ -1,15 +1,17 @@
 //! Checkpoints: the state as a stream of bytes, and back.
 //!
-//! A [`Writer`] turns a snapshot into blocks, a [`Reader`] checks every byte of them and makes a store. The caller
-//! decides where the bytes are stored, under which name, and when they are synced. The format is described byte by byte
-//! in `docs/internals/checkpoint-format.md`.
+//! A [`Writer`] turns a snapshot into blocks, a [`Reader`] checks every byte of them and makes a
+//! store. The caller decides where the bytes are stored, under which name, and when they are
+//! synced. The format is described byte by byte in `docs/internals/checkpoint-format.md`.
 //!
-//! A checkpoint is a sequence of **parts**. The first holds the complete state at some revision; each further part
-//! holds the changes since the part before it, so that a large state that changes slowly is not written repeatedly. A
-//! part contains the tables one after another, each with its items in its own order. The caller decides which parts are
-//! combined and which are written again; the reader restores the same state in any case.
+//! A checkpoint is a sequence of **parts**. The first holds the complete state at some revision;
+//! each further part holds the changes since the part before it, so that a large state that changes
+//! slowly is not written repeatedly. A part contains the tables one after another, each with its
+//! items in its own order. The caller decides which parts are combined and which are written again;
+//! the reader restores the same state in any case.
 //!
-//! A checkpoint is useful only if a reader accepts it: a [`Verifier`] checks a part while it is being written.
+//! A checkpoint is useful only if a reader accepts it: a [`Verifier`] checks a part while it is
+//! being written.
 
 mod block;
 pub(crate) mod error;

@@ -14,7 +14,8 @@ pub(super) const MAGIC: &[u8; 8] = b"TENURECP";
 /// The version of the format.
 pub(super) const FORMAT_VERSION: u8 = 8;
 
-/// The maximum of all revisions, versions and indexes in a checkpoint, so that one may be added to any of them.
+/// The maximum of all revisions, versions and indexes in a checkpoint, so that one may be added to
+/// any of them.
 pub(crate) const MAX_COUNT: i64 = i64::MAX >> 1;
 
 /// The content of a header.
@@ -109,11 +110,12 @@ impl ItemCounts {
 
 /// The progress of reading a part.
 ///
-/// Parts are divided by revisions, so the position among the revisions is recorded here, for the table of the keys. The tree
-/// has a position of its own. The other tables are small, and each part contains them completely.
+/// Parts are divided by revisions, so the position among the revisions is recorded here, for the
+/// table of the keys. The tree has a position of its own. The other tables are small, and each part
+/// contains them completely.
 pub(crate) struct Progress {
-    /// Records up to this revision are skipped, because they are known: parts that another member wrote may begin
-    /// earlier.
+    /// Records up to this revision are skipped, because they are known: parts that another member
+    /// wrote may begin earlier.
     pub(crate) since: i64,
     /// The state contains the whole part already.
     pub(crate) is_known: bool,

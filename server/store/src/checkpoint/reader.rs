@@ -10,10 +10,11 @@ use crate::Store;
 use crate::state::State;
 use crate::wire::{DecodeError, Reader as WireReader};
 
-/// Takes the bytes of a checkpoint, one part after another, in chunks of any size. Allocates no more memory than the
-/// received bytes fill. Each part turns the state of the parts before it into the next one, whose hash must match the
-/// one in the part; dead records are dropped as a compaction would do it. A part may begin with records that earlier
-/// parts contain already, because another member may have written it: those are skipped.
+/// Takes the bytes of a checkpoint, one part after another, in chunks of any size. Allocates no
+/// more memory than the received bytes fill. Each part turns the state of the parts before it into
+/// the next one, whose hash must match the one in the part; dead records are dropped as a
+/// compaction would do it. A part may begin with records that earlier parts contain already,
+/// because another member may have written it: those are skipped.
 #[derive(Default)]
 pub struct Reader {
     /// Bytes of an incomplete block.
@@ -38,8 +39,8 @@ impl Reader {
         Self::default()
     }
 
-    /// A reader of parts that build on a state, and may repeat some of it. If the first part is complete by itself, the
-    /// state is not used.
+    /// A reader of parts that build on a state, and may repeat some of it. If the first part is
+    /// complete by itself, the state is not used.
     pub fn onto(store: Store) -> Self {
         Self { base: Some(store.into_state()), ..Self::default() }
     }
@@ -59,7 +60,8 @@ impl Reader {
         outcome
     }
 
-    /// The store, if only complete parts were read. The caller knows from the applied index whether any are missing.
+    /// The store, if only complete parts were read. The caller knows from the applied index whether
+    /// any are missing.
     pub fn finish(self) -> Result<Store, CheckpointError> {
         if let Some(failure) = self.failure {
             return Err(failure);

@@ -1,7 +1,7 @@
 //! The state that is being restored from the parts of a checkpoint, and the checks of each part.
 //!
-//! A part is applied to the state of the parts before it: each table first drops what the part does not build on, then
-//! adds its items.
+//! A part is applied to the state of the parts before it: each table first drops what the part does
+//! not build on, then adds its items.
 
 use super::error::{CheckpointError, require};
 use super::part::{Header, Progress};

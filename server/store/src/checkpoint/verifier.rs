@@ -1,8 +1,9 @@
 //! Reads a part back while it is written: a checkpoint that no reader would accept must not count.
 //!
-//! A reader would build a second state, which would take twice the memory. The verifier uses the existing state. It
-//! compares each item with the one at the same position in its table, and makes the reader's checks, except those that
-//! the table made when it added the item. It cannot notice contradictions between parts.
+//! A reader would build a second state, which would take twice the memory. The verifier uses the
+//! existing state. It compares each item with the one at the same position in its table, and makes
+//! the reader's checks, except those that the table made when it added the item. It cannot notice
+//! contradictions between parts.
 
 use bytes::{Buf, BytesMut};
 
@@ -12,7 +13,8 @@ use super::part::{Footer, Header, Progress};
 use crate::Snapshot;
 use crate::wire::{DecodeError, Reader as WireReader};
 
-/// Takes the complete blocks of one part, and compares them with the state that they should contain.
+/// Takes the complete blocks of one part, and compares them with the state that they should
+/// contain.
 pub struct Verifier {
     snapshot: Snapshot,
     since: i64,
@@ -25,7 +27,8 @@ pub struct Verifier {
 }
 
 impl Verifier {
-    /// For a part that turns the state at the revision `since` (0 for none) into that of `snapshot`.
+    /// For a part that turns the state at the revision `since` (0 for none) into that of
+    /// `snapshot`.
     pub fn new(snapshot: Snapshot, since: i64) -> Self {
         Self {
             snapshot: snapshot.for_part(since),

@@ -8,8 +8,8 @@ use crate::table::Items;
 use crate::wire::{put_signed, put_varint};
 use crate::{Cursor, Snapshot};
 
-/// The blocks of a part of a checkpoint, created on demand. Holds the snapshot, at most one additional block and one
-/// pair, and the tables' iterators.
+/// The blocks of a part of a checkpoint, created on demand. Holds the snapshot, at most one
+/// additional block and one pair, and the tables' iterators.
 pub struct Writer {
     snapshot: Snapshot,
     /// The part contains the changes after this position.
@@ -42,8 +42,8 @@ impl Writer {
         Self::of(snapshot, Cursor::default())
     }
 
-    /// Writes the part that turns the state at `since` into that of `snapshot`. It must follow parts that
-    /// end there, with an earlier applied index.
+    /// Writes the part that turns the state at `since` into that of `snapshot`. It must follow
+    /// parts that end there, with an earlier applied index.
     pub fn part(snapshot: Snapshot, since: impl Into<Cursor>) -> Self {
         let since = since.into();
         assert!(

@@ -1,7 +1,8 @@
-//! What each request needs: the permissions of its user. The rules are etcd's (`server/auth`, `etcdserver/apply`).
+//! What each request needs: the permissions of its user. The rules are etcd's (`server/auth`,
+//! `etcdserver/apply`).
 //!
-//! A command is checked by the entry that executes it, a read on the state that it reads. While users are disabled, everybody
-//! may do everything.
+//! A command is checked by the entry that executes it, a read on the state that it reads. While
+//! users are disabled, everybody may do everything.
 
 use super::Tables;
 use super::keys::interval::Interval;
@@ -32,7 +33,8 @@ pub enum Access<'a> {
     Txn(&'a TxnRequest),
     /// It asks for the keys that are attached to a lease.
     KeysOfLease(i64),
-    /// It lists the leases, which needs the right to read all keys that are attached to any of them.
+    /// It lists the leases, which needs the right to read all keys that are attached to any of
+    /// them.
     KeysOfAllLeases,
     /// It renews a lease, and so keeps the keys that are attached to it.
     Renewal(i64),
@@ -98,8 +100,8 @@ impl Tables {
             command => is_on_keys(command),
         };
         self.authorize(caller, is_on_keys, |authorizer| authorizer.command(command))?;
-        // This holds for `root` too. Another user may have revoked its lease and been granted the same id: that user could then
-        // read its kept responses, and use its serial numbers first.
+        // This holds for `root` too. Another user may have revoked its lease and been granted the
+        // same id: that user could then read its kept responses, and use its serial numbers first.
         if let Command::Sessions(once) = command
             && self.users.is_enabled()
             && let Some(lease) = self.leases.get(once.session)
@@ -110,8 +112,9 @@ impl Tables {
         Ok(())
     }
 
-    /// Whether a caller may read the keys in a response that its session has kept. The request that repeats the serial number may be
-    /// another one, and the user may have lost a role since, or be a new one of the same name.
+    /// Whether a caller may read the keys in a response that its session has kept. The request that
+    /// repeats the serial number may be another one, and the user may have lost a role since, or be
+    /// a new one of the same name.
     pub(crate) fn permit_kept_response(
         &self,
         caller: Option<&Caller>,
@@ -125,7 +128,8 @@ impl Tables {
         })
     }
 
-    /// Whether etcd executes an entry of its log for any user. It has authorized the request before that, if at all.
+    /// Whether etcd executes an entry of its log for any user. It has authorized the request before
+    /// that, if at all.
     fn is_unchecked_in_etcd(&self, caller: Option<&Caller>, command: &Command) -> bool {
         matches!(caller, Some(Caller::Etcd { .. }))
             && match command {
@@ -137,8 +141,8 @@ impl Tables {
             }
     }
 
-    /// Whether a request on a lease counts as one on keys. As in etcd, the keys are not looked at for `root`, so its
-    /// token may be older than the last change of the users.
+    /// Whether a request on a lease counts as one on keys. As in etcd, the keys are not looked at
+    /// for `root`, so its token may be older than the last change of the users.
     fn is_on_leased_keys(&self, caller: Option<&Caller>, lease: i64) -> bool {
         self.has_keys(lease) && !self.is_root(caller)
     }
@@ -187,7 +191,8 @@ impl Authorizer<'_> {
             Command::Leases(LeaseCommand::Revoke { id }) => {
                 self.covers_lease(&self.permissions.writes, *id)
             }
-            // A write renews its session. One that was begun while users were disabled is left to `root`.
+            // A write renews its session. One that was begun while users were disabled is left to
+            // `root`.
             Command::Sessions(SessionCommand { session, command, .. }) => {
                 allow(self.tables.leases.get(*session).is_none_or(|lease| lease.owner != 0))?;
                 self.covers_lease(&self.permissions.writes, *session)?;
@@ -210,8 +215,8 @@ impl Authorizer<'_> {
         allow(self.permissions.writes.cover(&Interval::parse(key, range_end)))
     }
 
-    /// A response with the previous pair is a read. A key that is attached to a lease binds the lease's other keys to it, since
-    /// a user that may write all keys of a lease may end it.
+    /// A response with the previous pair is a read. A key that is attached to a lease binds the
+    /// lease's other keys to it, since a user that may write all keys of a lease may end it.
     fn put(&self, request: &PutRequest) -> Verdict {
         self.writes(&request.key, &[])?;
         if request.prev_kv {
@@ -229,7 +234,8 @@ impl Authorizer<'_> {
         if request.prev_kv { self.reads(&request.key, &request.range_end) } else { Ok(()) }
     }
 
-    /// Both branches count, at any depth: which one is executed would tell something about the keys.
+    /// Both branches count, at any depth: which one is executed would tell something about the
+    /// keys.
     fn txn(&self, request: &TxnRequest) -> Verdict {
         let TxnRequest { compare, success, failure } = request;
         compare.iter().try_for_each(|compare| self.reads(&compare.key, &compare.range_end))?;
@@ -256,8 +262,8 @@ impl Authorizer<'_> {
         })
     }
 
-    /// Whether all keys that are attached to a lease are in a set. Takes time in proportion to the spans of the set, however
-    /// many keys there are.
+    /// Whether all keys that are attached to a lease are in a set. Takes time in proportion to the
+    /// spans of the set, however many keys there are.
     fn covers_lease(&self, spans: &Spans, lease: i64) -> Verdict {
         let mut next = self.tables.keys.leased_key_from(lease, &[]);
         while let Some(key) = next {

@@ -7,7 +7,8 @@ use crate::{
 };
 
 impl Alarms {
-    /// Whether a command may be executed while these alarms are in force. Lack of space is reported first, as in etcd.
+    /// Whether a command may be executed while these alarms are in force. Lack of space is reported
+    /// first, as in etcd.
     pub(super) fn admit(&self, command: &Command) -> Result<(), Rejection> {
         let has = |kind| self.iter().any(|alarm| alarm.kind == kind);
         if *command == Command::Cluster(ClusterCommand::NoSpace) {
@@ -25,8 +26,8 @@ impl Alarms {
 }
 
 impl Command {
-    /// What takes the place of a session's write that finds no space now. If the write was executed before, it gets the response of
-    /// that time; else it is refused.
+    /// What takes the place of a session's write that finds no space now. If the write was executed
+    /// before, it gets the response of that time; else it is refused.
     #[must_use]
     pub fn without_space(&self) -> Option<Command> {
         match self {
@@ -47,7 +48,8 @@ impl Command {
         }
     }
 
-    /// Whether it makes the state notably larger. Deletes and compactions are the way out of a full disk.
+    /// Whether it makes the state notably larger. Deletes and compactions are the way out of a full
+    /// disk.
     pub fn needs_space(&self) -> bool {
         match self {
             Command::Keys(KeyCommand::Put(_)) | Command::Leases(LeaseCommand::Grant { .. }) => true,
@@ -139,7 +141,8 @@ mod tests {
         );
         let no_space = Some(Rejection::NoSpace);
         assert_eq!(refused, [None, None, None, no_space, None, no_space]);
-        // A write that was executed before the alarm keeps its response; a refused one can be repeated later.
+        // A write that was executed before the alarm keeps its response; a refused one can be
+        // repeated later.
         assert_eq!(refusals(&mut store, [once(1, put()), once(2, put())]), [None, no_space]);
         let replaced = [once(1, put()), once(2, put())]
             .map(|write| write.without_space().expect("a session's"));

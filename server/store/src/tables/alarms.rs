@@ -24,11 +24,12 @@ pub struct Alarm {
 /// What is wrong with a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AlarmKind {
-    /// It has no space for more data: no member executes commands that add any. Raised by an operator. (Members that
-    /// notice it themselves need no alarm: see docs/internals/adr/0012-a-full-disk.md.)
+    /// It has no space for more data: no member executes commands that add any. Raised by an
+    /// operator. (Members that notice it themselves need no alarm: see
+    /// docs/internals/adr/0012-a-full-disk.md.)
     NoSpace,
-    /// The data cannot be trusted: no member executes writes. Raised by an operator, or by the leader when the states of
-    /// the members differ and no quorum agrees on one.
+    /// The data cannot be trusted: no member executes writes. Raised by an operator, or by the
+    /// leader when the states of the members differ and no quorum agrees on one.
     Corrupt,
     /// Its state differs from the one that a quorum agrees on: it stops. The others go on.
     Diverged,

@@ -1,6 +1,7 @@
 //! The table of the cluster: settings and conditions that concern all members.
 //!
-//! The version that an operator wants to downgrade the cluster to, the quota, the members' memory budgets, and the alarms.
+//! The version that an operator wants to downgrade the cluster to, the quota, the members' memory
+//! budgets, and the alarms.
 //!
 //! ```text
 //! command  = kind:u8 body                        2 downgrade: major:u8 minor:u8    3 no downgrade any more
@@ -26,18 +27,21 @@ use crate::wire::{DecodeError, Reader, put_varint};
 /// A change of the cluster as a whole.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ClusterCommand {
-    /// An operator wants to downgrade the cluster to this version; to none any more, if there is none.
+    /// An operator wants to downgrade the cluster to this version; to none any more, if there is
+    /// none.
     Downgrade(Option<ApiVersion>),
     /// An alarm is in force from here on. If there are too many, it is ignored.
     Raise(Alarm),
     /// An alarm is not in force any more; nothing changes if it was not.
     Disarm(Alarm),
-    /// Stands for a write that found no space, and is refused for that. In a session, a response that was kept comes first.
+    /// Stands for a write that found no space, and is refused for that. In a session, a response
+    /// that was kept comes first.
     NoSpace,
-    /// From here on puts are refused while the state takes more than this many bytes, which are not 0.
+    /// From here on puts are refused while the state takes more than this many bytes, which are
+    /// not 0.
     SetQuota(Option<u64>),
-    /// From here on puts and lease grants are refused while the [index](crate::Store::index_bytes) takes more than two thirds of the
-    /// smallest budget.
+    /// From here on puts and lease grants are refused while the [index](crate::Store::index_bytes)
+    /// takes more than two thirds of the smallest budget.
     SetMemoryBudget {
         /// The id of the member.
         member: u64,
@@ -176,8 +180,9 @@ fn take_version(reader: &mut Reader<'_>) -> Result<ApiVersion, DecodeError> {
     Ok(ApiVersion { major: reader.byte("version")?, minor: reader.byte("version")? })
 }
 
-/// The items of the table in a checkpoint: the target of a downgrade, if there is one, then the alarms, then the quota, if there
-/// is one, then the budgets, and last whether a timeline is awaited.
+/// The items of the table in a checkpoint: the target of a downgrade, if there is one, then the
+/// alarms, then the quota, if there is one, then the budgets, and last whether a timeline is
+/// awaited.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Item {
     Downgrade(ApiVersion),

@@ -1,12 +1,13 @@
 //! The table of the leases: how long each lasts, and when it expires if it is not renewed.
 //!
-//! Time is the cluster's clock, as recorded in the entries of the log: a lease is granted, renewed and ended by
-//! entries, each at the time at which its leader created it. So all members agree. A change of leader does not shorten
-//! a lease, and prolongs it at most by the time without a leader. No lease ends too early: an entry that expires leases
-//! affects only those that are over by the entry's own time, whichever leader proposed it.
+//! Time is the cluster's clock, as recorded in the entries of the log: a lease is granted, renewed
+//! and ended by entries, each at the time at which its leader created it. So all members agree. A
+//! change of leader does not shorten a lease, and prolongs it at most by the time without a leader.
+//! No lease ends too early: an entry that expires leases affects only those that are over by the
+//! entry's own time, whichever leader proposed it.
 //!
-//! The keys that are attached to a lease are tracked by the table of the keys (`keys/state.rs`), from which they are
-//! derived.
+//! The keys that are attached to a lease are tracked by the table of the keys (`keys/state.rs`),
+//! from which they are derived.
 //!
 //! ```text
 //! command  = kind:u8 body         1 grant: id ttl_s   2 revoke: id   3 renew: count id…   4 expire: count id…
@@ -39,8 +40,8 @@ pub struct Lease {
     pub ttl_s: i64,
     /// When it expires if it is not renewed, by the cluster's clock, in microseconds.
     pub end_us: u64,
-    /// A hash of the name of the user who has granted it; 0 if it was granted while users were disabled. Two values
-    /// mark a lease that [`is_restored`](Self::is_restored).
+    /// A hash of the name of the user who has granted it; 0 if it was granted while users were
+    /// disabled. Two values mark a lease that [`is_restored`](Self::is_restored).
     pub owner: u64,
 }
 
@@ -50,7 +51,8 @@ const RESTORED: u64 = u64::MAX;
 const FENCED: u64 = u64::MAX - 1;
 
 impl Lease {
-    /// A lease from a backup, with its full TTL: it may have been renewed since. The clock of the restored cluster begins at 0.
+    /// A lease from a backup, with its full TTL: it may have been renewed since. The clock of the
+    /// restored cluster begins at 0.
     pub fn restored(id: i64, ttl_s: i64) -> Lease {
         Lease { id, ttl_s: ttl_s.min(MAX_TTL_S), end_us: end_of(ttl_s, 0), owner: RESTORED }
     }
@@ -67,7 +69,8 @@ impl Lease {
         self.owner == FENCED
     }
 
-    /// Whether it is older than a restore or a forced new cluster. Which writes it has made as a session is not known then, so it can make no more.
+    /// Whether it is older than a restore or a forced new cluster. Which writes it has made as a
+    /// session is not known then, so it can make no more.
     pub fn is_restored(&self) -> bool {
         self.owner == RESTORED || self.owner == FENCED
     }
@@ -104,7 +107,8 @@ pub enum LeaseCommand {
         /// The leases.
         ids: Vec<i64>,
     },
-    /// Ends those of these leases that have expired, and deletes the keys that are attached to them.
+    /// Ends those of these leases that have expired, and deletes the keys that are attached to
+    /// them.
     Expire {
         /// The leases.
         ids: Vec<i64>,
@@ -123,7 +127,8 @@ pub enum LeaseResponse {
     },
     /// To a revocation, and the end of leases: it was done.
     Done,
-    /// To a renewal: how long each of the leases lasts, in seconds; 0 for one that does not exist or is fenced.
+    /// To a renewal: how long each of the leases lasts, in seconds; 0 for one that does not exist
+    /// or is fenced.
     Renewed(Vec<i64>),
 }
 

@@ -1,15 +1,18 @@
 //! The tables of the state, and the list of them.
 //!
-//! Each table has its own directory or file: its commands and responses, how they are applied, their encoding, the table's
-//! part of the state hash, its items in a checkpoint, its invariants. Only this file lists all tables. To add one:
+//! Each table has its own directory or file: its commands and responses, how they are applied,
+//! their encoding, the table's part of the state hash, its items in a checkpoint, its invariants.
+//! Only this file lists all tables. To add one:
 //!
 //! 1. Write its directory, with an `impl` of [`Table`] in it.
-//! 2. Here, give it a number and a field, add it to [`Tables::all`] and [`Tables::all_mut`] and to [`Command`] and
-//!    [`Response`]. The compiler reports what else is missing: an arm in each `match`, most of them in this file.
+//! 2. Here, give it a number and a field, add it to [`Tables::all`] and [`Tables::all_mut`] and to
+//!    [`Command`] and [`Response`]. The compiler reports what else is missing: an arm in each
+//!    `match`, most of them in this file.
 //! 3. Export its public types in `lib.rs`.
 //!
-//! The hash of the state, the reader, the writer and the verifier of checkpoints and the invariants use [`Tables::all`]
-//! and need no change. If a table needs another one, as leases and keys do, [`Tables::apply`] passes it.
+//! The hash of the state, the reader, the writer and the verifier of checkpoints and the invariants
+//! use [`Tables::all`] and need no change. If a table needs another one, as leases and keys do,
+//! [`Tables::apply`] passes it.
 
 pub(crate) mod access;
 mod admission;
@@ -106,7 +109,8 @@ impl Tables {
             + tree.size_bytes()
     }
 
-    /// The approximate size without the values that may be in files. Deletes are never refused, so their tombstones count in advance.
+    /// The approximate size without the values that may be in files. Deletes are never refused, so
+    /// their tombstones count in advance.
     pub(crate) fn index_bytes(&self) -> u64 {
         self.size_bytes() - self.keys.movable_value_bytes() + self.keys.future_tombstone_bytes()
     }
@@ -116,8 +120,8 @@ impl Tables {
         self.cluster.index_limit_bytes().is_some_and(|limit_bytes| self.index_bytes() > limit_bytes)
     }
 
-    /// While a table of a later version is empty, it does not count: members of both versions have the same state then, and
-    /// can compare it.
+    /// While a table of a later version is empty, it does not count: members of both versions have
+    /// the same state then, and can compare it.
     pub(crate) fn hash_into(&self, hasher: Hasher) -> Hasher {
         let counts =
             |(number, table): &(u8, &dyn Table)| *number <= LEASES || table.item_count() != Some(0);
@@ -126,8 +130,8 @@ impl Tables {
         })
     }
 
-    /// Applies a command that has passed [`check`], if its caller may have it executed. A rejected command changes nothing
-    /// (except what is kept of its session).
+    /// Applies a command that has passed [`check`], if its caller may have it executed. A rejected
+    /// command changes nothing (except what is kept of its session).
     pub(crate) fn execute(
         &mut self,
         command: &Command,
@@ -146,7 +150,8 @@ impl Tables {
             let left_bytes = limit_bytes.checked_sub(self.index_bytes());
             applying.space_bytes = applying.space_bytes.min(left_bytes);
         }
-        // A session's write may have been executed before, when there was no alarm. In a batch on znodes, only some requests may fail.
+        // A session's write may have been executed before, when there was no alarm. In a batch on
+        // znodes, only some requests may fail.
         if !matches!(command, Command::Sessions(_) | Command::Znodes(_)) {
             self.cluster.alarms().admit(command)?;
         }
@@ -189,7 +194,8 @@ impl Tables {
         }
     }
 
-    /// Executes a session's write, unless that was done before: then it gets the response of the first time.
+    /// Executes a session's write, unless that was done before: then it gets the response of the
+    /// first time.
     fn apply_once(
         &mut self,
         caller: Option<&Caller>,
@@ -221,7 +227,8 @@ impl Tables {
             Err(Rejection::Unreadable(_)) => return result,
             Err(_) => {}
         }
-        // It may have ended its own session. A write that found no space can be repeated when there is some.
+        // It may have ended its own session. A write that found no space can be repeated when there
+        // is some.
         if self.leases.contains(*session) && !matches!(result, Err(Rejection::NoSpace)) {
             self.sessions.keep(*session, *serial, self.keys.revision(), &result);
         }
@@ -287,7 +294,8 @@ impl Tables {
             })
     }
 
-    /// Whether applying the command may take more work than `keys` small keys do, or read from a disk.
+    /// Whether applying the command may take more work than `keys` small keys do, or read from a
+    /// disk.
     pub(crate) fn is_heavy(&self, command: &Command, keys: usize, keeps_response: bool) -> bool {
         match command {
             Command::Keys(command) => command.is_heavy(&self.keys, keys, keeps_response),
@@ -316,7 +324,8 @@ pub enum Command {
     Keys(KeyCommand),
     /// On leases, and the keys that are attached to them.
     Leases(LeaseCommand),
-    /// Another command, sent with a session and a serial number so that it is executed once. The response is that command's.
+    /// Another command, sent with a session and a serial number so that it is executed once. The
+    /// response is that command's.
     Sessions(SessionCommand),
     /// On users and roles.
     Users(UserCommand),
@@ -394,10 +403,11 @@ const FORMAT_VERSION: u8 = 2;
 ///                                             4 sessions, 5 users, 7 znodes; or 6 and a caller
 /// ```
 ///
-/// Each table defines its own kinds and bodies (`cluster.rs`, `keys/codec.rs`, `leases.rs`). Counts, lengths and ids
-/// are variable-length numbers, revisions, limits and leases signed ones; byte strings carry their length. Every
-/// command has one encoding, except that numbers may have unnecessary zero bytes. Decoding shares the memory of the
-/// entry and allocates in proportion to its size, whatever it contains.
+/// Each table defines its own kinds and bodies (`cluster.rs`, `keys/codec.rs`, `leases.rs`).
+/// Counts, lengths and ids are variable-length numbers, revisions, limits and leases signed ones;
+/// byte strings carry their length. Every command has one encoding, except that numbers may have
+/// unnecessary zero bytes. Decoding shares the memory of the entry and allocates in proportion to
+/// its size, whatever it contains.
 impl Command {
     /// Appends the command's bytes to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {

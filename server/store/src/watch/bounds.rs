@@ -7,9 +7,11 @@ pub struct WatchBounds {
     pub queue_bytes: usize,
     /// Watches also continue as cursors while this many bytes are queued for all streams together…
     pub all_queues_bytes: usize,
-    /// …except for a stream with less than this, so that stalled clients do not hold up those that read.
+    /// …except for a stream with less than this, so that stalled clients do not hold up those that
+    /// read.
     pub own_queue_bytes: usize,
-    /// The limit of a stream's queue in responses; or one for each watch, if there are more of them.
+    /// The limit of a stream's queue in responses; or one for each watch, if there are more of
+    /// them.
     pub queue_responses: usize,
     /// A response of this size is only extended to complete a revision.
     pub response_bytes: usize,
@@ -19,14 +21,16 @@ pub struct WatchBounds {
     pub pass_records: usize,
     /// Cursors continue when the queue is empty, or after this many responses of other watches.
     pub pass_interval: usize,
-    /// A revision with more changes than this is large: watches share it instead of having lists of its events.
+    /// A revision with more changes than this is large: watches share it instead of having lists of
+    /// its events.
     pub revision_changes: usize,
     /// So is one with further changes after this many pairs of a watch and a change.
     pub revision_pairs: usize,
 }
 
 impl Default for WatchBounds {
-    /// A megabyte per stream, 64 for all, and etcd's limits of 128 responses and 2 MiB per fragment.
+    /// A megabyte per stream, 64 for all, and etcd's limits of 128 responses and 2 MiB per
+    /// fragment.
     fn default() -> WatchBounds {
         WatchBounds {
             queue_bytes: 1 << 20,

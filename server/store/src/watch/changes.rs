@@ -6,8 +6,9 @@ use crate::tables::keys::bases::Bases;
 use crate::tables::keys::history::History;
 use crate::tables::keys::record::Record;
 
-/// The changes of keys in a state. A clone only costs a few counters. It keeps records that are compacted later, but
-/// does not make writes more expensive: the map of the present keys is not part of it.
+/// The changes of keys in a state. A clone only costs a few counters. It keeps records that are
+/// compacted later, but does not make writes more expensive: the map of the present keys is not
+/// part of it.
 #[derive(Clone, Debug, Default)]
 pub struct Changes {
     history: History,

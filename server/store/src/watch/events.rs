@@ -47,7 +47,8 @@ impl Events {
         }
     }
 
-    /// Keeps the first events, about `max_bytes` of them but at least one, and returns the others if there are any.
+    /// Keeps the first events, about `max_bytes` of them but at least one, and returns the others
+    /// if there are any.
     pub fn split_off(&mut self, max_bytes: usize) -> Option<Events> {
         let mut bytes = 0;
         let fits = |event: &EventRef<'_>| {
@@ -74,13 +75,15 @@ impl Events {
         }
     }
 
-    /// If they are part of a large revision, their share of its memory among all responses that have it now, in bytes.
+    /// If they are part of a large revision, their share of its memory among all responses that
+    /// have it now, in bytes.
     pub fn share_of_large_revision(&self) -> Option<usize> {
         self.parts().1.map(|view| view.kept_bytes() / view.holders())
     }
 }
 
-/// Events with stored values are no longer shared with other watches afterwards. [Split](Events::split_off) large ones first.
+/// Events with stored values are no longer shared with other watches afterwards.
+/// [Split](Events::split_off) large ones first.
 impl HasValues for Events {
     fn for_each_value(&mut self, visit: &mut dyn FnMut(&mut Value)) {
         if matches!(self.0, Source::Large(_)) && !self.is_loaded() {

@@ -1,9 +1,10 @@
 //! Finds the intervals that contain a key: an interval tree.
 //!
-//! An AVL tree by the interval's start (then its end): the heights of siblings differ by one at most. So the depth is
-//! logarithmic, whatever intervals clients choose, and the functions here can recurse. Each node knows the largest end
-//! below it (Cormen et al., *Introduction to Algorithms*, "Interval trees"), so a lookup visits only its results and a
-//! logarithmic number of other nodes for each. Intervals of a single key are in a separate map.
+//! An AVL tree by the interval's start (then its end): the heights of siblings differ by one at
+//! most. So the depth is logarithmic, whatever intervals clients choose, and the functions here can
+//! recurse. Each node knows the largest end below it (Cormen et al., *Introduction to Algorithms*,
+//! "Interval trees"), so a lookup visits only its results and a logarithmic number of other nodes
+//! for each. Intervals of a single key are in a separate map.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,8 +36,8 @@ pub(crate) enum KeyRange {
 }
 
 impl KeyRange {
-    /// Reads a key and a range end as etcd does: no end means the key alone, a zero byte means no bound. None if it is
-    /// empty.
+    /// Reads a key and a range end as etcd does: no end means the key alone, a zero byte means no
+    /// bound. None if it is empty.
     pub(crate) fn parse(key: Bytes, range_end: Bytes) -> Option<KeyRange> {
         match &range_end[..] {
             [] => Some(KeyRange::Point(key)),

@@ -1,8 +1,8 @@
 //! A revision with many changes, which all watches share.
 //!
-//! A list of events for each watch would cost the product of two numbers that clients choose: 2,000 watches of a prefix
-//! with 300,000 keys are 600 million pairs. Here a watch has only a view of the revision, and its events are created
-//! while they are sent.
+//! A list of events for each watch would cost the product of two numbers that clients choose: 2,000
+//! watches of a prefix with 300,000 keys are 600 million pairs. Here a watch has only a view of the
+//! revision, and its events are created while they are sent.
 
 use std::ops::Range;
 use std::sync::Arc;

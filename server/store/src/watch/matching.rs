@@ -21,8 +21,8 @@ impl<'a, T: Copy + Ord> Matches<'a, T> {
         Matches { records: Vec::new(), pairs: Vec::new() }
     }
 
-    /// Takes the changes of `revision`, which come next in `history`. Returns their number; or none, in the middle of
-    /// them, if the revision is too large to be handled pair by pair.
+    /// Takes the changes of `revision`, which come next in `history`. Returns their number; or
+    /// none, in the middle of them, if the revision is too large to be handled pair by pair.
     pub(super) fn find(
         &mut self,
         revision: i64,

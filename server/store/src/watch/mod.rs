@@ -1,14 +1,16 @@
 //! Watches: notifying clients of changes.
 //!
-//! [`Watches`] holds all watches of one member. It receives the [`Changes`] after entries are applied, and finds the
-//! interested watches by their key intervals (each change is looked up once, however many watches there are). It puts
-//! the responses into a bounded queue for each stream. If there is no space, a watch becomes a *cursor*: it remembers
-//! only the revision at which it continues, and reads the history when its stream has space again. So a slow reader
-//! costs only a number. A revision with many changes is not looked up change by change: all watches share it.
-//! The guarantees for each watch: events come in the order of their revisions, each once and without gaps. All events
-//! of one revision are in one response. Every response names a revision up to which all events have been
-//! sent, except the one that says that some were compacted.
-//! This module does not know sockets, protobuf, when a stream has space, or which client may watch which keys.
+//! [`Watches`] holds all watches of one member. It receives the [`Changes`] after entries are
+//! applied, and finds the interested watches by their key intervals (each change is looked up once,
+//! however many watches there are). It puts the responses into a bounded queue for each stream. If
+//! there is no space, a watch becomes a *cursor*: it remembers only the revision at which it
+//! continues, and reads the history when its stream has space again. So a slow reader costs only a
+//! number. A revision with many changes is not looked up change by change: all watches share it.
+//! The guarantees for each watch: events come in the order of their revisions, each once and
+//! without gaps. All events of one revision are in one response. Every response names a revision up
+//! to which all events have been sent, except the one that says that some were compacted. This
+//! module does not know sockets, protobuf, when a stream has space, or which client may watch which
+//! keys.
 
 mod bounds;
 mod changes;
@@ -76,8 +78,9 @@ impl WatchFilter {
 /// A response on a stream.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WatchResponse {
-    /// With this response, all changes up to this revision have been sent to the watch (or to all watches of the
-    /// stream). None in the response to a watch whose start was compacted, as in etcd.
+    /// With this response, all changes up to this revision have been sent to the watch (or to all
+    /// watches of the stream). None in the response to a watch whose start was compacted, as in
+    /// etcd.
     pub revision: Option<i64>,
     /// The watch; [`ALL_WATCHES`] if the response is not about a single one.
     pub watch_id: i64,

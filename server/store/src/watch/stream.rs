@@ -21,7 +21,8 @@ pub(super) enum Position {
     Cursor { next: i64 },
 }
 
-/// What a watch takes in addition to its keys, here and in the index of all watches: a measured average.
+/// What a watch takes in addition to its keys, here and in the index of all watches: a measured
+/// average.
 const WATCH_BYTES: usize = 512;
 
 /// One watch.
@@ -69,8 +70,9 @@ struct Form {
 #[derive(Clone, Debug)]
 enum Queued {
     Said(WatchResponse),
-    /// One response for each of these watches. As long as none of them is sent, later changes are added: a client that is
-    /// behind gets few large responses, and those of one revision stay in the order of the watches.
+    /// One response for each of these watches. As long as none of them is sent, later changes are
+    /// added: a client that is behind gets few large responses, and those of one revision stay in
+    /// the order of the watches.
     Changes(BTreeMap<i64, Pending>),
 }
 
@@ -133,8 +135,9 @@ impl Stream {
         Some(id)
     }
 
-    /// Appends a response to the queue. The number of these responses depends on the client's requests, which the
-    /// caller limits; notifications of progress only go to clients that have nothing else to read.
+    /// Appends a response to the queue. The number of these responses depends on the client's
+    /// requests, which the caller limits; notifications of progress only go to clients that have
+    /// nothing else to read.
     pub(super) fn say(&mut self, revision: Option<i64>, watch_id: i64, body: WatchBody) {
         self.queued_words += 1;
         self.queued_responses += 1;
@@ -170,7 +173,8 @@ impl Stream {
         self.queue.is_empty()
     }
 
-    /// The last response of a watch, if changes up to the revision `until` can be added to it. A revision is never split.
+    /// The last response of a watch, if changes up to the revision `until` can be added to it. A
+    /// revision is never split.
     fn extendable(
         &mut self,
         watch_id: i64,
@@ -186,8 +190,8 @@ impl Stream {
         batch.get_mut(&watch_id).filter(|last| fits(last))
     }
 
-    /// Queues a change for a live watch. Without space, here or in general, the watch becomes a cursor; but a revision is
-    /// never reported partially.
+    /// Queues a change for a live watch. Without space, here or in general, the watch becomes a
+    /// cursor; but a revision is never reported partially.
     pub(super) fn push_live(
         &mut self,
         watch_id: i64,
@@ -223,7 +227,8 @@ impl Stream {
         self.watches.values().any(Watch::wants_previous)
     }
 
-    /// Queues a large revision for the live watches that it concerns; without space they become cursors.
+    /// Queues a large revision for the live watches that it concerns; without space they become
+    /// cursors.
     pub(super) fn push_large(
         &mut self,
         revision: i64,
@@ -284,7 +289,8 @@ impl Stream {
         }
     }
 
-    /// Whether the cursors continue now. They do not wait forever behind watches whose keys change all the time.
+    /// Whether the cursors continue now. They do not wait forever behind watches whose keys change
+    /// all the time.
     pub(super) fn is_pass_due(&self, bounds: &WatchBounds) -> bool {
         self.cursors > 0 && (self.queue.is_empty() || self.sent_since_pass >= bounds.pass_interval)
     }
@@ -324,7 +330,8 @@ impl Stream {
         }
     }
 
-    /// Removes a watch. Its queued responses are still sent, because later progress responses include them.
+    /// Removes a watch. Its queued responses are still sent, because later progress responses
+    /// include them.
     pub(super) fn remove(&mut self, watch_id: i64) -> Option<Watch> {
         let watch = self.watches.remove(&watch_id)?;
         self.watch_bytes -= watch.bytes();
@@ -348,8 +355,8 @@ impl Stream {
         }
     }
 
-    /// Advances the cursors, all in one pass over the history, and queues the changes that were found. Removes and
-    /// returns the watches whose next revision was compacted.
+    /// Advances the cursors, all in one pass over the history, and queues the changes that were
+    /// found. Removes and returns the watches whose next revision was compacted.
     pub(super) fn catch_up(
         &mut self,
         changes: &Changes,
@@ -387,7 +394,8 @@ impl Stream {
         over
     }
 
-    /// The changes from `next` on are not available one by one: live watches become cursors and read the history.
+    /// The changes from `next` on are not available one by one: live watches become cursors and
+    /// read the history.
     pub(super) fn make_cursors(&mut self, next: i64, revision: i64) {
         for watch in self.watches.values_mut() {
             if let Position::Live { from } = watch.position
@@ -406,8 +414,8 @@ impl Stream {
         })
     }
 
-    /// The changes for the cursors from `from` on, and the last revision that was searched (completely). A large
-    /// revision has a pass of its own.
+    /// The changes for the cursors from `from` on, and the last revision that was searched
+    /// (completely). A large revision has a pass of its own.
     fn search(
         &self,
         from: i64,

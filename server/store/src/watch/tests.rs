@@ -299,8 +299,8 @@ fn concerns(request: &WatchRequest, event: &WatchEvent) -> bool {
     is_wanted && range.contains(&event.kv.key)
 }
 
-/// Ordered, unique, reliable, atomic, bookmarkable: the received events are exactly those up to the response's
-/// revision.
+/// Ordered, unique, reliable, atomic, bookmarkable: the received events are exactly those up to the
+/// response's revision.
 fn check_events(
     client: &mut Client,
     events: &[WatchEvent],
@@ -423,7 +423,8 @@ fn slow_readers_share_a_queue_limit_and_miss_no_events() {
         };
         let _ = store.apply(index, &Command::Keys(KeyCommand::Put(put)));
         watches.on_applied(store.changes());
-        // Each stream has space for one event in any case. Those of one revision share their memory.
+        // Each stream has space for one event in any case. Those of one revision share their
+        // memory.
         assert!(watches.queued_bytes() <= MAX_BYTES + streams.len() * 100_100);
     }
     for &stream in &streams {

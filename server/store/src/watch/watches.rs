@@ -78,7 +78,7 @@ impl Watches {
         self.changes.revision()
     }
 
-    // ---- Streams ------------------------------------------------------------------------------------
+    // ---- Streams --------------------------------------------------------------------------------
 
     /// Opens a stream.
     pub fn open(&mut self, stream: StreamId) {
@@ -95,8 +95,8 @@ impl Watches {
         }
     }
 
-    /// How many queued responses of the stream have no changes. Nearly all of them answer requests: if there are too many,
-    /// the caller should read no more requests.
+    /// How many queued responses of the stream have no changes. Nearly all of them answer requests:
+    /// if there are too many, the caller should read no more requests.
     pub fn waiting_responses(&self, stream: StreamId) -> usize {
         self.streams.get(&stream).map_or(0, Stream::words)
     }
@@ -159,8 +159,8 @@ impl Watches {
         self.announce(stream);
     }
 
-    /// Requests a progress response for all watches of the stream: it comes when they have received all changes.
-    /// Without watches there is no response.
+    /// Requests a progress response for all watches of the stream: it comes when they have received
+    /// all changes. Without watches there is no response.
     pub fn request_progress(&mut self, stream: StreamId) {
         let Some(it) = self.streams.get_mut(&stream) else { return };
         it.wants_progress = !it.watches.is_empty();
@@ -168,12 +168,13 @@ impl Watches {
         self.announce(stream);
     }
 
-    /// To be called at intervals: reports the current revision to watches that requested it and had no response since
-    /// the last call.
+    /// To be called at intervals: reports the current revision to watches that requested it and had
+    /// no response since the last call.
     pub fn notify_progress(&mut self) {
         let revision = self.revision();
         let mut spoken = Vec::new();
-        // A client that has responses to read is not quiet. Nor may they pile up for one that reads nothing.
+        // A client that has responses to read is not quiet. Nor may they pile up for one that reads
+        // nothing.
         for (&id, stream) in self.streams.iter_mut().filter(|(_, stream)| stream.queue_is_empty()) {
             let mut quiet = Vec::new();
             for (&watch_id, watch) in
@@ -197,16 +198,18 @@ impl Watches {
         }
     }
 
-    // ---- Changes ------------------------------------------------------------------------------------
+    // ---- Changes --------------------------------------------------------------------------------
 
-    /// Entries have been applied, or the state was replaced by another one. If changes were compacted since the last call,
-    /// those from before the compaction come first, or else the watches that need them end.
+    /// Entries have been applied, or the state was replaced by another one. If changes were
+    /// compacted since the last call, those from before the compaction come first, or else the
+    /// watches that need them end.
     pub fn on_applied(&mut self, changes: Changes) {
         let seen = self.revision();
         assert!(changes.revision() >= seen, "the state never goes back");
         self.changes = changes;
         if self.changes.compact_revision() > seen + 1 {
-            // Changes in between were compacted: watches that needed them will end with a response that says so.
+            // Changes in between were compacted: watches that needed them will end with a response
+            // that says so.
             self.make_all_cursors(seen + 1);
         } else {
             self.match_from(seen + 1);
@@ -222,7 +225,8 @@ impl Watches {
         }
     }
 
-    /// Reports the changes from `from` on to the watches, revision by revision, the watches of a stream in order.
+    /// Reports the changes from `from` on to the watches, revision by revision, the watches of a
+    /// stream in order.
     fn match_from(&mut self, from: i64) {
         if self.is_empty() {
             return;
@@ -269,7 +273,8 @@ impl Watches {
         of_revision.clear();
     }
 
-    /// Reports a large revision. It takes its memory once, so either all streams have space for it in general, or none.
+    /// Reports a large revision. It takes its memory once, so either all streams have space for it
+    /// in general, or none.
     fn tell_large(&mut self, revision: i64) {
         let with_previous = self.streams.values().any(Stream::wants_previous);
         let large = self.large.get(&self.changes, revision, with_previous);
@@ -294,10 +299,10 @@ impl Watches {
         }
     }
 
-    // ---- Responses ----------------------------------------------------------------------------------
+    // ---- Responses ------------------------------------------------------------------------------
 
-    /// A stream that has something to send. Each is returned once, until [`Watches::next_response`] has returned none
-    /// for it.
+    /// A stream that has something to send. Each is returned once, until [`Watches::next_response`]
+    /// has returned none for it.
     pub fn next_ready(&mut self) -> Option<StreamId> {
         let stream = self.ready.pop_front()?;
         if let Some(it) = self.streams.get_mut(&stream) {
@@ -311,8 +316,9 @@ impl Watches {
         self.streams.get(&stream).is_some_and(Stream::has_something)
     }
 
-    /// The next response on a stream that has space. None if there is nothing to send now; if a pass over the history has
-    /// found nothing and another one is needed, it is the stream's turn again after the others.
+    /// The next response on a stream that has space. None if there is nothing to send now; if a
+    /// pass over the history has found nothing and another one is needed, it is the stream's turn
+    /// again after the others.
     pub fn next_response(&mut self, stream: StreamId) -> Option<WatchResponse> {
         let it = self.streams.get_mut(&stream)?;
         self.queued_bytes -= it.queued_bytes();

@@ -15,7 +15,8 @@ fn put(key: &str, value: Vec<u8>) -> Command {
     })
 }
 
-/// A little of everything: removed members, history, records left by a compaction, a tombstone at its revision.
+/// A little of everything: removed members, history, records left by a compaction, a tombstone at
+/// its revision.
 fn small_store() -> Store {
     let commands = [
         "put k=a v=1",
@@ -190,8 +191,8 @@ fn counters_that_would_overflow_are_rejected() {
         let body = block(2, 1, &[b"\x02\x01", put].concat());
         reader.push(&header).and_then(|()| reader.push(&body)).expect_err("a number is too large")
     };
-    // Revision 2 as a signed number is 4. A put (kind 1 in table 2): main, sub, key, create revision, version, lease,
-    // value.
+    // Revision 2 as a signed number is 4. A put (kind 1 in table 2): main, sub, key, create
+    // revision, version, lease, value.
     let put = |sub: &[u8], version: &[u8]| [&[4], sub, b"\x01k", &[4], version, &[0, 0]].concat();
     let sound = put(&[0], &[2]);
     for (header, put, why) in [
@@ -212,11 +213,12 @@ fn counters_that_would_overflow_are_rejected() {
     reader.push(&block(2, 1, &[b"\x02\x01", &sound[..]].concat())).expect("a put as it should be");
 }
 
-/// This applies to the first part: a later one may supersede records of an earlier one, and must contain deletes.
+/// This applies to the first part: a later one may supersede records of an earlier one, and must
+/// contain deletes.
 #[test]
 fn what_a_compaction_drops_is_not_in_the_first_part() {
-    // Index 9, revision 5, compacted there; as a signed, revision 2 is 4. A put: table, kind, main, sub, key, create
-    // revision, version, lease, value.
+    // Index 9, revision 5, compacted there; as a signed, revision 2 is 4. A put: table, kind, main,
+    // sub, key, create revision, version, lease, value.
     let header = block(1, 0, &[&b"TENURECP\x07\x00"[..], &[9, 10, 10]].concat());
     let put = |main: u8| [2, 1, main, 0, 1, b'k', 4, 2, 0, 0];
     let delete = [2, 2, 6, 0, 1, b'k'];
@@ -226,7 +228,8 @@ fn what_a_compaction_drops_is_not_in_the_first_part() {
         (1, delete.to_vec(), "a tombstone should have been compacted"),
     ] {
         let blocks = [header.clone(), block(2, 1, &items)].concat();
-        // One table, its number, how many items it has, a hash that is not looked at any more, and the checksum.
+        // One table, its number, how many items it has, a hash that is not looked at any more, and
+        // the checksum.
         let footer = [&[1, 2, count][..], &[0; 8], &crc32c::crc32c(&blocks).to_le_bytes()].concat();
         let bytes = [blocks, block(3, 2, &footer)].concat();
         assert_eq!(restore(&bytes).err(), Some(CheckpointError::Invalid { why }));

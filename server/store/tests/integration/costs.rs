@@ -1,4 +1,5 @@
-//! What one entry may cost: its effect on the size of the state, the memory to apply it, and the work done inline.
+//! What one entry may cost: its effect on the size of the state, the memory to apply it, and the
+//! work done inline.
 
 use bytes::Bytes;
 use proptest::collection::vec;
@@ -57,7 +58,8 @@ fn in_session(command: Command) -> Command {
     Command::Sessions(SessionCommand { session: LEASE, serial: 1, command: Box::new(command) })
 }
 
-/// Small entries with large effects: runs of copies, of reads between writes, and of deletes, on different keys.
+/// Small entries with large effects: runs of copies, of reads between writes, and of deletes, on
+/// different keys.
 fn amplifying() -> impl Strategy<Value = Command> {
     let run = (0..4_u8, prop_oneof![0..4_usize, 0..KEYS / 4]);
     (vec(run, 1..4), any::<bool>()).prop_map(|(runs, has_session)| {
@@ -102,7 +104,8 @@ fn the_costs_of_an_entry_are_bounded() {
         });
         let added_bytes = store.size_bytes() - before.size_bytes();
         prop_assert!(added_bytes <= QUOTA_SPACE_BYTES + entry.len() as u64 + changes * RECORD_BYTES);
-        // A value is copied twice for a moment; each operation has a step in the plan, and a response.
+        // A value is copied twice for a moment; each operation has a step in the plan, and a
+        // response.
         let max_bytes = 2 * added_bytes + 40 * entry.len() as u64 + changes * RECORD_BYTES + (512 << 10);
         prop_assert!(memory.bytes_max <= max_bytes, "{} bytes for an entry of {}", memory.bytes_max, entry.len());
         if is_inline {

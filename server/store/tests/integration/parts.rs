@@ -1,5 +1,6 @@
-//! A checkpoint of many parts gives the same state as one that is written completely, wherever it was divided, and
-//! whatever was deleted and compacted in between. Parts that do not belong together are rejected.
+//! A checkpoint of many parts gives the same state as one that is written completely, wherever it
+//! was divided, and whatever was deleted and compacted in between. Parts that do not belong
+//! together are rejected.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -51,8 +52,8 @@ impl Machine {
         self.commands.push(command);
     }
 
-    /// Writes the changes since the first `kept` parts, and replaces all later parts by it. `None` if that is
-    /// impossible.
+    /// Writes the changes since the first `kept` parts, and replaces all later parts by it. `None`
+    /// if that is impossible.
     fn write_part(&mut self, kept: usize) -> Option<()> {
         let snapshot = self.store.snapshot();
         let since = kept.checked_sub(1).map_or(0, |last| self.parts[last].revision);
@@ -200,8 +201,8 @@ proptest! {
         }
     }
 
-    /// One member leads. The other applies the same commands later, takes parts at other times, and receives what it
-    /// lacks of the leader's checkpoint.
+    /// One member leads. The other applies the same commands later, takes parts at other times, and
+    /// receives what it lacks of the leader's checkpoint.
     #[test]
     fn p3_missing_parts_bring_a_follower_to_the_leaders_state(
         steps in vec((any::<bool>(), step(), 0..9_u8), 1..150),
@@ -265,14 +266,15 @@ proptest! {
     }
 }
 
-/// The difficult case: a key is in an older part, is deleted after that, and the delete is compacted before the next
-/// part.
+/// The difficult case: a key is in an older part, is deleted after that, and the delete is
+/// compacted before the next part.
 #[test]
 fn p3_a_delete_that_was_compacted_away_stays_deleted() {
     let mut machine = Machine::new();
     machine.run_all(&["put k=a v=1", "put k=b v=1", "put k=c v=1"]);
     machine.write_part(0).unwrap();
-    // Keys that are deleted; deleted and put again before the compaction, and after it; and one that is in no part.
+    // Keys that are deleted; deleted and put again before the compaction, and after it; and one
+    // that is in no part.
     machine.run_all(&[
         "del k=a",
         "del k=b",
@@ -374,7 +376,8 @@ fn every_flipped_bit_of_any_part_is_noticed() {
     assert_notices_every_flipped_bit(three_parts().concat());
 }
 
-/// At the end of each part the result is a valid state; its applied index shows that it is an older one.
+/// At the end of each part the result is a valid state; its applied index shows that it is an older
+/// one.
 #[test]
 fn truncation_is_detected_or_yields_an_older_state() {
     let parts = three_parts();
@@ -441,7 +444,8 @@ fn a_part_with_a_wrong_base_revision_is_rejected() {
     let [first, second, _] = three_parts();
     let mut blocks = blocks_of(&second);
     assert_eq!(blocks[0].1[9], 6, "revision 3, as a signed");
-    // 4 is above the state's revision, and 0 would be a first part. A lower revision means a part from another member.
+    // 4 is above the state's revision, and 0 would be a first part. A lower revision means a part
+    // from another member.
     for since in [0, 8] {
         blocks[0].1[9] = since;
         let bytes = [first.clone(), sealed(blocks.clone())].concat();

@@ -1,5 +1,5 @@
-//! Random commands on the store and on a simple model, which must agree; and arbitrary bytes, which must do
-//! no harm.
+//! Random commands on the store and on a simple model, which must agree; and arbitrary bytes, which
+//! must do no harm.
 
 use bytes::Bytes;
 use proptest::collection::vec;

@@ -119,8 +119,8 @@ fn a_snapshot_runs_no_transaction_that_writes() {
     let _ = Store::new().snapshot().read_txn(&txn);
 }
 
-/// Members with different versions of Tenure compare the hash, so the hash of a given state must never change
-/// unnoticed.
+/// Members with different versions of Tenure compare the hash, so the hash of a given state must
+/// never change unnoticed.
 #[test]
 fn the_state_hash_is_the_same_in_every_version() {
     assert_eq!(Store::new().state_hash().to_string(), "b44b7751d462a3d9");
@@ -138,7 +138,8 @@ fn the_state_hash_is_the_same_in_every_version() {
     assert_eq!(machine.store.state_hash().to_string(), "46bf72485090048c");
 }
 
-/// Members of etcd 3.4.16 have hashed one password with different salts, and must still find their states equal.
+/// Members of etcd 3.4.16 have hashed one password with different salts, and must still find their
+/// states equal.
 #[test]
 fn the_state_hash_does_not_depend_on_the_salt_of_a_password() {
     let hash = |password: Option<&'static str>| {
@@ -151,7 +152,8 @@ fn the_state_hash_does_not_depend_on_the_salt_of_a_password() {
     assert_ne!(hash(Some("$2a$04$one")), hash(None));
 }
 
-/// Enough changes to go from milestone to milestone, with deletes in between, and across a compaction.
+/// Enough changes to go from milestone to milestone, with deletes in between, and across a
+/// compaction.
 #[test]
 fn every_value_of_a_key_that_changed_a_thousand_times_is_found() {
     let mut store = Store::new();
@@ -207,8 +209,8 @@ fn all() -> RangeRequest {
     RangeRequest { key: "0".into(), range_end: "1".into(), ..RangeRequest::default() }
 }
 
-/// A large read sees the earlier writes of its transaction, but none that came after it, neither there nor in a later
-/// entry.
+/// A large read sees the earlier writes of its transaction, but none that came after it, neither
+/// there nor in a later entry.
 #[test]
 fn a_deferred_read_sees_the_state_at_its_position_in_the_transaction() {
     let [mut at_once, mut lazy] = [with_keys(3_000), with_keys(3_000)];
@@ -254,8 +256,8 @@ fn a_deferred_read_sees_the_state_at_its_position_in_the_transaction() {
     assert_eq!(reads, 3);
 }
 
-/// Five kilobytes that request 25 million pairs cost nothing if no client waits for the response, and very little
-/// otherwise.
+/// Five kilobytes that request 25 million pairs cost nothing if no client waits for the response,
+/// and very little otherwise.
 #[test]
 fn a_transaction_with_many_large_ranges_does_not_materialize_them() {
     let mut store = with_keys(10_000);

@@ -1,12 +1,15 @@
-//! Runs the transcripts in `tests/scripts`. To record them again: `UPDATE_GOLDENFILES=1 cargo test -p tenure-store`.
+//! Runs the transcripts in `tests/scripts`. To record them again:
+//! `UPDATE_GOLDENFILES=1 cargo test -p tenure-store`.
 //!
-//! Operations are written as in `tests/etcd/record/op.go`, a transaction in quotes as one argument. In addition:
+//! Operations are written as in `tests/etcd/record/op.go`, a transaction in quotes as one argument.
+//! In addition:
 //!
 //! - `changes from=N`: the changes that a watch from there would report;
 //! - `snapshot NAME`, and `on=NAME` with a read: the state at that moment;
-//! - `member`, `members`, `state`: the members, and revision, compact revision, index, number of keys and size;
-//! - `replica`: a second store applies all commands so far, with a checkpoint and restart in the middle, and must be
-//!   equal.
+//! - `member`, `members`, `state`: the members, and revision, compact revision, index, number of
+//!   keys and size;
+//! - `replica`: a second store applies all commands so far, with a checkpoint and restart in the
+//!   middle, and must be equal.
 //!
 //! Every command is followed by a check of the invariants.
 

@@ -1,4 +1,5 @@
-//! Every response is the one that etcd 3.7.3 gave: files recorded by `tests/etcd/record`, replayed here.
+//! Every response is the one that etcd 3.7.3 gave: files recorded by `tests/etcd/record`, replayed
+//! here.
 
 use std::path::Path;
 

@@ -13,7 +13,8 @@ use tenure_store::znodes::{Acl, AclEntry, Code, Identity, Scheme, parse_network}
 use crate::options::Options;
 use crate::wire::jute::RawAclEntry;
 
-/// The memory for the identities of a connection: enough for 3,000 digests. They are part of each of its entries.
+/// The memory for the identities of a connection: enough for 3,000 digests. They are part of each
+/// of its entries.
 const MAX_IDENTITIES_BYTES: usize = 256 << 10;
 /// The most that an encoded ACL entry takes besides its id.
 const ENTRY_BYTES: usize = 10;
@@ -21,14 +22,16 @@ const ENTRY_BYTES: usize = 10;
 /// The SASL user that passes every check, as in ZooKeeper.
 const SASL_SUPERUSER: &str = "super";
 
-/// The state of authentication. It belongs to the connection: after a reconnect the client authenticates again.
+/// The state of authentication. It belongs to the connection: after a reconnect the client
+/// authenticates again.
 pub(crate) struct Auth {
     options: Arc<Options>,
     /// Sorted.
     identities: Arc<[Identity]>,
     /// Of the SASL challenge that was sent.
     nonce: Option<String>,
-    /// An identity that only serves ACL checks: [`Options::any_sasl_user`], unless the client is that very user.
+    /// An identity that only serves ACL checks: [`Options::any_sasl_user`], unless the client is
+    /// that very user.
     implied: Option<Identity>,
 }
 
@@ -62,7 +65,8 @@ impl Auth {
         self.identities.iter().map(|identity| size_of::<Identity>() + identity.id.len()).sum()
     }
 
-    /// By how much the scheme `auth` may enlarge the ACLs of one request. ZooKeeper's servers exchange at most twice `jute.maxbuffer`.
+    /// By how much the scheme `auth` may enlarge the ACLs of one request. ZooKeeper's servers
+    /// exchange at most twice `jute.maxbuffer`.
     pub(crate) fn max_expansion_bytes(&self) -> usize {
         self.options.max_request_bytes + (4 << 20)
     }
@@ -107,8 +111,8 @@ impl Auth {
         }
     }
 
-    /// Takes the client's next SASL token, and returns the server's. As in ZooKeeper, there is none if SASL is not set up: the client
-    /// decides whether to go on without it.
+    /// Takes the client's next SASL token, and returns the server's. As in ZooKeeper, there is none
+    /// if SASL is not set up: the client decides whether to go on without it.
     pub(crate) fn step_sasl(&mut self, token: &[u8]) -> Result<Option<Vec<u8>>, Code> {
         if !self.options.offers(Scheme::Sasl) {
             return Ok(None);
@@ -148,8 +152,9 @@ impl Auth {
         Ok(())
     }
 
-    /// The ACL to store for one in a request; none if that is invalid. Duplicates are dropped, and then each entry of the scheme
-    /// `auth` is replaced by one for each identity that the client has authenticated. That uses up `room_bytes`.
+    /// The ACL to store for one in a request; none if that is invalid. Duplicates are dropped, and
+    /// then each entry of the scheme `auth` is replaced by one for each identity that the client
+    /// has authenticated. That uses up `room_bytes`.
     pub(crate) fn resolve(&self, entries: &[RawAclEntry], room_bytes: &mut usize) -> Option<Acl> {
         let mut resolved = Vec::new();
         let mut seen = BTreeSet::new();
@@ -189,7 +194,8 @@ impl Auth {
     }
 }
 
-/// ZooKeeper takes any name without a realm, and otherwise `primary@REALM` or `primary/instance@REALM`.
+/// ZooKeeper takes any name without a realm, and otherwise `primary@REALM` or
+/// `primary/instance@REALM`.
 fn is_principal(id: &str) -> bool {
     id.split_once('@')
         .is_none_or(|(name, realm)| name.matches('/').count() <= 1 && !realm.contains(['/', '@']))

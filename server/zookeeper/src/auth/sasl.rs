@@ -13,7 +13,8 @@ pub(super) fn challenge(nonce: &str) -> Vec<u8> {
         .into_bytes()
 }
 
-/// Checks the client's response. Returns the user, and the token that proves that the server knows the password too.
+/// Checks the client's response. Returns the user, and the token that proves that the server knows
+/// the password too.
 pub(super) fn verify(
     token: &[u8],
     nonce: &str,

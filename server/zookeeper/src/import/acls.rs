@@ -10,8 +10,8 @@ use crate::digest::{DigestAlgorithm, hash_len};
 /// Takes the place of the hash in the id that stands for one of an unknown scheme.
 const UNSUPPORTED: &[u8] = b":unsupported";
 
-/// An id of a custom authentication provider becomes a digest id that no password matches, `SCHEME/ID:unsupported`. Its znode stays
-/// protected, and the operator can see for whom it was.
+/// An id of a custom authentication provider becomes a digest id that no password matches,
+/// `SCHEME/ID:unsupported`. Its znode stays protected, and the operator can see for whom it was.
 pub(super) fn known_id(scheme: &[u8], id: &Bytes) -> (Scheme, Bytes) {
     if let Some(scheme) = Scheme::named(scheme) {
         return (scheme, id.clone());
@@ -50,7 +50,8 @@ fn obstacle(entry: &AclEntry<'_>) -> Option<String> {
     Some(text.to_owned())
 }
 
-/// One warning for each obstacle that keeps clients from a permission, with the number of znodes and the first of them.
+/// One warning for each obstacle that keeps clients from a permission, with the number of znodes
+/// and the first of them.
 pub(super) fn warnings<'a>(records: impl Iterator<Item = &'a Record>) -> Vec<String> {
     let mut found = BTreeMap::<String, (usize, &Bytes)>::new();
     for Record { path, acl, .. } in records {

@@ -21,7 +21,8 @@ const TTL_OWNER: i64 = -1 << 56;
 pub struct Database {
     /// Its last transaction.
     pub last_zxid: i64,
-    /// Whether its files have a digest of the final tree, which has matched. ZooKeeper writes one since 3.6.
+    /// Whether its files have a digest of the final tree, which has matched. ZooKeeper writes one
+    /// since 3.6.
     pub is_verified: bool,
     /// What the operator should know.
     pub warnings: Vec<String>,
@@ -131,7 +132,8 @@ impl Database {
         Ok(())
     }
 
-    /// ZooKeeper's digest covers the paths in the default charset of its JVM, which the files do not name.
+    /// ZooKeeper's digest covers the paths in the default charset of its JVM, which the files do
+    /// not name.
     fn verify_digest(&mut self) -> Result<(), String> {
         let Some(expected) = self.digest else { return Ok(()) };
         let counted =
@@ -159,7 +161,8 @@ impl Database {
     }
 }
 
-/// The usual default charsets. ASCII is that of a JVM before Java 18 under `LC_ALL=C`, as in many containers.
+/// The usual default charsets. ASCII is that of a JVM before Java 18 under `LC_ALL=C`, as in many
+/// containers.
 #[derive(Clone, Copy)]
 enum Charset {
     Utf8,

@@ -24,8 +24,9 @@ struct Header {
 }
 
 impl Database {
-    /// Applies the transactions of a file that come after the last one. Returns false if the file ends within a record, as a crash
-    /// leaves it, or without padding, as a partial copy or large records do.
+    /// Applies the transactions of a file that come after the last one. Returns false if the file
+    /// ends within a record, as a crash leaves it, or without padding, as a partial copy or large
+    /// records do.
     pub fn replay(&mut self, mut bytes: Bytes) -> Result<bool, String> {
         // A crash may also leave a file without a header.
         if bytes.len() < HEADER_BYTES || bytes.iter().all(|&byte| byte == 0) {
@@ -73,7 +74,8 @@ impl Database {
                 "the transactions between zxid {last:#x} and {zxid:#x} are missing"
             ));
         }
-        // The snapshot has its own last transaction already, but may lack the digest that follows the body.
+        // The snapshot has its own last transaction already, but may lack the digest that follows
+        // the body.
         let target = if zxid == last { &mut Database::default() } else { &mut *self };
         target
             .apply(Header { session, zxid, time_ms }, kind, &mut reader)
@@ -193,7 +195,8 @@ impl Database {
 
     fn close_session(&mut self, header: Header, reader: &mut Reader) -> Option<()> {
         self.timeouts_ms.remove(&header.session);
-        // The list of znodes is optional. The digest alone begins with its version and has 12 bytes; a list with two paths is longer.
+        // The list of znodes is optional. The digest alone begins with its version and has 12
+        // bytes; a list with two paths is longer.
         let has_list = !reader.0.is_empty()
             && (reader.0.len() != 12 || !reader.0.starts_with(&DIGEST_VERSION.to_be_bytes()));
         let mut paths = if has_list { reader.list(Reader::bytes)? } else { Vec::new() };

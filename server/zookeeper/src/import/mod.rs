@@ -1,7 +1,8 @@
 //! Reads the files of a stopped ZooKeeper server, and loads its tree into a running cluster.
 //!
-//! A snapshot is *fuzzy*: it was written while the tree changed. So the log is replayed from the zxid in the snapshot's name, and
-//! each transaction sets its final values, whether or not the snapshot has them already.
+//! A snapshot is *fuzzy*: it was written while the tree changed. So the log is replayed from the
+//! zxid in the snapshot's name, and each transaction sets its final values, whether or not the
+//! snapshot has them already.
 
 mod acls;
 mod database;
@@ -66,7 +67,8 @@ fn list(directory: &Path, prefix: &str) -> Result<Vec<(i64, PathBuf)>, ImportErr
     Ok(files)
 }
 
-/// The stream of snappy-java, which is not Snappy's own framing: its magic number, two versions, and blocks with their lengths.
+/// The stream of snappy-java, which is not Snappy's own framing: its magic number, two versions,
+/// and blocks with their lengths.
 fn decompress_snappy(stream: &[u8]) -> Option<Vec<u8>> {
     /// Three bytes stand for 64 at most.
     const MAX_RATIO: usize = 22;
@@ -94,7 +96,8 @@ fn read_snapshot(path: &Path, zxid: i64) -> Result<Database, String> {
     Database::from_snapshot(&bytes.into(), zxid)
 }
 
-/// Reads the newest intact snapshot in `data_dir` and the log after it, which is in `log_dir`, and verifies ZooKeeper's digest.
+/// Reads the newest intact snapshot in `data_dir` and the log after it, which is in `log_dir`, and
+/// verifies ZooKeeper's digest.
 pub fn read(data_dir: &Path, log_dir: &Path) -> Result<Database, ImportError> {
     let mut found = None;
     let mut skipped = Vec::new();
@@ -108,7 +111,8 @@ pub fn read(data_dir: &Path, log_dir: &Path) -> Result<Database, ImportError> {
         }
     }
     let logs = list(log_dir, "log.")?;
-    // ZooKeeper 3.4 takes no snapshot at its first start. The log of an ensemble begins in the epoch of its first write.
+    // ZooKeeper 3.4 takes no snapshot at its first start. The log of an ensemble begins in the
+    // epoch of its first write.
     if let Some(&(first, _)) = logs.first().filter(|(zxid, _)| found.is_none() && *zxid as u32 == 1)
     {
         let database = found.insert(Database::default());
@@ -169,7 +173,8 @@ pub fn read(data_dir: &Path, log_dir: &Path) -> Result<Database, ImportError> {
     Ok(database)
 }
 
-/// Loads the tree into a cluster whose own is empty and has no other sessions. If it fails, ending the client's session undoes it.
+/// Loads the tree into a cluster whose own is empty and has no other sessions. If it fails, ending
+/// the client's session undoes it.
 pub async fn load(database: &Database, client: &mut Client) -> Result<(), ImportError> {
     let explain = |error: ClientError| {
         let code =
@@ -210,7 +215,8 @@ pub async fn load(database: &Database, client: &mut Client) -> Result<(), Import
     };
     let mut chunk = Vec::new();
     let mut bytes = 0;
-    // A path sorts before all that begin with it, so parents come first. The root comes last: undoing an import does not undo its ACL.
+    // A path sorts before all that begin with it, so parents come first. The root comes last:
+    // undoing an import does not undo its ACL.
     let root = database.nodes.values().take(1);
     let others = database.nodes.values().skip(1);
     for record in others.filter(|record| !is_quota(record)).chain(root) {

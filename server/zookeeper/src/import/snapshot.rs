@@ -46,7 +46,8 @@ impl Database {
         }
         check_seal(bytes, reader)?;
         for (key, mut record) in records {
-            // The ACLs are written first. A znode with a newer one gets it from the log; until then it permits nothing.
+            // The ACLs are written first. A znode with a newer one gets it from the log; until then
+            // it permits nothing.
             let closed = || acl_of(&[(0, "world".into(), "anyone".into())]);
             record.acl = acls.get(&key).cloned().unwrap_or_else(closed);
             database.insert(record);

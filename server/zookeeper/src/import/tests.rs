@@ -1,4 +1,5 @@
-//! Which sets of files can be imported. `tests/zookeeper/run` has the same cases with the files of real servers.
+//! Which sets of files can be imported. `tests/zookeeper/run` has the same cases with the files of
+//! real servers.
 
 use tempfile::TempDir;
 
@@ -15,7 +16,8 @@ fn seal(file: &mut Vec<u8>) {
     );
 }
 
-/// A snapshot without sessions, whose znodes have no data and a Stat of zeros; with a digest, and the zxid that it belongs to.
+/// A snapshot without sessions, whose znodes have no data and a Stat of zeros; with a digest, and
+/// the zxid that it belongs to.
 fn snapshot(paths: &[&str], digest: Option<(i64, i64)>) -> Vec<u8> {
     let mut file = [&b"ZKSN\0\0\0\x02"[..], &[0; 16]].concat();
     for path in [""].iter().chain(paths) {

@@ -1,7 +1,9 @@
-//! Keeps `/zookeeper/config` true. Each member maintains its own line, and removes those of former members.
+//! Keeps `/zookeeper/config` true. Each member maintains its own line, and removes those of former
+//! members.
 //!
-//! A line has a client address only on request. Curator replaces its connect string with those addresses, and before 5.6 it drops its
-//! chroot in doing so: its next session writes to other znodes than the other clients of the same application.
+//! A line has a client address only on request. Curator replaces its connect string with those
+//! addresses, and before 5.6 it drops its chroot in doing so: its next session writes to other
+//! znodes than the other clients of the same application.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -33,7 +35,8 @@ pub(super) fn text(tree: &Tree) -> String {
         .into_owned()
 }
 
-/// Publishes this member's line, or that it has none if it has no `address`. Runs until it is dropped.
+/// Publishes this member's line, or that it has none if it has no `address`. Runs until it is
+/// dropped.
 pub fn advertise(
     service: Service,
     address: Option<Address>,

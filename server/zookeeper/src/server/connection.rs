@@ -37,8 +37,9 @@ const MAX_QUEUED_BYTES: usize = 1 << 20;
 const MAX_INLINE_BYTES: usize = 128 << 10;
 /// The memory of a result that waits to be encoded.
 const OUTPUT_BYTES: usize = 256;
-/// A connection whose output waits for this long is charged for the old versions of znodes that it refers to. Others may refer to the
-/// same ones, so an earlier charge would close clients that keep up.
+/// A connection whose output waits for this long is charged for the old versions of znodes that it
+/// refers to. Others may refer to the same ones, so an earlier charge would close clients that keep
+/// up.
 const STALL: Duration = Duration::from_secs(1);
 /// After this much work, other tasks get their turn.
 const TIME_SLICE: Duration = Duration::from_millis(1);
@@ -46,9 +47,11 @@ const TIME_SLICE: Duration = Duration::from_millis(1);
 const LINGER: Duration = Duration::from_secs(2);
 /// The wait after admission control has refused a proposal.
 const RETRY: Duration = Duration::from_millis(50);
-/// How long a handshake waits for a leader. Most elections are over by then, and a client that every member has refused pauses for a second.
+/// How long a handshake waits for a leader. Most elections are over by then, and a client that
+/// every member has refused pauses for a second.
 const ELECTION_WAIT: Duration = Duration::from_millis(200);
-/// A handshake may take a third of its session timeout, which leaves the client time for another member; but at least this long.
+/// A handshake may take a third of its session timeout, which leaves the client time for another
+/// member; but at least this long.
 const MIN_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Proposal = Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>;
@@ -84,7 +87,8 @@ pub(super) async fn serve(server: Arc<Server>, accepted: Accepted) {
     if let Err(error) = result {
         return tracing::debug!(address = %remote, %error, "closed a ZooKeeper connection");
     }
-    // Closing with unread requests would reset the connection, and the client might lose the last response.
+    // Closing with unread requests would reset the connection, and the client might lose the last
+    // response.
     let linger = async {
         stream.shutdown().await?;
         tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
@@ -159,7 +163,8 @@ struct Connection {
     stage: Stage,
     is_importing: bool,
     input: BytesMut,
-    /// Decoding has paused at [`MAX_QUEUED_BYTES`]: a request may take far more memory than its frame.
+    /// Decoding has paused at [`MAX_QUEUED_BYTES`]: a request may take far more memory than its
+    /// frame.
     is_paused: bool,
     outputs: VecDeque<Output<(Tag, Time)>>,
     /// The response that precedes them, if its first parts are encoded.
@@ -217,7 +222,8 @@ impl Connection {
     }
 
     async fn run(&mut self, handshake: &Handshake, stream: &mut Stream) -> io::Result<()> {
-        // Without a leader the client tries the next server. A proposal would wait, and might later take the session back from there.
+        // Without a leader the client tries the next server. A proposal would wait, and might later
+        // take the session back from there.
         let mut leadership = self.server.service.leadership().clone();
         if timeout(ELECTION_WAIT, leadership.wait_for(|now| now.leader_id.is_some())).await.is_err()
         {
@@ -316,7 +322,8 @@ impl Connection {
         self.proposal = Some(Box::pin(async { proposal.await.unwrap_or(Err(Error::Canceled)) }));
     }
 
-    /// The limit for the next frame. An imported znode may be as large as a request, and comes with its metadata.
+    /// The limit for the next frame. An imported znode may be as large as a request, and comes with
+    /// its metadata.
     fn max_frame_bytes(&self) -> usize {
         let may_import = self.input.get(8..12).is_none_or(|it| *it == opcode::IMPORT.to_be_bytes());
         self.server.options.max_request_bytes * if self.is_importing && may_import { 2 } else { 1 }

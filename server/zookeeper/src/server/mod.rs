@@ -18,8 +18,8 @@ pub use self::config_node::advertise;
 use self::shared::Server;
 use crate::options::Options;
 
-/// Serves clients at these listeners. The tasks end, and all connections are closed, when the service [stops](Service::stopping).
-/// Without a listener it does nothing.
+/// Serves clients at these listeners. The tasks end, and all connections are closed, when the
+/// service [stops](Service::stopping). Without a listener it does nothing.
 pub fn serve(
     service: &Service,
     options: Options,

@@ -157,7 +157,8 @@ impl Server {
         }
     }
 
-    /// Passes on what the member applies, until it stops. Then all connections are closed, and their clients go to other members.
+    /// Passes on what the member applies, until it stops. Then all connections are closed, and
+    /// their clients go to other members.
     pub(super) async fn follow(self: Arc<Self>, mut updates: UnboundedReceiver<TreeUpdate>) {
         let mut stopping = self.service.stopping().clone();
         let drained = async {
@@ -168,7 +169,8 @@ impl Server {
         };
         let follow = async {
             let mut batch = Vec::new();
-            // All at once: if the watchers cost more than this task can do, their limit closes them, and it catches up.
+            // All at once: if the watchers cost more than this task can do, their limit closes
+            // them, and it catches up.
             while updates.recv_many(&mut batch, usize::MAX).await > 0 {
                 let before = {
                     let mut state = self.lock();
@@ -178,7 +180,8 @@ impl Server {
                     state.wake();
                     before
                 };
-                // Freed without the lock; and on another thread if that would hold up the responses.
+                // Freed without the lock; and on another thread if that would hold up the
+                // responses.
                 if batch
                     .iter()
                     .flat_map(TreeUpdate::outcomes)

@@ -1,4 +1,5 @@
-//! The elements of Jute, ZooKeeper's serialization. A reader yields none where its input is malformed.
+//! The elements of Jute, ZooKeeper's serialization. A reader yields none where its input is
+//! malformed.
 
 use bytes::{Buf, BufMut, Bytes};
 use tenure_store::znodes::{AclEntry, Stat};

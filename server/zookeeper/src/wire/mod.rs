@@ -1,4 +1,5 @@
-//! ZooKeeper's wire format. A frame is a length and that many bytes; records are their fields in order, big endian.
+//! ZooKeeper's wire format. A frame is a length and that many bytes; records are their fields in
+//! order, big endian.
 
 pub(crate) mod jute;
 pub(crate) mod opcode;

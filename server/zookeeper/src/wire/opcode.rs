@@ -32,7 +32,8 @@ pub(crate) const GET_ALL_CHILDREN_NUMBER: i32 = 104;
 pub(crate) const SET_WATCHES2: i32 = 105;
 pub(crate) const ADD_WATCH: i32 = 106;
 pub(crate) const WHO_AM_I: i32 = 107;
-/// Ours, for `tenure zk import`. The body is a buffer with an [`ImportStep`](tenure_store::znodes::ImportStep).
+/// Ours, for `tenure zk import`. The body is a buffer with an
+/// [`ImportStep`](tenure_store::znodes::ImportStep).
 pub(crate) const IMPORT: i32 = 0x7e01;
 
 /// ZooKeeper's name for an operation in the response to `cons`.

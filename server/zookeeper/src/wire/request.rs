@@ -1,4 +1,5 @@
-//! From a frame to a request. It is parsed whole, and everything that needs no state is checked, before anything is proposed.
+//! From a frame to a request. It is parsed whole, and everything that needs no state is checked,
+//! before anything is proposed.
 
 use bytes::{BufMut, Bytes};
 use tenure_kv::zookeeper::{Read, Request, SetWatches, WatchKinds};
@@ -68,7 +69,8 @@ pub(crate) struct Decoded {
 
 /// Decodes a frame; none if it lacks even a header. Authentication takes effect at once.
 ///
-/// A long list takes many times the memory of its frame, so `reserve` is asked for bytes as it grows. If it refuses, the result is none.
+/// A long list takes many times the memory of its frame, so `reserve` is asked for bytes as it
+/// grows. If it refuses, the result is none.
 pub(crate) fn decode(
     frame: &Bytes,
     auth: &mut Auth,
@@ -149,7 +151,8 @@ impl Decoder<'_> {
         }))
     }
 
-    /// The operations of a multi, each behind a header: its opcode, whether the list has ended, and an unused error.
+    /// The operations of a multi, each behind a header: its opcode, whether the list has ended, and
+    /// an unused error.
     fn multi<T>(&mut self, one: impl Fn(&mut Self, i32) -> Option<(i32, T)>) -> Option<Vec<T>> {
         let mut ops = Vec::new();
         while let (opcode, false, _) =
@@ -167,7 +170,8 @@ impl Decoder<'_> {
         Some(ops)
     }
 
-    /// Reserves the memory of the list that comes next, if it is long. No element is shorter than four bytes.
+    /// Reserves the memory of the list that comes next, if it is long. No element is shorter than
+    /// four bytes.
     fn reserve_list(&mut self) -> Option<()> {
         let count = i32::from_be_bytes(*self.reader.0.first_chunk()?).max(0) as usize;
         let count = count.min(self.reader.0.len() / 4);

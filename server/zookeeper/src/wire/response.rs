@@ -8,7 +8,8 @@ use super::jute::{put_acl_entry, put_bytes, put_frame, put_list, put_nullable, p
 use super::opcode;
 use super::request::Tag;
 
-/// A list, or a multi-read, may be larger than the memory for clients. So it is encoded in parts of about this size, as the client reads.
+/// A list, or a multi-read, may be larger than the memory for clients. So it is encoded in parts of
+/// about this size, as the client reads.
 const PART_BYTES: usize = 256 << 10;
 
 /// The response to a handshake. Without a session it says that the client's has expired.
@@ -68,7 +69,8 @@ impl Encoder {
         is_complete
     }
 
-    /// Appends the length and the header of the frame. To learn the length it encodes all parts, which takes long.
+    /// Appends the length and the header of the frame. To learn the length it encodes all parts,
+    /// which takes long.
     pub(crate) fn put_start(&mut self, out: &mut Vec<u8>) {
         let mut position = Position::default();
         let mut part = Vec::new();
@@ -89,7 +91,8 @@ impl Encoder {
         put_header(self.tag.xid, self.zxid, error, out);
     }
 
-    /// Appends the next part after the [start](Encoder::put_start), and returns whether it was the last.
+    /// Appends the next part after the [start](Encoder::put_start), and returns whether it was the
+    /// last.
     pub(crate) fn put_next(&mut self, out: &mut Vec<u8>) -> bool {
         let mut position = std::mem::take(&mut self.position);
         let is_complete = self.put_part(&mut position, out);
@@ -143,7 +146,8 @@ fn put_error(error: i32, out: &mut Vec<u8>) {
     out.put_i32(error);
 }
 
-/// This and the next two stop soon after `out` has the length `end`, and return whether they are done.
+/// This and the next two stop soon after `out` has the length `end`, and return whether they are
+/// done.
 fn put_results(
     opcodes: &[i32],
     results: &[Result<Response, Code>],

@@ -1,4 +1,5 @@
-//! Frames as ZooKeeper's protocol defines them. `tests/zookeeper` compares whole programs with a real server.
+//! Frames as ZooKeeper's protocol defines them. `tests/zookeeper` compares whole programs with a
+//! real server.
 
 use bytes::Bytes;
 use tenure_kv::zookeeper::{Read, Request};

@@ -84,7 +84,8 @@ async fn every_workload_runs_against_a_member() {
     assert!(picture.starts_with("<svg") && picture.contains(">p99.99<"), "{picture}");
 }
 
-/// A member that stands still for a second keeps every request of that second waiting, not only one of each client.
+/// A member that stands still for a second keeps every request of that second waiting, not only one
+/// of each client.
 #[tokio::test]
 #[ignore = "overload"]
 async fn an_open_loop_counts_every_request_scheduled_during_a_stall() {

@@ -66,7 +66,8 @@ async fn hold_all(member: &Member) -> impl Sized + use<> {
     while Scrape::over(&scraper).await.sum(OVER_LIMIT, "") == 0 {
         let connection = TcpStream::connect(("127.0.0.1", member.client_port)).await;
         let mut connection = connection.expect("it listens");
-        // Before its request was seen it would have to go for the next one. The last connection has no response: it waits.
+        // Before its request was seen it would have to go for the next one. The last connection has
+        // no response: it waits.
         let _ = connection.write_all(&begin).await;
         let _ = timeout(Duration::from_secs(1), respond(&mut connection)).await;
         idle.push(connection);
@@ -114,7 +115,8 @@ async fn one_host_cannot_monopolize_connections() {
     first.put("k", "v").await.expect("who was there first stays");
 }
 
-/// Connections that ask for nothing, opened again whenever one is closed, at the ports for clients and for probes.
+/// Connections that ask for nothing, opened again whenever one is closed, at the ports for clients
+/// and for probes.
 #[tokio::test]
 #[ignore = "overload"]
 async fn silent_connections_make_space_for_clients_and_probes() {

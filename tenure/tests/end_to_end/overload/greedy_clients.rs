@@ -1,5 +1,5 @@
-//! Greedy clients: each takes whatever it gets, again and again. Others are served all the same, soon, by a member whose memory
-//! stays within what docs/reference/limits.md says.
+//! Greedy clients: each takes whatever it gets, again and again. Others are served all the same,
+//! soon, by a member whose memory stays within what docs/reference/limits.md says.
 
 use std::time::{Duration, Instant};
 
@@ -24,8 +24,8 @@ use crate::users::{enable, sign_in};
 
 /// How long a request of an honest client may take. (The machine may be busy with other tests.)
 const SOON: Duration = Duration::from_secs(10);
-/// The memory for clients, with what they may take until others are closed; and as much as that again for what the allocator does
-/// not give back, and for the member itself.
+/// The memory for clients, with what they may take until others are closed; and as much as that
+/// again for what the allocator does not give back, and for the member itself.
 const MAX_MEMBER_BYTES: u64 = 2 * (576 << 20);
 
 /// What a greedy client does on each of its connections.
@@ -116,7 +116,8 @@ async fn assert_unimpressed(cluster: &mut Cluster, greed: Greed, connections: us
     let mut greedy = Vec::new();
     let began = Instant::now();
     eventually("the memory is full", async || {
-        // On a slow machine the first requests time out before the last ones have arrived. Then more are needed.
+        // On a slow machine the first requests time out before the last ones have arrived. Then
+        // more are needed.
         if began.elapsed() >= 3 * SOON * greedy.len() as u32 {
             greedy.push(greed.begin(member.client_port, connections));
         }
@@ -217,7 +218,8 @@ async fn long_lists_of_one_client_do_not_starve_other_clients() {
     assert_eq!(list.expect("a list").get_ref().keys.len(), 1000 * KEYS_OF_TXN);
 }
 
-/// Each stream is held up, because nobody reads its responses, and its further requests stay in the member's memory.
+/// Each stream is held up, because nobody reads its responses, and its further requests stay in the
+/// member's memory.
 #[tokio::test]
 #[ignore = "overload"]
 async fn requests_behind_unread_responses_do_not_starve_other_clients() {
@@ -228,7 +230,8 @@ async fn requests_behind_unread_responses_do_not_starve_other_clients() {
     assert_unimpressed(&mut cluster, greed, 160).await;
 }
 
-/// Without a quorum nothing is answered, so the renewals of one client pile up: more than a member takes at a time.
+/// Without a quorum nothing is answered, so the renewals of one client pile up: more than a member
+/// takes at a time.
 #[tokio::test]
 #[ignore = "overload"]
 async fn lease_renewals_of_one_client_do_not_starve_other_renewals() {

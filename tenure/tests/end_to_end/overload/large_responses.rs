@@ -1,4 +1,5 @@
-//! Large responses cost a member next to no memory, however many clients ask for them, and however slowly they read.
+//! Large responses cost a member next to no memory, however many clients ask for them, and however
+//! slowly they read.
 
 use std::time::Duration;
 

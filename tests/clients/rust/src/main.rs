@@ -1,7 +1,8 @@
 //! A client of etcd in Rust: the crate `etcd-client`. Leaders are killed meanwhile.
 //!
-//! Its locks and elections are etcd's own: the server does the waiting. The crate leaves some things to its users,
-//! which are done here: to continue a watch after an error, and to renew a lease regularly.
+//! Its locks and elections are etcd's own: the server does the waiting. The crate leaves some
+//! things to its users, which are done here: to continue a watch after an error, and to renew a
+//! lease regularly.
 
 use std::cell::Cell;
 use std::error::Error as _;
@@ -19,7 +20,8 @@ use tokio::task::{JoinHandle, JoinSet, LocalSet, spawn_local};
 use tonic::Code;
 
 const WRITERS: usize = 8;
-/// How many changes a writer makes, and how often a contender gets the lock, before a leader is killed and after it.
+/// How many changes a writer makes, and how often a contender gets the lock, before a leader is
+/// killed and after it.
 const ROUNDS: usize = 50;
 const TTL: i64 = 5;
 
@@ -89,8 +91,9 @@ fn is_about_token(message: &str) -> bool {
 /// Fails unless a killed leader explains the error.
 async fn pause_after(error: Error) {
     let explained = match &error {
-        // A status with a source is no response of a server. tonic makes it when a connection breaks, with several codes.
-        // The crate does not log in again for a stream, nor after a change of roles: `check_expiry` does.
+        // A status with a source is no response of a server. tonic makes it when a connection
+        // breaks, with several codes. The crate does not log in again for a stream, nor after a
+        // change of roles: `check_expiry` does.
         Error::GRpcStatus(status)
             if std::env::var_os("SUITE_EXPIRY").is_some() && is_about_token(status.message()) =>
         {
@@ -105,7 +108,8 @@ async fn pause_after(error: Error) {
     tokio::time::sleep(Duration::from_millis(10)).await;
 }
 
-/// Repeats an operation that may fail because a leader was killed, or is not back yet. It must be safe to repeat.
+/// Repeats an operation that may fail because a leader was killed, or is not back yet. It must be
+/// safe to repeat.
 async fn retry<T>(mut operation: impl AsyncFnMut() -> Result<T, Error>) -> T {
     loop {
         match operation().await {
@@ -143,7 +147,8 @@ async fn check_keys(mut client: Client) {
     assert_eq!(client.get("keys/a", None).await.unwrap().count(), 0);
 }
 
-/// Puts a key that does not exist. If an attempt was executed but not answered, the next one changes nothing.
+/// Puts a key that does not exist. If an attempt was executed but not answered, the next one
+/// changes nothing.
 async fn write_once(client: &mut Client, key: String) {
     let txn = Txn::new()
         .when([Compare::create_revision(key.clone(), CompareOp::Equal, 0)])
@@ -220,7 +225,8 @@ async fn watch_to_end(mut changes: mpsc::UnboundedReceiver<Change>) -> [usize; W
     }
 }
 
-/// There is a watcher on each member, and one that may use any. Each must see all changes once and in order.
+/// There is a watcher on each member, and one that may use any. Each must see all changes once and
+/// in order.
 async fn check_watches(client: &Client, endpoints: &[String], killer: &Killer) -> usize {
     let mut client = client.clone();
     let revision = client.put("start", "", None).await.unwrap().header().unwrap().revision();
@@ -354,7 +360,8 @@ async fn check_lock(client: &Client, killer: &Killer) -> usize {
     contenders.join_all().await.iter().sum()
 }
 
-/// The leader's lease ends, because nothing renews it any more. The other candidate must follow, and not before.
+/// The leader's lease ends, because nothing renews it any more. The other candidate must follow,
+/// and not before.
 async fn check_election(mut client: Client, killer: &Killer) {
     let first = grant(&mut client).await;
     let second = grant(&mut client).await;

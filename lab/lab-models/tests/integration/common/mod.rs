@@ -52,7 +52,8 @@ pub(crate) fn told(run: &Trace, words: &str) -> u64 {
     moment.unwrap_or_else(|| panic!("nobody told “{words}”")).at_us
 }
 
-/// What clients were told, in the order in which they asked; nothing for those that never learned anything.
+/// What clients were told, in the order in which they asked; nothing for those that never learned
+/// anything.
 pub(crate) fn responses(run: &Trace) -> Vec<&str> {
     run.asked.iter().map(|asked| asked.response.as_str()).collect()
 }

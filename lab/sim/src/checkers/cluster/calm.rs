@@ -1,6 +1,6 @@
-//! Without faults there is one election (behaviours E7, E10), plus one for each transfer of leadership (L4), every
-//! client gets a response, and there are no unnecessary messages (a message budget, like the test "RPC byte count" of
-//! the MIT 6.824 course).
+//! Without faults there is one election (behaviours E7, E10), plus one for each transfer of
+//! leadership (L4), every client gets a response, and there are no unnecessary messages (a message
+//! budget, like the test "RPC byte count" of the MIT 6.824 course).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,8 @@ pub(crate) struct Calm {
     transfers: u64,
     /// Operations with an outcome that is unknown to their clients.
     unknown: u64,
-    /// A member that started late has got a snapshot. It cannot know whether its clients' writes are in it.
+    /// A member that started late has got a snapshot. It cannot know whether its clients' writes
+    /// are in it.
     has_snapshot: bool,
     said: Said,
     reads: u64,
@@ -104,8 +105,8 @@ impl Calm {
         self.first_leader = Some(self.first_leader.map_or(term, |first| first.min(term)));
     }
 
-    /// Whether the first leader had rivals in its term: they may have started an election for the next term, and
-    /// deposed it, before they learned of it (paper §5.2, split votes).
+    /// Whether the first leader had rivals in its term: they may have started an election for the
+    /// next term, and deposed it, before they learned of it (paper §5.2, split votes).
     fn is_first_contested(&self) -> bool {
         let candidates = self.first_leader.and_then(|term| self.first_candidates.get(&term));
         candidates.is_some_and(|candidates| candidates.len() > 1)
@@ -113,8 +114,8 @@ impl Calm {
 
     fn check(&self, now_us: u64, plan: &Plan, members: &[MemberView<'_>]) -> Verdict {
         let Calm { elections, transfers, unknown, .. } = *self;
-        // The last transfer may not be over: the leader may not have learned of it yet, or its successor may not have
-        // received the votes.
+        // The last transfer may not be over: the leader may not have learned of it yet, or its
+        // successor may not have received the votes.
         let hands_over = members.iter().any(|member| member.hands_over) || !has_leader(members);
         let is_deposed = self.is_first_contested() && elections == 2 + transfers;
         let is_in_time = elections == 1 + transfers || (hands_over && elections == transfers);
@@ -150,8 +151,8 @@ fn has_leader(members: &[MemberView<'_>]) -> bool {
 fn check_budget(said: Said, to_say: ToSay) -> Verdict {
     let ToSay { members, heartbeats, entries, reads, elections } = to_say;
     let followers = members - 1;
-    // Each entry is sent once to each follower. Entries in flight during a transfer of leadership are sent by both leaders,
-    // and once more if the second leader's arrived first.
+    // Each entry is sent once to each follower. Entries in flight during a transfer of leadership
+    // are sent by both leaders, and once more if the second leader's arrived first.
     let handed_over = MAX_HANDED_OVER * (elections - 1);
     require(CALM, said.entries <= followers * (entries + handed_over), || {
         format!(
@@ -159,8 +160,9 @@ fn check_budget(said: Said, to_say: ToSay) -> Verdict {
             said.entries
         )
     })?;
-    // A heartbeat or a read round is a message and its response; an entry is an append, its response and a notice of the
-    // commit. A follower forwards a client's request, and may get a response. An election is two votes.
+    // A heartbeat or a read round is a message and its response; an entry is an append, its
+    // response and a notice of the commit. A follower forwards a client's request, and may get a
+    // response. An election is two votes.
     let to_each = 2 * heartbeats + 3 * entries + 2 * reads + 8 * elections;
     let budget = followers * to_each + 2 * (entries + reads);
     require(CALM, said.messages <= budget, || {

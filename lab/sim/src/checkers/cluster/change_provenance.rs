@@ -1,6 +1,7 @@
-//! Every membership change was requested. The only exception is the promotion of learners that are to become voters
-//! and have caught up (thesis §4.2.1). A leader does not carry out a request that it received in another term. Unless
-//! a change is forced, the reachable members form a quorum after it.
+//! Every membership change was requested. The only exception is the promotion of learners that are
+//! to become voters and have caught up (thesis §4.2.1). A leader does not carry out a request that
+//! it received in another term. Unless a change is forced, the reachable members form a quorum
+//! after it.
 //!
 //! The checker computes the result of a request by itself.
 
@@ -39,8 +40,8 @@ struct Begun<'a> {
 pub(crate) struct ChangeProvenance {
     /// By the term of the leader that received the request, and whether the request is forced.
     in_term: BTreeMap<Term, Vec<(Wanted, bool)>>,
-    /// Requests that members have received and not responded to yet: a member that is elected makes these changes
-    /// itself.
+    /// Requests that members have received and not responded to yet: a member that is elected makes
+    /// these changes itself.
     pending: BTreeMap<(NodeId, RequestId), (MemberChange, bool)>,
     /// The commit index over time.
     committed: Vec<(u64, Index)>,
@@ -145,8 +146,8 @@ impl ChangeProvenance {
             // That change was checked when it began.
             return Ok(());
         }
-        // A clock may be slow by a twentieth. If events are handled in batches, an event may have happened before a
-        // pause.
+        // A clock may be slow by a twentieth. If events are handled in batches, an event may have
+        // happened before a pause.
         let timeout_us = moment.plan.replica.raft.election_timeout_us;
         let is_prompt = moment.plan.max_batching_us == 0;
         let recent_us = if is_prompt { timeout_us + timeout_us / 10 } else { moment.at_us };
@@ -156,7 +157,8 @@ impl ChangeProvenance {
         };
         let begun = Begun { leader: node.id(), term: node.current_term(), before, next };
         self.check_begun(moment.plan.replica.max_learners, &begun, responds)?;
-        // The last round of catching up took at most one election timeout, and no more time has passed since.
+        // The last round of catching up took at most one election timeout, and no more time has
+        // passed since.
         self.check_caught_up(&begun, moment.at_us, 2 * recent_us, |id, index| {
             let entry = history.committed.id_at(index);
             if id == node.id() { log.matches(entry) } else { history.disks.of(id).holds(entry) }
@@ -194,10 +196,10 @@ impl ChangeProvenance {
         })
     }
 
-    /// At `now_us` a leader begins a change. Its new voters must have everything that was committed before the last
-    /// `lag_us`, except for voters that the operator has chosen without asking whether they are ready. `has` says
-    /// whether it is on a voter's disk; if the leader lacks it too, the leader has been deposed, and it does not
-    /// matter.
+    /// At `now_us` a leader begins a change. Its new voters must have everything that was committed
+    /// before the last `lag_us`, except for voters that the operator has chosen without asking
+    /// whether they are ready. `has` says whether it is on a voter's disk; if the leader lacks it
+    /// too, the leader has been deposed, and it does not matter.
     fn check_caught_up(
         &self,
         begun: &Begun<'_>,
@@ -222,8 +224,8 @@ impl ChangeProvenance {
         })
     }
 
-    /// Whether the only difference is the information that members publish about themselves. Their peer addresses stay
-    /// the same, and so do their directories.
+    /// Whether the only difference is the information that members publish about themselves. Their
+    /// peer addresses stay the same, and so do their directories.
     fn publishes(&self, before: &Configuration, next: &Configuration) -> bool {
         let known = infos(before);
         let is_told = |(id, info): (&NodeId, &MemberInfo)| {
@@ -286,7 +288,8 @@ impl Wanted {
                 let Some(info) = known.get_mut(id) else { return false };
                 info.peer_urls.clone_from(peer_urls);
             }
-            // Every leader publishes the members' information about themselves: no request is needed.
+            // Every leader publishes the members' information about themselves: no request is
+            // needed.
             Wanted::Change(MemberChange::Publish { .. }) => return false,
         }
         (votes, learners, known) == (votes_of(&next.voters), next.learners.clone(), infos(next))

@@ -1,7 +1,7 @@
-//! The responses to operators' requests for membership changes are true. A change that is reported as done was made,
-//! and the reason of a refusal was true at some time since the request. "Certainly not made" is only reported if no
-//! other member was asked to make the change. A request from one start of a member is not completed by the reply to a
-//! request from another start.
+//! The responses to operators' requests for membership changes are true. A change that is reported
+//! as done was made, and the reason of a refusal was true at some time since the request.
+//! "Certainly not made" is only reported if no other member was asked to make the change. A request
+//! from one start of a member is not completed by the reply to a request from another start.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,8 @@ struct Asked {
     force: bool,
     /// The request was forwarded to another member.
     is_sent: bool,
-    /// A leader has replied to the request of this start, or may do so without a message, as it is the member itself.
+    /// A leader has replied to the request of this start, or may do so without a message, as it is
+    /// the member itself.
     is_answered: bool,
     /// The requested result was already there at the time of the request.
     is_stale_noop: bool,
@@ -150,7 +151,8 @@ impl Asked {
     }
 }
 
-/// Whether nothing is left to do for a change. A member that is about to lose its vote can be promoted again.
+/// Whether nothing is left to do for a change. A member that is about to lose its vote can be
+/// promoted again.
 fn is_noop(
     change: &MemberChange,
     current: &Configuration,
@@ -217,9 +219,9 @@ fn holds(change: &MemberChange) -> impl Fn(&Configuration) -> bool + '_ {
     }
 }
 
-/// A member that has applied the log up to `applied` reports that a change is done, which was requested when the log was
-/// committed up to `asked`: the result must have been in force at some time in between. `past` are all configurations
-/// until now.
+/// A member that has applied the log up to `applied` reports that a change is done, which was
+/// requested when the log was committed up to `asked`: the result must have been in force at some
+/// time in between. `past` are all configurations until now.
 fn check_done(
     past: &[(Index, Configuration)],
     member: NodeId,
@@ -239,8 +241,8 @@ fn check_done(
     })
 }
 
-/// Checks that the reason of a refusal was true at some time since the request: `past` are all configurations until now,
-/// `asked` is the commit index at the time of the request.
+/// Checks that the reason of a refusal was true at some time since the request: `past` are all
+/// configurations until now, `asked` is the commit index at the time of the request.
 fn check_refusal(
     past: &[(Index, Configuration)],
     asked: Index,
@@ -281,8 +283,8 @@ fn check_refusal(
         (&ChangeRefusal::WouldLoseQuorum { needed, of, reachable }, _) => {
             !force && reachable < needed && needed <= of
         }
-        // Responses about addresses are checked against the addresses in the log. And configured quorums must still
-        // intersect, whatever members are added or removed.
+        // Responses about addresses are checked against the addresses in the log. And configured
+        // quorums must still intersect, whatever members are added or removed.
         (
             ChangeRefusal::PeerUrlExists
             | ChangeRefusal::Unsafe { .. }

@@ -1,5 +1,5 @@
-//! What a healed cluster must reach (behaviours F2, Q3): the majority acknowledges a write, a membership change is
-//! made, and at the end all members are equal.
+//! What a healed cluster must reach (behaviours F2, Q3): the majority acknowledges a write, a
+//! membership change is made, and at the end all members are equal.
 
 use tenure_kv::KvReplica;
 

@@ -1,8 +1,8 @@
-//! Membership changes (paper §6; behaviours C1–C4): one at a time, each through the joint configuration, and every
-//! member uses the newest configuration in its log, committed or not.
+//! Membership changes (paper §6; behaviours C1–C4): one at a time, each through the joint
+//! configuration, and every member uses the newest configuration in its log, committed or not.
 //!
-//! The committed log alone shows that the majorities of consecutive configurations intersect: C-old, C-old,new with
-//! exactly the same old voters, C-new with exactly the same new ones.
+//! The committed log alone shows that the majorities of consecutive configurations intersect:
+//! C-old, C-old,new with exactly the same old voters, C-new with exactly the same new ones.
 
 use std::collections::BTreeMap;
 
@@ -81,9 +81,10 @@ impl Membership {
     }
 }
 
-/// A leader begins a change only when it has committed an entry of its own term, `first_of_term` or a later one
-/// (Ongaro, raft-dev, 10 July 2015, "bug in single-server membership changes"; behaviour C1). Completing a change
-/// whose joint configuration is committed does not count as beginning one.
+/// A leader begins a change only when it has committed an entry of its own term, `first_of_term` or
+/// a later one (Ongaro, raft-dev, 10 July 2015, "bug in single-server membership changes";
+/// behaviour C1). Completing a change whose joint configuration is committed does not count as
+/// beginning one.
 fn check_in_time(envelope: &Envelope, first_of_term: Option<Index>, committed: Index) -> Verdict {
     let Message::AppendEntries { slice, .. } = &envelope.message else { return Ok(()) };
     let begins = |entry: &&Entry| {
@@ -109,7 +110,8 @@ fn check_committed(
     let follows = match (&newest.old_voters, &next.old_voters) {
         // A change begins, from the current voters.
         (None, Some(old_voters)) => *old_voters == newest.voters,
-        // Only learners are added or removed, or a change is completed with the voters of its joint configuration.
+        // Only learners are added or removed, or a change is completed with the voters of its joint
+        // configuration.
         (None | Some(_), None) => next.voters == newest.voters,
         (Some(_), Some(_)) => false,
     };
@@ -125,7 +127,8 @@ fn check_committed(
     })
 }
 
-/// Any two election quorums have a voter in common, and so has each of them with any commit quorum (behaviour Q5).
+/// Any two election quorums have a voter in common, and so has each of them with any commit quorum
+/// (behaviour Q5).
 fn quorums_meet(voters: &Voters) -> bool {
     let all: u64 = voters.iter().map(|(_, votes)| u64::from(votes)).sum();
     let apart = |one: u64, other: u64| one + other <= all;
@@ -141,16 +144,16 @@ fn check_snapshot(history: &History, member: NodeId, snapshot: &Snapshot) -> Ver
     let Some((since, then)) = history.configurations.iter().rfind(|(index, _)| *index <= at) else {
         return Ok(());
     };
-    // The first configuration is not an entry: a member that joins later knows no members until it receives a
-    // configuration.
+    // The first configuration is not an entry: a member that joins later knows no members until it
+    // receives a configuration.
     let has_not_heard = *since == Index(0) && snapshot.configuration.voters.is_empty();
     require(SNAPSHOT, has_not_heard || *then == snapshot.configuration, || {
         format!("{member} has a snapshot at {at} with {}, not {then}", snapshot.configuration)
     })
 }
 
-/// A member uses `configuration`: it must be the newest in its log. Returns whether this could be checked: a
-/// configuration that a leader has just created is unknown before it is sent or written.
+/// A member uses `configuration`: it must be the newest in its log. Returns whether this could be
+/// checked: a configuration that a leader has just created is unknown before it is sent or written.
 fn check_in_force(history: &History, node: &Node, configuration: &Configuration) -> Verdict<bool> {
     let log = node.log();
     let mut expected = &log.snapshot().configuration;

@@ -1,5 +1,6 @@
-//! A member stops, or fails to start, only for a reason: an injected fault of its disk. A full disk is not a reason:
-//! members tolerate it, and serve reads (`docs/internals/adr/0012-a-full-disk.md`).
+//! A member stops, or fails to start, only for a reason: an injected fault of its disk. A full disk
+//! is not a reason: members tolerate it, and serve reads
+//! (`docs/internals/adr/0012-a-full-disk.md`).
 
 use tenure_replica::{CheckpointDone, RecoveryError};
 use tenure_wal::WalError;
@@ -29,7 +30,8 @@ impl Checker for Recovery {
                 require(CHECKER, is_planned(error), || {
                     format!("{member} stops without cause: {error}")
                 })?;
-                // A write into allocated space may fail for lack of space: then the disk has failed.
+                // A write into allocated space may fail for lack of space: then the disk has
+                // failed.
                 let may_be_a_fault = moment.plan.faults.disk_error_us.is_some();
                 require(FULL, may_be_a_fault || is_for_a_segment(error) || !has_reserve, || {
                     format!("{member} stops because its disk is full: {error}")
@@ -53,7 +55,8 @@ fn is_planned(error: &MemberError) -> bool {
     error.io_error().is_some_and(|error| matches!(error.raw_os_error(), Some(EIO | ENOSPC)))
 }
 
-/// A member that starts writes to its log, and no other space can be released for a segment that this might need.
+/// A member that starts writes to its log, and no other space can be released for a segment that
+/// this might need.
 fn is_for_a_segment(error: &MemberError) -> bool {
     matches!(error, MemberError::Data(RecoveryError::Log(WalError::NoSpace { .. })))
 }

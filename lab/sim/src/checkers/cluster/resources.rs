@@ -1,5 +1,5 @@
-//! Resources: every queue is bounded, at every moment; a member with idle workers waits for nothing from them; and in
-//! the quiet phase the log is short.
+//! Resources: every queue is bounded, at every moment; a member with idle workers waits for nothing
+//! from them; and in the quiet phase the log is short.
 //!
 //! The invariants of `tenure-raft` bound the queues inside the core.
 
@@ -47,8 +47,9 @@ impl Checker for Resources {
 #[derive(Clone, Copy, Default, Debug)]
 struct Queued {
     log_jobs: usize,
-    /// In addition, jobs of the log: one after each checkpoint that was taken while the log's disk stalled. (There is an
-    /// end to them, because entries that such a disk has not stored are not applied.)
+    /// In addition, jobs of the log: one after each checkpoint that was taken while the log's disk
+    /// stalled. (There is an end to them, because entries that such a disk has not stored are not
+    /// applied.)
     compactions: usize,
     checkpoint_jobs: usize,
     /// In addition, arriving chunks of a checkpoint.
@@ -120,8 +121,8 @@ fn check_idle(node: &Node) -> Verdict {
     })
 }
 
-/// The log does not grow without limit: a checkpoint replaces it as often as the options say, or a bounded number of
-/// checkpoints later if a follower needs it.
+/// The log does not grow without limit: a checkpoint replaces it as often as the options say, or a
+/// bounded number of checkpoints later if a follower needs it.
 fn check_log(node: &Node, options: &Options) -> Verdict {
     let bound = options.checkpoint_entries.saturating_mul(options.max_checkpoint_delay);
     let entries = node.log().last_applied().0 - node.log().snapshot().last_included.index.0;

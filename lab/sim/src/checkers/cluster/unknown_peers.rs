@@ -1,6 +1,7 @@
-//! A process that is not a member cannot harm a cluster (`docs/internals/adr/0013-unknown-peers.md`). While there is a leader, or was
-//! one recently, an unknown peer's message has no effect. A member without a leader for a long time may have to accept it, and
-//! then the message raises the member's term by a bounded step at most.
+//! A process that is not a member cannot harm a cluster
+//! (`docs/internals/adr/0013-unknown-peers.md`). While there is a leader, or was one recently, an
+//! unknown peer's message has no effect. A member without a leader for a long time may have to
+//! accept it, and then the message raises the member's term by a bounded step at most.
 
 use tenure_kv::{KvReplica, Status};
 use tenure_raft::Term;
@@ -55,8 +56,9 @@ fn check_heard(member: &MemberView<'_>, message: &PeerMessage) -> Verdict {
     )
 }
 
-/// An unknown peer's message raises a member's term by a bounded step, and not at all beyond a term that no real cluster
-/// reaches. The bounds are repeated here, since the members' own constants must not decide the check.
+/// An unknown peer's message raises a member's term by a bounded step, and not at all beyond a term
+/// that no real cluster reaches. The bounds are repeated here, since the members' own constants
+/// must not decide the check.
 fn check_believed(current: Term, named: Term, believed: Option<Term>) -> Verdict {
     let jump = named.0.saturating_sub(current.0);
     let within = match believed {

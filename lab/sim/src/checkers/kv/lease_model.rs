@@ -1,4 +1,5 @@
-//! A second implementation of leases, and of the claims to a lock that are attached to them, as simple as possible.
+//! A second implementation of leases, and of the claims to a lock that are attached to them, as
+//! simple as possible.
 
 use std::collections::BTreeMap;
 
@@ -39,7 +40,8 @@ pub(crate) struct LeaseModel {
 }
 
 impl LeaseModel {
-    /// Executes a command in the state of `revision`, at the time of its entry. Returns the revision after it.
+    /// Executes a command in the state of `revision`, at the time of its entry. Returns the
+    /// revision after it.
     pub(crate) fn execute(
         &mut self,
         command: &Command,

@@ -1,7 +1,7 @@
-//! No lease expires early (behaviour A3). A client knows until when its lease must exist: from its last request on, for
-//! the TTL of the lease, measured by the fastest clock that a member may have. So no two clients hold a lock at the
-//! same time (behaviour Z3): one that was notified that its claim is the first holds it until it releases it, or its
-//! lease may expire.
+//! No lease expires early (behaviour A3). A client knows until when its lease must exist: from its
+//! last request on, for the TTL of the lease, measured by the fastest clock that a member may have.
+//! So no two clients hold a lock at the same time (behaviour Z3): one that was notified that its
+//! claim is the first holds it until it releases it, or its lease may expire.
 
 use std::collections::BTreeMap;
 

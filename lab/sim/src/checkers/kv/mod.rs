@@ -1,4 +1,5 @@
-//! The key-value service, against sequential models: operations, watches, leases, permissions, quota and values on disk.
+//! The key-value service, against sequential models: operations, watches, leases, permissions,
+//! quota and values on disk.
 
 mod lease_model;
 pub(super) mod leases;

@@ -1,8 +1,8 @@
-//! A second implementation of the store, as small and simple as possible: for every key, the list of all
-//! its versions.
+//! A second implementation of the store, as small and simple as possible: for every key, the list
+//! of all its versions.
 //!
-//! It executes the committed log in order, each entry once, and remembers the revision after each index. So
-//! it knows the correct state at any index, without any of the store's code.
+//! It executes the committed log in order, each entry once, and remembers the revision after each
+//! index. So it knows the correct state at any index, without any of the store's code.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -96,7 +96,8 @@ impl Model {
         }
     }
 
-    /// Whether a session's write is executed at the next index: once, and not if it arrives long after others.
+    /// Whether a session's write is executed at the next index: once, and not if it arrives long
+    /// after others.
     pub(crate) fn is_due(&mut self, (session, serial): (i64, u64)) -> bool {
         let serials = self.serials.entry(session).or_default();
         let latest = serials.last().copied().unwrap_or_default();

@@ -1,10 +1,12 @@
-//! The responses to clients (behaviours L1, M3, M4): acknowledged writes are present, no write is executed twice
-//! or after it was reported as certainly not executed, and every response is linearizable (Herlihy and Wing, 1990).
+//! The responses to clients (behaviours L1, M3, M4): acknowledged writes are present, no write is
+//! executed twice or after it was reported as certainly not executed, and every response is
+//! linearizable (Herlihy and Wing, 1990).
 //!
-//! Checking a history for linearizability is hard in general, because the order of the operations is unknown. Here
-//! the log defines it: a write happens at the index of its entry, a read at the applied index of the state that
-//! served it. It remains to check that this order respects real time (an operation that begins after another
-//! completed comes after it), and that every response is the one that the model gives at that index.
+//! Checking a history for linearizability is hard in general, because the order of the operations
+//! is unknown. Here the log defines it: a write happens at the index of its entry, a read at the
+//! applied index of the state that served it. It remains to check that this order respects real
+//! time (an operation that begins after another completed comes after it), and that every response
+//! is the one that the model gives at that index.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -126,7 +128,7 @@ impl Operations {
         &mut self.each[id.0 as usize]
     }
 
-    // ---- Clients ------------------------------------------------------------------------------------
+    // ---- Clients --------------------------------------------------------------------------------
 
     /// A client begins an operation, or sends again what was certainly not executed.
     fn on_invoked(&mut self, id: OperationId, action: Action, is_repeatable: bool) {
@@ -154,7 +156,7 @@ impl Operations {
         }
     }
 
-    // ---- The log ------------------------------------------------------------------------------------
+    // ---- The log --------------------------------------------------------------------------------
 
     /// The entry at the next index is committed.
     fn on_committed(
@@ -207,7 +209,7 @@ impl Operations {
         Ok(())
     }
 
-    // ---- Responses ------------------------------------------------------------------------------------
+    // ---- Responses ------------------------------------------------------------------------------
 
     /// A member responds to a write.
     fn on_written(
@@ -258,7 +260,8 @@ impl Operations {
             result,
             Ok(StoreResponse::Keys(KeyResponse::Compact)) | Err(Rejection::Compacted)
         );
-        // Both responses mean that older history is removed, by this compaction or by an earlier one.
+        // Both responses mean that older history is removed, by this compaction or by an earlier
+        // one.
         let compacted = self.model.compact_revision();
         // Only one compaction may be acknowledged as the one that did it.
         let is_first = result.is_err()
@@ -354,8 +357,8 @@ impl Operations {
     }
 }
 
-/// The changes in a history, by revision and key; `None` if it contains one that no client made, or if they are
-/// out of order.
+/// The changes in a history, by revision and key; `None` if it contains one that no client made, or
+/// if they are out of order.
 fn changes_of(events: impl Iterator<Item = Event>) -> Option<Vec<Change>> {
     let of_keys = events.filter(|event| !is_of_lock(&event.kv.key));
     let mut changes = of_keys.map(|event| change_of(&event)).collect::<Option<Vec<_>>>()?;

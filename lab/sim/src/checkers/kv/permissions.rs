@@ -1,8 +1,9 @@
-//! No client reads or writes what the committed users and roles forbid, and no permitted request is refused (ADR 19). A
-//! write is decided by the state before its entry, a read by the state that it reads, on whatever member.
+//! No client reads or writes what the committed users and roles forbid, and no permitted request is
+//! refused (ADR 19). A write is decided by the state before its entry, a read by the state that it
+//! reads, on whatever member.
 //!
-//! Whether what was refused has really had no effect is verified by the checkers of responses and of watches: their model
-//! executes only what this one allows.
+//! Whether what was refused has really had no effect is verified by the checkers of responses and
+//! of watches: their model executes only what this one allows.
 
 use std::collections::BTreeMap;
 
@@ -73,7 +74,8 @@ impl Permissions {
         let is_allowed = users.allows(caller, content);
         if let Content::Operation(id, ..) = content {
             let decided = self.writes.entry(*id).or_default();
-            // Of a session that belongs to another user, or to none, the checker of the operations knows.
+            // Of a session that belongs to another user, or to none, the checker of the operations
+            // knows.
             let has_session = matches!(content, Content::Operation(_, _, Some(_)));
             decided.allowed |= is_allowed;
             decided.refused |= !is_allowed || has_session;
@@ -95,7 +97,8 @@ impl Permissions {
         action: Action,
         result: &Result<StoreResponse, Rejection>,
     ) -> Verdict {
-        // There is no entry of a session's write that found no space: another command took its place.
+        // There is no entry of a session's write that found no space: another command took its
+        // place.
         let is_replaced = !self.writes.contains_key(&id);
         let decided = self.writes.get(&id).copied().unwrap_or_default();
         match result {

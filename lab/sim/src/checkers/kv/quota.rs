@@ -1,9 +1,10 @@
-//! The quota of the state (ADR 12). Each member checks its own state: all come to the same size at the same index, and say so
-//! while it is too large. A member that knows of no quorum with space takes no puts, and puts that were in flight are
-//! refused when they are applied.
+//! The quota of the state (ADR 12). Each member checks its own state: all come to the same size at
+//! the same index, and say so while it is too large. A member that knows of no quorum with space
+//! takes no puts, and puts that were in flight are refused when they are applied.
 //!
-//! That deletes and compactions help is checked by the phases of a run: in runs with a quota, the first client of the healed
-//! majority deletes all keys and compacts the history, and must be able to write then.
+//! That deletes and compactions help is checked by the phases of a run: in runs with a quota, the
+//! first client of the healed majority deletes all keys and compacts the history, and must be able
+//! to write then.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -77,7 +78,8 @@ impl Checker for Quota {
                     known.taken.remove(operation);
                 }
             }
-            // What it knew of this disk was outdated, and it did not count on it when it accepted the puts.
+            // What it knew of this disk was outdated, and it did not count on it when it accepted
+            // the puts.
             Observation::Arrived { member, message: PeerMessage::DiskSpace { .. }, .. } => {
                 if let Some(known) = self.members.get_mut(&member.id()) {
                     known.taken.clear();
@@ -135,7 +137,8 @@ impl Quota {
             !status.short.is_empty() && !is_quorum(configuration, Quorum::Commit, has_space);
         let known = self.members.entry(member.id()).or_default();
         let taken = std::mem::take(&mut known.taken);
-        // In one turn a snapshot may bring other voters, and a state that is found too large only at the end of that turn.
+        // In one turn a snapshot may bring other voters, and a state that is found too large only
+        // at the end of that turn.
         let was_free = |id| has_space(id) || !known.short.contains(&id);
         let stayed_full = is_full && !is_quorum(configuration, Quorum::Commit, was_free);
         known.is_full = is_full;

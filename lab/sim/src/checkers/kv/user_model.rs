@@ -1,5 +1,6 @@
-//! A second implementation of users, roles and permissions, as simple as possible: which users may execute an entry or
-//! a read, by the rules of etcd. Nothing is derived or kept in order; each query looks at all permissions of the user.
+//! A second implementation of users, roles and permissions, as simple as possible: which users may
+//! execute an entry or a read, by the rules of etcd. Nothing is derived or kept in order; each
+//! query looks at all permissions of the user.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,9 +31,10 @@ pub(crate) struct UserModel {
 struct Impossible;
 
 impl UserModel {
-    // ---- Questions ----------------------------------------------------------------------------------
+    // ---- Questions ------------------------------------------------------------------------------
 
-    /// Whether the next entry is executed: it has this content, and was proposed in the name of this caller.
+    /// Whether the next entry is executed: it has this content, and was proposed in the name of
+    /// this caller.
     pub(crate) fn allows(&self, caller: Option<&Caller>, content: &Content) -> bool {
         match content {
             Content::Nothing | Content::Configuration(_) | Content::Unreadable(_) => true,
@@ -96,8 +98,8 @@ impl UserModel {
         is_valid.then_some(user)
     }
 
-    /// Whether each key is in one of the user's permissions, existing or not. Going up from the first key, the result can only
-    /// change where a permission ends.
+    /// Whether each key is in one of the user's permissions, existing or not. Going up from the
+    /// first key, the result can only change where a permission ends.
     fn covers(&self, user: &User, need: &Need) -> bool {
         let all = user.roles.iter().filter_map(|role| self.roles.get(role)).flatten();
         let fitting: Vec<&Permission> = all
@@ -112,7 +114,7 @@ impl UserModel {
             .all(|key| fitting.iter().any(|permission| has(permission, &key)))
     }
 
-    // ---- Changes ------------------------------------------------------------------------------------
+    // ---- Changes --------------------------------------------------------------------------------
 
     /// Executes a change.
     pub(crate) fn execute(&mut self, command: &UserCommand) {

@@ -1,8 +1,9 @@
-//! Values on disk (ADR 39): every record has its value, after each crash, snapshot and removal of files; and the unsaved values
-//! stay within their bound.
+//! Values on disk (ADR 39): every record has its value, after each crash, snapshot and removal of
+//! files; and the unsaved values stay within their bound.
 //!
-//! That the event loop never reads from a disk is an assertion of the store. That thresholds, caches and failed reads change no
-//! result follows from the hashes of the states, and from the responses.
+//! That the event loop never reads from a disk is an assertion of the store. That thresholds,
+//! caches and failed reads change no result follows from the hashes of the states, and from the
+//! responses.
 
 use tenure_kv::{Kv, KvReplica};
 use tenure_raft::NodeId;

@@ -1,7 +1,8 @@
-//! The promises of watches, by name: events arrive in the order of their revisions (ordered), each once (unique), none is
-//! missing (reliable), those of one revision arrive together (atomic), a new watch that begins after the end of the last
-//! one continues without a gap (resumable, by the same rules), and progress notifications are true (bookmarkable). A
-//! compaction does not end the watch of a client that reads everything at once (reliable, too).
+//! The promises of watches, by name: events arrive in the order of their revisions (ordered), each
+//! once (unique), none is missing (reliable), those of one revision arrive together (atomic), a new
+//! watch that begins after the end of the last one continues without a gap (resumable, by the same
+//! rules), and progress notifications are true (bookmarkable). A compaction does not end the watch
+//! of a client that reads everything at once (reliable, too).
 //!
 //! The actual events are known from the committed log, through the model.
 
@@ -59,7 +60,8 @@ impl Checker for Watches {
                 let begun = Watcher { keys, next, is_created: false, member, must_last };
                 self.watchers.insert(watcher, begun);
             }
-            // The member does not know what happened between its state and the one that it has received.
+            // The member does not know what happened between its state and the one that it has
+            // received.
             Observation::Raft { member, event: Event::SnapshotInstalled { .. } } => {
                 let there =
                     self.watchers.values_mut().filter(|watcher| watcher.member == member.id());
@@ -107,8 +109,8 @@ impl Watcher {
     }
 }
 
-/// A watch receives events, complete up to a revision; `next` is the first revision that it had not received. `happened`
-/// are all matching events from there to that revision.
+/// A watch receives events, complete up to a revision; `next` is the first revision that it had not
+/// received. `happened` are all matching events from there to that revision.
 fn check_told(who: &str, told: &[Change], next: i64, until: i64, happened: &[Change]) -> Verdict {
     require(ORDERED, told.is_sorted_by_key(|&(revision, ..)| revision), || {
         format!("{who} is told of {told:?}, out of order")

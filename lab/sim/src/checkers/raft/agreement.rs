@@ -1,16 +1,18 @@
 //! How far two logs are known to agree (paper §5.3, figure 2).
 //!
-//! - A leader's `matchIndex` is the "index of highest log entry known to be replicated on server": the entry must
-//!   be on that server's disk, as long as that is in the leader's term.
-//! - A follower commits, and acknowledges, only entries that it has compared with its leader: `min(leaderCommit, index
-//!   of last new entry)`. Later entries in its log may be from a former leader.
-//! - A message of an earlier term changes nothing (§5.1: "if a server receives a request with a stale term number,
-//!   it rejects the request").
-//! - A server that receives a later term adopts it (§5.1: "if one server's current term is smaller than the other's,
-//!   then it updates its current term to the larger value"). The exception is a vote request to a server that has a
-//!   live leader (thesis §4.2.3).
+//! - A leader's `matchIndex` is the "index of highest log entry known to be replicated on server":
+//!   the entry must be on that server's disk, as long as that is in the leader's term.
+//! - A follower commits, and acknowledges, only entries that it has compared with its leader:
+//!   `min(leaderCommit, index of last new entry)`. Later entries in its log may be from a former
+//!   leader.
+//! - A message of an earlier term changes nothing (§5.1: "if a server receives a request with a
+//!   stale term number, it rejects the request").
+//! - A server that receives a later term adopts it (§5.1: "if one server's current term is smaller
+//!   than the other's, then it updates its current term to the larger value"). The exception is a
+//!   vote request to a server that has a live leader (thesis §4.2.3).
 //!
-//! All of these can be violated for a long time before an entry is lost; the checker detects it at once.
+//! All of these can be violated for a long time before an entry is lost; the checker detects it at
+//! once.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,14 +29,16 @@ const KNOWN: &str = "match-index-is-durable";
 const SHOWN: &str = "only-verified-entries";
 const STALE: &str = "stale-term-ignored";
 const LATER: &str = "later-term-adopted";
-/// The most by which an unknown peer's message raises a member's term (docs/internals/adr/0013-unknown-peers.md).
+/// The most by which an unknown peer's message raises a member's term
+/// (docs/internals/adr/0013-unknown-peers.md).
 const UNKNOWN_PEERS_STEP: u64 = 1 << 20;
 
 /// The entries that the leader of a term has sent to a follower.
 #[derive(Clone, Default, Debug)]
 struct Shown {
     through: Index,
-    /// Appends that arrived before the entries that they follow: `(prev, last)`. A faulty leader may repeat one millions of times.
+    /// Appends that arrived before the entries that they follow: `(prev, last)`. A faulty leader
+    /// may repeat one millions of times.
     early: BTreeSet<(Index, Index)>,
 }
 
@@ -62,7 +66,8 @@ struct Arriving {
     term: Term,
     /// Whether the sender is a member, as far as the receiver knows.
     is_known: bool,
-    /// Whether it is a vote request, a pre-vote request, or TimeoutNow: these do not always change the receiver's term.
+    /// Whether it is a vote request, a pre-vote request, or TimeoutNow: these do not always change
+    /// the receiver's term.
     may_be_unheard: bool,
 }
 

@@ -1,10 +1,11 @@
-//! A reply can only be evidence of what its sender knew. This checker tracks that with matrix clocks, outside the protocol, and
-//! knows nothing of rounds, offsets or votes.
+//! A reply can only be evidence of what its sender knew. This checker tracks that with matrix
+//! clocks, outside the protocol, and knows nothing of rounds, offsets or votes.
 //!
-//! - A linearizable read is served only when its member knows that a quorum has learned of it since the read began.
-//! - A reply that was made before its sender had learned of the receiver's term (or start, for what is forwarded) has
-//!   no effect at all: it is no vote, no sign of life for CheckQuorum, no match index, no snapshot offset and no
-//!   outcome of a write.
+//! - A linearizable read is served only when its member knows that a quorum has learned of it since
+//!   the read began.
+//! - A reply that was made before its sender had learned of the receiver's term (or start, for what
+//!   is forwarded) has no effect at all: it is no vote, no sign of life for CheckQuorum, no match
+//!   index, no snapshot offset and no outcome of a write.
 //!
 //! Clients notice a violation only if it also meets a rare schedule. This checker sees it at once.
 
@@ -58,7 +59,8 @@ impl Matrix {
 pub(crate) struct Causality {
     step: Step,
     clocks: Vec<Matrix>,
-    /// The clock of each message, by its hash. Of equal messages the latest counts: no protocol can tell them apart.
+    /// The clock of each message, by its hash. Of equal messages the latest counts: no protocol can
+    /// tell them apart.
     stamps: BTreeMap<u64, Arc<Matrix>>,
     /// When each member was first seen in each term; and when it last started.
     terms: BTreeMap<(NodeId, Term), Step>,
@@ -201,7 +203,8 @@ fn changes_node(member: &MemberView<'_>, envelope: &Envelope) -> bool {
     with != without
 }
 
-/// Compares the work that a copy has after the message, and after one that shows it nothing but the time.
+/// Compares the work that a copy has after the message, and after one that shows it nothing but the
+/// time.
 fn causes_jobs(member: &MemberView<'_>, from: NodeId, message: &PeerMessage) -> bool {
     let jobs_after = |message| {
         let mut copy = member.replica.clone();

@@ -1,5 +1,5 @@
-//! Committed entries stay (paper §5.4.3; behaviour M6): the entry at an index that any server once called
-//! committed is the same on every server, at all times, across restarts.
+//! Committed entries stay (paper §5.4.3; behaviour M6): the entry at an index that any server once
+//! called committed is the same on every server, at all times, across restarts.
 
 use tenure_raft::{EntryId, Event, Index, NodeId};
 
@@ -49,8 +49,8 @@ fn check_known(committed: &Committed, member: NodeId, commit: EntryId) -> Verdic
     })
 }
 
-/// A member is the first to report that the log is committed up to `commit`. Its log must agree with the earlier
-/// committed entries, and contain all new ones.
+/// A member is the first to report that the log is committed up to `commit`. Its log must agree
+/// with the earlier committed entries, and contain all new ones.
 fn check_news(committed: &Committed, member: &MemberView<'_>, commit: EntryId) -> Verdict {
     let known = committed.last_index();
     let log = member.node().log();

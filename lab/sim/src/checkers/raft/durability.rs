@@ -1,8 +1,9 @@
-//! Persistence (paper figure 2, "persistent state on all servers"; behaviour P1): what was reported durable is there
-//! after any crash, and nothing that was never written is.
+//! Persistence (paper figure 2, "persistent state on all servers"; behaviour P1): what was reported
+//! durable is there after any crash, and nothing that was never written is.
 //!
-//! A restarted member must have exactly the content of its disk after the last completed write, or that plus the one
-//! write that was in flight during the crash. And it must not rely on data that the next power loss could destroy.
+//! A restarted member must have exactly the content of its disk after the last completed write, or
+//! that plus the one write that was in flight during the crash. And it must not rely on data that
+//! the next power loss could destroy.
 
 use tenure_raft::{EntryId, NodeId};
 

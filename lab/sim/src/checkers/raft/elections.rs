@@ -1,8 +1,8 @@
 //! Election safety (paper §5.2, figure 3): "at most one leader can be elected in a given term". A
 //! server that is elected twice in the same term, before and after a crash, counts as two leaders.
 //!
-//! A consequence (behaviour T3): only the leader of a term sends AppendEntries, heartbeats, snapshots
-//! and TimeoutNow of that term.
+//! A consequence (behaviour T3): only the leader of a term sends AppendEntries, heartbeats,
+//! snapshots and TimeoutNow of that term.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! What must hold for a single member after every step: the invariants of `tenure-raft`, which panic if violated; and
-//! every change must be reported by an event.
+//! What must hold for a single member after every step: the invariants of `tenure-raft`, which
+//! panic if violated; and every change must be reported by an event.
 
 use std::collections::BTreeMap;
 

@@ -1,10 +1,12 @@
-//! Leader completeness (paper §5.4.3, figure 3): "if a log entry is committed in a given term, then that
-//! entry will be present in the logs of the leaders for all higher-numbered terms" (behaviour R9).
+//! Leader completeness (paper §5.4.3, figure 3): "if a log entry is committed in a given term, then
+//! that entry will be present in the logs of the leaders for all higher-numbered terms" (behaviour
+//! R9).
 //!
-//! Checked in both directions. When a leader is elected, it must have all entries that earlier terms have
-//! committed. When a leader of an earlier term commits an entry later than that, the leaders elected
-//! meanwhile must have it already. (A leader of an older term may still be elected, by votes that were
-//! delayed for a long time: it need not have the entries that later terms have committed.)
+//! Checked in both directions. When a leader is elected, it must have all entries that earlier
+//! terms have committed. When a leader of an earlier term commits an entry later than that, the
+//! leaders elected meanwhile must have it already. (A leader of an older term may still be elected,
+//! by votes that were delayed for a long time: it need not have the entries that later terms have
+//! committed.)
 
 use tenure_raft::{EntryId, Event, Node, Term};
 

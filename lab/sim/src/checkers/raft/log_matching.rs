@@ -1,9 +1,9 @@
-//! Log matching (paper §5.3, figure 3): "if two logs contain an entry with the same index and term, then the
-//! logs are identical in all entries up through the given index" (behaviour R2).
+//! Log matching (paper §5.3, figure 3): "if two logs contain an entry with the same index and term,
+//! then the logs are identical in all entries up through the given index" (behaviour R2).
 //!
-//! By induction it is enough that an entry with an index and a term is always the same, and always follows an entry of
-//! the same term. So every entry that is written to a log, sent to a follower or found on a disk is compared with its
-//! first occurrence.
+//! By induction it is enough that an entry with an index and a term is always the same, and always
+//! follows an entry of the same term. So every entry that is written to a log, sent to a follower
+//! or found on a disk is compared with its first occurrence.
 
 use tenure_raft::{Entry, EntryId, Event, Index, Message, Payload};
 use tenure_replica::{LogJob, PeerMessage};

@@ -1,6 +1,6 @@
-//! Commitment (paper §5.3, §5.4.2): an entry that a server reports as committed is on the disks of a quorum of every
-//! configuration in force (behaviours Q1, R6). The checker does its own counting, based on the disks, not on what the
-//! leader believes.
+//! Commitment (paper §5.3, §5.4.2): an entry that a server reports as committed is on the disks of
+//! a quorum of every configuration in force (behaviours Q1, R6). The checker does its own counting,
+//! based on the disks, not on what the leader believes.
 
 use tenure_raft::{Configuration, EntryId, Event, NodeId, Quorum, RoleKind, Term};
 
@@ -55,8 +55,8 @@ fn check(
     })
 }
 
-/// Checks that a leader counts only entries of its own term: earlier entries are committed together with them, and not
-/// by being on a quorum (paper §5.4.2, figure 8).
+/// Checks that a leader counts only entries of its own term: earlier entries are committed together
+/// with them, and not by being on a quorum (paper §5.4.2, figure 8).
 fn check_term(leader: NodeId, term: Term, commit: EntryId) -> Verdict {
     require(CHECKER, commit.term == term, || {
         format!(

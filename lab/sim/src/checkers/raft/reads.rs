@@ -1,10 +1,11 @@
-//! Linearizable reads (thesis §6.4; behaviour L3): a read sees everything that was committed when it was
-//! requested.
+//! Linearizable reads (thesis §6.4; behaviour L3): a read sees everything that was committed when
+//! it was requested.
 //!
-//! Clients can only notice violations that contradict a response, and the member that responds usually has a
-//! newer state than required. So the rule itself is checked: neither the index that a leader returns, nor the
-//! state that serves the read, may be older than any commit index reported before the request. (A leader knows
-//! all committed entries once it has committed an entry of its own term.)
+//! Clients can only notice violations that contradict a response, and the member that responds
+//! usually has a newer state than required. So the rule itself is checked: neither the index that a
+//! leader returns, nor the state that serves the read, may be older than any commit index reported
+//! before the request. (A leader knows all committed entries once it has committed an entry of its
+//! own term.)
 
 use std::collections::BTreeMap;
 

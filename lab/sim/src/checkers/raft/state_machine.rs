@@ -1,7 +1,8 @@
-//! State machine safety (paper §5.4.3, figure 3): "if a server has applied a log entry at a given index to its state
-//! machine, no other server will ever apply a different log entry for the same index" (behaviour M1, M6). Checked by
-//! the hash of the whole state: it is equal on all members at equal applied indexes, whether the state was reached by
-//! applying, by the member's own checkpoint or by one of another member.
+//! State machine safety (paper §5.4.3, figure 3): "if a server has applied a log entry at a given
+//! index to its state machine, no other server will ever apply a different log entry for the same
+//! index" (behaviour M1, M6). Checked by the hash of the whole state: it is equal on all members at
+//! equal applied indexes, whether the state was reached by applying, by the member's own checkpoint
+//! or by one of another member.
 
 use std::collections::BTreeMap;
 

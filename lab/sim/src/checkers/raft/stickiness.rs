@@ -1,7 +1,7 @@
-//! A server that receives from its leader takes part in no other election (thesis §4.2.3): "if a server receives a
-//! RequestVote request within the minimum election timeout of hearing from a current leader, it does not update its
-//! term or grant its vote". So a member that is only partially connected cannot depose a leader. A transfer of
-//! leadership is exempt from this rule.
+//! A server that receives from its leader takes part in no other election (thesis §4.2.3): "if a
+//! server receives a RequestVote request within the minimum election timeout of hearing from a
+//! current leader, it does not update its term or grant its vote". So a member that is only
+//! partially connected cannot depose a leader. A transfer of leadership is exempt from this rule.
 
 use tenure_raft::{Envelope, HardState, Message, NodeId, RoleKind};
 use tenure_replica::PeerMessage;
@@ -14,8 +14,8 @@ const CHECKER: &str = "leader-stickiness";
 /// Checks vote requests that must have no effect.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Stickiness {
-    /// A candidate sends a vote request to a member that receives from its leader: the candidate, and the member's
-    /// term and vote.
+    /// A candidate sends a vote request to a member that receives from its leader: the candidate,
+    /// and the member's term and vote.
     disturbance: Option<(NodeId, HardState)>,
 }
 
@@ -50,7 +50,8 @@ impl Checker for Stickiness {
     }
 }
 
-/// Whether this is a vote request to a member that has received from its leader within the shortest election timeout.
+/// Whether this is a vote request to a member that has received from its leader within the shortest
+/// election timeout.
 fn is_disturbed_by(member: &MemberView<'_>, envelope: &Envelope, timeout_us: u64) -> bool {
     let node = member.node();
     let follows =

@@ -1,5 +1,5 @@
-//! Leadership is transferred without a gap (thesis §3.10): on a requested transfer, TimeoutNow goes only to a member
-//! that has the leader's whole log.
+//! Leadership is transferred without a gap (thesis §3.10): on a requested transfer, TimeoutNow goes
+//! only to a member that has the leader's whole log.
 
 use tenure_raft::{Envelope, Message, Node, NodeId, RoleKind};
 use tenure_replica::PeerMessage;
@@ -25,8 +25,9 @@ impl Checker for Transfers {
             return Ok(());
         };
         let Envelope { message: Message::TimeoutNow, .. } = envelope else { return Ok(()) };
-        // A leader that steps down (it was removed, or its disk stalls) does not wait for its successor to catch up. And if
-        // events are handled in batches, an entry may have been appended since.
+        // A leader that steps down (it was removed, or its disk stalls) does not wait for its
+        // successor to catch up. And if events are handled in batches, an entry may have been
+        // appended since.
         if member.node().role() != RoleKind::Leader || moment.plan.max_batching_us > 0 {
             return Ok(());
         }
@@ -34,8 +35,8 @@ impl Checker for Transfers {
     }
 }
 
-/// Checks that the whole log of `from` is on the disk of `to`. (A member in a later term may have truncated it, and then
-/// ignores the message.)
+/// Checks that the whole log of `from` is on the disk of `to`. (A member in a later term may have
+/// truncated it, and then ignores the message.)
 fn check(disks: &Disks, from: &Node, to: NodeId) -> Verdict {
     let last = from.log().last();
     let disk = disks.of(to);

@@ -1,11 +1,12 @@
-//! A log is truncated only at a conflict (paper §5.3: "if an existing entry conflicts with a new one, delete the
-//! existing entry and all that follow it"; §7): entries that agree with the leader's log stay on the disk, whether an
-//! append or a snapshot makes the follower change its log.
+//! A log is truncated only at a conflict (paper §5.3: "if an existing entry conflicts with a new
+//! one, delete the existing entry and all that follow it"; §7): entries that agree with the
+//! leader's log stay on the disk, whether an append or a snapshot makes the follower change its
+//! log.
 //!
-//! The leader may have counted these entries and may commit them at any moment, and all committed entries are in its
-//! log (§5.4.3). So a follower that truncates more breaks a promise, whether or not an entry is lost this time. (This
-//! does not hold across terms: entries that a follower truncates for one leader may still be committed by the next one,
-//! with other followers.)
+//! The leader may have counted these entries and may commit them at any moment, and all committed
+//! entries are in its log (§5.4.3). So a follower that truncates more breaks a promise, whether or
+//! not an entry is lost this time. (This does not hold across terms: entries that a follower
+//! truncates for one leader may still be committed by the next one, with other followers.)
 
 use tenure_raft::{EntryId, Index, Node, NodeId, Term};
 use tenure_replica::CheckpointJob;
@@ -57,8 +58,9 @@ impl Checker for Truncation {
     }
 }
 
-/// Checks that a snapshot which is to replace a member's log contains entries that the log lacks: otherwise the log is
-/// kept, including the entries after the snapshot (paper §7). A member that cannot apply them keeps the log, and takes the state.
+/// Checks that a snapshot which is to replace a member's log contains entries that the log lacks:
+/// otherwise the log is kept, including the entries after the snapshot (paper §7). A member that
+/// cannot apply them keeps the log, and takes the state.
 fn check_needed(node: &Node, last_included: EntryId) -> Verdict {
     require(CHECKER, !node.log().matches(last_included) || node.is_apply_paused(), || {
         format!(
@@ -68,8 +70,8 @@ fn check_needed(node: &Node, last_included: EntryId) -> Verdict {
     })
 }
 
-/// Checks a change of a log. `in_leaders_log` returns the term of the entry at an index in the log of the leader of the
-/// disk's term.
+/// Checks a change of a log. `in_leaders_log` returns the term of the entry at an index in the log
+/// of the leader of the disk's term.
 fn check_change(
     member: NodeId,
     disk: &DurableLog,
@@ -131,8 +133,8 @@ mod tests {
         LogJob::Write { hard_state, entries, token: WriteToken { attempt: 1, last: EntryId::ZERO } }
     }
 
-    /// Whether a log of 1@1 to 4@2 may be changed like this in term 3, when the leader has 1@1, 2@2 and then its own
-    /// entries.
+    /// Whether a log of 1@1 to 4@2 may be changed like this in term 3, when the leader has 1@1, 2@2
+    /// and then its own entries.
     fn may(job: &LogJob) -> bool {
         let member = NodeId::new(1).unwrap();
         let mut disks = Disks::default();

@@ -1,8 +1,8 @@
-//! One vote per server and term (paper §5.2: "each server will vote for at most one candidate in a given term"),
-//! across crashes: the checker remembers votes that the server may have lost.
+//! One vote per server and term (paper §5.2: "each server will vote for at most one candidate in a
+//! given term"), across crashes: the checker remembers votes that the server may have lost.
 //!
-//! A vote counts when the server has sent it. A vote that was decided, but lost with the process before it was
-//! durable, was never granted.
+//! A vote counts when the server has sent it. A vote that was decided, but lost with the process
+//! before it was durable, was never granted.
 
 use std::collections::BTreeMap;
 
@@ -57,8 +57,8 @@ impl Votes {
         self.give(candidate, term, candidate)
     }
 
-    /// A leader has the votes of a quorum in each half of its configuration (paper §5.2, §6). Only votes that the
-    /// voters have sent count.
+    /// A leader has the votes of a quorum in each half of its configuration (paper §5.2, §6). Only
+    /// votes that the voters have sent count.
     fn check_won(&self, leader: NodeId, term: Term, configuration: &Configuration) -> Verdict {
         let voted = |id: NodeId| self.given.get(&(id, term)) == Some(&leader);
         let has_quorum = is_quorum(configuration, Quorum::Election, voted);

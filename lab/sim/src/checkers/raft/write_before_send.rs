@@ -1,9 +1,10 @@
-//! No message is sent before its write (paper figure 2: "updated on stable storage before responding to RPCs";
-//! behaviour P1): everything that a message claims about its sender must be on the sender's disk when it is sent.
+//! No message is sent before its write (paper figure 2: "updated on stable storage before
+//! responding to RPCs"; behaviour P1): everything that a message claims about its sender must be on
+//! the sender's disk when it is sent.
 //!
-//! A leader may send entries that it has not synced; its own term and vote must be. An acknowledgement of an
-//! append must also be *true*: the follower's durable log agrees with the leader's up to the index in it, and is
-//! not merely as long; even if that leader no longer exists.
+//! A leader may send entries that it has not synced; its own term and vote must be. An
+//! acknowledgement of an append must also be *true*: the follower's durable log agrees with the
+//! leader's up to the index in it, and is not merely as long; even if that leader no longer exists.
 
 use tenure_raft::{AppendReply, Envelope, Index, Message, SnapshotReply, Term};
 use tenure_replica::PeerMessage;
@@ -40,8 +41,8 @@ impl Checker for WriteBeforeSend {
     }
 }
 
-/// Checks a message against its sender's disk, and against the log of the leader that it replies to:
-/// `in_leaders_log` returns the term of the leader's entry at an index, if that is known.
+/// Checks a message against its sender's disk, and against the log of the leader that it replies
+/// to: `in_leaders_log` returns the term of the leader's entry at an index, if that is known.
 fn check(
     disk: &DurableLog,
     envelope: &Envelope,
@@ -75,7 +76,8 @@ fn check(
     })
 }
 
-/// The index up to which the sender claims that its log agrees with the leader's, if it claims that.
+/// The index up to which the sender claims that its log agrees with the leader's, if it claims
+/// that.
 fn acknowledged(envelope: &Envelope) -> Option<Index> {
     match &envelope.message {
         Message::AppendEntriesReply(AppendReply::Accepted { match_index })
@@ -103,7 +105,8 @@ mod tests {
         may_send_to_leader_with(Term(2), term, to, message)
     }
 
-    /// Like `may_send`, where the leader's log has an entry of the term `in_leaders_log` at index 1.
+    /// Like `may_send`, where the leader's log has an entry of the term `in_leaders_log` at
+    /// index 1.
     fn may_send_to_leader_with(in_leaders_log: Term, term: u64, to: u64, message: Message) -> bool {
         let mut disks = Disks::default();
         let hard_state = Some(HardState { current_term: Term(3), voted_for: Some(id(2)) });

@@ -1,6 +1,7 @@
-//! What ZooKeeper guarantees to a session: its requests are executed in order and at most once, a read sees its earlier writes and
-//! none of its later ones, an event precedes every response that shows the change, the zxid never goes back, and the session does
-//! not expire within a timeout of any request that got a response.
+//! What ZooKeeper guarantees to a session: its requests are executed in order and at most once, a
+//! read sees its earlier writes and none of its later ones, an event precedes every response that
+//! shows the change, the zxid never goes back, and the session does not expire within a timeout of
+//! any request that got a response.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -21,7 +22,8 @@ const EVENTS: &str = "event-before-response";
 const MONOTONIC: &str = "zxid-never-falls";
 const SYNC: &str = "sync-sees-all";
 const EARLY: &str = "session-not-early";
-/// Every member is at the model's zxid: no session has ended, or written after it moved, that did not in the model.
+/// Every member is at the model's zxid: no session has ended, or written after it moved, that did
+/// not in the model.
 const TRANSACTIONS: &str = "znode-transactions";
 
 const PPM: u64 = 1_000_000;
@@ -202,7 +204,8 @@ impl Connections {
                 let Some(Session { id, timeout_ms, .. }) = connection.session else {
                     return Ok(());
                 };
-                // The member's clock may be slow while the grace period runs, and the cluster's fast.
+                // The member's clock may be slow while the grace period runs, and the cluster's
+                // fast.
                 let grace_us = grace_us(timeout_ms);
                 let drift_ppm = moment.plan.max_clock_drift_ppm;
                 let lasts_us = (u64::from(timeout_ms) * 1000 + grace_us) * PPM / (PPM + drift_ppm)

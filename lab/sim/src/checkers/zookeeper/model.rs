@@ -1,4 +1,5 @@
-//! A second implementation of the tree, as simple as possible. It executes the committed log, and keeps every state.
+//! A second implementation of the tree, as simple as possible. It executes the committed log, and
+//! keeps every state.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -27,7 +27,7 @@ const ASKS_PPM: u32 = CERTAIN_PPM / 16;
 const MAX_READ: u64 = 3;
 
 impl World {
-    // ---- Leases -------------------------------------------------------------------------------------
+    // ---- Leases ---------------------------------------------------------------------------------
 
     /// Schedules the first actions of the clients with leases.
     pub(crate) fn begin_leases(&mut self) {
@@ -141,7 +141,7 @@ impl World {
         self.wake(member);
     }
 
-    // ---- Watches ------------------------------------------------------------------------------------
+    // ---- Watches --------------------------------------------------------------------------------
 
     /// Something has happened at a member: its watches receive the changes, and the clients that
     /// watch there read a little.
@@ -207,7 +207,7 @@ impl World {
         }
     }
 
-    // ---- The end ------------------------------------------------------------------------------------
+    // ---- The end --------------------------------------------------------------------------------
 
     /// No client makes another request, and all read their responses.
     pub(crate) fn end_waiting(&mut self) {
@@ -216,7 +216,8 @@ impl World {
         self.zookeeper.is_over = true;
     }
 
-    /// Whether all leases and sessions have expired, since they are not renewed any more, and all watchers are up to date.
+    /// Whether all leases and sessions have expired, since they are not renewed any more, and all
+    /// watchers are up to date.
     pub(crate) fn has_nobody_waiting(&self) -> bool {
         let members = self.committed_members();
         let is_done = |&member: &usize| {

@@ -1,4 +1,5 @@
-//! The connections between clients of ZooKeeper and the members' processors. Each keeps its order, as TCP does.
+//! The connections between clients of ZooKeeper and the members' processors. Each keeps its order,
+//! as TCP does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -60,7 +61,7 @@ impl ZooKeeper {
 }
 
 impl World {
-    // ---- Clients ------------------------------------------------------------------------------------
+    // ---- Clients --------------------------------------------------------------------------------
 
     pub(crate) fn begin_zookeeper(&mut self) {
         for client in 0..self.plan.zookeeper_clients {
@@ -171,7 +172,7 @@ impl World {
         }
     }
 
-    // ---- Members ------------------------------------------------------------------------------------
+    // ---- Members --------------------------------------------------------------------------------
 
     fn on_frame(&mut self, member: usize, connection: u64, frame: Frame) {
         let it = &mut self.members[member];
@@ -223,7 +224,8 @@ impl World {
         connection.is_some()
     }
 
-    /// Does what the server's tasks do after a batch of the event loop. Returns whether anything was proposed.
+    /// Does what the server's tasks do after a batch of the event loop. Returns whether anything
+    /// was proposed.
     pub(crate) fn serve_zookeeper(&mut self, member: usize) -> bool {
         let it = &mut self.members[member];
         let now = it.clock.shows(self.now_us);

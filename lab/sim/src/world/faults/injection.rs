@@ -74,7 +74,7 @@ impl World {
         self.observers.observe(self.now_us, &Observation::Fault { member, fault });
     }
 
-    // ---- Crashes ------------------------------------------------------------------------------------
+    // ---- Crashes --------------------------------------------------------------------------------
 
     /// Crashes a member now, or in the middle of an upcoming job.
     fn plan_crash(&mut self, leader: Option<usize>, crash: Crash) {
@@ -125,7 +125,7 @@ impl World {
         }
     }
 
-    // ---- The network --------------------------------------------------------------------------------
+    // ---- The network ----------------------------------------------------------------------------
 
     fn partition(&mut self, leader: Option<usize>) {
         let Some((cut, lasts_us)) = self.nemesis.partition(leader) else { return };
@@ -186,7 +186,7 @@ impl World {
         self.add_in(in_us, Event::To { member, start, input: Input::Unreachable(peer) });
     }
 
-    // ---- Processes and clocks -----------------------------------------------------------------------
+    // ---- Processes and clocks -------------------------------------------------------------------
 
     pub(crate) fn pause(&mut self, member: usize, lasts_us: u64) {
         let it = &mut self.members[member];
@@ -219,7 +219,7 @@ impl World {
         self.reset_timer(member);
     }
 
-    // ---- Disks --------------------------------------------------------------------------------------
+    // ---- Disks ----------------------------------------------------------------------------------
 
     /// Further jobs of this disk wait.
     pub(crate) fn stall(&mut self, member: usize, disk: DiskPart, lasts_us: u64) {

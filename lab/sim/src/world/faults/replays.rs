@@ -1,6 +1,7 @@
 //! A network that forgets nothing: now and then, any message that was ever sent is delivered again.
 //!
-//! Duplicates that follow their original closely never meet a later term or start of their sender. These do.
+//! Duplicates that follow their original closely never meet a later term or start of their sender.
+//! These do.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -18,7 +19,8 @@ use crate::world::member::number_of;
 /// How many messages of one kind are kept of each sender.
 const SAMPLE_SIZE: usize = 8;
 
-/// For each machine and kind of message, a uniform sample of all that it has sent. Otherwise nearly all would be heartbeats.
+/// For each machine and kind of message, a uniform sample of all that it has sent. Otherwise nearly
+/// all would be heartbeats.
 #[derive(Clone, Debug)]
 pub(crate) struct Archive {
     samples: BTreeMap<(usize, u64), Sample>,

@@ -1,8 +1,10 @@
-//! A process that is not a member, knows the cluster, and sends messages that would do harm if members accepted them.
+//! A process that is not a member, knows the cluster, and sends messages that would do harm if
+//! members accepted them.
 //!
-//! While there is a leader, or was one recently, these messages must have no effect. A member without a leader for a long
-//! time may have to accept them (thesis §4.2.2), and nothing then distinguishes an impostor from a member that it does
-//! not know yet: to such a member the unknown peer sends what a candidate sends, and not what a leader would
+//! While there is a leader, or was one recently, these messages must have no effect. A member
+//! without a leader for a long time may have to accept them (thesis §4.2.2), and nothing then
+//! distinguishes an impostor from a member that it does not know yet: to such a member the unknown
+//! peer sends what a candidate sends, and not what a leader would
 //! (docs/internals/adr/0013-unknown-peers.md).
 
 use bytes::Bytes;
@@ -63,7 +65,8 @@ impl World {
     }
 }
 
-/// Whether this may be sent to a member without a leader: a candidate's message, in a term that the member accepts.
+/// Whether this may be sent to a member without a leader: a candidate's message, in a term that the
+/// member accepts.
 fn is_harmless(node: &Node, lie: &PeerMessage) -> bool {
     let PeerMessage::Raft(envelope) = lie else { return false };
     let is_believed = node.believed_term(envelope.from, envelope.term) == Some(envelope.term);

@@ -1,5 +1,5 @@
-//! Operators that change the members as clients of the service do: they ask any member for one change at a time,
-//! and may be refused, or never learn the outcome.
+//! Operators that change the members as clients of the service do: they ask any member for one
+//! change at a time, and may be refused, or never learn the outcome.
 
 use tenure_raft::{Learner, NodeId};
 use tenure_replica::{ChangeFailure, Changed, MemberChange, RequestId};
@@ -26,8 +26,8 @@ impl World {
         self.ask(member, &change, force);
     }
 
-    /// When a member is lost, no operator insists on anything but its removal: another change by force could leave no
-    /// quorum.
+    /// When a member is lost, no operator insists on anything but its removal: another change by
+    /// force could leave no quorum.
     fn may_be_forced(&self, change: &MemberChange) -> bool {
         let current = self.observers.history.configuration();
         let mut lost = self.members.iter().filter(|it| it.is_lost && current.is_member(it.id));

@@ -1,8 +1,10 @@
-//! Machines: started for new members, emptied when their members are removed, and lost with their disks.
+//! Machines: started for new members, emptied when their members are removed, and lost with their
+//! disks.
 //!
-//! Operators destroy nothing that the cluster relies on: only the machine of a member that is not in the committed
-//! configuration is emptied, and a disk is only lost while the others are a quorum in every configuration that might be
-//! in force. The members have to tolerate everything else, including forced changes to machines that do not run.
+//! Operators destroy nothing that the cluster relies on: only the machine of a member that is not
+//! in the committed configuration is emptied, and a disk is only lost while the others are a quorum
+//! in every configuration that might be in force. The members have to tolerate everything else,
+//! including forced changes to machines that do not run.
 
 use tenure_raft::NodeId;
 use tenure_testkit::CERTAIN_PPM;
@@ -26,8 +28,9 @@ impl World {
         }
     }
 
-    /// Machines with members that are no longer in the committed configuration are emptied from time to time, for new
-    /// members. Until then those members continue to run, whether or not they know of their removal.
+    /// Machines with members that are no longer in the committed configuration are emptied from
+    /// time to time, for new members. Until then those members continue to run, whether or not they
+    /// know of their removal.
     pub(crate) fn recycle(&mut self) {
         for member in 0..self.members.len() {
             let id = self.members[member].id;
@@ -36,8 +39,8 @@ impl World {
             // A member that an operator has asked to add may still be added at any time.
             let may_come = self.operators.asked_to_come.contains(&id)
                 && !self.observers.history.was_member(id);
-            // Even if all members that knew of it have restarted, the proposal may still be in flight, until another
-            // change is committed.
+            // Even if all members that knew of it have restarted, the proposal may still be in
+            // flight, until another change is committed.
             let changes = self.observers.history.configurations.len();
             let is_wanted = may_come
                 || self.operators.proposed.contains(&(id, changes))
@@ -57,8 +60,9 @@ impl World {
         }
     }
 
-    /// Whether the cluster can lose a member: one at a time, until it is removed from the configuration. Its
-    /// acknowledgements still count for the checkers: it never votes again, so every later quorum consists of the others.
+    /// Whether the cluster can lose a member: one at a time, until it is removed from the
+    /// configuration. Its acknowledgements still count for the checkers: it never votes again, so
+    /// every later quorum consists of the others.
     pub(crate) fn can_be_lost(&self, member: usize) -> bool {
         let committed = self.observers.history.configuration();
         let id = self.members[member].id;
@@ -67,7 +71,8 @@ impl World {
         let is_settled = !committed.is_joint()
             && !committed.members().any(is_lost)
             && members.all(|other| other.in_force() == committed);
-        // A change that is still asked for may need this member, and its loss may not be noticed before it is made.
+        // A change that is still asked for may need this member, and its loss may not be noticed
+        // before it is made.
         let is_asked = self.operators.open_changes > 0;
         // A learner can become a voter a moment later, before its loss is noticed.
         let is_learner = committed.learners.contains_key(&id);

@@ -1,5 +1,5 @@
-//! Operators that make the core of a leader change from any configuration to any other, with any votes and quorums,
-//! by force or not. Unsafe changes must be refused.
+//! Operators that make the core of a leader change from any configuration to any other, with any
+//! votes and quorums, by force or not. Unsafe changes must be refused.
 
 use std::collections::BTreeMap;
 
@@ -132,8 +132,8 @@ impl World {
         Configuration { voters: voters.with_quorums(quorums), learners, ..Configuration::default() }
     }
 
-    /// Mostly majorities; sometimes small commit quorums and large election quorums, or the reverse as long as two
-    /// elections still intersect.
+    /// Mostly majorities; sometimes small commit quorums and large election quorums, or the reverse
+    /// as long as two elections still intersect.
     fn draw_quorums(&mut self, all_votes: u64) -> Option<Quorums> {
         let random = &mut self.nemesis.random;
         if random.below(4) > 0 {

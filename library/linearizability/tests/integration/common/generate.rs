@@ -1,4 +1,5 @@
-//! Long histories of a correct object: each operation takes effect at a moment between its call and its response.
+//! Long histories of a correct object: each operation takes effect at a moment between its call and
+//! its response.
 
 use std::collections::BTreeMap;
 
@@ -39,7 +40,8 @@ struct Running {
     output: Option<Output>,
 }
 
-/// A history in which each client has one operation at a time, so the concurrency is the number of clients.
+/// A history in which each client has one operation at a time, so the concurrency is the number of
+/// clients.
 pub(crate) fn generate(random: &mut Random, mix: &Mix) -> Numbered {
     let mut history = History::new();
     let mut state = NUMBERS.initial();

@@ -1,7 +1,8 @@
 //! Histories as drawings, and a map of small numbers as their model.
 //!
-//! A line is a client, a column is a moment. An operation extends from its `[` to its `]`. One without a `]` is never
-//! completed, and extends to the end of its line. One that ends in `x]` has certainly failed.
+//! A line is a client, a column is a moment. An operation extends from its `[` to its `]`. One
+//! without a `]` is never completed, and extends to the end of its line. One that ends in `x]` has
+//! certainly failed.
 //!
 //! ```text
 //! A  [wk1]      [rk1]         writes 1 to k; reads k and sees 1
@@ -167,8 +168,8 @@ pub(crate) fn verdict_of(model: &Numbers, history: &Numbered) -> Verdict {
     verdict
 }
 
-/// Verifies that every completed operation is in exactly one order, once; that the model allows each order; and that no
-/// operation comes after one that was called after it was completed.
+/// Verifies that every completed operation is in exactly one order, once; that the model allows
+/// each order; and that no operation comes after one that was called after it was completed.
 pub(crate) fn prove(model: &Numbers, history: &Numbered, orders: &[Vec<OpId>]) {
     let mut placed: Vec<OpId> = orders.concat();
     placed.sort();

@@ -45,7 +45,8 @@ fn write(attempt: u64, raises_term: bool, term: u64, first: u64, count: u64) -> 
     Write { hard_state, entries, token: WriteToken { attempt, last }, then_send }
 }
 
-/// Writes as a follower requests them: a new term may replace earlier entries, the same term only adds some.
+/// Writes as a follower requests them: a new term may replace earlier entries, the same term only
+/// adds some.
 fn writes() -> impl Strategy<Value = Vec<Write>> {
     let step = (any::<bool>(), 0..4_u64, 0..4_u64);
     prop::collection::vec(step, 1..12).prop_map(|steps| {

@@ -106,8 +106,8 @@ fn the_window_closes_and_opens() {
     assert!(progress.may_send(2, 100), "a response stands for all before it");
 }
 
-/// The age of the oldest append does not matter: while others are answered, the link is only slow. A follower that
-/// answers nothing is asked, and the wait is doubled each time.
+/// The age of the oldest append does not matter: while others are answered, the link is only slow.
+/// A follower that answers nothing is asked, and the wait is doubled each time.
 #[test]
 fn retransmission_timeout_counts_from_the_last_response() {
     const TIME_LIMIT_US: u64 = 100;
@@ -181,8 +181,8 @@ fn snapshot_state_ends_when_the_follower_reaches_its_index() {
     assert_eq!(progress.next_index, Index(8));
 }
 
-/// Thesis §4.2.1: a follower has caught up if its last round took no longer than a timeout. It must keep answering to
-/// stay caught up.
+/// Thesis §4.2.1: a follower has caught up if its last round took no longer than a timeout. It must
+/// keep answering to stay caught up.
 #[test]
 fn a_follower_that_stalls_is_no_longer_caught_up() {
     const LIMIT_US: u64 = 1_000;

@@ -1,5 +1,5 @@
-//! The checkers: they observe everything that happens on all servers, across crashes, and panic as soon as
-//! one of Raft's properties (paper figure 3) is violated.
+//! The checkers: they observe everything that happens on all servers, across crashes, and panic as
+//! soon as one of Raft's properties (paper figure 3) is violated.
 
 use std::collections::BTreeMap;
 
@@ -26,8 +26,8 @@ pub(crate) struct Checkers {
 }
 
 impl Checkers {
-    /// Election Safety: "at most one leader can be elected in a given term". Leader Completeness: it has
-    /// every entry that was committed before.
+    /// Election Safety: "at most one leader can be elected in a given term". Leader Completeness:
+    /// it has every entry that was committed before.
     pub(crate) fn on_leader(&mut self, id: NodeId, term: Term, holds: impl Fn(EntryId) -> bool) {
         let first = *self.leaders.entry(term).or_insert(id);
         assert_eq!(first, id, "election safety: two leaders in term {term}");
@@ -120,8 +120,8 @@ impl Checkers {
         assert_eq!(first, candidate, "{voter} voted twice in term {term}");
     }
 
-    /// A server considers `entry` committed: a quorum must have it on disk at this moment, and no server may
-    /// ever have considered another entry committed at its index.
+    /// A server considers `entry` committed: a quorum must have it on disk at this moment, and no
+    /// server may ever have considered another entry committed at its index.
     pub(crate) fn on_commit(
         &mut self,
         entry: EntryId,

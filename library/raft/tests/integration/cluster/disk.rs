@@ -1,4 +1,5 @@
-//! A server's disk: what is durable, and the unfinished writes in order. A crash discards the latter.
+//! A server's disk: what is durable, and the unfinished writes in order. A crash discards the
+//! latter.
 
 use std::collections::VecDeque;
 
@@ -23,8 +24,9 @@ impl Image {
         Image { snapshot: Restored::bootstrap(configuration).snapshot, ..Image::default() }
     }
 
-    /// Adds a log given by its terms, as in the paper's figures, from index 1 on and without no-op entries.
-    /// The command at an index identifies the entry, so that equal ids have equal commands.
+    /// Adds a log given by its terms, as in the paper's figures, from index 1 on and without no-op
+    /// entries. The command at an index identifies the entry, so that equal ids have equal
+    /// commands.
     pub(crate) fn with_terms(mut self, terms: &[u64]) -> Image {
         self.entries = entries_of(EntryId::ZERO, terms);
         self.hard_state.current_term = Term(terms.last().copied().unwrap_or(0));
@@ -132,8 +134,8 @@ impl Disk {
         Some(write)
     }
 
-    /// Power is lost. The first `survivors` of the unfinished writes had reached the disk, but were not
-    /// reported.
+    /// Power is lost. The first `survivors` of the unfinished writes had reached the disk, but were
+    /// not reported.
     pub(crate) fn crash(&mut self, survivors: usize) {
         for _ in 0..survivors {
             self.complete_one();

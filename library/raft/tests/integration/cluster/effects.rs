@@ -125,7 +125,7 @@ impl Cluster {
         self.node(id).log().term_at(index).map(|term| EntryId::new(index, term))
     }
 
-    // ---- Disk ---------------------------------------------------------------------------------------
+    // ---- Disk -----------------------------------------------------------------------------------
 
     fn write(&mut self, id: NodeId, write: Write) {
         let server = self.server_mut(id);
@@ -146,8 +146,8 @@ impl Cluster {
         }
     }
 
-    /// The disk has finished a write: the messages that waited for it are sent, then it is reported to the
-    /// core. If it consists of several writes, only the last one is reported.
+    /// The disk has finished a write: the messages that waited for it are sent, then it is reported
+    /// to the core. If it consists of several writes, only the last one is reported.
     fn on_disk_done(&mut self, id: NodeId) {
         let mut last = None;
         for _ in 0..self.server(id).writing {
@@ -235,7 +235,7 @@ impl Cluster {
         self.later(at, Happening::ChunkStored { id, start, last_included });
     }
 
-    // ---- Network ------------------------------------------------------------------------------------
+    // ---- Network --------------------------------------------------------------------------------
 
     fn transmit(&mut self, envelope: &Envelope) {
         self.checkers.on_send(envelope, &self.servers[&envelope.from].disk.durable);
@@ -245,7 +245,7 @@ impl Cluster {
         }
     }
 
-    // ---- Machine ------------------------------------------------------------------------------------
+    // ---- Machine --------------------------------------------------------------------------------
 
     fn on_applied(&mut self, id: NodeId) {
         let entries = std::mem::take(&mut self.server_mut(id).applying);
@@ -286,7 +286,7 @@ impl Cluster {
         }
     }
 
-    // ---- Checkers -------------------------------------------------------------------------------------
+    // ---- Checkers -------------------------------------------------------------------------------
 
     fn on_event(&mut self, id: NodeId, event: &Event) {
         let name = match event {
@@ -323,7 +323,8 @@ impl Cluster {
         *self.seen.entry(name).or_default() += 1;
     }
 
-    /// A server that no longer leads tells the waiting clients; the outcome of their entries is unknown.
+    /// A server that no longer leads tells the waiting clients; the outcome of their entries is
+    /// unknown.
     fn tell_waiting_clients(&mut self, id: NodeId) {
         let waits =
             |operation: &&mut Operation| operation.server == id && operation.answered.is_none();

@@ -1,6 +1,6 @@
-//! Checks that clients' operations on one key are linearizable: every operation appears to take effect at one
-//! instant between its call and its response (behaviour L1). A simple search over all orders that the times
-//! allow.
+//! Checks that clients' operations on one key are linearizable: every operation appears to take
+//! effect at one instant between its call and its response (behaviour L1). A simple search over all
+//! orders that the times allow.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,8 @@ enum Action {
     Get(String),
 }
 
-/// An operation with its start and end; one without an end may have taken effect at any later time, or never.
+/// An operation with its start and end; one without an end may have taken effect at any later time,
+/// or never.
 #[derive(Clone, Debug)]
 struct Span {
     called: Moment,

@@ -1,8 +1,8 @@
 //! A cluster in one process and in simulated time, with checkers that observe every step.
 //!
-//! Nothing here waits: a queue of events, each with its simulated time, is processed in order. One seed determines
-//! everything, so a failure can be repeated. [`World`] describes how the network and the disks behave; after a crash a
-//! server has only what its disk had finished.
+//! Nothing here waits: a queue of events, each with its simulated time, is processed in order. One
+//! seed determines everything, so a failure can be repeated. [`World`] describes how the network
+//! and the disks behave; after a crash a server has only what its disk had finished.
 
 mod checkers;
 mod disk;
@@ -151,8 +151,8 @@ impl Cluster {
         self.run_until(self.now.after(duration_ms * 1_000));
     }
 
-    /// Advances the time until `condition` holds, which must happen within `limit_ms`. Returns how long it took, in
-    /// microseconds.
+    /// Advances the time until `condition` holds, which must happen within `limit_ms`. Returns how
+    /// long it took, in microseconds.
     pub(crate) fn await_that(
         &mut self,
         limit_ms: u64,
@@ -168,7 +168,8 @@ impl Cluster {
         self.now.since_us(began)
     }
 
-    /// Waits until there is a leader that a quorum follows; the newest one, if an old one has not noticed yet.
+    /// Waits until there is a leader that a quorum follows; the newest one, if an old one has not
+    /// noticed yet.
     pub(crate) fn await_leader(&mut self) -> NodeId {
         self.await_that(5_000, "a leader is elected", |cluster| {
             cluster.leader().is_some_and(|leader| cluster.is_followed(leader))
@@ -186,7 +187,8 @@ impl Cluster {
         self.leader().expect("it was awaited")
     }
 
-    /// Waits until every running member has executed everything in the leader's log. Removed servers need not.
+    /// Waits until every running member has executed everything in the leader's log. Removed
+    /// servers need not.
     pub(crate) fn await_equal(&mut self) {
         self.await_that(10_000, "all servers have executed the same log", |cluster| {
             let Some(leader) = cluster.leader() else { return false };
@@ -351,7 +353,8 @@ impl Cluster {
         self.crash_with_survivors(id, 0);
     }
 
-    /// The server loses power after the first `survivors` of its unfinished writes have reached the disk.
+    /// The server loses power after the first `survivors` of its unfinished writes have reached the
+    /// disk.
     pub(crate) fn crash_with_survivors(&mut self, id: NodeId, survivors: usize) {
         let server = self.server_mut(id);
         server.node = None;

@@ -1,5 +1,5 @@
-//! The network: a seeded source of delay, loss, duplication and reordering, with links that can be cut in
-//! one direction.
+//! The network: a seeded source of delay, loss, duplication and reordering, with links that can be
+//! cut in one direction.
 
 use std::collections::BTreeSet;
 
@@ -43,7 +43,8 @@ pub(crate) struct World {
     pub(crate) straggler_us: u64,
     /// How long a write takes.
     pub(crate) disk_us: (u64, u64),
-    /// The delay between the end of a write (when its messages are sent) and its report to the core.
+    /// The delay between the end of a write (when its messages are sent) and its report to the
+    /// core.
     pub(crate) notice_us: (u64, u64),
     pub(crate) apply_us: u64,
 }
@@ -113,7 +114,8 @@ impl Network {
         self.cut.contains(&(from, to))
     }
 
-    /// From now on, messages that `which` selects are stored in `caught` instead of being delivered.
+    /// From now on, messages that `which` selects are stored in `caught` instead of being
+    /// delivered.
     pub(crate) fn catch(&mut self, which: impl Fn(&Envelope) -> bool + 'static) {
         self.catch = Some(Box::new(which));
     }
@@ -157,7 +159,8 @@ impl Network {
         self.sent[mark..].iter().filter(|sent| sent.envelope.message.is_request()).count()
     }
 
-    /// How many bytes were sent since `mark`, with a fixed overhead for each message and each entry.
+    /// How many bytes were sent since `mark`, with a fixed overhead for each message and each
+    /// entry.
     pub(crate) fn bytes_since(&self, mark: usize) -> usize {
         const MESSAGE_OVERHEAD_BYTES: usize = 64;
         let sizes = self.sent[mark..].iter().map(|sent| payload_bytes(&sent.envelope.message));

@@ -35,7 +35,8 @@ pub(crate) struct Operation {
     pub(crate) command: String,
     pub(crate) called: Moment,
     pub(crate) answered: Option<(Moment, ClientResponse)>,
-    /// The server told the client that it no longer leads, while the outcome was open (behaviour M4).
+    /// The server told the client that it no longer leads, while the outcome was open (behaviour
+    /// M4).
     pub(crate) leadership_lost: bool,
 }
 
@@ -62,8 +63,8 @@ pub(crate) struct Server {
     /// Counts its starts: events from before a crash are ignored afterwards.
     pub(crate) start: u64,
     pub(crate) disk: Disk,
-    /// How many of the unfinished writes the disk is working on: later requests are collected, and become one
-    /// write.
+    /// How many of the unfinished writes the disk is working on: later requests are collected, and
+    /// become one write.
     pub(crate) writing: usize,
     /// The time of the last report to the core: writes are reported in order.
     pub(crate) noticed_at: Time,

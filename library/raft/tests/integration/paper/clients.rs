@@ -5,8 +5,8 @@ use tenure_raft::{Message, NodeId, ProposeError, ReadError, RoleKind, Round, Ste
 use crate::cluster::single::Single;
 use crate::cluster::{ClientResponse, Cluster, Dice, World, linear, n};
 
-/// L1, §8: every operation appears to take effect once, at one instant between its call and its response.
-/// Clients write and read on all servers while leaders change.
+/// L1, §8: every operation appears to take effect once, at one instant between its call and its
+/// response. Clients write and read on all servers while leaders change.
 #[test]
 fn l1_what_clients_see_is_linearizable() {
     for seed in 0..40 {
@@ -62,8 +62,8 @@ fn l1_a_stale_read_is_noticed() {
     );
 }
 
-/// L3, §8: a read need not enter the log, but a leader exchanges heartbeats with a majority before it
-/// answers. A leader that answered from its state at once could be stale: this test shows both.
+/// L3, §8: a read need not enter the log, but a leader exchanges heartbeats with a majority before
+/// it answers. A leader that answered from its state at once could be stale: this test shows both.
 #[test]
 fn l3_a_leader_that_was_replaced_answers_no_read() {
     let mut cluster = Cluster::new(5, 1);
@@ -71,7 +71,8 @@ fn l3_a_leader_that_was_replaced_answers_no_read() {
     let put = cluster.propose(old, "put x old");
     cluster.await_response(put);
     cluster.await_equal();
-    // The old leader's own timeouts are far away: it still receives replies, but its messages are lost.
+    // The old leader's own timeouts are far away: it still receives replies, but its messages are
+    // lost.
     let companion = cluster.others(&[old])[0];
     let majority = cluster.others(&[old, companion]);
     cluster.partition(&[&[old, companion], &majority]);
@@ -98,8 +99,8 @@ fn l3_a_leader_that_was_replaced_answers_no_read() {
     assert_eq!(cluster.await_response(read), ClientResponse::Done("new".to_owned()));
 }
 
-/// L3, thesis §6.4: the heartbeats must be sent after the read arrived: replies to earlier ones prove
-/// nothing.
+/// L3, thesis §6.4: the heartbeats must be sent after the read arrived: replies to earlier ones
+/// prove nothing.
 #[test]
 fn l3_replies_to_earlier_heartbeats_confirm_nothing() {
     let mut cluster = Cluster::new(3, 1);
@@ -146,8 +147,8 @@ fn l3_reply_to_a_future_round_confirms_no_read() {
     assert_eq!(leader.reads_ready.len(), 1);
 }
 
-/// L3, §8: a leader first commits a no-op entry at the start of its term: before that it does not know which
-/// of its entries are committed.
+/// L3, §8: a leader first commits a no-op entry at the start of its term: before that it does not
+/// know which of its entries are committed.
 #[test]
 fn l3_no_read_before_the_no_op_entry_of_the_term() {
     let mut cluster = Cluster::new(3, 1);
@@ -176,8 +177,8 @@ fn l3_no_read_before_the_no_op_entry_of_the_term() {
     assert_eq!(cluster.await_response(read), ClientResponse::Done("1".to_owned()));
 }
 
-/// L3: concurrent reads share a round, and a follower serves reads from its own state once it has applied the
-/// read index (thesis §6.4).
+/// L3: concurrent reads share a round, and a follower serves reads from its own state once it has
+/// applied the read index (thesis §6.4).
 #[test]
 fn l3_reads_share_rounds_and_followers_serve_them() {
     let mut cluster = Cluster::new(3, 1);
@@ -204,7 +205,8 @@ fn l3_reads_share_rounds_and_followers_serve_them() {
     }
 }
 
-/// L4, thesis §3.10: leadership can be transferred to a given server, quickly and without losing anything.
+/// L4, thesis §3.10: leadership can be transferred to a given server, quickly and without losing
+/// anything.
 #[test]
 fn l4_leadership_is_transferred_to_the_target() {
     let mut cluster = Cluster::new(3, 1);
@@ -231,7 +233,8 @@ fn l4_leadership_is_transferred_to_the_target() {
     assert!(!cluster.machine(leader).get("x").contains("lost"));
 }
 
-/// L4, thesis §3.10: a transfer to a server that cannot take over is aborted, and the leader continues.
+/// L4, thesis §3.10: a transfer to a server that cannot take over is aborted, and the leader
+/// continues.
 #[test]
 fn l4_a_failed_transfer_is_aborted() {
     let mut cluster = Cluster::new(3, 1);

@@ -14,8 +14,8 @@ fn pre_vote_granted(term: u64) -> Message {
     Message::PreVoteReply { proposed_term: Term(term + 1), granted: true }
 }
 
-/// E1, §5.2: a follower that hears no leader within its election timeout increments its term, votes for
-/// itself and asks the others. (It first asks whether it could win, thesis §9.6.)
+/// E1, §5.2: a follower that hears no leader within its election timeout increments its term, votes
+/// for itself and asks the others. (It first asks whether it could win, thesis §9.6.)
 #[test]
 fn e1_a_follower_that_hears_no_leader_campaigns() {
     let options = Options::default();
@@ -72,8 +72,8 @@ fn e2_one_vote_a_term_first_come_first_served() {
     assert_eq!(to(&refused, 3), [&Message::RequestVoteReply { granted: false }]);
 }
 
-/// E3, §5.2: a candidacy ends in three ways: a majority of votes; a message from a leader of the same or a
-/// later term; a timeout, and a new election.
+/// E3, §5.2: a candidacy ends in three ways: a majority of votes; a message from a leader of the
+/// same or a later term; a timeout, and a new election.
 #[test]
 fn e3_three_ways_out_of_candidacy() {
     let candidate = || {
@@ -110,7 +110,8 @@ fn e3_three_ways_out_of_candidacy() {
     assert_eq!((split.node.role(), split.node.current_term()), (RoleKind::Candidate, Term(3)));
 }
 
-/// E4, §5.2: the winner sends heartbeats at once. Followers learn the term and the leader from them.
+/// E4, §5.2: the winner sends heartbeats at once. Followers learn the term and the leader from
+/// them.
 #[test]
 fn e4_a_new_leader_announces_itself_immediately() {
     let mut winner = Single::new(3, &[1]);
@@ -136,8 +137,8 @@ fn e4_a_new_leader_announces_itself_immediately() {
     assert_eq!(cluster.highest_term(), Term(1));
 }
 
-/// E5, §9.3: timeouts are spread so that split votes are rare. With five servers and elections of about
-/// 10 ms, a spread of 100 ms lets nearly all first elections succeed.
+/// E5, §9.3: timeouts are spread so that split votes are rare. With five servers and elections of
+/// about 10 ms, a spread of 100 ms lets nearly all first elections succeed.
 #[test]
 fn e5_timeouts_are_spread_so_that_split_votes_are_rare() {
     let options = Options {
@@ -168,8 +169,8 @@ fn e5_timeouts_are_spread_so_that_split_votes_are_rare() {
     );
 }
 
-/// E6, §5.6: broadcast time ≪ election timeout ≪ time between failures. With broadcasts of 0.5 to 20 ms a
-/// leader is never deposed; settings that cannot work are refused.
+/// E6, §5.6: broadcast time ≪ election timeout ≪ time between failures. With broadcasts of 0.5 to
+/// 20 ms a leader is never deposed; settings that cannot work are refused.
 #[test]
 fn e6_slow_broadcasts_do_not_depose_the_leader() {
     let mut cluster = Cluster::new(5, 1);
@@ -218,8 +219,9 @@ fn e7_an_election_without_a_failure_is_harmless() {
     assert_eq!(cluster.machine(n(1)).get("x"), expected);
 }
 
-/// E8, §5.1: an old leader on the minority side continues to believe that it leads, but commits nothing and
-/// answers nothing. When it hears the new term, it steps down and its uncommitted entries are replaced.
+/// E8, §5.1: an old leader on the minority side continues to believe that it leads, but commits
+/// nothing and answers nothing. When it hears the new term, it steps down and its uncommitted
+/// entries are replaced.
 #[test]
 fn e8_an_old_leader_in_the_minority_steps_down() {
     let mut cluster = Cluster::new(5, 1);
@@ -248,7 +250,8 @@ fn e8_an_old_leader_in_the_minority_steps_down() {
     );
 }
 
-/// E8, §5.1: an old leader that still believes that it leads steps down as soon as it hears the new term.
+/// E8, §5.1: an old leader that still believes that it leads steps down as soon as it hears the new
+/// term.
 #[test]
 fn e8_the_new_term_ends_the_old_leadership() {
     let mut old = Single::new(3, &[1]);
@@ -281,7 +284,8 @@ fn e9_a_leader_that_gets_no_replies_steps_down() {
     assert_eq!(cluster.await_response(put), ClientResponse::Done("1".to_owned()));
 }
 
-/// E10: with a leader, one round of messages commits a command; without one, an election comes first.
+/// E10: with a leader, one round of messages commits a command; without one, an election comes
+/// first.
 #[test]
 fn e10_one_round_of_messages_commits() {
     let mut cluster = Cluster::new(5, 1);
@@ -311,8 +315,8 @@ fn e10_one_round_of_messages_commits() {
     assert!(others.contains(&cluster.await_leader()));
 }
 
-/// E11, §5.4.1: only a candidate whose log is at least as up to date gets a vote: the later last term
-/// first, then the length.
+/// E11, §5.4.1: only a candidate whose log is at least as up to date gets a vote: the later last
+/// term first, then the length.
 #[test]
 fn e11_only_an_up_to_date_candidate_gets_a_vote() {
     let own = [1, 1, 2, 2];

@@ -5,8 +5,8 @@ use tenure_raft::{ClusterTime, Event, Message, ProposeError, Round, Term};
 use crate::cluster::single::{Single, append, id};
 use crate::cluster::{ClientResponse, Cluster, Machine, World, n};
 
-/// M1, §2: replicas run the same commands in the same order from the same initial state, so the initial state
-/// and the log determine the state.
+/// M1, §2: replicas run the same commands in the same order from the same initial state, so the
+/// initial state and the log determine the state.
 #[test]
 fn m1_initial_state_and_log_determine_the_state() {
     let mut cluster = Cluster::new(3, 1);
@@ -64,9 +64,9 @@ fn m2_any_replica_can_take_over() {
     }
 }
 
-/// M3, lab: `start(command)` returns at once with the index that the entry will have if it commits. The
-/// machine receives each committed entry in order, and only then is the client answered. A server that does
-/// not lead names the leader.
+/// M3, lab: `start(command)` returns at once with the index that the entry will have if it commits.
+/// The machine receives each committed entry in order, and only then is the client answered. A
+/// server that does not lead names the leader.
 #[test]
 fn m3_a_proposal_returns_at_once_and_is_answered_when_committed() {
     let mut server = Single::new(3, &[]);
@@ -94,8 +94,8 @@ fn m3_a_proposal_returns_at_once_and_is_answered_when_committed() {
     assert_eq!(refused, Err(ProposeError::NotLeader { leader_id: Some(leader) }));
 }
 
-/// M4, §8: a server that loses leadership tells its waiting clients, and never answers a client with the
-/// result of another client's entry.
+/// M4, §8: a server that loses leadership tells its waiting clients, and never answers a client
+/// with the result of another client's entry.
 #[test]
 fn m4_no_client_gets_the_result_of_another_entry() {
     let mut cluster = Cluster::new(3, 1);
@@ -120,8 +120,8 @@ fn m4_no_client_gets_the_result_of_another_entry() {
     assert_eq!(cluster.machine(old).get("x"), "new");
 }
 
-/// M5, §5.3: the log orders the commands, keeps uncommitted ones, and lets a leader resend what a follower
-/// missed, even when no new entries follow.
+/// M5, §5.3: the log orders the commands, keeps uncommitted ones, and lets a leader resend what a
+/// follower missed, even when no new entries follow.
 #[test]
 fn m5_what_a_follower_missed_is_sent_again() {
     let mut cluster = Cluster::new(3, 1);
@@ -144,8 +144,8 @@ fn m5_what_a_follower_missed_is_sent_again() {
     assert_eq!(cluster.machine(n(1)).get("x"), "2");
 }
 
-/// M6, §5.4.3: a follower may be behind and may have entries that never commit. But once a server has
-/// executed a command at an index, no server ever executes another one there.
+/// M6, §5.4.3: a follower may be behind and may have entries that never commit. But once a server
+/// has executed a command at an index, no server ever executes another one there.
 #[test]
 fn m6_entries_that_never_commit_are_never_executed() {
     let mut cluster = Cluster::new(5, 3);
@@ -169,8 +169,8 @@ fn m6_entries_that_never_commit_are_never_executed() {
     }
 }
 
-/// M7, §5.1: a server is follower, candidate or leader; followers are passive, and the leader handles every
-/// request. A client may contact any server, which knows the leader.
+/// M7, §5.1: a server is follower, candidate or leader; followers are passive, and the leader
+/// handles every request. A client may contact any server, which knows the leader.
 #[test]
 fn m7_followers_are_passive_and_know_the_leader() {
     let mut cluster = Cluster::new(5, 1);
@@ -192,7 +192,8 @@ fn m7_followers_are_passive_and_know_the_leader() {
     }
 }
 
-/// M8: a get can go through the log like a put; its result is the state of the machine at its index.
+/// M8: a get can go through the log like a put; its result is the state of the machine at its
+/// index.
 #[test]
 fn m8_a_get_through_the_log_sees_all_earlier_writes() {
     let mut cluster = Cluster::new(3, 1);
@@ -205,8 +206,8 @@ fn m8_a_get_through_the_log_sees_all_earlier_writes() {
     assert_eq!(responses, expected);
 }
 
-/// M9, §5.3: the leader tells how far it is safe to execute; two concurrent puts to one key are executed in
-/// the same order everywhere.
+/// M9, §5.3: the leader tells how far it is safe to execute; two concurrent puts to one key are
+/// executed in the same order everywhere.
 #[test]
 fn m9_a_follower_executes_only_what_the_leader_says_is_committed() {
     let mut follower = Single::new(3, &[]);

@@ -6,7 +6,8 @@ use tenure_raft::{Configuration, NodeId, Quorum};
 
 use crate::cluster::{ClientResponse, Cluster, World, n};
 
-/// Q1: with 2f + 1 servers f may fail, and a majority is counted among all servers, not among the live ones.
+/// Q1: with 2f + 1 servers f may fail, and a majority is counted among all servers, not among the
+/// live ones.
 #[test]
 fn q1_of_2f_plus_1_servers_f_may_fail_and_no_more() {
     for f in 1..=3_u64 {
@@ -32,8 +33,9 @@ fn q1_of_2f_plus_1_servers_f_may_fail_and_no_more() {
     }
 }
 
-/// Q2: any two majorities share a server, which passes its knowledge from one to the next. Every pair of
-/// majorities of five: the first commits a write, the second elects a leader, and the write is there.
+/// Q2: any two majorities share a server, which passes its knowledge from one to the next. Every
+/// pair of majorities of five: the first commits a write, the second elects a leader, and the write
+/// is there.
 #[test]
 fn q2_a_committed_write_survives_election_by_any_majority() {
     let majorities: Vec<Vec<NodeId>> = (0..32_u64)
@@ -64,8 +66,8 @@ fn q2_a_committed_write_survives_election_by_any_majority() {
     }
 }
 
-/// Q3: a failure cannot be distinguished from a partition: the minority side must not make progress, the
-/// majority side must.
+/// Q3: a failure cannot be distinguished from a partition: the minority side must not make
+/// progress, the majority side must.
 #[test]
 fn q3_only_the_majority_side_makes_progress() {
     let mut cluster = Cluster::new(5, 1);
@@ -85,8 +87,8 @@ fn q3_only_the_majority_side_makes_progress() {
     assert_eq!(cluster.operations[lost].answered, None);
 }
 
-/// Q4: when more than half of the servers are down, the rest keep trying to elect a leader and never succeed.
-/// Nothing is lost, and service resumes when they return.
+/// Q4: when more than half of the servers are down, the rest keep trying to elect a leader and
+/// never succeed. Nothing is lost, and service resumes when they return.
 #[test]
 fn q4_service_resumes_when_a_majority_returns() {
     let mut cluster = Cluster::new(5, 1);
@@ -116,8 +118,9 @@ fn restart_all(cluster: &mut Cluster) {
     }
 }
 
-/// F1: never a wrong result under delay, loss, duplication, reordering, partition, crash and restart. One
-/// long run of five servers with all faults; `properties_schedules` runs many random ones.
+/// F1: never a wrong result under delay, loss, duplication, reordering, partition, crash and
+/// restart. One long run of five servers with all faults; `properties_schedules` runs many random
+/// ones.
 #[test]
 fn f1_never_a_wrong_result_under_any_fault() {
     let mut cluster = Cluster::new(5, 11);
@@ -157,9 +160,8 @@ fn f1_never_a_wrong_result_under_any_fault() {
     );
 }
 
-/// F2: available as long as a majority runs and its members can communicate; at least three servers are
-/// needed to survive one failure.
-/// survive one failure.
+/// F2: available as long as a majority runs and its members can communicate; at least three servers
+/// are needed to survive one failure. survive one failure.
 #[test]
 fn f2_three_servers_survive_one_failure_and_two_do_not() {
     for victim in 1..=3 {
@@ -190,9 +192,9 @@ impl Arbiter {
     }
 }
 
-/// F3: a single arbiter that chooses the primary of two replicas is itself a single point of failure. When
-/// the primary and one more machine fail, two replicas with an arbiter stop although one replica is alive. Of
-/// five Raft servers any two may fail.
+/// F3: a single arbiter that chooses the primary of two replicas is itself a single point of
+/// failure. When the primary and one more machine fail, two replicas with an arbiter stop although
+/// one replica is alive. Of five Raft servers any two may fail.
 #[test]
 fn f3_a_single_arbiter_is_a_single_point_of_failure() {
     let mut arbiter = Arbiter { is_up: true, primary: None };

@@ -8,8 +8,8 @@ use tenure_raft::{
 use crate::cluster::single::{Single, append, id, to};
 use crate::cluster::{ClientResponse, Cluster, Image, n};
 
-/// P1, figure 2: term, vote and log are on disk before any message that depends on them is sent. Only a leader's
-/// AppendEntries are sent in parallel with its disk write.
+/// P1, figure 2: term, vote and log are on disk before any message that depends on them is sent.
+/// Only a leader's AppendEntries are sent in parallel with its disk write.
 #[test]
 fn p1_no_message_is_sent_before_its_state_is_durable() {
     // A vote, and with it the term.
@@ -101,8 +101,8 @@ fn p1_term_vote_and_log_survive_a_crash() {
     assert_eq!(cluster.await_response(get), ClientResponse::Done("2".to_owned()));
 }
 
-/// P1: a write from before the log was rewritten must not count for the new entries at the same indexes: the append ABA
-/// race (see `Writes` in the core).
+/// P1: a write from before the log was rewritten must not count for the new entries at the same
+/// indexes: the append ABA race (see `Writes` in the core).
 #[test]
 fn p1_a_stale_write_does_not_make_a_rewritten_index_durable() {
     let mut follower = Single::new(5, &[1]);
@@ -213,8 +213,8 @@ fn p2_a_snapshot_waits_for_the_entries_being_applied() {
     assert_eq!(follower.node.log().last_applied(), Index(9));
 }
 
-/// P2: the snapshot chunks that wait for a stalled disk are limited to one leader's window. That also holds if the same
-/// server becomes leader again, and no longer knows what it sent before.
+/// P2: the snapshot chunks that wait for a stalled disk are limited to one leader's window. That
+/// also holds if the same server becomes leader again, and no longer knows what it sent before.
 #[test]
 fn p2_at_most_one_window_of_snapshot_chunks_waits_for_the_disk() {
     const CHUNK_BYTES: usize = 1_000;
@@ -246,8 +246,8 @@ fn p2_at_most_one_window_of_snapshot_chunks_waits_for_the_disk() {
     }
 }
 
-/// P1: if a server enters a later term, replies that still wait for its disk are not sent: their term is over, and
-/// their entries may be about to be replaced.
+/// P1: if a server enters a later term, replies that still wait for its disk are not sent: their
+/// term is over, and their entries may be about to be replaced.
 #[test]
 fn p1_pending_replies_of_an_old_term_are_dropped() {
     let mut follower = Single::new(3, &[1]);

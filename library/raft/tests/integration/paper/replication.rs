@@ -34,7 +34,8 @@ fn elect_first(cluster: &mut Cluster, supporters: &[NodeId]) {
         if cluster.leader() == Some(n(1)) {
             break;
         }
-        // The others' timeouts may come first; then their pre-votes are dropped, and 1 is told to campaign.
+        // The others' timeouts may come first; then their pre-votes are dropped, and 1 is told to
+        // campaign.
         cluster.network.catch(|envelope| {
             envelope.from != n(1) && matches!(envelope.message, Message::PreVote { .. })
         });
@@ -45,8 +46,8 @@ fn elect_first(cluster: &mut Cluster, supporters: &[NodeId]) {
     cluster.network.heal();
 }
 
-/// R1, §5.3: the leader never overwrites or deletes its own entries; entries flow only from leader to
-/// followers.
+/// R1, §5.3: the leader never overwrites or deletes its own entries; entries flow only from leader
+/// to followers.
 #[test]
 fn r1_a_leader_only_appends() {
     let mut leader = Single::new(3, &[1, 1]);
@@ -89,8 +90,8 @@ fn r1_a_leader_only_appends() {
     }
 }
 
-/// R2, §5.3: AppendEntries carries the index and term before its entries, and a follower that lacks that
-/// entry refuses; so two logs with an entry of the same index and term agree up to there.
+/// R2, §5.3: AppendEntries carries the index and term before its entries, and a follower that lacks
+/// that entry refuses; so two logs with an entry of the same index and term agree up to there.
 #[test]
 fn r2_a_follower_without_the_previous_entry_rejects_the_append() {
     let own = [1, 1, 2];
@@ -122,8 +123,8 @@ fn r2_a_follower_without_the_previous_entry_rejects_the_append() {
             }
         }
     }
-    // An append with entries that are already there deletes nothing, however late it arrives (rule 3 of
-    // figure 2: only a *conflicting* entry deletes).
+    // An append with entries that are already there deletes nothing, however late it arrives (rule
+    // 3 of figure 2: only a *conflicting* entry deletes).
     let mut follower = Single::new(3, &[1, 1, 2]);
     let reply = follower.receive(2, 3, append(id(1, 1), &[1], 3));
     assert_eq!(
@@ -136,8 +137,8 @@ fn r2_a_follower_without_the_previous_entry_rejects_the_append() {
     assert_eq!(follower.node.log().last(), id(3, 2));
 }
 
-/// R3, §5.3: nextIndex starts after the leader's own last entry; on refusal it is decreased, and the follower
-/// deletes conflicting entries.
+/// R3, §5.3: nextIndex starts after the leader's own last entry; on refusal it is decreased, and
+/// the follower deletes conflicting entries.
 #[test]
 fn r3_the_leader_goes_back_until_the_logs_agree() {
     let mut leader = Single::new(3, &[1, 1, 4, 4]);
@@ -161,8 +162,8 @@ fn r3_the_leader_goes_back_until_the_logs_agree() {
         [],
         "an old refusal moves nothing"
     );
-    // nextIndex never goes back below what is known to match, whatever a follower replies; and no endless
-    // loop begins.
+    // nextIndex never goes back below what is known to match, whatever a follower replies; and no
+    // endless loop begins.
     leader.receive(2, 5, accepted(3));
     leader.input(|node, now| node.on_unreachable(now, n(2)));
     assert_eq!(
@@ -186,7 +187,8 @@ fn r3_the_leader_goes_back_until_the_logs_agree() {
     assert_eq!(follower.node.log().last(), id(5, 5));
 }
 
-/// R4, §5.3: a refusal names the conflicting term and where it starts, so one round skips a whole term.
+/// R4, §5.3: a refusal names the conflicting term and where it starts, so one round skips a whole
+/// term.
 #[test]
 fn r4_one_refusal_skips_a_whole_term() {
     let run = |term: u64, count: usize| vec![term; count];
@@ -209,7 +211,8 @@ fn r4_one_refusal_skips_a_whole_term() {
     assert!(cluster.seen["append rejected"] <= 3, "{}", cluster.seen["append rejected"]);
 }
 
-/// R5, §5.3: the leader does not wait for slow followers: a minority of them does not slow the rest.
+/// R5, §5.3: the leader does not wait for slow followers: a minority of them does not slow the
+/// rest.
 #[test]
 fn r5_a_slow_minority_does_not_slow_the_rest() {
     let mut cluster = Cluster::new(5, 1);
@@ -238,8 +241,8 @@ fn r5_a_slow_minority_does_not_slow_the_rest() {
     cluster.await_equal();
 }
 
-/// R6, §5.4.2, figure 8: only an entry of the leader's own term commits by counting; earlier ones commit
-/// with it.
+/// R6, §5.4.2, figure 8: only an entry of the leader's own term commits by counting; earlier ones
+/// commit with it.
 #[test]
 fn r6_only_entries_of_the_own_term_commit_by_counting() {
     // S1 as in figure 8 (c): its entry 2@2 reaches a majority while it leads term 4.
@@ -272,7 +275,8 @@ fn r6_figure_8_an_old_entry_on_a_majority_is_replaced() {
     }
 }
 
-/// R7, figure 7: six ways in which a follower's log can differ from the leader's; all of them converge.
+/// R7, figure 7: six ways in which a follower's log can differ from the leader's; all of them
+/// converge.
 #[test]
 fn r7_figure_7_all_six_followers_come_to_agree() {
     let leader: &[u64] = &[1, 1, 1, 4, 4, 5, 5, 6, 6, 6];
@@ -297,8 +301,8 @@ fn r7_figure_7_all_six_followers_come_to_agree() {
     }
 }
 
-/// R8, thesis §10.2.1: Raft refuses AppendEntries that arrive out of order. We keep them until the gap is
-/// filled: pipelining works, and nothing is sent twice.
+/// R8, thesis §10.2.1: Raft refuses AppendEntries that arrive out of order. We keep them until the
+/// gap is filled: pipelining works, and nothing is sent twice.
 #[test]
 fn r8_out_of_order_appends_are_buffered() {
     let mut follower = Single::new(3, &[]);
@@ -346,8 +350,8 @@ fn r8_out_of_order_appends_are_buffered() {
     assert!(entries < 4 * 2 * 200, "{entries} entries sent for 200 to each of two followers");
 }
 
-/// R9, §5.4.3: an entry committed in one term is in the log of every leader of later terms, so nothing
-/// committed is ever sent to a new leader.
+/// R9, §5.4.3: an entry committed in one term is in the log of every leader of later terms, so
+/// nothing committed is ever sent to a new leader.
 #[test]
 fn r9_a_new_leader_has_all_that_is_committed() {
     for seed in 0..20 {
@@ -406,8 +410,9 @@ fn after_a_leader_died(holder_takes_part: bool) -> (Cluster, EntryId, usize) {
     (cluster, entry, put)
 }
 
-/// R10, §5.4: a leader crashes after its AppendEntries reached only some servers. The next leader determines
-/// whether the entry commits everywhere or disappears everywhere; its client got no response.
+/// R10, §5.4: a leader crashes after its AppendEntries reached only some servers. The next leader
+/// determines whether the entry commits everywhere or disappears everywhere; its client got no
+/// response.
 #[test]
 fn r10_a_half_sent_entry_commits_everywhere_or_vanishes_everywhere() {
     let (cluster, entry, put) = after_a_leader_died(true);
@@ -424,8 +429,8 @@ fn r10_a_half_sent_entry_commits_everywhere_or_vanishes_everywhere() {
     }
 }
 
-/// The configuration is part of the log's state: in force from the moment it is appended, and removed if its
-/// entry is truncated (§6).
+/// The configuration is part of the log's state: in force from the moment it is appended, and
+/// removed if its entry is truncated (§6).
 #[test]
 fn r3_a_configuration_rolls_back_with_its_entry() {
     let mut follower = Single::new(3, &[1]);

@@ -1,5 +1,5 @@
-//! Properties of the whole cluster (paper figure 3), checked from outside: by the servers' messages and
-//! disks, not by their own state.
+//! Properties of the whole cluster (paper figure 3), checked from outside: by the servers' messages
+//! and disks, not by their own state.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,8 @@ pub(crate) struct History {
 }
 
 impl History {
-    /// Election Safety: at most one leader per term. Leader Completeness: it has every committed entry.
+    /// Election Safety: at most one leader per term. Leader Completeness: it has every committed
+    /// entry.
     pub(crate) fn on_leader(&mut self, id: NodeId, term: Term, log: &Disk) {
         let first = *self.leaders.entry(term).or_insert(id);
         assert_eq!(first, id, "Election Safety: term {term} has two leaders");
@@ -32,8 +33,8 @@ impl History {
         }
     }
 
-    /// Committed entries stay, and are on the disks of a quorum of the configuration that the leader
-    /// `counted` with.
+    /// Committed entries stay, and are on the disks of a quorum of the configuration that the
+    /// leader `counted` with.
     pub(crate) fn on_commit(
         &mut self,
         log: &Disk,
@@ -65,8 +66,8 @@ impl History {
         machine
     }
 
-    /// A message must not promise anything that is not on the sender's disk (paper figure 2), and no second
-    /// vote may be granted in a term, not even after a crash (paper §5.2).
+    /// A message must not promise anything that is not on the sender's disk (paper figure 2), and
+    /// no second vote may be granted in a term, not even after a crash (paper §5.2).
     pub(crate) fn on_message(&mut self, envelope: &Envelope, disk: &Disk) {
         let Envelope { from, to, term, message } = envelope;
         let durable_term = disk.hard_state.current_term;

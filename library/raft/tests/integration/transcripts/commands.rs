@@ -3,17 +3,19 @@
 /// The commands. Servers are given by their numbers, times are in milliseconds.
 #[derive(goldenscript::Command)]
 pub(crate) enum Command {
-    /// `cluster nodes=3`, `cluster configuration="{n1 n2 & n3}" max_append_bytes=1`: a new cluster. `also="4 5"` adds
-    /// servers that are not members yet.
+    /// `cluster nodes=3`, `cluster configuration="{n1 n2 & n3}" max_append_bytes=1`: a new cluster.
+    /// `also="4 5"` adds servers that are not members yet.
     Cluster(#[arg(key, many, optional)] Vec<(String, String)>),
-    /// `server 2 terms="1 1 4" term=7 voted=3`, `server 2 entries="1@1 2@1=x"`: what is on its disk; starts.
+    /// `server 2 terms="1 1 4" term=7 voted=3`, `server 2 entries="1@1 2@1=x"`: what is on its
+    /// disk; starts.
     Server(u64, #[arg(key, many, optional)] Vec<(String, String)>),
 
     /// `campaign 1`: its election timeout passes.
     Campaign(u64),
     /// `elect 1`: it campaigns, all messages are delivered, and it must win.
     Elect(u64),
-    /// `win 1`: as `elect`, but only vote messages are delivered: its first appends are still on the wire.
+    /// `win 1`: as `elect`, but only vote messages are delivered: its first appends are still on
+    /// the wire.
     Win(u64),
     /// `heartbeat 1`: the leader's next deadline passes.
     Heartbeat(u64),
@@ -30,14 +32,16 @@ pub(crate) enum Command {
     Read(u64),
     /// `transfer 1 2`: the first transfers leadership to the second.
     Transfer(u64, u64),
-    /// `change 1 "{n1 n2 + n3!}"`, `change 1 "{n1}" force=true`: asks a leader to change the members.
+    /// `change 1 "{n1 n2 + n3!}"`, `change 1 "{n1}" force=true`: asks a leader to change the
+    /// members.
     Change(u64, String, #[arg(key, many, optional)] Vec<(String, String)>),
     /// `unreachable 2 1`: the first's connection to the second broke.
     Unreachable(u64, u64),
 
     /// `wire`: shows the messages on it.
     Wire,
-    /// `deliver`, `deliver 1 2`, `deliver to=2 kind=Heartbeat first=1`: what is on the wire now, in order.
+    /// `deliver`, `deliver 1 2`, `deliver to=2 kind=Heartbeat first=1`: what is on the wire now, in
+    /// order.
     Deliver(#[arg(optional)] Vec<u64>, #[arg(key, many, optional)] Vec<(String, String)>),
     /// As `deliver`, but the messages are lost.
     Drop(#[arg(optional)] Vec<u64>, #[arg(key, many, optional)] Vec<(String, String)>),
@@ -66,9 +70,11 @@ pub(crate) enum Command {
     /// `slow-disk 1 300`: its writes take this long, during `time` and `run`.
     #[command(name = "slow-disk")]
     SlowDisk(u64, u64),
-    /// `flush 1`: a held write is done and its messages are sent, but it is reported to the server only by `persist`.
+    /// `flush 1`: a held write is done and its messages are sent, but it is reported to the server
+    /// only by `persist`.
     Flush(u64),
-    /// `persist 1`, `persist 1 2`: this many held writes are done, reported by the last one's token.
+    /// `persist 1`, `persist 1 2`: this many held writes are done, reported by the last one's
+    /// token.
     Persist(u64, Option<usize>),
     /// `merge-writes 1`: the held writes become one.
     #[command(name = "merge-writes")]

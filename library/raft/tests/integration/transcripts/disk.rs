@@ -1,8 +1,8 @@
 //! What a server of the rig keeps after a crash, and what it would lose.
 //!
-//! A [`Disk`] holds what is durable. A [`HeldWrite`] is not durable yet: a crash discards it. The state machine is a
-//! list of commands. A snapshot is that list as text, and every command in it names the server that made the snapshot,
-//! so that a mixture of two snapshots is noticed.
+//! A [`Disk`] holds what is durable. A [`HeldWrite`] is not durable yet: a crash discards it. The
+//! state machine is a list of commands. A snapshot is that list as text, and every command in it
+//! names the server that made the snapshot, so that a mixture of two snapshots is noticed.
 
 use bytes::Bytes;
 use tenure_raft::{

@@ -1,9 +1,9 @@
 //! Runs the scripts in `tests/scripts`: scenarios of the paper, and of bugs in other systems.
 //!
-//! A script contains commands (`commands.rs`) and the servers' output, in the notation of
-//! the types. The invariants of the node are checked after every input, and those of the cluster after every
-//! command, so a script checks more than its text. `UPDATE_GOLDENFILES=1` writes the output again; read the
-//! difference before you keep it.
+//! A script contains commands (`commands.rs`) and the servers' output, in the notation of the
+//! types. The invariants of the node are checked after every input, and those of the cluster after
+//! every command, so a script checks more than its text. `UPDATE_GOLDENFILES=1` writes the output
+//! again; read the difference before you keep it.
 
 mod checks;
 mod commands;

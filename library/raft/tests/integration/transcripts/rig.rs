@@ -1,8 +1,9 @@
 //! A cluster in which nothing happens unless a script says so.
 //!
-//! Messages stay on the wire until a script delivers them, in any order. Disks finish their writes at once
-//! unless they are held. The clock advances only by certain commands, and even then only the servers that a
-//! command names notice it. All output of the servers is recorded in the common notation.
+//! Messages stay on the wire until a script delivers them, in any order. Disks finish their writes
+//! at once unless they are held. The clock advances only by certain commands, and even then only
+//! the servers that a command names notice it. All output of the servers is recorded in the common
+//! notation.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Display;
@@ -82,10 +83,10 @@ pub(crate) struct Rig {
 }
 
 impl Rig {
-    // ---- Servers ------------------------------------------------------------------------------------
+    // ---- Servers --------------------------------------------------------------------------------
 
-    /// Creates new servers with the same first configuration, and others that are not members and know no
-    /// members.
+    /// Creates new servers with the same first configuration, and others that are not members and
+    /// know no members.
     pub(crate) fn build(&mut self, options: Options, first: &Configuration, also: &[NodeId]) {
         *self = Rig { options, ..Rig::default() };
         for id in first.members().chain(also.iter().copied()) {
@@ -138,7 +139,7 @@ impl Rig {
         self.servers.iter().filter(|(_, server)| server.node.is_some()).map(|(&id, _)| id).collect()
     }
 
-    // ---- Inputs -------------------------------------------------------------------------------------
+    // ---- Inputs ---------------------------------------------------------------------------------
 
     /// Gives a server an input, then executes its effects.
     pub(crate) fn input<T>(&mut self, id: NodeId, input: impl FnOnce(&mut Node, Time) -> T) -> T {
@@ -228,7 +229,7 @@ impl Rig {
         self.server(id).disk.compact(start);
     }
 
-    // ---- Effects ------------------------------------------------------------------------------------
+    // ---- Effects --------------------------------------------------------------------------------
 
     fn drain(&mut self, id: NodeId) {
         let mut events = Vec::new();
@@ -449,7 +450,7 @@ impl Rig {
         self.drain(id);
     }
 
-    // ---- Judging and printing -----------------------------------------------------------------------
+    // ---- Judging and printing -------------------------------------------------------------------
 
     fn verdict_of(&mut self, id: NodeId, event: &Event) {
         let log = self.servers[&id].log();

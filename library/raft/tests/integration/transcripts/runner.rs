@@ -102,7 +102,7 @@ impl Runner {
         Ok(())
     }
 
-    // ---- Clusters -----------------------------------------------------------------------------------
+    // ---- Clusters -------------------------------------------------------------------------------
 
     fn cluster(&mut self, settings: &[(String, String)]) -> Done {
         let mut options = Options::default();
@@ -152,7 +152,7 @@ impl Runner {
         Ok(())
     }
 
-    // ---- Time ---------------------------------------------------------------------------------------
+    // ---- Time -----------------------------------------------------------------------------------
 
     fn fire(&mut self, id: NodeId, as_leader: bool) -> Done {
         let role = self.rig.node(id).role();
@@ -192,7 +192,7 @@ impl Runner {
         Err("time does not pass".into())
     }
 
-    // ---- Inputs -------------------------------------------------------------------------------------
+    // ---- Inputs ---------------------------------------------------------------------------------
 
     fn propose(&mut self, id: NodeId, words: &[String], pairs: &[(String, String)]) -> Done {
         let pairs = pairs.iter().map(|(key, value)| format!("{key}={value}"));
@@ -215,7 +215,7 @@ impl Runner {
         self.rig.input(id, |node, now| node.on_unreachable(now, peer));
     }
 
-    // ---- The wire -----------------------------------------------------------------------------------
+    // ---- The wire -------------------------------------------------------------------------------
 
     fn show_wire(&mut self) {
         for envelope in self.rig.wire.clone() {
@@ -306,7 +306,7 @@ impl Runner {
         Ok(())
     }
 
-    // ---- Disks --------------------------------------------------------------------------------------
+    // ---- Disks ----------------------------------------------------------------------------------
 
     fn damage(&mut self, id: NodeId) -> Done {
         let arriving = self.rig.server(id).arriving.pop_front();
@@ -317,7 +317,7 @@ impl Runner {
         Ok(())
     }
 
-    // ---- Inspection ---------------------------------------------------------------------------------
+    // ---- Inspection -----------------------------------------------------------------------------
 
     fn for_each(&mut self, id: Option<u64>, show: fn(NodeId, &Server) -> String) -> Done {
         let ids = match id {

@@ -1,6 +1,7 @@
 //! The state machine's own files: the worker's side of [`SnapshotFiles`].
 //!
-//! A file has its final name from the beginning. Until a manifest lists it, it is removed at the next start.
+//! A file has its final name from the beginning. Until a manifest lists it, it is removed at the
+//! next start.
 
 use std::cell::OnceCell;
 use std::io::{self, BufWriter, Write};
@@ -97,7 +98,8 @@ impl<D: Disk> SnapshotFiles for Directory<'_, D> {
 
     fn open(&self, id: FileId) -> io::Result<Arc<dyn SharedFile>> {
         self.worker.disk.share(&id.to_string()).map_err(|error| match error.kind() {
-            // The file is intact, and the operator can grant access. The machine would treat it as lost.
+            // The file is intact, and the operator can grant access. The machine would treat it as
+            // lost.
             io::ErrorKind::PermissionDenied => self.fail(fault("open", self.path(id))(error)),
             _ => error,
         })

@@ -1,7 +1,8 @@
-//! Stores a checkpoint that another member sends ([`stream`](crate::checkpoint::stream)), and installs it.
+//! Stores a checkpoint that another member sends ([`stream`](crate::checkpoint::stream)), and
+//! installs it.
 //!
-//! Each data file is stored as a file of this member. The segments are stored as one: after this member's own or, if it was sent
-//! all segments, in place of them.
+//! Each data file is stored as a file of this member. The segments are stored as one: after this
+//! member's own or, if it was sent all segments, in place of them.
 
 use tenure_disk::{Disk, DiskFile, ForkedDisk, remove_if_there};
 use tenure_raft::{EntryId, Snapshot};
@@ -46,8 +47,8 @@ impl<F> Incoming<F> {
 }
 
 impl<D: Disk> CheckpointWorker<D> {
-    /// Stores the next chunk; offset 0 begins a new checkpoint. After damaged bytes the rest is ignored, and the installation
-    /// reports it.
+    /// Stores the next chunk; offset 0 begins a new checkpoint. After damaged bytes the rest is
+    /// ignored, and the installation reports it.
     pub(crate) fn store(&mut self, offset: u64, mut data: &[u8]) -> Result<(), CheckpointFault> {
         if offset == 0 {
             self.forget_incoming()?;
@@ -126,7 +127,8 @@ impl<D: Disk> CheckpointWorker<D> {
         Ok(CheckpointDone::NotKept { last_included, why: why.to_string() })
     }
 
-    /// Loads a complete checkpoint that has arrived, without installing it. Its data files become those of the next one that is taken.
+    /// Loads a complete checkpoint that has arrived, without installing it. Its data files become
+    /// those of the next one that is taken.
     pub(crate) fn load_incoming<M: StateMachine>(
         &mut self,
         state: &mut State<M>,
@@ -184,8 +186,9 @@ impl<D: Disk> CheckpointWorker<D> {
         }
         files.extend(received);
         files.sort_unstable_by_key(|file| file.id);
-        // A fork is loaded first, so that a snapshot that fails to load replaces nothing. The machine itself is loaded last: it
-        // cannot be set back if the disk is full, and its own storage must not be ahead of the checkpoints after a crash.
+        // A fork is loaded first, so that a snapshot that fails to load replaces nothing. The
+        // machine itself is loaded last: it cannot be set back if the disk is full, and its own
+        // storage must not be ahead of the checkpoints after a crash.
         if state.is_fork {
             self.open_files(&mut state.machine, &files)?;
             SegmentReader::new(&file, len_bytes)

@@ -1,7 +1,8 @@
-//! Reads checkpoints back: for followers, and to find damage before a follower or a restart needs the file.
+//! Reads checkpoints back: for followers, and to find damage before a follower or a restart needs
+//! the file.
 //!
-//! A damaged segment is healed from memory: the next checkpoint is written completely. A damaged data file is reported to the state
-//! machine at that checkpoint.
+//! A damaged segment is healed from memory: the next checkpoint is written completely. A damaged
+//! data file is reported to the state machine at that checkpoint.
 
 use tenure_disk::{Disk, lacks_space};
 use tenure_raft::{EntryId, Index, NodeId, SnapshotChunk};
@@ -16,8 +17,8 @@ use crate::checkpoint::stream::{Piece, Section, encode_header, pieces_at};
 const SCRUB_BYTES: u64 = 1 << 20;
 
 impl<D: Disk> CheckpointWorker<D> {
-    /// A chunk may span files, so that small ones do not take a round trip each. A read error affects only the follower that needs
-    /// the chunk.
+    /// A chunk may span files, so that small ones do not take a round trip each. A read error
+    /// affects only the follower that needs the chunk.
     pub(super) fn load(
         &mut self,
         to: NodeId,

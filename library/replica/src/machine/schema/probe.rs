@@ -1,4 +1,5 @@
-//! The deserializer with which the tracer follows one path into a type, and asks one question there.
+//! The deserializer with which the tracer follows one path into a type, and asks one question
+//! there.
 
 use std::any::type_name;
 use std::fmt::Display;
@@ -74,7 +75,8 @@ pub(super) enum Question<'a> {
 }
 
 impl<'a> Probe<'a> {
-    /// The deserializer of the outermost value. `path` has the position of each step among its siblings.
+    /// The deserializer of the outermost value. `path` has the position of each step among its
+    /// siblings.
     pub(super) fn new(
         path: &'a [usize],
         question: Question<'a>,
@@ -90,7 +92,8 @@ impl<'a> Probe<'a> {
         if matches!(self.goal, Goal::Reach(..)) { Err(Stop::Accepted) } else { Ok(value) }
     }
 
-    /// The child to follow, and the probes for all children. At the end of the path it reports the container instead.
+    /// The child to follow, and the probes for all children. At the end of the path it reports the
+    /// container instead.
     fn enter<T: ToString>(
         self,
         kind: &'static str,

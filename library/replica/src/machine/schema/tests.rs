@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 use super::*;
 use crate::machine::Codec;
 
-/// Defines the types of a release, in which `Job` has these fields besides `id`, and `Command` these variants besides the first ones.
+/// Defines the types of a release, in which `Job` has these fields besides `id`, and `Command`
+/// these variants besides the first ones.
 macro_rules! release {
     ($name:ident { $($fields:tt)* } { $($variants:tt)* }) => {
         mod $name {

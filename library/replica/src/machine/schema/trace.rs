@@ -1,4 +1,5 @@
-//! Finds the [`Shape`] of a type by running its `Deserialize` against a deserializer that asks instead of answering.
+//! Finds the [`Shape`] of a type by running its `Deserialize` against a deserializer that asks
+//! instead of answering.
 //!
 //! Each run follows one path into the type and stops at its end, so few values have to be made up:
 //! the leading elements of tuples, and the required fields of structs. (`serde-reflection` needs a
@@ -11,7 +12,8 @@ use super::probe::{Probe, Question, Stop};
 use super::samples::{Samples, TEXTS};
 use super::{CHECKED, DYNAMIC, MAX_DEPTH, Shape, UNTRACED};
 
-/// Beyond about this many bytes of schema, types are opaque. It must fit into the header of a checkpoint.
+/// Beyond about this many bytes of schema, types are opaque. It must fit into the header of a
+/// checkpoint.
 const MAX_BYTES: usize = 48 << 10;
 
 const INTEGERS: [&str; 10] = ["i8", "i16", "i32", "i64", "i128", "u8", "u16", "u32", "u64", "u128"];

@@ -77,7 +77,8 @@ fn command_of_a_newer_version_is_rejected_with_the_reason() {
         .concat()
         .into();
     assert_eq!(decode(&field, LEVEL), Err(CommandError::Field(9)));
-    // A member that refuses the command can still read its proposal id; the command is at the same place.
+    // A member that refuses the command can still read its proposal id; the command is at the same
+    // place.
     for newer in [changed(0, 2), changed(1, next), field] {
         assert_eq!(decode_id(&newer), Some(proposal(1, 2, 3)));
         assert_eq!(command_bytes(&newer), command_bytes(&whole));

@@ -1,4 +1,5 @@
-//! The memory against a simple model that keeps every number, and the scenarios that it is needed for.
+//! The memory against a simple model that keeps every number, and the scenarios that it is needed
+//! for.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! What is reported about writes in several scenarios, and that every request is answered exactly once.
+//! What is reported about writes in several scenarios, and that every request is answered exactly
+//! once.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! A model of the log, simple enough to be trusted: a list of all its states since the last sync. After a
-//! crash the real log must be in one of them.
+//! A model of the log, simple enough to be trusted: a list of all its states since the last sync.
+//! After a crash the real log must be in one of them.
 
 use std::num::NonZeroU64;
 
@@ -178,8 +178,8 @@ impl<D: Disk> Pair<D> {
         }
     }
 
-    /// Applies it to both. The model is changed first: the effect of a failed change may still be found
-    /// later.
+    /// Applies it to both. The model is changed first: the effect of a failed change may still be
+    /// found later.
     pub(crate) fn apply(&mut self, op: &Op) -> Result<(), WalError> {
         let state = self.model.now().clone();
         match *op {

@@ -1,5 +1,6 @@
-//! The command `check`: whether a cluster sustains a given load (`perf`), and how much memory a member uses for a given
-//! number of keys (`datascale`). The loads, the limits and the output are etcdctl's.
+//! The command `check`: whether a cluster sustains a given load (`perf`), and how much memory a
+//! member uses for a given number of keys (`datascale`). The loads, the limits and the output are
+//! etcdctl's.
 
 mod load;
 mod memory;

@@ -1,9 +1,9 @@
-//! Finds the values of `:authority` in what an HTTP/2 client sends, and overwrites them in place (RFC 9113 §4 and §6.2,
-//! RFC 7541 §5 and §6).
+//! Finds the values of `:authority` in what an HTTP/2 client sends, and overwrites them in place
+//! (RFC 9113 §4 and §6.2, RFC 7541 §5 and §6).
 //!
-//! No length on the wire changes. A decoded value never grows, so h2's dynamic table keeps every entry that the client's
-//! has, at the same index. Malformed input is left for h2 to reject. This file uses nothing of the server, so that `fuzz/`
-//! can include it.
+//! No length on the wire changes. A decoded value never grows, so h2's dynamic table keeps every
+//! entry that the client's has, at the same index. Malformed input is left for h2 to reject. This
+//! file uses nothing of the server, so that `fuzz/` can include it.
 
 /// What an HTTP/2 client sends first.
 pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -236,8 +236,9 @@ impl Literal {
     }
 }
 
-/// A byte of the shortest host name whose Huffman code has `length` bytes: tildes, and perhaps a zero. No character that
-/// occurs in addresses has a longer code than the tilde's 13 bits (RFC 7541, appendix B).
+/// A byte of the shortest host name whose Huffman code has `length` bytes: tildes, and perhaps a
+/// zero. No character that occurs in addresses has a longer code than the tilde's 13 bits (RFC
+/// 7541, appendix B).
 fn huffman_filler(at: usize, length: usize) -> u8 {
     const TILDE: u16 = 0x1ffd;
     const TILDE_BITS: u64 = 13;

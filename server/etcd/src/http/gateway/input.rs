@@ -16,7 +16,8 @@ use tonic::body::Body;
 use super::conversion::{Conversion, Converter};
 use super::object::{Scan, to_message};
 
-/// How much longer than its message a JSON object may be: base64 takes four bytes for three, and fields have names.
+/// How much longer than its message a JSON object may be: base64 takes four bytes for three, and
+/// fields have names.
 pub(super) const MAX_EXPANSION: usize = 2;
 
 /// How long the rest of a request may take to arrive after it is no longer needed.
@@ -31,7 +32,8 @@ pub(crate) enum Input {
 }
 
 impl Input {
-    /// Converts the JSON in `body` to messages of up to this length. The connection may be shared with other requests.
+    /// Converts the JSON in `body` to messages of up to this length. The connection may be shared
+    /// with other requests.
     pub(super) fn of_json(
         body: Body,
         is_shared: bool,
@@ -98,8 +100,9 @@ impl Objects {
                 let object = self.text.split_to(length);
                 self.scan = Scan::default();
                 if !self.is_stream {
-                    // As in etcd, what follows the object is ignored. The library would keep it as long as the call lasts. (A
-                    // connection with one request at a time would be closed if the end of the body was not there yet.)
+                    // As in etcd, what follows the object is ignored. The library would keep it as
+                    // long as the call lasts. (A connection with one request at a time would be
+                    // closed if the end of the body was not there yet.)
                     self.state = State::Done;
                     self.release_body();
                 }
@@ -129,8 +132,9 @@ impl Objects {
         }
     }
 
-    /// Stops reading a body of HTTP/2. Dropping it before its end would reset the stream, which curl takes for an error even
-    /// after a complete response; so what is still on its way is discarded for a moment.
+    /// Stops reading a body of HTTP/2. Dropping it before its end would reset the stream, which
+    /// curl takes for an error even after a complete response; so what is still on its way is
+    /// discarded for a moment.
     fn release_body(&mut self) {
         let Some(mut body) =
             self.body.take_if(|_| self.is_shared).filter(|body| !body.is_end_stream())

@@ -1,7 +1,8 @@
 //! The JSON gateway: each gRPC call is also a POST with a JSON object, at etcd's paths.
 //!
-//! Nothing is implemented twice. The JSON is converted into the message of the gRPC call, the call is made within the process,
-//! with all the steps that surround it, and its response is converted back. The mapping follows from the .proto files.
+//! Nothing is implemented twice. The JSON is converted into the message of the gRPC call, the call
+//! is made within the process, with all the steps that surround it, and its response is converted
+//! back. The mapping follows from the .proto files.
 
 mod conversion;
 mod input;

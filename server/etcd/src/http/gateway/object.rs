@@ -1,5 +1,5 @@
-//! An object of JSON: where it ends, and the message that it stands for. Without anything of the server, so that `fuzz/` can try
-//! it on its own.
+//! An object of JSON: where it ends, and the message that it stands for. Without anything of the
+//! server, so that `fuzz/` can try it on its own.
 
 use bytes::BufMut;
 use prost::Message;

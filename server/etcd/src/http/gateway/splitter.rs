@@ -1,8 +1,9 @@
-//! Cuts the response messages of a call into parts that are converted to JSON one at a time, so that a message of any size
-//! takes bounded memory.
+//! Cuts the response messages of a call into parts that are converted to JSON one at a time, so
+//! that a message of any size takes bounded memory.
 //!
-//! A small message is one part. Of a large one, a part is a field or some elements of a repeated field; a field that is a large
-//! message is cut in the same way. The elements of a repeated field must be adjacent, as all encoders write them.
+//! A small message is one part. Of a large one, a part is a field or some elements of a repeated
+//! field; a field that is a large message is cut in the same way. The elements of a repeated field
+//! must be adjacent, as all encoders write them.
 
 use std::fmt::Write;
 
@@ -179,7 +180,8 @@ impl Part {
                 .serialize_with_options(&mut serde_json::Serializer::new(&mut text), &options)
                 .map_err(|error| Status::internal(error.to_string()))?;
             if let Some(field) = field {
-                // Of `{"name":value}` or `{"name":[values]}`. A default value is left out of the object.
+                // Of `{"name":value}` or `{"name":[values]}`. A default value is left out of the
+                // object.
                 let brackets = usize::from(field.is_list());
                 if text.len() == start + "{}".len() {
                     text.splice(start.., *b"null");

@@ -1,8 +1,9 @@
-//! The JSON gateway over WebSocket (RFC 6455), for browsers and other clients that cannot stream a request body.
+//! The JSON gateway over WebSocket (RFC 6455), for browsers and other clients that cannot stream a
+//! request body.
 //!
-//! As in etcd, any path of the gateway can be opened. The client's messages are the body of a POST to it, and each JSON object
-//! of the response is one text message. The token is in `Authorization`, in the subprotocols (`Bearer, TOKEN`) or in the cookie
-//! `token`.
+//! As in etcd, any path of the gateway can be opened. The client's messages are the body of a POST
+//! to it, and each JSON object of the response is one text message. The token is in
+//! `Authorization`, in the subprotocols (`Bearer, TOKEN`) or in the cookie `token`.
 
 use std::future::poll_fn;
 use std::io;
@@ -192,7 +193,8 @@ async fn receive(
             // A call with one request ignores further ones.
             let _ = requests.send(Ok(message.into_data())).await;
         } else {
-            // A control frame, perhaps between the fragments of a message. The header of a client's frame has 6 bytes.
+            // A control frame, perhaps between the fragments of a message. The header of a client's
+            // frame has 6 bytes.
             let pending = pending_bytes.load(Ordering::Relaxed);
             pending_bytes.store(pending.saturating_sub(6 + message.len()), Ordering::Relaxed);
         }
@@ -219,7 +221,8 @@ async fn send(
     Ok(())
 }
 
-/// Counts the library's read buffer, which grows to the size of the largest message, as memory of the client.
+/// Counts the library's read buffer, which grows to the size of the largest message, as memory of
+/// the client.
 struct Charged<R> {
     reader: R,
     reserved: Reservation,

@@ -1,7 +1,8 @@
 //! The bytes of a watch response.
 //!
-//! Events are encoded from where they are in memory, and a large response chunk by chunk, so that it takes little memory
-//! however many clients receive it. On the wire nothing differs from a message that prost has encoded whole.
+//! Events are encoded from where they are in memory, and a large response chunk by chunk, so that
+//! it takes little memory however many clients receive it. On the wire nothing differs from a
+//! message that prost has encoded whole.
 
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
@@ -21,7 +22,8 @@ const PREV_KV: u32 = 3;
 /// The approximate size of a chunk.
 pub(super) const CHUNK_BYTES: usize = 64 << 10;
 
-/// Appends gRPC's prefix and a response, except for the events that it returns: they are many, or their values must be loaded.
+/// Appends gRPC's prefix and a response, except for the events that it returns: they are many, or
+/// their values must be loaded.
 pub(super) fn begin(
     responder: Responder,
     response: WatchResponse,

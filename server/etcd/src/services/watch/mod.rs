@@ -26,7 +26,8 @@ use crate::auth::Credentials;
 use crate::grpc::compat;
 use crate::handle::Handle;
 
-/// The Watch service. It encodes its responses itself, since the library would encode each as a whole.
+/// The Watch service. It encodes its responses itself, since the library would encode each as a
+/// whole.
 #[derive(Clone)]
 pub(crate) struct WatchServer {
     handle: Handle,
@@ -108,7 +109,8 @@ async fn read(
     }
 }
 
-/// Why the client may not have a watch. As in etcd, that is checked when the watch is created, and an invalid start first.
+/// Why the client may not have a watch. As in etcd, that is checked when the watch is created, and
+/// an invalid start first.
 async fn denial(
     service: &Service,
     credentials: &Credentials,

@@ -56,7 +56,8 @@ impl WatchStream {
     fn begin(&self, Outgoing { response, reserved }: Outgoing, out: &mut Vec<u8>) -> Next {
         let start = out.len();
         if let Some(rest) = codec::begin(self.handle.responder_now(), response, out) {
-            // A compressed message would have to be complete before its length is known. The flag is per message.
+            // A compressed message would have to be complete before its length is known. The flag
+            // is per message.
             return Next::Chunk(rest, reserved);
         }
         if self.is_compressed {
@@ -114,7 +115,8 @@ impl http_body::Body for WatchStream {
                         codec::put_events(&events, &mut out);
                         *next
                     }
-                    // In the middle of a message there can be no trailers: the stream is reset, and the client resumes the watch.
+                    // In the middle of a message there can be no trailers: the stream is reset, and
+                    // the client resumes the watch.
                     Poll::Ready(Err(error)) => return Poll::Ready(Some(Err(to_status(error)))),
                     Poll::Pending => {
                         self.next = Next::Loading(events, next);

@@ -16,7 +16,8 @@ pub struct Renewal {
 }
 
 impl<T> Connection<T> {
-    /// Whether no entry up to this time can have ended its session. The grace period is the margin for the drift of clocks.
+    /// Whether no entry up to this time can have ended its session. The grace period is the margin
+    /// for the drift of clocks.
     fn is_alive_at(&self, now: Time) -> bool {
         let lasts_us = self.session.map_or(0, |session| u64::from(session.timeout_ms) * 1000);
         !self.is_closed && now.since_us(self.renewed_at) < lasts_us
@@ -24,8 +25,9 @@ impl<T> Connection<T> {
 }
 
 impl<T> Processor<T> {
-    /// The renewal for the connections whose oldest request has waited long, and for nothing but that. The caller should ask several
-    /// times a second, pass the command to [`extend_timers`](tenure_replica::Replica::extend_timers), and
+    /// The renewal for the connections whose oldest request has waited long, and for nothing but
+    /// that. The caller should ask several times a second, pass the command to
+    /// [`extend_timers`](tenure_replica::Replica::extend_timers), and
     /// [report](Processor::on_renewed) if that succeeds.
     pub fn overdue_renewal(&self, now: Time) -> Option<(Renewal, TreeCommand)> {
         let overdue = |(&id, connection): (&u64, &Connection<T>)| {
@@ -54,8 +56,8 @@ impl<T> Processor<T> {
         }
     }
 
-    /// The proposal of a connection has failed. That closes it, unless nothing depends on the entry and the session is being renewed
-    /// without it.
+    /// The proposal of a connection has failed. That closes it, unless nothing depends on the entry
+    /// and the session is being renewed without it.
     pub fn on_failure(&mut self, id: u64) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let renewed_at = connection.renewed_at;
@@ -88,7 +90,8 @@ mod tests {
         processor.advance(&store.take_outcome(), store.tree().clone());
     }
 
-    /// A session of 4 s that has begun at 0, and has sent these requests at 2 s. Their entry is not applied.
+    /// A session of 4 s that has begun at 0, and has sent these requests at 2 s. Their entry is not
+    /// applied.
     fn stalled(requests: &[Request]) -> (Store, Processor<()>, TreeCommand) {
         let mut store = Store::new();
         let mut processor = Processor::new(store.tree().clone(), false);

@@ -18,7 +18,8 @@ fn join(writes: &FairQueue, origin: ClientId, bytes: usize) -> Waiter {
     writes.enqueue(origin, bytes, writes.0.policy.max_waiting).expect("it may wait")
 }
 
-/// Lets writes end, the first first, until the one of this waiter begins. Returns how many bytes have begun until then.
+/// Lets writes end, the first first, until the one of this waiter begins. Returns how many bytes
+/// have begun until then.
 fn bytes_before(waiter: &mut Waiter, in_flight: &mut Vec<Permit>, others: &mut [Waiter]) -> usize {
     let mut bytes = 0;
     loop {

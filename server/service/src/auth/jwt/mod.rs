@@ -1,7 +1,9 @@
-//! The tokens of `--auth-token=jwt`: those of etcd, so that either server accepts what the other one has signed.
+//! The tokens of `--auth-token=jwt`: those of etcd, so that either server accepts what the other
+//! one has signed.
 //!
-//! Such a token names its user and the auth revision at which it was made. The private key is needed to make one; a member
-//! with only the public key can check it. After any change of users and roles it is refused for requests on keys
+//! Such a token names its user and the auth revision at which it was made. The private key is
+//! needed to make one; a member with only the public key can check it. After any change of users
+//! and roles it is refused for requests on keys
 //! ([`Proof::AuthRevision`](tenure_store::Proof::AuthRevision)), and clients log in again.
 //!
 //! ```text

@@ -1,7 +1,9 @@
-//! The puts from before the compact revision whose keys have changed since. Reads at the compact revision still need them.
+//! The puts from before the compact revision whose keys have changed since. Reads at the compact
+//! revision still need them.
 //!
-//! They come one at a time, from ordinary writes, or very many at once, from a compaction or a large delete. Inserting those into a persistent
-//! map was half of the time of such a delete, so they are kept in a sorted array instead.
+//! They come one at a time, from ordinary writes, or very many at once, from a compaction or a
+//! large delete. Inserting those into a persistent map was half of the time of such a delete, so
+//! they are kept in a sorted array instead.
 
 use std::sync::Arc;
 
@@ -49,7 +51,8 @@ impl Bases {
         self.single.insert(revision, record);
     }
 
-    /// Adds records in any order. The array is only copied if they are a good part of it, so that each costs a constant time.
+    /// Adds records in any order. The array is only copied if they are a good part of it, so that
+    /// each costs a constant time.
     pub(super) fn insert_all(&mut self, mut bases: Vec<Base>) {
         let is_merged = bases.len() >= self.sorted.len() / 4;
         if is_merged {

@@ -1,7 +1,8 @@
 //! The checks that need no state, made before a request is proposed or read, in etcd's order.
 //!
-//! `apply` repeats them without limits, because limits may differ between members. A command in the log may come from a
-//! member with a bug. Its effect must still be the same everywhere, and must be valid in a checkpoint.
+//! `apply` repeats them without limits, because limits may differ between members. A command in the
+//! log may come from a member with a bug. Its effect must still be the same everywhere, and must be
+//! valid in a checkpoint.
 
 use crate::tables::keys::txn::overlap;
 use crate::{
@@ -12,8 +13,8 @@ use crate::{
 /// The limits that an operator may set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// The maximum number of comparisons, or of operations in one branch, of a transaction. Those of a nested
-    /// transaction are added to those of the outer ones.
+    /// The maximum number of comparisons, or of operations in one branch, of a transaction. Those
+    /// of a nested transaction are added to those of the outer ones.
     pub max_txn_ops: usize,
 }
 
@@ -29,9 +30,9 @@ impl Default for Limits {
     }
 }
 
-/// The maximum nesting depth of transactions, the outermost being 1. Bounds the recursion here and when an entry is
-/// decoded; a deeper one is rejected like one with too many operations. It is more than etcd executes with its default
-/// `--max-txn-ops`.
+/// The maximum nesting depth of transactions, the outermost being 1. Bounds the recursion here and
+/// when an entry is decoded; a deeper one is rejected like one with too many operations. It is more
+/// than etcd executes with its default `--max-txn-ops`.
 pub const MAX_TXN_DEPTH: usize = 150;
 
 /// Checks a read before it is done.
@@ -68,7 +69,8 @@ pub fn check_delete_range(request: &DeleteRangeRequest) -> Result<(), Rejection>
     check_key(&request.key)
 }
 
-/// Checks a transaction: its size and every operation of both branches, then that no key is changed twice.
+/// Checks a transaction: its size and every operation of both branches, then that no key is changed
+/// twice.
 pub fn check_txn(request: &TxnRequest, limits: &Limits) -> Result<(), Rejection> {
     check_txn_ops(request, limits.max_txn_ops, MAX_TXN_DEPTH)?;
     overlap::check(request)

@@ -29,8 +29,8 @@ pub enum KeyCommand {
     Compact {
         /// The oldest revision that stays readable.
         revision: i64,
-        /// In etcd, whether the client waits until the history is removed from the database. It has no effect here: files are
-        /// always deleted in the background.
+        /// In etcd, whether the client waits until the history is removed from the database. It has
+        /// no effect here: files are always deleted in the background.
         physical: bool,
     },
 }
@@ -60,8 +60,9 @@ impl KeyCommand {
         }
     }
 
-    /// Whether applying the command may take more work than `count` small keys do, or read from a disk. Takes time in
-    /// proportion to `count` at most. (Changes within the transaction itself are not considered.)
+    /// Whether applying the command may take more work than `count` small keys do, or read from a
+    /// disk. Takes time in proportion to `count` at most. (Changes within the transaction itself
+    /// are not considered.)
     pub(crate) fn is_heavy(&self, keys: &Keys, count: usize, keeps_response: bool) -> bool {
         let mut allowance = Allowance { keys, left: count, keeps_response };
         match self {
@@ -156,7 +157,8 @@ impl Keys {
 
 /// The effect of ending leases on the keys.
 impl Keys {
-    /// Deletes the keys that are attached to a lease: in one revision, or none if there are no keys.
+    /// Deletes the keys that are attached to a lease: in one revision, or none if there are no
+    /// keys.
     pub(crate) fn end_lease(&mut self, lease: i64, applying: &mut Applying) {
         let mut writer = Writer::new(self, Responses::None);
         writer.delete_leased(lease);
@@ -198,7 +200,8 @@ impl Allowance<'_> {
         self.takes(records.len()) && self.takes(records.map(bytes).sum::<usize>() / BYTES_PER_KEY)
     }
 
-    /// False if the values of a range `are_read`, and one of them is on disk. The range must have been taken.
+    /// False if the values of a range `are_read`, and one of them is on disk. The range must have
+    /// been taken.
     fn is_in_memory(&self, are_read: bool, key: &[u8], range_end: &[u8]) -> bool {
         !are_read
             || !self
@@ -244,7 +247,8 @@ impl Allowance<'_> {
             )
     }
 
-    /// Each operation after the first counts as a key: nested transactions may have a hundred thousand of them.
+    /// Each operation after the first counts as a key: nested transactions may have a hundred
+    /// thousand of them.
     fn takes_txn(&mut self, request: &TxnRequest) -> bool {
         let TxnRequest { compare, success, failure } = request;
         self.takes((compare.len() + success.len() + failure.len()).saturating_sub(1))

@@ -8,9 +8,10 @@ use crate::{Rejection, Revision};
 impl Keys {
     /// Discards what no read at or above `revision` can see.
     ///
-    /// It takes time proportional to the changes since the last compaction: one pass over them, which looks up only the
-    /// tombstones that are dropped. The memory is freed with the last snapshot that uses it. So a caller can keep a
-    /// snapshot during the compaction and drop it on another thread, where the memory is then freed.
+    /// It takes time proportional to the changes since the last compaction: one pass over them,
+    /// which looks up only the tombstones that are dropped. The memory is freed with the last
+    /// snapshot that uses it. So a caller can keep a snapshot during the compaction and drop it on
+    /// another thread, where the memory is then freed.
     pub(crate) fn compact(&mut self, revision: i64) -> Result<(), Rejection> {
         if revision <= self.compact_revision {
             return Err(Rejection::Compacted);
@@ -44,8 +45,9 @@ impl Keys {
             tombstones.fold(0, |sum, record| sum.wrapping_add(record.hash()));
     }
 
-    /// The records before `revision` that reads at it still need: the predecessor of each first change after it, in
-    /// order. Subtracts all predecessors from before `revision` from the totals.
+    /// The records before `revision` that reads at it still need: the predecessor of each first
+    /// change after it, in order. Subtracts all predecessors from before `revision` from the
+    /// totals.
     fn predecessors_across(&mut self, revision: i64) -> Vec<Revision> {
         let mut needed = Vec::new();
         for record in self.history.iter_from(revision) {
@@ -63,13 +65,15 @@ impl Keys {
         needed
     }
 
-    /// Subtracts the history below `revision` from the totals, and removes its tombstones from `dead`. Returns the puts
-    /// that are still `needed`, which are added to the totals again as bases.
+    /// Subtracts the history below `revision` from the totals, and removes its tombstones from
+    /// `dead`. Returns the puts that are still `needed`, which are added to the totals again as
+    /// bases.
     fn forget_below(&mut self, revision: i64, needed: Vec<Revision>) -> Bases {
         let mut needed = needed.into_iter().peekable();
         let mut bases = Vec::new();
         let mut keep_if_needed = |record: &Record| {
-            // A tombstone dropped by an earlier compaction is not needed, and neither is one that is dropped now.
+            // A tombstone dropped by an earlier compaction is not needed, and neither is one that
+            // is dropped now.
             while needed.next_if(|needed| *needed < record.revision()).is_some() {}
             if needed.next_if_eq(&record.revision()).is_some() && !record.is_tombstone() {
                 bases.push((record.revision(), record.clone()));
@@ -97,7 +101,8 @@ impl Keys {
         Bases::of_sorted(bases)
     }
 
-    /// Drops the pair of a key that changed again by the compact revision: it is not remembered anywhere.
+    /// Drops the pair of a key that changed again by the compact revision: it is not remembered
+    /// anywhere.
     pub(crate) fn drop_compacted(&mut self, key: &[u8]) {
         let Some(old) = self.live.remove(key) else { return };
         self.detach(&old);

@@ -1,15 +1,16 @@
 //! etcd's HashKV, bit for bit, so that equal histories in etcd and here have equal hashes.
 //!
-//! It is a CRC-32C over what etcd's backend file would contain: the name of the bucket, then for every record in order
-//! of revision its 17-byte key (18 for a tombstone) and its pair as protobuf. The result is that of etcd after it has
-//! finished all its compactions. There is one difference: a pair that was deleted and put again in the compact revision
-//! itself is included here, while etcd loses it.
+//! It is a CRC-32C over what etcd's backend file would contain: the name of the bucket, then for
+//! every record in order of revision its 17-byte key (18 for a tombstone) and its pair as protobuf.
+//! The result is that of etcd after it has finished all its compactions. There is one difference: a
+//! pair that was deleted and put again in the compact revision itself is included here, while etcd
+//! loses it.
 //!
 //! No value is read from a file: its record has its checksum.
 //!
-//! While running, etcd also computes a hash at each compaction, before it removes anything. For the exact revisions of
-//! the last ten compactions it returns that hash: see [`at_compaction`]. Such a hash is not part of the state; this
-//! module does not store it.
+//! While running, etcd also computes a hash at each compaction, before it removes anything. For the
+//! exact revisions of the last ten compactions it returns that hash: see [`at_compaction`]. Such a
+//! hash is not part of the state; this module does not store it.
 
 use std::collections::BTreeSet;
 
@@ -24,8 +25,8 @@ use crate::{Rejection, Revision, ValueView};
 pub struct HashKv {
     /// CRC-32C of all records up to `hash_revision`.
     pub hash: u32,
-    /// The oldest readable revision at the time of the computation; -1 before the first compaction. Two hashes can be
-    /// compared only if these are equal.
+    /// The oldest readable revision at the time of the computation; -1 before the first compaction.
+    /// Two hashes can be compared only if these are equal.
     pub compact_revision: i64,
     /// The revision up to which it was computed.
     pub hash_revision: i64,
@@ -50,7 +51,8 @@ pub(crate) fn hash_kv(keys: &Keys, revision: i64) -> Result<HashKv, Rejection> {
 
 /// The hash of the state `before` a compaction at `revision`, as the compaction computes it.
 pub(crate) fn at_compaction(before: &Keys, revision: i64) -> HashKv {
-    // A compaction keeps the deletes at its own revision; a request for a hash does not include them.
+    // A compaction keeps the deletes at its own revision; a request for a hash does not include
+    // them.
     let has_tombstone = || {
         before
             .changes_from(revision)
@@ -71,7 +73,8 @@ fn hash_records(keys: &Keys, revision: i64, finds_one: bool) -> u32 {
     let mut crc = crc32c::crc32c(KEY_BUCKET);
     let mut buffer = Vec::new();
     for record in records.take_while(|record| record.revision().main <= revision) {
-        // etcd leaves out a tombstone at the compact revision, because its older versions remove that tombstone,
+        // etcd leaves out a tombstone at the compact revision, because its older versions remove
+        // that tombstone,
         if record.revision().main == compact_revision && record.is_tombstone() {
             continue;
         }
@@ -84,9 +87,10 @@ fn hash_records(keys: &Keys, revision: i64, finds_one: bool) -> u32 {
     crc
 }
 
-/// The records up to the compact revision that a later change up to `revision` has superseded. If etcd finds nothing to
-/// keep at `revision`, it treats that as "never compacted", and leaves out only what the compaction has removed:
-/// records superseded by another change in the compact revision itself.
+/// The records up to the compact revision that a later change up to `revision` has superseded. If
+/// etcd finds nothing to keep at `revision`, it treats that as "never compacted", and leaves out
+/// only what the compaction has removed: records superseded by another change in the compact
+/// revision itself.
 fn superseded_at(keys: &Keys, revision: i64, finds_one: bool) -> BTreeSet<Revision> {
     let compact_revision = keys.compact_revision();
     if revision < compact_revision {
@@ -108,8 +112,9 @@ fn finds_a_pair(keys: &Keys, revision: i64) -> bool {
         && keys.iter_at(&Interval::From(b""), revision).any(|record| is_found(record, revision))
 }
 
-/// Whether etcd finds this pair, the key's newest at `revision`, when it looks for pairs to keep. It does not find a
-/// pair that was deleted and put again in that same revision: its search stops at the delete.
+/// Whether etcd finds this pair, the key's newest at `revision`, when it looks for pairs to keep.
+/// It does not find a pair that was deleted and put again in that same revision: its search stops
+/// at the delete.
 fn is_found(record: &Record, revision: i64) -> bool {
     let follows_a_delete_in =
         |main| record.previous().is_some_and(|previous| previous.revision.main == main);

@@ -1,7 +1,7 @@
 //! All changes since the compaction, in the order of their revisions, in blocks.
 //!
-//! A clone costs two counters; a compaction drops whole blocks; a reader can continue from any revision. This module
-//! does not interpret the records.
+//! A clone costs two counters; a compaction drops whole blocks; a reader can continue from any
+//! revision. This module does not interpret the records.
 
 use std::sync::Arc;
 
@@ -10,8 +10,8 @@ use imbl::OrdMap;
 use super::record::Record;
 use crate::Revision;
 
-/// Records in a block. Small, because a write after a snapshot copies the last block's pointers; large enough that the
-/// map of blocks has only a hundredth of the size of the records.
+/// Records in a block. Small, because a write after a snapshot copies the last block's pointers;
+/// large enough that the map of blocks has only a hundredth of the size of the records.
 const BLOCK_RECORDS: usize = 64;
 
 type Block = Arc<Vec<Record>>;
@@ -48,8 +48,8 @@ impl History {
             Some(first) if first.revision() <= revision => &self.tail,
             Some(_) | None => self.sealed.get_prev(&revision)?.1,
         };
-        // Usually revisions are consecutive, with one change each. Then the position can be computed, and no search is
-        // needed.
+        // Usually revisions are consecutive, with one change each. Then the position can be
+        // computed, and no search is needed.
         let first = block.first()?.revision();
         let guess = usize::try_from(revision.main - first.main).ok().and_then(|at| block.get(at));
         if let Some(record) = guess.filter(|record| record.revision() == revision) {
@@ -72,7 +72,8 @@ impl History {
             .skip_while(move |record| record.revision() < start)
     }
 
-    /// The records at or after `start` that are in the same block as the first of them. None if there are no more.
+    /// The records at or after `start` that are in the same block as the first of them. None if
+    /// there are no more.
     pub(crate) fn run_from(&self, start: Revision) -> Option<Run> {
         let before = self.sealed.get_prev(&start).map(|(_, block)| block);
         let after = self.sealed.get_next(&start).map(|(_, block)| block);

@@ -12,8 +12,8 @@ pub(crate) enum Interval<'a> {
 }
 
 impl<'a> Interval<'a> {
-    /// Reads a key and a range end as etcd does everywhere: no end means the key alone, a zero byte means no
-    /// bound.
+    /// Reads a key and a range end as etcd does everywhere: no end means the key alone, a zero byte
+    /// means no bound.
     pub(crate) fn parse(key: &'a [u8], range_end: &'a [u8]) -> Self {
         match range_end {
             [] => Self::Point(key),

@@ -1,4 +1,5 @@
-//! Values that no member can read: which keys they belong to, and what is left of the state without them.
+//! Values that no member can read: which keys they belong to, and what is left of the state without
+//! them.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -48,8 +49,8 @@ impl Keys {
         lost
     }
 
-    /// Deletes the keys that have these values, and compacts just enough to drop them. Leaving out only their records would make
-    /// reads of the past return older values.
+    /// Deletes the keys that have these values, and compacts just enough to drop them. Leaving out
+    /// only their records would make reads of the past return older values.
     pub(crate) fn drop_values(&mut self, lost: &[LostValue]) {
         let mut writer = Writer::new(self, Responses::None);
         for LostValue { key, .. } in lost.iter().filter(|it| it.is_current) {
@@ -60,7 +61,8 @@ impl Keys {
         }
         writer.finish(&mut Applying::new(Responses::None, 0));
         let revisions: BTreeSet<_> = lost.iter().map(|it| it.revision).collect();
-        // A compaction keeps all changes of its own revision, and a nested transaction may change a key twice.
+        // A compaction keeps all changes of its own revision, and a nested transaction may change a
+        // key twice.
         let dropped_at = |record: &Record| {
             let replaced =
                 record.previous().map(|it| it.revision).filter(|it| revisions.contains(it))?;

@@ -1,8 +1,10 @@
 //! The keys, with their revisions and their history.
 //!
-//! Reading order: `request`, `response` and `check` (requests and responses), `record`, `history`, `bases`, `tree`,
-//! `totals`, `values` and `state` (the data), `read`, `write`, `txn`, `compaction` and `command` (the operations),
-//! `needs` and `lost` (values that cannot be read), `codec`, `checkpoint` and `hash_kv` (encodings), `invariants`, and `table` (the common interface of all tables).
+//! Reading order: `request`, `response` and `check` (requests and responses), `record`, `history`,
+//! `bases`, `tree`, `totals`, `values` and `state` (the data), `read`, `write`, `txn`, `compaction`
+//! and `command` (the operations), `needs` and `lost` (values that cannot be read), `codec`,
+//! `checkpoint` and `hash_kv` (encodings), `invariants`, and `table` (the common interface of all
+//! tables).
 
 pub(crate) mod bases;
 pub(crate) mod check;

@@ -1,8 +1,9 @@
 //! Which values in files a command may need when it is applied.
 //!
-//! A committed command cannot fail for lack of a value, since another member may have it: apply waits for a repair instead. So a
-//! member reads these values before it proposes the command. Other commands may be applied in between, so both branches of a
-//! transaction count, and every comparison.
+//! A committed command cannot fail for lack of a value, since another member may have it: apply
+//! waits for a repair instead. So a member reads these values before it proposes the command. Other
+//! commands may be applied in between, so both branches of a transaction count, and every
+//! comparison.
 
 use std::collections::BTreeMap;
 

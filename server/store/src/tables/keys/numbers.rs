@@ -1,7 +1,8 @@
 //! The small numbers of a record, in few bytes.
 //!
-//! Each is a varint, and zeros at the end are left out. Together they take about 18 bytes instead of 72, and four for the first put of a
-//! key (ADR 26). These bytes never leave the memory of the process.
+//! Each is a varint, and zeros at the end are left out. Together they take about 18 bytes instead
+//! of 72, and four for the first put of a key (ADR 26). These bytes never leave the memory of the
+//! process.
 
 use crate::wire::put_varint;
 

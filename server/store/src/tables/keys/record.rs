@@ -1,7 +1,8 @@
 //! One change of one key. Records are immutable.
 //!
-//! The map of present keys, the history and any number of snapshots share a record; only a compaction removes
-//! it. There are as many as changes, so a record is a single allocation: its numbers, the key, and the value or a reference to it.
+//! The map of present keys, the history and any number of snapshots share a record; only a
+//! compaction removes it. There are as many as changes, so a record is a single allocation: its
+//! numbers, the key, and the value or a reference to it.
 
 use std::fmt;
 
@@ -19,8 +20,9 @@ pub(crate) struct Record(ThinArc<Head, u8>);
 
 /// Each byte here is there a million times.
 ///
-/// The bytes after it are: the length of the record's [`Numbers`], these numbers, the key, and the value. If the first byte has
-/// the bit [`IS_STORED`], there are only the value's length and checksum.
+/// The bytes after it are: the length of the record's [`Numbers`], these numbers, the key, and the
+/// value. If the first byte has the bit [`IS_STORED`], there are only the value's length and
+/// checksum.
 #[derive(Clone, Copy)]
 struct Head {
     /// Covers the revision, the key and the change; see [`crate::StateHash`].
@@ -33,25 +35,26 @@ const _: () = assert!(Numbers::MAX_BYTES + PREVIOUS_BYTES < IS_STORED as usize);
 /// What the numbers of a [`Previous`] seldom exceed.
 const PREVIOUS_BYTES: usize = 11;
 
-/// The key's previous change, if this member has it; a compaction may have dropped the record. Not part of the state that
-/// members compare: it only speeds up lookups.
+/// The key's previous change, if this member has it; a compaction may have dropped the record. Not
+/// part of the state that members compare: it only speeds up lookups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Previous {
     pub(crate) revision: Revision,
-    /// The length of its key and value; 0 for a tombstone. Stored here so that a compaction can subtract its size without a
-    /// lookup.
+    /// The length of its key and value; 0 for a tombstone. Stored here so that a compaction can
+    /// subtract its size without a lookup.
     data_bytes: u32,
     /// Whether it has its value by reference.
     is_stored: bool,
     has_lease: bool,
     /// How many changes of the key came before it.
     changes_before: u32,
-    /// The newest of them, or it itself, whose own count is a multiple of [`MILESTONE_CHANGES`]: a way to skip many at once.
+    /// The newest of them, or it itself, whose own count is a multiple of [`MILESTONE_CHANGES`]: a
+    /// way to skip many at once.
     pub(crate) milestone: Revision,
 }
 
-/// A read at an old revision goes back from milestone to milestone and then change by change, so that it
-/// stays fast for keys that change all the time.
+/// A read at an old revision goes back from milestone to milestone and then change by change, so
+/// that it stays fast for keys that change all the time.
 const MILESTONE_CHANGES: u32 = 128;
 
 /// What happened to the key.
@@ -61,12 +64,13 @@ pub(crate) enum Change<'a> {
     Delete,
 }
 
-/// The size of a record besides its key and value: its numbers, its entries in map and history, and what the allocator adds.
+/// The size of a record besides its key and value: its numbers, its entries in map and history, and
+/// what the allocator adds.
 pub(crate) const RECORD_OVERHEAD_BYTES: u64 = 160;
 
 impl Change<'_> {
-    /// Whether the record can follow the key's previous record `old` (none: the key did not exist) at this
-    /// revision.
+    /// Whether the record can follow the key's previous record `old` (none: the key did not exist)
+    /// at this revision.
     pub(crate) fn follows(&self, revision: Revision, old: Option<&Record>) -> bool {
         match (self, old.map(Record::change)) {
             (Self::Delete, Some(Change::Put { .. })) => true,
@@ -395,7 +399,8 @@ impl Record {
     }
 }
 
-/// Has the processor fetch these records from memory all at once. Otherwise it would wait for one after another.
+/// Has the processor fetch these records from memory all at once. Otherwise it would wait for one
+/// after another.
 pub(super) fn read_ahead<'a>(records: impl IntoIterator<Item = &'a Record>) {
     let ends =
         |record: &Record| record.0.slice[0] ^ record.0.slice[record.0.slice.len().min(64) - 1];

@@ -1,8 +1,8 @@
 //! Clients' requests on keys, as plain Rust types.
 //!
-//! The fields and their meaning are those of etcd's v3 API. This crate does not know protobuf. The conversion
-//! from protobuf keeps malformed parts (`Unset`, `Unknown`) visible, so that [`crate::check()`] can report
-//! them in etcd's order.
+//! The fields and their meaning are those of etcd's v3 API. This crate does not know protobuf. The
+//! conversion from protobuf keeps malformed parts (`Unset`, `Unknown`) visible, so that
+//! [`crate::check()`] can report them in etcd's order.
 
 use bytes::Bytes;
 
@@ -39,7 +39,8 @@ pub struct DeleteRangeRequest {
 pub struct RangeRequest {
     /// The key, or the first key of the range; must not be empty.
     pub key: Bytes,
-    /// Empty: exactly `key`. One zero byte: all keys from `key` on. Otherwise the first key after the range.
+    /// Empty: exactly `key`. One zero byte: all keys from `key` on. Otherwise the first key after
+    /// the range.
     pub range_end: Bytes,
     /// The maximum number of pairs in the response; 0 or less is no limit.
     pub limit: i64,
@@ -49,14 +50,15 @@ pub struct RangeRequest {
     pub sort_order: SortOrder,
     /// What to sort by.
     pub sort_target: SortTarget,
-    /// Whether local, possibly stale state is sufficient. Evaluated above the store; kept here because a
-    /// transaction with only such reads needs no round of messages.
+    /// Whether local, possibly stale state is sufficient. Evaluated above the store; kept here
+    /// because a transaction with only such reads needs no round of messages.
     pub serializable: bool,
     /// Leave the values empty.
     pub keys_only: bool,
     /// Return only the count.
     pub count_only: bool,
-    /// Leave out pairs last modified before this revision; 0 is off. The next three fields work the same way.
+    /// Leave out pairs last modified before this revision; 0 is off. The next three fields work the
+    /// same way.
     pub min_mod_revision: i64,
     /// Leave out pairs last modified after this revision.
     pub max_mod_revision: i64,
@@ -154,8 +156,8 @@ pub enum Relation {
 
 /// What is compared, and with what.
 ///
-/// etcd's message names the field and has the given value in a separate union. If the two do not match, the
-/// given value is 0 or empty; the conversion of the message does that.
+/// etcd's message names the field and has the given value in a separate union. If the two do not
+/// match, the given value is 0 or empty; the conversion of the message does that.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Operand {
     /// The number of changes since creation; 0 if the key is missing.
@@ -173,17 +175,17 @@ pub enum Operand {
 }
 
 impl TxnRequest {
-    /// Whether both branches only read. Such a transaction need not go through the log. As in etcd, a nested
-    /// transaction counts as a write.
+    /// Whether both branches only read. Such a transaction need not go through the log. As in etcd,
+    /// a nested transaction counts as a write.
     pub fn is_read_only(&self) -> bool {
         self.ops().all(|op| matches!(op, RequestOp::Range(_)))
     }
 
-    /// Whether it may be answered from local state: it has at least one operation, and all are serializable
-    /// reads.
+    /// Whether it may be answered from local state: it has at least one operation, and all are
+    /// serializable reads.
     ///
-    /// etcd also serves a transaction that has only comparisons from local state, since it has no operation
-    /// that requires more; we do not, because the client did not ask for a stale answer.
+    /// etcd also serves a transaction that has only comparisons from local state, since it has no
+    /// operation that requires more; we do not, because the client did not ask for a stale answer.
     pub fn is_serializable(&self) -> bool {
         let mut ops = self.ops().peekable();
         ops.peek().is_some()

@@ -1,5 +1,5 @@
-//! The responses to reads, puts and deletes. The cluster id, member id and term of etcd's headers are not known here; the
-//! revision is.
+//! The responses to reads, puts and deletes. The cluster id, member id and term of etcd's headers
+//! are not known here; the revision is.
 
 use bytes::Bytes;
 
@@ -34,7 +34,8 @@ pub struct PutResponse {
 /// The response to a delete.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DeleteRangeResponse {
-    /// The store's revision after it; goes into the header. If nothing is deleted, there is no new revision.
+    /// The store's revision after it; goes into the header. If nothing is deleted, there is no new
+    /// revision.
     pub revision: i64,
     /// How many keys were deleted.
     pub deleted: i64,
@@ -51,7 +52,8 @@ pub struct RangeResponse {
     pub kvs: Vec<KeyValue>,
     /// Whether there are more pairs than the `limit`.
     pub more: bool,
-    /// How many keys the range has at the requested revision, regardless of the limit and the filters.
+    /// How many keys the range has at the requested revision, regardless of the limit and the
+    /// filters.
     pub count: i64,
 }
 
@@ -79,7 +81,8 @@ impl HasValues for RangeResponse {
     }
 }
 
-/// What a pair takes besides its key and value. It decides which responses sessions keep, so it must not depend on the build.
+/// What a pair takes besides its key and value. It decides which responses sessions keep, so it
+/// must not depend on the build.
 const PAIR_BYTES: usize = 96;
 
 fn pairs_bytes(pairs: &[KeyValue]) -> usize {

@@ -1,7 +1,7 @@
 //! The table of the keys: present keys, deleted keys, history, and what a compaction leaves of it.
 //!
-//! Of every key's changes up to the compact revision C only the newest is kept; those after C are all kept. So a record
-//! is in one or two of four places:
+//! Of every key's changes up to the compact revision C only the newest is kept; those after C are
+//! all kept. So a record is in one or two of four places:
 //!
 //! ```text
 //!            main < C                 C ≤ main ≤ revision
@@ -39,7 +39,8 @@ use crate::watch::Changes;
 /// The revision of an empty store, as in etcd.
 const FIRST_REVISION: i64 = 1;
 
-/// The compact revision before any compaction: below 0, so that even a compaction at 0 is possible, as in etcd.
+/// The compact revision before any compaction: below 0, so that even a compaction at 0 is possible,
+/// as in etcd.
 const NEVER_COMPACTED: i64 = -1;
 
 const KEYS_DOMAIN: u64 = 6;
@@ -56,8 +57,8 @@ pub(crate) struct Keys {
     pub(super) dead: Tree,
     /// The newest put before the compact revision of each key that has changed after it.
     pub(super) bases: Bases,
-    /// All records from the compact revision on, and up to one block of older ones that are no longer part of the
-    /// state.
+    /// All records from the compact revision on, and up to one block of older ones that are no
+    /// longer part of the state.
     pub(super) history: History,
     /// Not part of what members compare.
     pub(super) compacted_tombstones: CompactedTombstones,
@@ -66,8 +67,9 @@ pub(crate) struct Keys {
     pub(super) revision: i64,
     pub(super) compact_revision: i64,
     pub(super) totals: Totals,
-    /// The hash of the tombstones at the compact revision. Members do not compare those: etcd before 3.5.16 drops them, so a
-    /// member that has imported its database lacks what one that has followed its log has.
+    /// The hash of the tombstones at the compact revision. Members do not compare those: etcd
+    /// before 3.5.16 drops them, so a member that has imported its database lacks what one that has
+    /// followed its log has.
     pub(super) oldest_tombstones_hash: u64,
     pub(crate) values: Values,
 }
@@ -159,7 +161,8 @@ impl Keys {
     }
 }
 
-/// The tombstones of one delete, and the bases that it leaves, if they are so many that the maps get them all at once.
+/// The tombstones of one delete, and the bases that it leaves, if they are so many that the maps
+/// get them all at once.
 pub(super) struct Tombstones(Option<(Vec<Record>, Vec<Base>)>);
 
 /// The newest record of each key, present or deleted.
@@ -213,7 +216,8 @@ impl Keys {
         self.live.walk(interval)
     }
 
-    /// The present keys in the order in which they were created, and only those created within these revisions.
+    /// The present keys in the order in which they were created, and only those created within
+    /// these revisions.
     pub(crate) fn iter_by_creation(
         &self,
         interval: &Interval<'_>,
@@ -223,7 +227,8 @@ impl Keys {
         self.live.by_creation(interval, order, created)
     }
 
-    /// The keys of the interval that were present at `main`, in order, with their values at that time.
+    /// The keys of the interval that were present at `main`, in order, with their values at that
+    /// time.
     pub(crate) fn iter_at<'a>(
         &'a self,
         interval: &Interval<'_>,
@@ -287,17 +292,18 @@ impl Keys {
         self.history.run_from(start)
     }
 
-    /// The records that the compaction has left from before its revision and after `since`: each key's newest put below
-    /// the compact revision, unless the key changed again at that revision itself. Unordered. Looks at every present
-    /// key, unless there is nothing between the two revisions.
+    /// The records that the compaction has left from before its revision and after `since`: each
+    /// key's newest put below the compact revision, unless the key changed again at that revision
+    /// itself. Unordered. Looks at every present key, unless there is nothing between the two
+    /// revisions.
     pub(crate) fn records_below_compaction(&self, since: i64) -> impl Iterator<Item = &Record> {
         let between = since + 1..self.compact_revision;
         let both = (!between.is_empty()).then(|| self.bases.values().chain(self.live.iter()));
         both.into_iter().flatten().filter(move |record| between.contains(&record.revision().main))
     }
 
-    /// Lets go of the trees if the history has all records after `since`. As long as a copy has them, each write copies nodes: a long
-    /// checkpoint would double their memory.
+    /// Lets go of the trees if the history has all records after `since`. As long as a copy has
+    /// them, each write copies nodes: a long checkpoint would double their memory.
     pub(crate) fn keep_for_part(&mut self, since: i64) {
         if since >= self.compact_revision {
             self.take_newest();
@@ -313,7 +319,8 @@ impl Keys {
     }
 }
 
-/// Writing. Changes get the revision after the current one; [`Keys::advance_revision`] then makes it the latest.
+/// Writing. Changes get the revision after the current one; [`Keys::advance_revision`] then makes
+/// it the latest.
 impl Keys {
     pub(crate) fn append(&mut self, record: Record) {
         self.place(&record);
@@ -338,7 +345,8 @@ impl Keys {
         }
     }
 
-    /// Counts a change that replaces its key's newest one, but for the trees, which are empty meanwhile.
+    /// Counts a change that replaces its key's newest one, but for the trees, which are empty
+    /// meanwhile.
     pub(super) fn count(&mut self, record: &Record, before: Option<&Record>) {
         if let Some(before) = before.filter(|before| !before.is_tombstone()) {
             self.supersede(before);
@@ -379,7 +387,8 @@ impl Keys {
         Some(mem::replace(&mut self.live, stays))
     }
 
-    /// Begins to append the tombstones of so many keys that were [taken out](Self::take_out), in the order of the keys.
+    /// Begins to append the tombstones of so many keys that were [taken out](Self::take_out), in
+    /// the order of the keys.
     pub(super) fn begin_tombstones(&self, count: usize) -> Tombstones {
         let is_bulk = count >= MANY_DOOMED && count >= self.dead.len() / 4;
         Tombstones(is_bulk.then(|| (Vec::with_capacity(count), Vec::new())))
@@ -423,8 +432,8 @@ impl Keys {
         }
     }
 
-    /// Each record must follow the previous one, as the reader of a checkpoint requires. Below the compact revision the
-    /// previous one may be dropped.
+    /// Each record must follow the previous one, as the reader of a checkpoint requires. Below the
+    /// compact revision the previous one may be dropped.
     fn check_follows(&self, record: &Record, old: Option<&Record>) {
         let is_so = record.revision().main <= self.compact_revision
             || record.change().follows(record.revision(), old);
@@ -439,8 +448,8 @@ impl Keys {
         }
     }
 
-    /// Records the lease of a new pair, if it has one. The lease of the key's previous pair was removed already, or is
-    /// removed with that pair.
+    /// Records the lease of a new pair, if it has one. The lease of the key's previous pair was
+    /// removed already, or is removed with that pair.
     fn attach(&mut self, record: &Record) {
         if let Some(lease) = record.lease() {
             self.leased.insert((lease, Bytes::copy_from_slice(record.key())));

@@ -69,7 +69,8 @@ impl Totals {
 }
 
 impl Totals {
-    /// The sums computed from the records themselves. `superseded` are those that are not the newest put of their key.
+    /// The sums computed from the records themselves. `superseded` are those that are not the
+    /// newest put of their key.
     pub(super) fn from_scratch<'a>(
         live: &'a Tree,
         bases: impl Iterator<Item = &'a Record>,

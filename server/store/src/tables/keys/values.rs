@@ -1,6 +1,8 @@
-//! Where this member has the values that its records have only by reference. Not part of the state that members compare.
+//! Where this member has the values that its records have only by reference. Not part of the state
+//! that members compare.
 //!
-//! A new large value is *unsaved*: it stays in memory, as a slice of its log entry, until a checkpoint has written it to a file.
+//! A new large value is *unsaved*: it stays in memory, as a slice of its log entry, until a
+//! checkpoint has written it to a file.
 
 use std::sync::Arc;
 
@@ -11,7 +13,8 @@ use crate::{
     LARGE_VALUE_BYTES, Revision, StoredValue, Value, ValueError, ValueFiles, ValueRef, ValueView,
 };
 
-/// The unsaved values and the files of a store. A clone only costs a few counters, and keeps all of them readable.
+/// The unsaved values and the files of a store. A clone only costs a few counters, and keeps all of
+/// them readable.
 #[derive(Clone, Debug)]
 pub struct Values {
     /// New values of at least this size are kept by reference.
@@ -40,12 +43,14 @@ impl Default for Values {
 }
 
 impl Values {
-    /// From now on new values of at least this size are kept by reference; those with a lease only if they are large.
+    /// From now on new values of at least this size are kept by reference; those with a lease only
+    /// if they are large.
     pub fn set_threshold(&mut self, bytes: usize) {
         self.threshold_bytes = bytes;
     }
 
-    /// From now on only large values are kept by reference while the keys and their history take less memory than this.
+    /// From now on only large values are kept by reference while the keys and their history take
+    /// less memory than this.
     pub fn set_small_state(&mut self, bytes: u64) {
         self.small_state_bytes = bytes;
     }
@@ -91,8 +96,8 @@ impl Values {
         }
     }
 
-    /// Takes over where a fork has the values up to its `revision`. It takes time in proportion to the values that stay unsaved.
-    /// Keep a clone to free the others on another thread.
+    /// Takes over where a fork has the values up to its `revision`. It takes time in proportion to
+    /// the values that stay unsaved. Keep a clone to free the others on another thread.
     pub fn adopt(&mut self, fork: &Values, revision: i64) {
         let before = std::mem::replace(self, fork.clone());
         let first = ValueRef { revision: Revision { main: revision + 1, sub: 0 }, len: 0, crc: 0 };

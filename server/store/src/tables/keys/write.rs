@@ -21,13 +21,13 @@ use crate::{
 /// The limit of all immediate reads together in a transaction whose large reads are deferred.
 pub(super) const SMALL: Budget = Budget { keys: 1024, bytes: 256 << 10 };
 
-/// The records of many deleted keys are scattered in memory. This many are looked up at a time, so that the processor
-/// waits for several cache misses at once.
+/// The records of many deleted keys are scattered in memory. This many are looked up at a time, so
+/// that the processor waits for several cache misses at once.
 const DELETED_TOGETHER: usize = 64;
 
-/// The changes of one command, all in the revision after the current one. They are visible in the state immediately, so
-/// everything that could fail must be checked before a writer is created. Only a value may turn out to be unreadable; then the
-/// state must be discarded.
+/// The changes of one command, all in the revision after the current one. They are visible in the
+/// state immediately, so everything that could fail must be checked before a writer is created.
+/// Only a value may turn out to be unreadable; then the state must be discarded.
 pub(crate) struct Writer<'a> {
     keys: &'a mut Keys,
     changes: u32,
@@ -90,8 +90,8 @@ impl<'a> Writer<'a> {
         };
         let Some(selection) = range::select_checked(self.keys, self.revision(), request, budget)?
         else {
-            // A transaction with one large read probably has more, and each attempt would use up the rest of the
-            // budget.
+            // A transaction with one large read probably has more, and each attempt would use up
+            // the rest of the budget.
             self.small = Budget { keys: 0, bytes: 0 };
             return Ok(ResponseOp::Deferred(self.defer(request)));
         };

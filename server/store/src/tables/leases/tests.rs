@@ -1,4 +1,5 @@
-//! The guarantees of leases: a lease never ends early, ends once, and its keys are deleted in one revision.
+//! The guarantees of leases: a lease never ends early, ends once, and its keys are deleted in one
+//! revision.
 
 use bytes::Bytes;
 

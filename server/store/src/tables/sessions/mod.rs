@@ -1,11 +1,13 @@
 //! The table of the sessions: which writes they have made, and what came of each.
 //!
-//! A client whose response was lost does not know whether its write was executed. If it names a session (a lease) and a serial
-//! number with the write, it can repeat the write until it is answered, at any member: the write is executed once, and each
-//! repetition gets the response of the first time (Raft thesis §6.3).
+//! A client whose response was lost does not know whether its write was executed. If it names a
+//! session (a lease) and a serial number with the write, it can repeat the write until it is
+//! answered, at any member: the write is executed once, and each repetition gets the response of
+//! the first time (Raft thesis §6.3).
 //!
-//! The table keeps the responses to the last [`SESSION_WINDOW`] serial numbers of each session. It is part of the state, so all
-//! members agree on what was done, across leaders, restarts and snapshots. A session ends with its lease, and its responses go.
+//! The table keeps the responses to the last [`SESSION_WINDOW`] serial numbers of each session. It
+//! is part of the state, so all members agree on what was done, across leaders, restarts and
+//! snapshots. A session ends with its lease, and its responses go.
 //!
 //! ```text
 //! command  = session serial command              the command without its version
@@ -27,11 +29,12 @@ use crate::{ClusterCommand, Command, KeyCommand, LeaseCommand, Rejection, Respon
 
 /// The number of most recent writes that a session can retry. Older serial numbers are rejected.
 pub const SESSION_WINDOW: u64 = 32;
-/// Responses count toward the quota, but deletes are executed beyond it. Then no more responses are kept than this. (A limit
-/// that always held would let one client with many sessions lock out all others.)
+/// Responses count toward the quota, but deletes are executed beyond it. Then no more responses are
+/// kept than this. (A limit that always held would let one client with many sessions lock out all
+/// others.)
 const MAX_RESPONSES: usize = 1 << 20;
-/// When all responses take this many bytes, only short ones are kept, as all refusals are: a write that was refused must not
-/// seem done.
+/// When all responses take this many bytes, only short ones are kept, as all refusals are: a write
+/// that was refused must not seem done.
 const MAX_RESPONSES_BYTES: u64 = 64 << 20;
 const SHORT_RESPONSE_BYTES: usize = 64;
 
@@ -89,8 +92,8 @@ pub(crate) struct Sessions {
 type Outcome = Result<Response, Rejection>;
 
 impl Sessions {
-    /// The kept response to this write and the revision after it. `None`: the session has not made this write yet, and may make
-    /// it now.
+    /// The kept response to this write and the revision after it. `None`: the session has not made
+    /// this write yet, and may make it now.
     pub(crate) fn response_to(
         &self,
         session: i64,
@@ -196,7 +199,8 @@ impl Items for SessionItems {
     }
 }
 
-/// What a response takes beside its bytes: in memory, and in a checkpoint at the most and at the least.
+/// What a response takes beside its bytes: in memory, and in a checkpoint at the most and at the
+/// least.
 const KEPT_BYTES: u64 = 128;
 const ITEM_BYTES: u64 = 40;
 const SHORT_ITEM_BYTES: u64 = 5;

@@ -18,7 +18,8 @@ use crate::wire::{DecodeError, Reader, put_bytes, put_varint};
 /// The identity behind a request, as verified by the member that received it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Caller {
-    /// The member itself, when it compacts the history from time to time, say. It may do everything.
+    /// The member itself, when it compacts the history from time to time, say. It may do
+    /// everything.
     Member,
     /// A user.
     User {
@@ -27,8 +28,9 @@ pub enum Caller {
         /// What the client has shown.
         proof: Proof,
     },
-    /// The header of an entry of etcd's log, during a migration. The command must have the effect that it has in etcd, and must
-    /// leave the same state as an [import](crate::checkpoint::import) of etcd's database after it.
+    /// The header of an entry of etcd's log, during a migration. The command must have the effect
+    /// that it has in etcd, and must leave the same state as an [import](crate::checkpoint::import)
+    /// of etcd's database after it.
     Etcd {
         /// The user; empty if the request has named none.
         name: String,
@@ -43,8 +45,8 @@ pub enum Proof {
     /// A token that was given out for the user's password. It is valid while the user has the same
     /// [`credential`](super::User::credential).
     Credential(u64),
-    /// A token that somebody else has signed, at an auth revision. Any change of users and roles makes it invalid for
-    /// requests on keys.
+    /// A token that somebody else has signed, at an auth revision. Any change of users and roles
+    /// makes it invalid for requests on keys.
     AuthRevision(u64),
     /// A certificate. If no user has its name, the caller has no roles.
     Certificate,

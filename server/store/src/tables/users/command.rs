@@ -23,7 +23,8 @@ pub enum UserCommand {
         /// Random bytes, with which tokens are signed.
         secret: Bytes,
     },
-    /// Sets the secret if auth is enabled without one, as after a restore. Otherwise it does nothing.
+    /// Sets the secret if auth is enabled without one, as after a restore. Otherwise it does
+    /// nothing.
     SetSecret {
         /// Random bytes, with which tokens are signed.
         secret: Bytes,
@@ -77,7 +78,8 @@ pub enum UserCommand {
     GrantPermission {
         /// The role.
         role: String,
-        /// The permission. It replaces one for the same keys, if that is the role's first with this first key.
+        /// The permission. It replaces one for the same keys, if that is the role's first with this
+        /// first key.
         permission: Permission,
     },
     /// Takes a permission from a role.

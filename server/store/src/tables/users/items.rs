@@ -6,7 +6,8 @@
 //!             | 3 user_name password credential count role_name…    the users, by name
 //! ```
 //!
-//! Passwords and permissions are those of [`command`](super::command). A table that was never changed has no items.
+//! Passwords and permissions are those of [`command`](super::command). A table that was never
+//! changed has no items.
 
 use std::sync::Arc;
 
@@ -113,8 +114,8 @@ impl Total {
         Total::of(ROLE_DOMAIN, &bytes)
     }
 
-    /// Of the password, only the length of its hash counts. Up to 3.4, each member of etcd has hashed it with a salt of its own, and
-    /// the differences stay through all upgrades.
+    /// Of the password, only the length of its hash counts. Up to 3.4, each member of etcd has
+    /// hashed it with a salt of its own, and the differences stay through all upgrades.
     pub(super) fn of_user(name: &str, user: &User) -> Total {
         let password = user.password.as_ref().map(|hash| vec![0; hash.len()].into());
         let mut bytes = Vec::new();

@@ -1,14 +1,17 @@
-//! The table of the users: who there is, which roles they have, and which keys a role may read and write.
+//! The table of the users: who there is, which roles they have, and which keys a role may read and
+//! write.
 //!
-//! The rules are those of etcd's Auth service. While users are enabled, every request of a client is made in the name of a
-//! user ([`Caller`]), and is checked against this table by the entry that executes it: so all members decide alike, and a right
-//! that was taken away does not help a request that was proposed before. `tables/access.rs` says which permissions each request
-//! needs.
+//! The rules are those of etcd's Auth service. While users are enabled, every request of a client
+//! is made in the name of a user ([`Caller`]), and is checked against this table by the entry that
+//! executes it: so all members decide alike, and a right that was taken away does not help a
+//! request that was proposed before. `tables/access.rs` says which permissions each request needs.
 //!
-//! Passwords are kept as bcrypt hashes, which the member that was asked computes; applying a command costs next to nothing.
+//! Passwords are kept as bcrypt hashes, which the member that was asked computes; applying a
+//! command costs next to nothing.
 //!
-//! Reading order: [`command`] (the changes), this file (the data), [`permissions`] (which keys a user may use), [`caller`] (who
-//! sends a request), [`items`] (encodings and the interface of all tables).
+//! Reading order: [`command`] (the changes), this file (the data), [`permissions`] (which keys a
+//! user may use), [`caller`] (who sends a request), [`items`] (encodings and the interface of all
+//! tables).
 
 pub(crate) mod caller;
 pub(crate) mod command;
@@ -28,7 +31,8 @@ use self::items::Total;
 use self::permissions::Permissions;
 use self::rejection::UserRejection;
 
-/// The name of the user who must exist before users are enabled, and of the role that may do everything.
+/// The name of the user who must exist before users are enabled, and of the role that may do
+/// everything.
 pub const ROOT: &str = "root";
 
 /// The [credential](User::credential) of a password that comes from a backup, or from etcd.
@@ -37,7 +41,8 @@ const IMPORTED: u64 = 1;
 /// A user.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct User {
-    /// The bcrypt hash of the password; none if the user can never have one. No password matches an empty hash.
+    /// The bcrypt hash of the password; none if the user can never have one. No password matches an
+    /// empty hash.
     pub password: Option<Bytes>,
     /// Changes with the password, and never repeats: a token that names an older one is invalid.
     pub credential: u64,
@@ -55,8 +60,9 @@ pub struct Users {
     revision: u64,
     /// Grows with every change.
     changes: u64,
-    /// With it members sign the tokens that they give out, so that all members accept them. Random; new whenever users are
-    /// enabled. Empty after a backup was restored, until the leader has drawn one.
+    /// With it members sign the tokens that they give out, so that all members accept them. Random;
+    /// new whenever users are enabled. Empty after a backup was restored, until the leader has
+    /// drawn one.
     secret: Bytes,
     by_name: OrdMap<String, User>,
     /// The permissions of each role, in the order of their keys.
@@ -80,7 +86,8 @@ impl Default for Users {
 }
 
 impl Users {
-    /// The table of a backup. It has no secret: the leader draws one, so that the owner of the file cannot sign tokens.
+    /// The table of a backup. It has no secret: the leader draws one, so that the owner of the file
+    /// cannot sign tokens.
     pub(crate) fn imported(
         roles: BTreeMap<String, Vec<Permission>>,
         users: BTreeMap<String, (Option<Bytes>, Vec<String>)>,
@@ -110,8 +117,8 @@ impl Users {
         (self.revision - 1).saturating_mul(2).min(u64::MAX >> 2) + u64::from(self.is_enabled)
     }
 
-    /// After a command of etcd's log, sets the counters that etcd does not have as an import would: members import at different
-    /// indexes, and compare their states.
+    /// After a command of etcd's log, sets the counters that etcd does not have as an import would:
+    /// members import at different indexes, and compare their states.
     pub(crate) fn count_as_imported(&mut self, command: &UserCommand) {
         self.changes = self.imported_changes();
         if let UserCommand::AddUser { name, .. } | UserCommand::ChangePassword { name, .. } =
@@ -165,8 +172,8 @@ impl Users {
         self.roles.iter().map(|(name, permissions)| (name, permissions.as_slice()))
     }
 
-    /// Whether a caller may do something that any user may, or only one with the role [`ROOT`]; without a caller the request
-    /// has named no user.
+    /// Whether a caller may do something that any user may, or only one with the role [`ROOT`];
+    /// without a caller the request has named no user.
     pub fn permit(&self, caller: Option<&Caller>, needs_root: bool) -> Result<(), UserRejection> {
         if !self.is_enabled {
             return Ok(());
@@ -175,8 +182,8 @@ impl Users {
         if rights.is_some() && needs_root { Err(UserRejection::PermissionDenied) } else { Ok(()) }
     }
 
-    /// What a caller may do; none if everything. As in etcd, the auth revision of a token that somebody else has signed counts
-    /// only if the request is on keys.
+    /// What a caller may do; none if everything. As in etcd, the auth revision of a token that
+    /// somebody else has signed counts only if the request is on keys.
     pub(crate) fn permissions_of(
         &self,
         caller: &Caller,
@@ -205,7 +212,8 @@ impl Users {
             }
             Proof::Credential(_) | Proof::AuthRevision(_) | Proof::Certificate => {}
         }
-        // A name that others have confirmed need not be a user's. Health checks often have such a certificate.
+        // A name that others have confirmed need not be a user's. Health checks often have such a
+        // certificate.
         let Some(user) = user else {
             return (*proof == Proof::Certificate)
                 .then(|| Some(&*NONE))
@@ -218,7 +226,8 @@ impl Users {
 
 /// Changing.
 impl Users {
-    /// Applies a command that has passed [`UserCommand::check`]. A rejected command changes nothing.
+    /// Applies a command that has passed [`UserCommand::check`]. A rejected command changes
+    /// nothing.
     pub(crate) fn apply(&mut self, command: &UserCommand) -> Result<(), UserRejection> {
         let before = self.changes;
         match command {
@@ -355,7 +364,8 @@ impl Users {
         Ok(())
     }
 
-    /// As in etcd, only the first permission with the same first key can be replaced. Any other stays, and the rights add up.
+    /// As in etcd, only the first permission with the same first key can be replaced. Any other
+    /// stays, and the rights add up.
     fn grant_permission(
         &mut self,
         role: &str,

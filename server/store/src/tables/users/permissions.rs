@@ -36,7 +36,8 @@ pub(crate) struct Spans(Vec<Span>);
 impl Spans {
     fn of<'a>(permissions: impl Iterator<Item = &'a Permission>) -> Spans {
         let mut spans: Vec<Span> = permissions.map(span_of).collect();
-        // Older versions of etcd have stored ranges that contain no key. To etcd, an empty first key is beyond all others.
+        // Older versions of etcd have stored ranges that contain no key. To etcd, an empty first
+        // key is beyond all others.
         spans
             .retain(|(start, end)| !start.is_empty() && end.as_ref().is_none_or(|end| start < end));
         spans.sort();
@@ -55,8 +56,8 @@ impl Spans {
         Spans(merged)
     }
 
-    /// Whether all keys of an interval are in the set, whether they exist or not. An interval that ends before it begins
-    /// counts as its first key, as in etcd.
+    /// Whether all keys of an interval are in the set, whether they exist or not. An interval that
+    /// ends before it begins counts as its first key, as in etcd.
     pub(crate) fn cover(&self, interval: &Interval<'_>) -> bool {
         let Some((_, end)) = self.span_with(interval.start()) else { return false };
         match (interval, end) {

@@ -44,7 +44,8 @@ pub enum UserRejection {
     /// The role does not have the permission.
     #[error("the role does not have the permission")]
     PermissionNotGranted,
-    /// The keys of a permission are no range, or `root` would lose what it needs while users are enabled.
+    /// The keys of a permission are no range, or `root` would lose what it needs while users are
+    /// enabled.
     #[error("this change of users or roles is not allowed")]
     InvalidManagement,
 }

@@ -197,7 +197,8 @@ fn a_range_is_read_or_deleted_only_if_all_of_it_is_granted() {
     assert_eq!(cluster.as_ann(Command::delete_range(delete("b", "\0"))), DENIED);
 }
 
-/// The end of a lease deletes its keys, so it needs the right to write them; so does a put with the lease.
+/// The end of a lease deletes its keys, so it needs the right to write them; so does a put with the
+/// lease.
 #[test]
 fn revoking_or_renewing_a_lease_requires_write_permission_on_its_keys() {
     let mut cluster = Cluster::with_ann(&[("rw", "b", "d")]);
@@ -361,7 +362,8 @@ fn a_session_belongs_to_the_user_who_began_it() {
     let revision = cluster.store.revision();
     assert_eq!(cluster.as_ann(once(2, Command::put(put("b")))), ALLOWED);
     assert_eq!(cluster.store.revision(), revision + 1, "it was executed");
-    // If root believes that the id is still that of its own session, its write must not count as done.
+    // If root believes that the id is still that of its own session, its write must not count as
+    // done.
     let root = Caller::User { name: ROOT.into(), proof: Proof::Certificate };
     for serial in [2, 3] {
         assert_eq!(cluster.run(root.clone(), once(serial, Command::put(put("secret")))), DENIED);

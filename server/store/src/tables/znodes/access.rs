@@ -10,12 +10,14 @@ use super::node::Node;
 /// A shorter ACL is checked faster than its result is looked up.
 const MIN_REMEMBERED_BYTES: usize = 256;
 
-/// What a client may do. An ACL can be as long as a request, and so can a multi; so each long ACL is read only once.
+/// What a client may do. An ACL can be as long as a request, and so can a multi; so each long ACL
+/// is read only once.
 #[derive(Debug, Default)]
 pub struct Access<'a> {
     /// Sorted.
     identities: Cow<'a, [Identity]>,
-    /// The permissions, by the address of the encoded ACL. The znode keeps that address from being used again.
+    /// The permissions, by the address of the encoded ACL. The znode keeps that address from being
+    /// used again.
     known: BTreeMap<usize, (Node, i32)>,
     checked_bytes: usize,
 }
@@ -50,7 +52,8 @@ impl<'a> Access<'a> {
     }
 }
 
-/// The readers of one znode, for checking many clients: a long ACL is read once, and each client then takes a few lookups.
+/// The readers of one znode, for checking many clients: a long ACL is read once, and each client
+/// then takes a few lookups.
 #[derive(Debug)]
 pub struct Readers<'a> {
     node: &'a Node,

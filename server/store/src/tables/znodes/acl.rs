@@ -89,7 +89,8 @@ impl AclEntry<'_> {
         AclEntry { perms: perms::ALL, scheme: Scheme::World, id: b"anyone" };
 }
 
-/// An encoded list of entries. The default is [`AclEntry::OPEN`] alone, which most znodes have, and takes no memory.
+/// An encoded list of entries. The default is [`AclEntry::OPEN`] alone, which most znodes have, and
+/// takes no memory.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Acl(pub(super) Bytes);
 
@@ -123,7 +124,8 @@ pub(super) fn entries(encoded: &[u8]) -> impl Iterator<Item = AclEntry<'_>> {
     encoded.is_empty().then_some(AclEntry::OPEN).into_iter().chain(std::iter::from_fn(next))
 }
 
-/// Those of the `wanted` permissions that the list grants to any of the identities, which are sorted.
+/// Those of the `wanted` permissions that the list grants to any of the identities, which are
+/// sorted.
 pub(super) fn granted(encoded: &[u8], identities: &[Identity], wanted: i32) -> i32 {
     if identities.last().is_some_and(|identity| identity.scheme == Scheme::Super) {
         return wanted;

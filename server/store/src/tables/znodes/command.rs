@@ -1,4 +1,5 @@
-//! The commands on the tree. Everything that differs between members is inside them: the time of day, identities, passwords.
+//! The commands on the tree. Everything that differs between members is inside them: the time of
+//! day, identities, passwords.
 
 use bytes::Bytes;
 
@@ -14,7 +15,8 @@ pub enum TreeCommand {
     Connect(Connect),
     /// Requests of a session.
     Batch(Batch),
-    /// Renews those of these sessions that exist. For a member whose batches wait for a stalled disk.
+    /// Renews those of these sessions that exist. For a member whose batches wait for a stalled
+    /// disk.
     Renew(Vec<i64>),
     /// Ends the sessions, containers and TTL nodes that have expired by the entry's time.
     Expire,
@@ -44,14 +46,16 @@ pub struct Connect {
     pub password: Password,
 }
 
-/// Consecutive requests of one connection. They are executed in order, and renew the session, also if there are none.
+/// Consecutive requests of one connection. They are executed in order, and renew the session, also
+/// if there are none.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Batch {
     /// The number of the connection at the proposer.
     pub connection: u64,
     /// Its session.
     pub session: i64,
-    /// The [generation](super::Session::generation) that the connection got. With an older one, nothing is executed.
+    /// The [generation](super::Session::generation) that the connection got. With an older one,
+    /// nothing is executed.
     pub generation: i64,
     /// The time of day, in milliseconds since 1970.
     pub time_ms: i64,
@@ -90,11 +94,13 @@ pub enum Op {
     SetAcl { path: Bytes, acl: Acl, version: i32 },
     /// Only checks the version.
     Check { path: Bytes, version: i32 },
-    /// Fails for a reason that the proposer has found. It keeps its place: an earlier operation of a multi may fail first.
+    /// Fails for a reason that the proposer has found. It keeps its place: an earlier operation of
+    /// a multi may fail first.
     Fail(Code),
 }
 
-/// A step of an import. Until the last one no other session can begin, and if the importing session ends, all is undone.
+/// A step of an import. Until the last one no other session can begin, and if the importing session
+/// ends, all is undone.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ImportStep {
     /// Needs a tree without other sessions and with only its built-in znodes.
@@ -104,7 +110,8 @@ pub enum ImportStep {
     },
     /// Adds znodes, parents first.
     Nodes(Vec<Record>),
-    /// Adds the owners of ephemeral znodes: their ids, and their timeouts in milliseconds, which begin with the last step.
+    /// Adds the owners of ephemeral znodes: their ids, and their timeouts in milliseconds, which
+    /// begin with the last step.
     Sessions(Vec<(i64, u32)>),
     /// Completes the import.
     End {

@@ -1,7 +1,8 @@
 //! Fills a tree with znodes that keep their metadata: from ZooKeeper, or from a backup.
 //!
-//! Their sessions cannot be resumed. A client would not notice that a restored tree lacks what it has seen, and ZooKeeper's files
-//! have no passwords. But ephemeral znodes remain for one more timeout, since their owners may still act on them until then.
+//! Their sessions cannot be resumed. A client would not notice that a restored tree lacks what it
+//! has seen, and ZooKeeper's files have no passwords. But ephemeral znodes remain for one more
+//! timeout, since their owners may still act on them until then.
 
 use bytes::Bytes;
 
@@ -16,7 +17,8 @@ use super::tree::{FIRST_ZXID, MAX_ZXID, Session, Tree};
 use super::writes::{Execution, due_us};
 use crate::wire::Reader;
 
-/// The first zxid of the epoch that comes so many after that of `zxid`; none if there is no room for it.
+/// The first zxid of the epoch that comes so many after that of `zxid`; none if there is no room
+/// for it.
 fn later_epoch(zxid: i64, epochs: i64) -> Option<i64> {
     (0..MAX_ZXID).contains(&zxid).then(|| ((zxid >> 32) + epochs) << 32)
 }
@@ -88,7 +90,8 @@ impl Tree {
             return Err(Code::BadArguments);
         }
         let num_children = match self.get(path) {
-            // Its data lists the members of this cluster. An ACL that the operator has set here stays.
+            // Its data lists the members of this cluster. An ACL that the operator has set here
+            // stays.
             Some(node) if path == CONFIG_PATH => {
                 let own = node.fields();
                 if own.meta.aversion == -1 {
@@ -151,7 +154,8 @@ impl Tree {
         Ok(())
     }
 
-    /// Adds the missing owners of ephemeral znodes, with this timeout, and starts the timeouts of all added sessions.
+    /// Adds the missing owners of ephemeral znodes, with this timeout, and starts the timeouts of
+    /// all added sessions.
     fn start_sessions(&mut self, timeout_ms: u32, now_us: u64) -> Result<(), Code> {
         self.ephemerals.clone().iter().try_for_each(|&(id, _)| self.add_session(id, timeout_ms))?;
         for session in self.sessions.clone().values().filter(|session| session.password.is_none()) {
@@ -172,7 +176,8 @@ impl Tree {
         }
     }
 
-    /// The records of a backup: a header with the timeouts of the sessions, and each znode. There are none if the tree was never used.
+    /// The records of a backup: a header with the timeouts of the sessions, and each znode. There
+    /// are none if the tree was never used.
     pub fn backup(&self) -> impl Iterator<Item = Bytes> + Send + use<> {
         let mut tree = self.clone();
         if tree.importer != 0 {
@@ -201,8 +206,9 @@ impl Tree {
 
     /// The tree in the records of a [backup](Tree::backup); none if they are invalid.
     ///
-    /// Clients may have seen later zxids than the backup has, so those of the restored tree are at least 2^32 higher, unless it
-    /// [`begins_timeline`](crate::Store::begin_timeline), which raises them itself. The clock of the restored cluster begins at 0.
+    /// Clients may have seen later zxids than the backup has, so those of the restored tree are at
+    /// least 2^32 higher, unless it [`begins_timeline`](crate::Store::begin_timeline), which raises
+    /// them itself. The clock of the restored cluster begins at 0.
     pub fn restored(
         records: impl IntoIterator<Item = Bytes>,
         begins_timeline: bool,

@@ -1,8 +1,9 @@
 //! The znodes by path.
 //!
-//! A search in a map that is ordered by path follows two pointers for each comparison, and replacing an entry of a shared map
-//! counts a reference for each key on the way. So the znodes are ordered by the hash of their path, and the order of the paths is
-//! kept apart, where only a create or a delete changes it.
+//! A search in a map that is ordered by path follows two pointers for each comparison, and
+//! replacing an entry of a shared map counts a reference for each key on the way. So the znodes are
+//! ordered by the hash of their path, and the order of the paths is kept apart, where only a create
+//! or a delete changes it.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -26,7 +27,8 @@ fn hash(path: &[u8]) -> u32 {
 pub(super) struct Index {
     /// Each znode with the zxid of its last change, so that a scan touches only the changed ones.
     by_hash: OrdMap<u32, (i64, Node)>,
-    /// The znodes whose hash another one had first. Deliberate collisions make a lookup no slower than in an ordered map.
+    /// The znodes whose hash another one had first. Deliberate collisions make a lookup no slower
+    /// than in an ordered map.
     collided: OrdMap<Key, Node>,
     keys: OrdSet<Key>,
 }
@@ -68,7 +70,8 @@ impl Index {
             .or_else(|| self.by_hash.remove(&hash(path)).map(|(_, node)| node))
     }
 
-    /// The znodes at these paths, which must exist, in their order; and all others. It searches for none of them.
+    /// The znodes at these paths, which must exist, in their order; and all others. It searches for
+    /// none of them.
     pub(super) fn partition<'a>(
         &self,
         paths: impl Iterator<Item = &'a [u8]>,
@@ -104,7 +107,8 @@ impl Index {
         (found.into_iter().map(|node| node.expect("the paths exist")).collect(), others)
     }
 
-    /// The paths at `depth` below `ancestor`, ascending, from the one that is `first` relative to it.
+    /// The paths at `depth` below `ancestor`, ascending, from the one that is `first` relative to
+    /// it.
     pub(super) fn paths_below(
         &self,
         ancestor: &[u8],

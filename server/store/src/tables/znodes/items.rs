@@ -1,7 +1,8 @@
 //! The tree as one of the tables of the state.
 //!
-//! A part has a header, all sessions, and the deletions and znodes after the header's `since`. If the deletions are no longer
-//! known, `since` is 0 and the part has the whole tree, whatever it has of the keys.
+//! A part has a header, all sessions, and the deletions and znodes after the header's `since`. If
+//! the deletions are no longer known, `since` is 0 and the part has the whole tree, whatever it has
+//! of the keys.
 //!
 //! ```text
 //! item = 1 since zxid term importer
@@ -111,7 +112,8 @@ impl Items for TreeItems {
 }
 
 impl Tree {
-    /// Finding the changed znodes takes a pass over all of them, on the checkpoint worker. An index would slow down every write.
+    /// Finding the changed znodes takes a pass over all of them, on the checkpoint worker. An index
+    /// would slow down every write.
     fn items_after(
         &self,
         Cursor { zxid: since, .. }: Cursor,

@@ -100,8 +100,8 @@ pub(super) struct Fields {
     pub(super) changed: i64,
 }
 
-/// The part of a znode that rarely changes: its [sort key](path::key) and its ACL, with their hash and the length of the key.
-/// Keys are ordered, and equal, by the sort key.
+/// The part of a znode that rarely changes: its [sort key](path::key) and its ACL, with their hash
+/// and the length of the key. Keys are ordered, and equal, by the sort key.
 #[derive(Clone)]
 pub(super) struct Key(ThinArc<(u64, usize), u8>);
 
@@ -120,7 +120,8 @@ impl Key {
         &self.bytes()[DEPTH_BYTES..]
     }
 
-    /// The same key for an index. The branches of a B-tree keep keys that were removed, so it must not hold a large ACL.
+    /// The same key for an index. The branches of a B-tree keep keys that were removed, so it must
+    /// not hold a large ACL.
     pub(super) fn for_index(&self) -> Key {
         const MAX_SHARED_ACL_BYTES: usize = 128;
         if self.0.slice.len() - self.bytes().len() > MAX_SHARED_ACL_BYTES {
@@ -131,7 +132,8 @@ impl Key {
     }
 }
 
-/// Has the processor fetch these znodes and their paths from memory all at once. Otherwise it would wait for one after another.
+/// Has the processor fetch these znodes and their paths from memory all at once. Otherwise it would
+/// wait for one after another.
 pub fn read_ahead<'a>(nodes: impl Iterator<Item = &'a Node>) {
     std::hint::black_box(nodes.fold(0, |sum, node| sum ^ node.path().len()));
 }
@@ -147,7 +149,8 @@ fn hashed(data: Option<&[u8]>) -> Data {
 
 /// A znode at one moment. A clone only costs a counter.
 ///
-/// Its versions share the parts that have not changed, so no write copies more than its request contains.
+/// Its versions share the parts that have not changed, so no write copies more than its request
+/// contains.
 #[derive(Clone)]
 pub struct Node(Arc<(Fields, Key, Data)>);
 
@@ -206,7 +209,8 @@ impl Node {
         self.encoded_acl().len()
     }
 
-    /// Whether a client with these identities, which must be sorted, has any of the `wanted` [permissions](super::perms).
+    /// Whether a client with these identities, which must be sorted, has any of the `wanted`
+    /// [permissions](super::perms).
     pub fn permits(&self, identities: &[Identity], wanted: i32) -> bool {
         self.encoded_acl().is_empty() || acl::granted(self.encoded_acl(), identities, wanted) != 0
     }

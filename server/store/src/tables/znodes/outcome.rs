@@ -130,11 +130,13 @@ pub enum Effect {
 /// Everything that a command has done, in order.
 #[derive(Debug, Clone)]
 pub struct Outcome {
-    /// The tree's zxid before and after it. A reader that finds a gap between two outcomes has missed changes.
+    /// The tree's zxid before and after it. A reader that finds a gap between two outcomes has
+    /// missed changes.
     pub zxids: (i64, i64),
     /// The connection that waits for it, if that is one of this member.
     pub connection: Option<u64>,
-    /// The time of day in the command, or 0. It tells a batch from an earlier one of that connection.
+    /// The time of day in the command, or 0. It tells a batch from an earlier one of that
+    /// connection.
     pub time_ms: i64,
     /// The effects.
     pub effects: Vec<Effect>,

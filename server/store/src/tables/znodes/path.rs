@@ -34,7 +34,8 @@ pub(super) fn depth(path: &[u8]) -> u32 {
     if path == b"/" { 0 } else { path.split(|&byte| byte == b'/').count() as u32 - 1 }
 }
 
-/// The sort key of a path. With the depth first, parents precede their children, and siblings are adjacent.
+/// The sort key of a path. With the depth first, parents precede their children, and siblings are
+/// adjacent.
 pub(super) fn key(path: &[u8]) -> Vec<u8> {
     [&depth(path).to_be_bytes(), path].concat()
 }

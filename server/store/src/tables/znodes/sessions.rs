@@ -1,7 +1,8 @@
 //! Applies commands: the life of sessions, and the batches of their requests.
 //!
-//! Sessions are renewed and ended by entries, at the time at which the leader created them, as leases are. Unlike a lease, a session
-//! gets its whole timeout again with each new leader: its client may have been unable to renew it, and ZooKeeper does the same.
+//! Sessions are renewed and ended by entries, at the time at which the leader created them, as
+//! leases are. Unlike a lease, a session gets its whole timeout again with each new leader: its
+//! client may have been unable to renew it, and ZooKeeper does the same.
 
 use std::sync::Arc;
 
@@ -14,7 +15,8 @@ use super::tree::{Session, Tree};
 use super::writes::Execution;
 use crate::table::{Applying, Responses};
 
-/// The maximum number of sessions. Sessions outlive their connections, and are admitted even when space is exhausted.
+/// The maximum number of sessions. Sessions outlive their connections, and are admitted even when
+/// space is exhausted.
 pub const MAX_SESSIONS: usize = 1 << 18;
 /// How many sessions, and how many znodes, one entry looks at to expire them.
 const MAX_EXPIRED: usize = 1024;
@@ -80,8 +82,9 @@ impl Tree {
         }
     }
 
-    /// An entry of `term` is applied. The first one restarts the timeouts of all sessions. That is only noted: renewing each would
-    /// hold up the event loop for long enough to lose the new term again.
+    /// An entry of `term` is applied. The first one restarts the timeouts of all sessions. That is
+    /// only noted: renewing each would hold up the event loop for long enough to lose the new term
+    /// again.
     pub(crate) fn on_term(&mut self, term: u64, now_us: u64) {
         if self.is_used() && std::mem::replace(&mut self.term, term) != term {
             self.restarted_us = now_us;
@@ -146,7 +149,8 @@ impl Execution<'_> {
 
     fn batch(&mut self, batch: &Batch, is_awaited: bool) -> Result<(), Refusal> {
         let session = *self.tree.session(batch.session).ok_or(Refusal::Expired)?;
-        // The batch of a broken connection may arrive after the client has read the tree through its next one.
+        // The batch of a broken connection may arrive after the client has read the tree through
+        // its next one.
         if session.generation != batch.generation {
             return Err(Refusal::Moved);
         }

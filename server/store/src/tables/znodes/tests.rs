@@ -1,4 +1,5 @@
-//! What the simulator and the comparison with ZooKeeper do not reach: long timers, imports, quotas, the size of checkpoints.
+//! What the simulator and the comparison with ZooKeeper do not reach: long timers, imports, quotas,
+//! the size of checkpoints.
 
 use bytes::Bytes;
 

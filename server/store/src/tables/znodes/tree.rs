@@ -30,7 +30,8 @@ const SESSION_DOMAIN: u64 = 21;
 /// What a client needs to resume its session.
 pub type Password = [u8; 16];
 
-/// How much longer than its timeout a session lasts after a renewal. For this long a member may serve its reads without another one.
+/// How much longer than its timeout a session lasts after a renewal. For this long a member may
+/// serve its reads without another one.
 pub fn grace_us(timeout_ms: u32) -> u64 {
     (u64::from(timeout_ms) * 1000 / 4).min(1_000_000)
 }
@@ -46,7 +47,8 @@ pub struct Session {
     pub password: Option<Password>,
     /// The zxid at which its current connection got it.
     pub generation: i64,
-    /// When it expires if it is not renewed, by the cluster's clock; or later, if a term has begun since its last renewal.
+    /// When it expires if it is not renewed, by the cluster's clock; or later, if a term has begun
+    /// since its last renewal.
     pub end_us: u64,
 }
 
@@ -65,7 +67,8 @@ impl Session {
     }
 }
 
-/// The recent deletions, for incremental checkpoints. They are local to a member, and may be forgotten at any time.
+/// The recent deletions, for incremental checkpoints. They are local to a member, and may be
+/// forgotten at any time.
 #[derive(Clone)]
 pub(super) struct Deletions {
     /// All deletions after this zxid are known.
@@ -220,19 +223,22 @@ impl Tree {
         }
     }
 
-    /// A counter of this member. An older clone of the tree keeps at most as much memory alive as it has grown since.
+    /// A counter of this member. An older clone of the tree keeps at most as much memory alive as
+    /// it has grown since.
     pub fn replaced_bytes(&self) -> u64 {
         self.replaced_bytes
     }
 
-    /// When [`TreeCommand::Expire`](super::TreeCommand::Expire) may have something to do, by the cluster's clock.
+    /// When [`TreeCommand::Expire`](super::TreeCommand::Expire) may have something to do, by the
+    /// cluster's clock.
     pub fn next_expiry_us(&self) -> Option<u64> {
         let node_us = self.due.get_min().filter(|_| self.importer == 0).map(|(due_us, _)| *due_us);
         self.by_end.get_min().map(|(end_us, _)| *end_us).into_iter().chain(node_us).min()
     }
 }
 
-/// Changing single znodes and sessions. These keep the indexes and sums; the caller keeps the parents.
+/// Changing single znodes and sessions. These keep the indexes and sums; the caller keeps the
+/// parents.
 impl Tree {
     pub(super) fn without_root(zxid: i64) -> Tree {
         let (nodes, sessions, ephemerals, due, by_end) = Default::default();
@@ -289,7 +295,8 @@ impl Tree {
             }
             return owned;
         }
-        // More goes than stays, with the sessions: indexing those again is less work. The old indexes are freed with the last copy of the tree.
+        // More goes than stays, with the sessions: indexing those again is less work. The old
+        // indexes are freed with the last copy of the tree.
         let (owned, others) = self.nodes.partition(self.ephemerals(session).map(|path| &path[..]));
         let before_bytes = std::mem::take(&mut self.node_bytes);
         (self.nodes, self.ephemerals, self.due) = Default::default();
@@ -335,7 +342,8 @@ impl Tree {
         self.sum = self.sum.wrapping_sub(session.hash());
     }
 
-    /// Remembers a deletion, unless writing the whole tree has become about as cheap as writing all deletions.
+    /// Remembers a deletion, unless writing the whole tree has become about as cheap as writing all
+    /// deletions.
     pub(super) fn remember_deletion(&mut self, zxid: i64, path: &[u8]) {
         if zxid <= self.deletions.complete_above {
             return;

@@ -1,4 +1,5 @@
-//! Executes operations on znodes. The checks of each come in ZooKeeper's order, which decides the error that a client gets.
+//! Executes operations on znodes. The checks of each come in ZooKeeper's order, which decides the
+//! error that a client gets.
 
 use std::borrow::Cow;
 
@@ -48,7 +49,8 @@ fn require(holds: bool, code: Code) -> Result<(), Code> {
     if holds { Ok(()) } else { Err(code) }
 }
 
-/// The version after `current`, if that is the expected one. It wraps around, and skips -1, which matches any.
+/// The version after `current`, if that is the expected one. It wraps around, and skips -1, which
+/// matches any.
 fn next_version(current: i32, expected: i32) -> Result<i32, Code> {
     require(expected == -1 || expected == current, Code::BadVersion)?;
     Ok(if current == -2 { 0 } else { current.wrapping_add(1) })

@@ -162,8 +162,8 @@ fn caller() -> impl Strategy<Value = Caller> {
     ]
 }
 
-/// Any command that is not about users, including those that the checks reject: the result of applying must not depend on the
-/// checks.
+/// Any command that is not about users, including those that the checks reject: the result of
+/// applying must not depend on the checks.
 pub(crate) fn usual_command() -> impl Strategy<Value = Command> {
     let plain = || {
         prop_oneof![
@@ -200,8 +200,8 @@ pub(crate) fn command() -> impl Strategy<Value = Command> {
     })
 }
 
-/// A command that only a member with a bug could send: with an empty key, or with a key that a transaction
-/// changes twice.
+/// A command that only a member with a bug could send: with an empty key, or with a key that a
+/// transaction changes twice.
 pub(crate) fn spoiled_command() -> impl Strategy<Value = Command> {
     (command(), any::<bool>()).prop_map(|(command, doubles)| match command {
         Command::Keys(KeyCommand::Put(put)) => {

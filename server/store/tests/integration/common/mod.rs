@@ -1,5 +1,5 @@
-//! One notation for requests and answers, shared by the vectors recorded from etcd (`tests/etcd/record` has the
-//! same in Go) and by the transcripts.
+//! One notation for requests and answers, shared by the vectors recorded from etcd
+//! (`tests/etcd/record` has the same in Go) and by the transcripts.
 
 pub(crate) mod arbitrary;
 pub(crate) mod model;
@@ -22,7 +22,8 @@ pub(crate) enum Operation {
     Restart,
 }
 
-/// A store as a server would use it: checks first, commands through their bytes, reads on snapshots.
+/// A store as a server would use it: checks first, commands through their bytes, reads on
+/// snapshots.
 pub(crate) struct Machine {
     pub(crate) store: Store,
     pub(crate) limits: Limits,

@@ -1,5 +1,5 @@
-// Package embed stands in for etcd's package of that name, as far as the tests of k8s.io/apiserver use it.
-// It starts the program in $SERVER_BINARY instead of an etcd within the process.
+// Package embed stands in for etcd's package of that name, as far as the tests of k8s.io/apiserver
+// use it. It starts the program in $SERVER_BINARY instead of an etcd within the process.
 package embed
 
 import (

@@ -1,8 +1,10 @@
 //! The records of a part of a checkpoint, put into the table together.
 //!
-//! A record has to be compared with the key's previous one. Records come in the order of their revisions: so each search in the
-//! tree of the keys would be at another place of the memory. Instead they are gathered, and brought into the order of their keys.
-//! If there are many, nothing is searched for: they are merged with those of the tree, and a new tree is built from its leaves.
+//! A record has to be compared with the key's previous one. Records come in the order of their
+//! revisions: so each search in the tree of the keys would be at another place of the memory.
+//! Instead they are gathered, and brought into the order of their keys. If there are many, nothing
+//! is searched for: they are merged with those of the tree, and a new tree is built from its
+//! leaves.
 
 use crate::Revision;
 use crate::checkpoint::error::{CheckpointError, require};
@@ -29,8 +31,8 @@ pub(crate) fn record(
     Ok(Record::unlinked(revision, key, change))
 }
 
-/// Adds records to the table, which are in the order of their revisions. Unless the table is empty, all are above the compact
-/// revision.
+/// Adds records to the table, which are in the order of their revisions. Unless the table is empty,
+/// all are above the compact revision.
 pub(crate) fn add(keys: &mut Keys, mut records: Vec<Record>) -> Result<(), CheckpointError> {
     if records.len() < keys.key_count() / FEW {
         insert(keys, &mut records)?;

@@ -1,19 +1,21 @@
 //! Tombstones that compactions have dropped, remembered for the next part of a checkpoint.
 //!
-//! A compaction drops a delete when no read can see it any more. But a part of a checkpoint that was written before the
-//! delete still contains the key, and a part that is written after the compaction is applied on top of it:
+//! A compaction drops a delete when no read can see it any more. But a part of a checkpoint that
+//! was written before the delete still contains the key, and a part that is written after the
+//! compaction is applied on top of it:
 //!
 //! ```text
 //!   put k          delete k       compact
 //!   ──2──┤ part 1 ├────3──────────────┤ part 2: must say that k is gone
 //! ```
 //!
-//! So part 2 must contain the delete, and the delete is remembered here until then. (A superseded put need not be
-//! remembered: the part contains the later put.)
+//! So part 2 must contain the delete, and the delete is remembered here until then. (A superseded
+//! put need not be remembered: the part contains the later put.)
 //!
-//! This data is local to each member: it depends on when the member took its checkpoints. It is not part of the state
-//! that members compare, nor of the state's hash. It may be discarded at any time. Then a checkpoint part cannot begin
-//! as early. If it cannot begin at the end of the last part, the next checkpoint is written completely.
+//! This data is local to each member: it depends on when the member took its checkpoints. It is not
+//! part of the state that members compare, nor of the state's hash. It may be discarded at any
+//! time. Then a checkpoint part cannot begin as early. If it cannot begin at the end of the last
+//! part, the next checkpoint is written completely.
 
 use std::ops::Bound;
 
@@ -45,8 +47,9 @@ impl CompactedTombstones {
         }
     }
 
-    /// Discards all of them if there are more than half as many as present keys: writing the whole state then costs not
-    /// much more than writing the deletes. `compact_revision` is the one that the state has now.
+    /// Discards all of them if there are more than half as many as present keys: writing the whole
+    /// state then costs not much more than writing the deletes. `compact_revision` is the one that
+    /// the state has now.
     pub(crate) fn limit(&mut self, present_keys: usize, compact_revision: i64) {
         if self.deletes.len() > MIN_LIMIT.max(present_keys / 2) {
             // The state itself still has the deletes from the compact revision on.

@@ -1,7 +1,8 @@
-//! The items of the keys in a part of a checkpoint: which records they are, their bytes, and their approximate size.
+//! The items of the keys in a part of a checkpoint: which records they are, their bytes, and their
+//! approximate size.
 //!
-//! First the records that the compaction has left from before its revision, then the history, all in the order of their
-//! revisions.
+//! First the records that the compaction has left from before its revision, then the history, all
+//! in the order of their revisions.
 
 use std::iter;
 use std::vec;
@@ -20,8 +21,8 @@ const RECORD_BYTES: u64 = 17;
 /// The size of a reference to a value.
 const REFERENCE_BYTES: u64 = 8;
 
-/// The records of a part after `since` that are below the compact revision, in order: puts that are still visible, and
-/// invisible deletes of keys that an earlier part may contain.
+/// The records of a part after `since` that are below the compact revision, in order: puts that are
+/// still visible, and invisible deletes of keys that an earlier part may contain.
 fn below_compaction(keys: &Keys, since: i64) -> Vec<Record> {
     let deletes = deletes_below_compaction(keys, since)
         .map(|(&place, key)| Record::new(place, key, Change::Delete, None));
@@ -52,15 +53,16 @@ pub(crate) fn part_bytes(keys: &Keys, since: i64) -> u64 {
     records.chain(deletes).sum()
 }
 
-/// The approximate size of a checkpoint of one part, in bytes; an overestimate rather than an underestimate.
+/// The approximate size of a checkpoint of one part, in bytes; an overestimate rather than an
+/// underestimate.
 pub(crate) fn checkpoint_bytes(keys: &Keys) -> u64 {
     let reference_bytes = if keys.stored_value_bytes() > 0 { REFERENCE_BYTES } else { 0 };
     let needless_bytes = RECORD_OVERHEAD_BYTES - RECORD_BYTES - reference_bytes;
     keys.size_bytes() - keys.stored_value_bytes() - needless_bytes * keys.record_count()
 }
 
-/// The items that are still to be written. It has pointers to the records below the compact revision, and a clone of
-/// the table for the rest.
+/// The items that are still to be written. It has pointers to the records below the compact
+/// revision, and a clone of the table for the rest.
 pub(crate) struct KeyItems {
     keys: Keys,
     since: i64,
@@ -99,7 +101,8 @@ impl KeyItems {
     }
 }
 
-/// All records, in the order of their revisions: the present, and what clients can read of the past.
+/// All records, in the order of their revisions: the present, and what clients can read of the
+/// past.
 pub(crate) fn records(keys: Keys) -> impl Iterator<Item = Record> {
     let mut items = KeyItems::new(keys, 0);
     iter::from_fn(move || items.next_record())

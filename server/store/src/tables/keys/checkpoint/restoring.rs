@@ -1,8 +1,10 @@
-//! Restoring keys from a checkpoint: how a part is applied to the table, and the checks of each record.
+//! Restoring keys from a checkpoint: how a part is applied to the table, and the checks of each
+//! record.
 //!
-//! First the records that the part's compaction drops are removed; then its records are added, in the order of their
-//! revisions. A put below the compact revision replaces the key's pair, and a delete removes it, whatever changes came
-//! between. A record above the compact revision must follow the key's previous one, as when it was written.
+//! First the records that the part's compaction drops are removed; then its records are added, in
+//! the order of their revisions. A put below the compact revision replaces the key's pair, and a
+//! delete removes it, whatever changes came between. A record above the compact revision must
+//! follow the key's previous one, as when it was written.
 //!
 //! Most records are gathered until the end of the part ([`gathered`](super::gathered)).
 
@@ -16,8 +18,8 @@ use crate::tables::keys::record::{Change, Record};
 use crate::tables::keys::state::Keys;
 use crate::wire::Reader;
 
-/// Changes the counters from the end of one part to the beginning of the next, whose records follow. Drops what the
-/// compactions between them have dropped.
+/// Changes the counters from the end of one part to the beginning of the next, whose records
+/// follow. Drops what the compactions between them have dropped.
 pub(crate) fn begin_part(keys: &mut Keys, header: &Header) {
     if header.since == 0 {
         *keys = Keys::restoring(header.revision, header.compact_revision);
@@ -74,8 +76,8 @@ fn put_in_place(keys: &mut Keys, revision: Revision, key: &[u8], change: Change<
     }
 }
 
-/// Compares a record with the table that it was written from, and makes the checks of [`restore`], except those that
-/// the table made when it added the record.
+/// Compares a record with the table that it was written from, and makes the checks of [`restore`],
+/// except those that the table made when it added the record.
 pub(crate) fn verify(
     keys: &Keys,
     item: &mut Reader<'_>,
@@ -96,7 +98,8 @@ pub(crate) fn verify(
             predecessor(keys, record),
         )?;
     } else {
-        // Above the compact revision, the table checked the predecessor when it appended the record.
+        // Above the compact revision, the table checked the predecessor when it appended the
+        // record.
         let next = progress.expected.as_mut().and_then(Iterator::next).or_else(|| {
             progress.expected = keys.run_from(revision);
             progress.expected.as_mut()?.next()

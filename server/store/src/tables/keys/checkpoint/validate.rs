@@ -20,8 +20,8 @@ pub(crate) fn check_place(
     require(!key.is_empty() || revision.main <= keys.compact_revision(), "a key is empty")
 }
 
-/// Checks that the change can follow the key's previous one. Up to the compact revision the previous one is dropped: it
-/// may be in an earlier part, but not in the same one.
+/// Checks that the change can follow the key's previous one. Up to the compact revision the
+/// previous one is dropped: it may be in an earlier part, but not in the same one.
 pub(crate) fn check_change(
     compact_revision: i64,
     since: i64,

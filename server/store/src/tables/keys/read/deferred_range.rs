@@ -1,11 +1,11 @@
 //! A read in a transaction that is done only when its response is needed.
 //!
-//! The response may be larger than the state: a request of five kilobytes can list all keys 127 times. So large reads are
-//! deferred, and done where they do not delay other work.
+//! The response may be larger than the state: a request of five kilobytes can list all keys 127
+//! times. So large reads are deferred, and done where they do not delay other work.
 //!
-//! A transaction sees its own writes, so each of its reads belongs to the state at its position. All of them share the
-//! state at its end, and look back in the history from there. A clone for each position would make each write between
-//! two reads copy a path of the tree.
+//! A transaction sees its own writes, so each of its reads belongs to the state at its position.
+//! All of them share the state at its end, and look back in the history from there. A clone for
+//! each position would make each write between two reads copy a path of the tree.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};

@@ -11,7 +11,8 @@ use crate::{
     ValueError, Values,
 };
 
-/// How far a range of an old revision is read. (The keys of the latest one need not be looked at to be counted.)
+/// How far a range of an old revision is read. (The keys of the latest one need not be looked at to
+/// be counted.)
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Extent {
     /// To its end, because all its keys are counted.
@@ -23,8 +24,8 @@ pub(crate) enum Extent {
 /// So many keys are not listed if they can be read where they are.
 const MANY_KEYS: usize = 1024;
 
-/// Reads `request` from the table. `revision` is the latest one: the table's own or, within a transaction
-/// that has written, the one being written.
+/// Reads `request` from the table. `revision` is the latest one: the table's own or, within a
+/// transaction that has written, the one being written.
 pub(crate) fn range(
     keys: &Keys,
     revision: i64,
@@ -71,7 +72,8 @@ pub(crate) fn select(
     if request.revision < keys.compact_revision() {
         return Err(Rejection::Compacted);
     }
-    // At an old revision there may be any number of keys that are deleted by now, and each needs a search.
+    // At an old revision there may be any number of keys that are deleted by now, and each needs a
+    // search.
     if budget != Budget::UNLIMITED && !matches!(interval, Interval::Point(_)) {
         return Ok(None);
     }
@@ -92,7 +94,8 @@ pub(crate) fn select_checked(
     })
 }
 
-/// Reads the keys as they were before a change in the middle of a transaction, when `revision` was the latest.
+/// Reads the keys as they were before a change in the middle of a transaction, when `revision` was
+/// the latest.
 pub(crate) fn select_before(
     keys: &Keys,
     change: Revision,
@@ -118,8 +121,8 @@ fn is_in_place(request: &RangeRequest) -> bool {
     !request.count_only && !has_filters(request) && is_in_order(request)
 }
 
-/// The order of creation, if only the first keys in that order are asked for. Clients that wait for a lock or for an election
-/// do that.
+/// The order of creation, if only the first keys in that order are asked for. Clients that wait for
+/// a lock or for an election do that.
 fn creation_order(request: &RangeRequest) -> Option<Order> {
     match (request.sort_target, request.sort_order) {
         _ if request.limit <= 0 || request.count_only => None,
@@ -130,8 +133,8 @@ fn creation_order(request: &RangeRequest) -> Option<Order> {
 }
 
 /// etcd's checks of a read in a transaction, made before anything is executed. Unlike outside of a
-/// transaction, a negative revision does not mean the latest one, but counts as compacted once there was a
-/// compaction.
+/// transaction, a negative revision does not mean the latest one, but counts as compacted once
+/// there was a compaction.
 pub(crate) fn check_revision(keys: &Keys, request: &RangeRequest) -> Result<(), Rejection> {
     match request.revision {
         0 => Ok(()),
@@ -221,9 +224,9 @@ fn limit(request: &RangeRequest) -> usize {
 
 /// How many pairs are needed to fill the response and to know whether there are more.
 ///
-/// Without a sort order, etcd stops here even if there is a sort target, and then sorts only the first pairs
-/// by key (unless a filter makes it look at all of them). To get the first pairs by target, a client must
-/// also give a sort order; otherwise the result is the same as etcd's.
+/// Without a sort order, etcd stops here even if there is a sort target, and then sorts only the
+/// first pairs by key (unless a filter makes it look at all of them). To get the first pairs by
+/// target, a client must also give a sort order; otherwise the result is the same as etcd's.
 fn fetch_cap(request: &RangeRequest) -> usize {
     let stops_early = match (request.sort_order, request.sort_target) {
         (SortOrder::None | SortOrder::Ascend, SortTarget::Key) => true,

@@ -1,8 +1,9 @@
 //! The result of a read, by reference.
 //!
-//! A pair as clients see it takes a hundred bytes besides its key and value. So a large response is created while it is being sent,
-//! and each chunk is dropped after sending. Until then a selection has eight bytes for each pair, the address of its record; or
-//! only a place in the tree, if many pairs are asked for in the order of their keys.
+//! A pair as clients see it takes a hundred bytes besides its key and value. So a large response is
+//! created while it is being sent, and each chunk is dropped after sending. Until then a selection
+//! has eight bytes for each pair, the address of its record; or only a place in the tree, if many
+//! pairs are asked for in the order of their keys.
 
 use std::vec;
 

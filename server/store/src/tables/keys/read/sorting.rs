@@ -1,7 +1,8 @@
 //! The order of many records by their keys.
 //!
-//! A key is somewhere else in memory. So each pass reads every key once, and then sorts by eight bytes of it: those after the
-//! beginning that all keys have in common. Only keys that are alike so far need another pass.
+//! A key is somewhere else in memory. So each pass reads every key once, and then sorts by eight
+//! bytes of it: those after the beginning that all keys have in common. Only keys that are alike so
+//! far need another pass.
 
 use crate::tables::keys::record::Record;
 use crate::tables::keys::tree::{common_bytes, head};
@@ -11,10 +12,12 @@ const FEW: usize = 16;
 /// Keys that are alike after so many passes are compared, too.
 const MAX_PASSES: u32 = 16;
 
-/// Eight bytes of a key, and the place of its record. Records of one key stay in the order of their places.
+/// Eight bytes of a key, and the place of its record. Records of one key stay in the order of their
+/// places.
 type Entry = (u64, u32);
 
-/// The places of the records in the order of their keys, and those of one key in the order of their places.
+/// The places of the records in the order of their keys, and those of one key in the order of their
+/// places.
 pub(crate) fn by_key(records: &[Record]) -> impl Iterator<Item = usize> + use<> {
     let count = u32::try_from(records.len()).expect("so many records fit into no memory");
     let mut entries: Vec<Entry> = (0..count).map(|place| (0, place)).collect();

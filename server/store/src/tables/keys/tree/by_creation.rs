@@ -7,15 +7,16 @@ use super::node::{Child, Node};
 use super::sum::Sum;
 use crate::tables::keys::record::Record;
 
-/// Which keys come first. Those that were created in the same revision stay in the order of the keys.
+/// Which keys come first. Those that were created in the same revision stay in the order of the
+/// keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Order {
     FirstCreated,
     LastCreated,
 }
 
-/// The records of an interval in the order of their creation. It opens the node that may have the next one, and leaves the
-/// others closed.
+/// The records of an interval in the order of their creation. It opens the node that may have the
+/// next one, and leaves the others closed.
 #[derive(Debug)]
 pub(crate) struct ByCreation<'a> {
     /// What is still to come: by the earliest possible turn, then by the place among all records.

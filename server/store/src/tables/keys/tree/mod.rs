@@ -1,9 +1,10 @@
 //! The newest record of each key, in the order of the keys: a persistent B+ tree.
 //!
-//! A clone costs two counters. A write copies the nodes on its way if a clone still uses them, and changes them in place
-//! otherwise. Each node knows how many records are below it and when the first and the last of their keys were created. So the
-//! keys of a range are counted, and the first or last created of them is found, without looking at all of them: contenders for a
-//! lock ask for that.
+//! A clone costs two counters. A write copies the nodes on its way if a clone still uses them, and
+//! changes them in place otherwise. Each node knows how many records are below it and when the
+//! first and the last of their keys were created. So the keys of a range are counted, and the first
+//! or last created of them is found, without looking at all of them: contenders for a lock ask for
+//! that.
 
 mod by_creation;
 mod node;
@@ -82,8 +83,8 @@ impl Tree {
         Walk::new(&self.root, interval.start(), self.ranks(interval).len())
     }
 
-    /// The records of an interval in the order in which their keys were created, as far as they are asked for. Only those
-    /// created within `created` are looked at.
+    /// The records of an interval in the order in which their keys were created, as far as they are
+    /// asked for. Only those created within `created` are looked at.
     pub(crate) fn by_creation(
         &self,
         interval: &Interval<'_>,

@@ -96,7 +96,8 @@ impl Child {
         }
     }
 
-    /// Returns the record that it replaces, and a node that has to follow this one if it had to be split.
+    /// Returns the record that it replaces, and a node that has to follow this one if it had to be
+    /// split.
     pub(super) fn insert(&mut self, record: Record) -> (Option<Record>, Option<Child>) {
         let added = Sum::of_record(&record);
         let (old, split) = Arc::make_mut(&mut self.node).insert(record);

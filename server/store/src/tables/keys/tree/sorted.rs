@@ -1,8 +1,9 @@
 //! The entries of a node, in the order of their keys.
 //!
-//! A key is somewhere else in memory, and reading it takes longer than everything else in a search. So a node itself has the
-//! beginning that all its keys have in common, and the next four bytes of each. They decide nearly every comparison. (Graefe,
-//! "Modern B-Tree Techniques", 2011, §3.6, calls them poor man's normalized keys.)
+//! A key is somewhere else in memory, and reading it takes longer than everything else in a search.
+//! So a node itself has the beginning that all its keys have in common, and the next four bytes of
+//! each. They decide nearly every comparison. (Graefe, "Modern B-Tree Techniques", 2011, §3.6,
+//! calls them poor man's normalized keys.)
 
 use std::ops::{Index, IndexMut};
 use std::{mem, slice};
@@ -41,7 +42,8 @@ impl<T: Keyed> Sorted<T> {
         sorted
     }
 
-    /// Cuts entries in the order of their keys into nodes of equal width, which have space for more.
+    /// Cuts entries in the order of their keys into nodes of equal width, which have space for
+    /// more.
     pub(super) fn cut(entries: Vec<T>) -> impl Iterator<Item = Self> {
         let nodes = entries.len().div_ceil(MAX_WIDTH - MIN_WIDTH);
         let mut rest = entries.into_iter();
@@ -89,8 +91,8 @@ impl<T: Keyed> Sorted<T> {
         found.map(|at| from + at).map_err(|at| from + at)
     }
 
-    /// Inserts an entry at the place where [`Self::search`] has not found it. If there are too many then, returns some of the
-    /// last ones. Keys that come in order fill their nodes.
+    /// Inserts an entry at the place where [`Self::search`] has not found it. If there are too many
+    /// then, returns some of the last ones. Keys that come in order fill their nodes.
     pub(super) fn insert(&mut self, at: usize, entry: T) -> Option<Self> {
         let begins_alike = self.shared().is_some_and(|shared| entry.key().starts_with(shared));
         if begins_alike {
@@ -193,7 +195,8 @@ fn short_head(key: &[u8]) -> u32 {
     u32::from_be_bytes(std::array::from_fn(|at| key.get(at).copied().unwrap_or(0)))
 }
 
-/// The first eight bytes as a number, which is in the order of the keys. Zeros follow the end of a shorter key.
+/// The first eight bytes as a number, which is in the order of the keys. Zeros follow the end of a
+/// shorter key.
 pub(in super::super) fn head(key: &[u8]) -> u64 {
     let mut bytes = [0; 8];
     let count = key.len().min(bytes.len());

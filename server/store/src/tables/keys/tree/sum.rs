@@ -2,8 +2,8 @@
 
 use crate::tables::keys::record::Record;
 
-/// The number of records, and the create revisions of the first and the last key that was created. Of no records: 0 and an
-/// empty range.
+/// The number of records, and the create revisions of the first and the last key that was created.
+/// Of no records: 0 and an empty range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Sum {
     pub(super) records: usize,

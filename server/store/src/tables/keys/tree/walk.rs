@@ -6,8 +6,9 @@ use std::sync::Arc;
 use super::node::{Child, Node, position};
 use crate::tables::keys::record::Record;
 
-/// The records of an interval that are still to be read, in the order of their keys, whatever is written meanwhile. It has the
-/// nodes on the way to the next record: a few counters, however many records there are.
+/// The records of an interval that are still to be read, in the order of their keys, whatever is
+/// written meanwhile. It has the nodes on the way to the next record: a few counters, however many
+/// records there are.
 #[derive(Debug, Clone)]
 pub(crate) struct Walk {
     /// The nodes above the leaf from the root down, and which child of each comes next.
@@ -85,7 +86,8 @@ impl Walk {
             node = first;
         }
         if let Node::Leaf(records) = &*node {
-            // Has the processor fetch them from memory all at once, instead of waiting for one after another.
+            // Has the processor fetch them from memory all at once, instead of waiting for one
+            // after another.
             hint::black_box(records.iter().fold(0, |sum, record| sum ^ record.hash()));
         }
         (self.leaf, self.at) = (node, 0);

@@ -1,8 +1,9 @@
 //! Transactions: first all comparisons, then all checks, then the writes.
 //!
-//! The comparisons of a nested transaction also see the state before any write. So the whole path is known before the
-//! first operation, and everything on it that can fail is checked. After the first write nothing can fail: a
-//! transaction is applied completely or not at all, in the same way on every member (etcd#18799, etcd#18667).
+//! The comparisons of a nested transaction also see the state before any write. So the whole path
+//! is known before the first operation, and everything on it that can fail is checked. After the
+//! first write nothing can fail: a transaction is applied completely or not at all, in the same way
+//! on every member (etcd#18799, etcd#18667).
 
 use crate::tables::keys::interval::Interval;
 use crate::tables::keys::read::range;
@@ -15,9 +16,10 @@ use crate::{
     Relation, RequestOp, ResponseOp, TxnRequest, TxnResponse, ValueError, ValueRef, ValueView,
 };
 
-/// The maximum number of keys that all comparisons of a writing transaction together may look at. All members execute
-/// them in the apply loop, where they delay everything else (`docs/internals/adr/0014-transaction-responses.md`). A comparison
-/// ends with the first key for which it does not hold. A comparison of values counts each [`LARGE_VALUE_BYTES`] as another key.
+/// The maximum number of keys that all comparisons of a writing transaction together may look at.
+/// All members execute them in the apply loop, where they delay everything else
+/// (`docs/internals/adr/0014-transaction-responses.md`). A comparison ends with the first key for
+/// which it does not hold. A comparison of values counts each [`LARGE_VALUE_BYTES`] as another key.
 pub const MAX_COMPARED_KEYS: usize = 1 << 20;
 
 /// The branch that a transaction takes, including those of nested transactions.
@@ -34,8 +36,8 @@ enum Step<'a> {
 }
 
 impl<'a> Plan<'a> {
-    /// Compares, chooses the branch, and checks it. Rejected if the comparisons look at more than `left` keys, which is
-    /// counted down.
+    /// Compares, chooses the branch, and checks it. Rejected if the comparisons look at more than
+    /// `left` keys, which is counted down.
     pub(crate) fn new(
         keys: &Keys,
         leases: &Leases,
@@ -115,8 +117,8 @@ impl<'a> Step<'a> {
     }
 }
 
-/// Whether a comparison holds for every key of its range. An empty range counts as one key that was never written,
-/// whose value cannot be compared.
+/// Whether a comparison holds for every key of its range. An empty range counts as one key that was
+/// never written, whose value cannot be compared.
 fn holds(keys: &Keys, compare: &Compare, left: &mut usize) -> Result<bool, Rejection> {
     let interval = Interval::parse(&compare.key, &compare.range_end);
     let mut records = keys.iter_latest(&interval).peekable();
@@ -160,7 +162,8 @@ fn holds_for(keys: &Keys, record: &Record, compare: &Compare) -> Result<bool, Va
     Ok(relates(ordering, compare.relation))
 }
 
-/// Whether a comparison has to read a value. Another length or checksum proves that it differs from the operand.
+/// Whether a comparison has to read a value. Another length or checksum proves that it differs from
+/// the operand.
 pub(crate) fn needs_bytes(value: ValueRef, relation: Relation, operand: &[u8]) -> bool {
     !matches!(relation, Relation::Equal | Relation::NotEqual) || value.matches(operand)
 }

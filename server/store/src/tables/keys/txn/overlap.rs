@@ -1,12 +1,13 @@
 //! The rule that a transaction must not change a key twice, checked without the state.
 //!
-//! Two puts of a key, or a put within a deleted range, are rejected wherever they are if one execution could
-//! do both. Puts in the two branches of one transaction may coincide, since only one branch is executed, and
-//! deletes may overlap deletes.
+//! Two puts of a key, or a put within a deleted range, are rejected wherever they are if one
+//! execution could do both. Puts in the two branches of one transaction may coincide, since only
+//! one branch is executed, and deletes may overlap deletes.
 //!
-//! etcd does not detect two cases (`checkIntervals` of 3.7.3), so we do not either: a put in a nested
-//! transaction whose key a later sibling transaction deletes, and a put within a range that is deleted up to
-//! the end of all keys. They are executed as written, one change after another, both in one revision.
+//! etcd does not detect two cases (`checkIntervals` of 3.7.3), so we do not either: a put in a
+//! nested transaction whose key a later sibling transaction deletes, and a put within a range that
+//! is deleted up to the end of all keys. They are executed as written, one change after another,
+//! both in one revision.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -29,9 +30,9 @@ struct Footprint<'a> {
 }
 
 impl<'a> Footprint<'a> {
-    /// Adds the operations in etcd's order: deletes, nested transactions, puts. A put must not overlap
-    /// anything that was added before it, while a delete may overlap any put; so the order determines which
-    /// cases are not detected.
+    /// Adds the operations in etcd's order: deletes, nested transactions, puts. A put must not
+    /// overlap anything that was added before it, while a delete may overlap any put; so the order
+    /// determines which cases are not detected.
     fn of_branch(ops: &'a [RequestOp]) -> Result<Self, Rejection> {
         let mut all = Self::default();
         for op in ops {
@@ -64,8 +65,8 @@ impl<'a> Footprint<'a> {
         Ok(self.or(later))
     }
 
-    /// One of the two is executed. The smaller set is moved into the larger one, so that each key is moved
-    /// only a logarithmic number of times, however transactions are nested.
+    /// One of the two is executed. The smaller set is moved into the larger one, so that each key
+    /// is moved only a logarithmic number of times, however transactions are nested.
     fn or(self, other: Self) -> Self {
         let (mut puts, fewer_puts) = larger_first(self.puts, other.puts, BTreeSet::len);
         puts.extend(fewer_puts);

@@ -7,7 +7,8 @@ use crate::{HasValues, Value, ValueError};
 /// The response to a transaction.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TxnResponse {
-    /// The store's revision after it; goes into the header. In a nested transaction it is 0, as in etcd.
+    /// The store's revision after it; goes into the header. In a nested transaction it is 0, as in
+    /// etcd.
     pub revision: i64,
     /// Whether the comparisons held.
     pub succeeded: bool,
