@@ -1,6 +1,6 @@
-//! Prints the requests in the most up-to-date log of some data directories, for etcd's robustness
-//! suite (tests/upstream/README.md): one line for each, with etcd's `InternalRaftRequest` in
-//! hexadecimal.
+//! Prints the requests in the most up-to-date log of the given data directories, for etcd's
+//! robustness suite (tests/upstream/README.md). Each line is one request, as etcd's
+//! `InternalRaftRequest` in hexadecimal.
 //!
 //! Only the fields that the suite reads are written. The members may be running: their logs are
 //! copied first.
@@ -55,7 +55,8 @@ fn read(data_directory: &Path) -> Result<Vec<Entry>, Box<dyn Error>> {
     Ok(opened?.entries.into_iter().map(from_record).collect::<Result<_, _>>()?)
 }
 
-/// etcd has an entry for each lease that expires, and none for renewals.
+/// Encodes a command as the requests that etcd's log would contain. etcd has one entry for each
+/// expired lease, and no entry for renewals.
 fn requests(command: &Command) -> Vec<Vec<u8>> {
     let revoke = |id: &i64| nested(9, &number(1, *id));
     match command {
@@ -104,7 +105,7 @@ fn operation(operation: &RequestOp) -> Vec<u8> {
     }
 }
 
-/// A field of protobuf with an integer.
+/// Encodes an integer as a protobuf varint field.
 fn number(field: u8, value: i64) -> Vec<u8> {
     let mut encoded = vec![field << 3];
     let mut rest = value as u64;
@@ -116,7 +117,7 @@ fn number(field: u8, value: i64) -> Vec<u8> {
     encoded
 }
 
-/// A field with bytes or a message.
+/// Encodes bytes or a nested message as a length-delimited protobuf field.
 fn nested(field: u8, bytes: &[u8]) -> Vec<u8> {
     let mut encoded = number(field, bytes.len() as i64);
     encoded[0] |= 2;

@@ -1,4 +1,4 @@
-//! The store's commands in the log, and the feature level that each needs.
+//! The encoding of store commands in the Raft log, and the feature level that each command needs.
 //!
 //! | level | introduced |
 //! |---|---|
@@ -6,8 +6,8 @@
 //! | 2 | leases, sessions, users, alarms |
 //! | 3 | znodes |
 //!
-//! No release had a level below 3. They exist so that rolling upgrades are tested with real
-//! commands.
+//! No release had a level below 3. The lower levels exist so that rolling upgrades can be tested
+//! with real commands.
 
 use std::io;
 
@@ -15,10 +15,11 @@ use bytes::Bytes;
 use tenure_replica::Codec;
 use tenure_store::Command;
 
-/// The level that this version implements.
+/// The highest feature level that this version supports.
 pub(crate) const FEATURE_LEVEL: u8 = 3;
 
-/// A store command, wrapped as a command of the state machine.
+/// A store [`Command`] as a command of the replicated state machine. The wrapper implements
+/// [`Codec`], which encodes the command for the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Proposal(pub Command);
 

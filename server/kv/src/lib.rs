@@ -1,7 +1,7 @@
-//! The key-value store as a [`StateMachine`](tenure_replica::StateMachine): what the server runs,
-//! and the simulator checks.
+//! The key-value store as a [`StateMachine`](tenure_replica::StateMachine). The server and the
+//! simulator both run this code.
 //!
-//! What this crate does not know: sockets, threads, clocks, protobuf, gRPC.
+//! This crate knows nothing of sockets, threads, clocks, protobuf or gRPC.
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 

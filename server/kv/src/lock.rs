@@ -1,15 +1,15 @@
-//! The queue behind locks and elections, as transactions and reads (etcd's recipe,
-//! `client/v3/concurrency`). The caller executes them, and does the waiting.
+//! The wait queue of locks and elections, following etcd's recipe (`client/v3/concurrency`). This
+//! module only builds the transactions and reads; the caller executes them and does the waiting.
 //!
-//! A claim is the key `NAME/LEASE`, attached to that lease. The oldest claim holds the lock or
-//! leads the election. Each of the others watches only its predecessor, so that a release wakes one
-//! client (behaviour Z3). The create revision grows from holder to holder: it is the fencing token
-//! (behaviour Z4).
+//! A *claim* is a position in the queue: the key `NAME/LEASE`, attached to that lease. The oldest
+//! claim holds the lock or leads the election. Every other claim watches only its predecessor, so
+//! that a release wakes one client (behaviour Z3). A claim's create revision increases from holder
+//! to holder, and serves as the fencing token (behaviour Z4).
 //!
-//! A client may retry its call, on any member, and keeps its claim. Only the call that wrote the
-//! claim last may withdraw it. So a call that reaches the front and finds that another call has
-//! written the claim writes it again before it responds: a cancelled call cannot take away a lock
-//! that a client was granted.
+//! A client may retry its call on any member and keep its claim, so several calls may share one
+//! claim. Only the call that wrote the claim last may withdraw it. If a call reaches the front of
+//! the queue and finds that another call has written the claim since, it rewrites the claim before
+//! it responds. A cancelled call therefore cannot delete a lock that was granted to the client.
 
 use bytes::Bytes;
 use tenure_store::{
@@ -17,18 +17,21 @@ use tenure_store::{
     ResponseOp, SortOrder, SortTarget, TxnRequest, TxnResponse,
 };
 
-/// The key of a lease's claim.
+/// Returns the key of the claim that `lease` has to the lock or election `name`.
 pub fn key(name: &[u8], lease: i64) -> Bytes {
     [name, format!("/{lease:x}").as_bytes()].concat().into()
 }
 
-/// The range of all claims to a name.
+/// Returns the key range, as `(key, range_end)`, that contains all claims to `name`.
 pub fn interval(name: &[u8]) -> (Bytes, Bytes) {
-    // The byte after the slash.
+    // `0` is the byte that follows `/` in ASCII.
     ([name, b"/"].concat().into(), [name, b"0"].concat().into())
 }
 
-/// Writes a claim, for [`Claim::of`]. One that exists keeps its position.
+/// Builds the transaction that writes a claim and reads it back. Pass the response to
+/// [`Claim::of`].
+///
+/// An existing claim keeps its position in the queue.
 pub fn enqueue(name: &[u8], lease: i64, value: Bytes) -> TxnRequest {
     let key = key(name, lease);
     let put = PutRequest { key: key.clone(), value, lease, ..PutRequest::default() };
@@ -39,7 +42,7 @@ pub fn enqueue(name: &[u8], lease: i64, value: Bytes) -> TxnRequest {
     }
 }
 
-/// Reads the claim of the holder.
+/// Builds the request that reads the oldest claim to `name`, which holds the lock.
 pub fn holder(name: &[u8]) -> RangeRequest {
     let (key, range_end) = interval(name);
     let sort_target = SortTarget::Create;
@@ -47,7 +50,8 @@ pub fn holder(name: &[u8]) -> RangeRequest {
     RangeRequest { key, range_end, sort_target, sort_order, limit: 1, ..RangeRequest::default() }
 }
 
-/// Reads the newest claim that is older than the one with this fencing token.
+/// Builds the request that reads the claim directly ahead in the queue: the newest claim whose
+/// fencing token is below `fencing_token`.
 pub fn predecessor(name: &[u8], fencing_token: i64) -> RangeRequest {
     RangeRequest {
         sort_order: SortOrder::Descend,
@@ -56,12 +60,13 @@ pub fn predecessor(name: &[u8], fencing_token: i64) -> RangeRequest {
     }
 }
 
-/// Runs an operation if the claim still has this fencing token.
+/// Builds a transaction that executes `operation` only if the claim at `key` still has this fencing
+/// token.
 pub fn if_held(key: Bytes, fencing_token: i64, operation: RequestOp) -> TxnRequest {
     if_equal(key, Operand::CreateRevision(fencing_token), operation)
 }
 
-/// Deletes a claim if it still has this fencing token.
+/// Builds a transaction that deletes the claim at `key` if it still has this fencing token.
 pub fn release(key: Bytes, fencing_token: i64) -> TxnRequest {
     if_held(key.clone(), fencing_token, delete(key))
 }
@@ -76,38 +81,45 @@ fn if_equal(key: Bytes, operand: Operand, operation: RequestOp) -> TxnRequest {
     TxnRequest { compare, success: vec![operation], failure: Vec::new() }
 }
 
-/// A claim, as one call knows it.
+/// One call's view of its claim, which is its position in the queue of a lock or election.
 #[derive(Clone, Debug)]
 pub struct Claim {
-    /// Its key.
+    /// The claim's key, `NAME/LEASE`.
     pub key: Bytes,
-    /// Its lease.
+    /// The id of the lease that the key is attached to.
     pub lease: i64,
-    /// Its create revision.
+    /// The key's create revision, which orders the queue.
     pub fencing_token: i64,
-    /// Its mod revision, until another call with the same lease writes it.
+    /// The revision at which this call last wrote the key. This is the key's mod revision until
+    /// another call with the same lease writes the key.
     written_at: i64,
-    /// No client can have been granted it, unless another call writes it: it did not exist before,
-    /// or it had to wait.
+    /// Whether the lock is known not to have been granted for this claim, because this call created
+    /// the claim or has seen a predecessor. This holds only until another call writes the claim.
     is_unheld: bool,
 }
 
-/// What a call does next.
+/// The next action of a call that waits for a lock, as returned by [`Claim::next_step`].
 #[derive(Clone, Debug)]
 pub enum Step {
-    /// Enqueue again: the lease has expired, or an earlier call has withdrawn the claim.
+    /// Enqueue again, because the claim is gone: its lease has expired, or an earlier call has
+    /// withdrawn it.
     Enqueue,
-    /// Wait until this key or the claim itself is deleted, and then read again.
+    /// Wait until this key (the predecessor) or the call's own claim is deleted, and then read both
+    /// again.
     WaitFor(Bytes),
-    /// Execute this, and pass its revision to [`Claim::on_rewritten`]. If it succeeds, grant the
-    /// lock; otherwise enqueue again.
+    /// Execute this transaction, which rewrites the claim. If it succeeds, pass its revision to
+    /// [`Claim::on_rewritten`] and grant the lock; otherwise enqueue again.
     Rewrite(TxnRequest),
-    /// Grant the lock.
+    /// Grant the lock to the client.
     Grant,
 }
 
 impl Claim {
-    /// The claim that [`enqueue`] has written at this revision.
+    /// Creates a claim from the response to [`enqueue`], which was executed at `revision`.
+    ///
+    /// # Panics
+    ///
+    /// If `response` is not the response to an [`enqueue`] transaction.
     pub fn of(response: TxnResponse, revision: i64) -> Claim {
         let mut response = response.settled().expect("it sorts by no value");
         let Some(ResponseOp::Range(mut found)) = response.responses.pop() else {
@@ -119,8 +131,10 @@ impl Claim {
         Claim { key, lease, fencing_token: create_revision, written_at: revision, is_unheld }
     }
 
-    /// Decides by the claim's key and its [`predecessor`], both read from one state that is no
-    /// older than this call's last write.
+    /// Decides what the call does next, given the current key-value pairs of its own claim and of
+    /// its [`predecessor`].
+    ///
+    /// Both must be read from the same state, which must be no older than this call's last write.
     pub fn next_step(&mut self, own: Option<KeyValue>, predecessor: Option<KeyValue>) -> Step {
         let Some(own) = own.filter(|own| own.create_revision == self.fencing_token) else {
             return Step::Enqueue;
@@ -132,7 +146,7 @@ impl Claim {
         if own.mod_revision == self.written_at {
             return Step::Grant;
         }
-        // The other call may have granted the lock.
+        // Another call has written the claim since, and may have granted the lock.
         self.is_unheld = false;
         let put = PutRequest {
             key: own.key,
@@ -143,18 +157,22 @@ impl Claim {
         Step::Rewrite(if_held(self.key.clone(), self.fencing_token, RequestOp::Put(put)))
     }
 
-    /// A [`Step::Rewrite`] has succeeded.
+    /// Records that the transaction of a [`Step::Rewrite`] has succeeded at `revision`.
     pub fn on_rewritten(&mut self, revision: i64) {
         self.written_at = revision;
     }
 
-    /// Whether a cancelled call may withdraw the claim. If not, it still may if a linearizable read
-    /// finds a [`predecessor`].
+    /// Whether the lock is known not to have been granted for this claim, so that a cancelled call
+    /// may withdraw the claim.
+    ///
+    /// If this is false, the call may still withdraw the claim if a linearizable read finds a
+    /// [`predecessor`].
     pub fn is_unheld(&self) -> bool {
         self.is_unheld
     }
 
-    /// Deletes the claim, unless another call has written it since.
+    /// Builds a transaction that deletes the claim, unless another call has written it since this
+    /// call did.
     pub fn withdrawal(&self) -> TxnRequest {
         if_equal(self.key.clone(), Operand::ModRevision(self.written_at), delete(self.key.clone()))
     }
@@ -168,7 +186,7 @@ mod tests {
 
     const NAME: &[u8] = b"lock";
 
-    /// One of two calls with the same lease.
+    /// The state of a lock call. The test interleaves two calls with the same lease.
     #[derive(Clone)]
     enum Call {
         New,
@@ -230,7 +248,8 @@ mod tests {
         })
     }
 
-    /// Whether, in every order of `depth` steps, a call that was granted the lock is the holder.
+    /// Whether, in every interleaving of up to `depth` steps, each call that was granted the lock
+    /// is its holder.
     fn is_safe(store: &Store, calls: &[Call; 2], depth: usize, rewrites: bool) -> bool {
         let holder = first(store, &holder(NAME)).expect("a claim").create_revision;
         if calls.iter().any(|call| matches!(call, Call::Granted(token) if *token != holder)) {
@@ -243,7 +262,7 @@ mod tests {
                 return true;
             };
             calls[at] = next;
-            // A third client waits behind them.
+            // A third client queues behind the claim that the two calls share.
             if own(&store).is_some() {
                 execute(&mut store, enqueue(NAME, 3, Bytes::new()));
             }

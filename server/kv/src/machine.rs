@@ -1,4 +1,4 @@
-//! The store behind the interface of a state machine.
+//! [`Kv`], which implements [`StateMachine`] and its optional capabilities for the store.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -23,7 +23,8 @@ use tenure_store::{
 use crate::command::{self, Proposal};
 use crate::values::{self, Salvage, Salvaged, Storage, UnreadableValue, ValueOptions, ValueStatus};
 
-/// A command that touches more keys than this is slow.
+/// Default for the maximum number of keys that a command may touch on the event loop. A larger
+/// command is applied on the background thread.
 const MAX_INLINE_KEYS: usize = 256;
 
 /// The replicated key-value store.
@@ -31,33 +32,39 @@ const MAX_INLINE_KEYS: usize = 256;
 pub struct Kv {
     store: Store,
     storage: Storage,
-    /// What this member has applied since its start. Not part of the state.
+    /// Counts of the key operations that this member has applied since it started. They are not
+    /// part of the replicated state.
     operations: OperationCounts,
     max_inline_keys: usize,
-    /// Set for an offline replay that goes on without lost values.
+    /// Set only during an offline replay that continues in spite of lost values.
     salvage: Option<Salvage>,
-    /// Whether leases can still be renewed after this member was forced to begin a new cluster.
+    /// Whether existing leases can still be renewed after this member has been forced to start a
+    /// new cluster.
     keep_leases: bool,
 }
 
-/// The result of a command.
+/// The outcome of applying a command.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Written {
-    /// The result. A rejection, too, was decided by all members alike.
+    /// The command's response or rejection. Rejections are deterministic too: all members reject
+    /// the same commands.
     pub result: Result<Response, Rejection>,
-    /// The store's revision after it.
+    /// The store's revision after the command.
     pub revision: i64,
 }
 
-/// A [notice](Context::notify) that the history was compacted. Watches may still need what was
-/// removed, and etcd's API has a hash of it.
+/// A [notification](Context::notify) that the history was compacted.
+///
+/// It carries the state before the compaction, because watches may still need the removed events,
+/// and etcd's API reports a hash of that history.
 #[derive(Debug)]
 pub struct Compacted {
-    /// The state before.
+    /// The state immediately before the compaction.
     pub before: Snapshot,
-    /// The compact revision.
+    /// The revision up to which the history was compacted.
     pub revision: i64,
-    /// See [`Context::is_replay`].
+    /// Whether this member may have applied the compaction before its restart; see
+    /// [`Context::is_replay`].
     pub is_replay: bool,
 }
 
@@ -68,7 +75,7 @@ impl Default for Kv {
 }
 
 impl Kv {
-    /// A state machine with this store.
+    /// Creates a state machine for `store`, with default options.
     pub fn new(store: Store) -> Kv {
         let (storage, operations) = Default::default();
         Kv {
@@ -82,15 +89,15 @@ impl Kv {
         .with_values(ValueOptions::default())
     }
 
-    /// A state machine with a store from a backup, whose values are in `source` until its first
-    /// checkpoint.
+    /// Creates a state machine for a store that was restored from a backup. Large values are read
+    /// from `source` until the first checkpoint has copied them to value files.
     pub fn restored(mut store: Store, source: Arc<dyn ValueFile>) -> Kv {
         let storage = Storage::new(ValueOptions::default(), Some(source));
         storage.attach(&mut store);
         Kv { store, storage, ..Kv::default() }
     }
 
-    /// Sets the options for large values. The machine must not have files yet.
+    /// Sets the options for large values. Must be called before the machine has any value files.
     #[must_use]
     pub fn with_values(mut self, options: ValueOptions) -> Kv {
         self.storage = Storage::new(options, None);
@@ -98,26 +105,31 @@ impl Kv {
         self
     }
 
-    /// Makes a command count as slow if it touches more than `keys` keys.
+    /// Sets the maximum number of keys that a command may touch before it counts as slow and is
+    /// applied on the background thread.
     #[must_use]
     pub fn with_max_inline_keys(self, keys: usize) -> Kv {
         Kv { max_inline_keys: keys, ..self }
     }
 
-    /// Sets whether leases can still be renewed after a forced new cluster. By default they expire.
+    /// Sets whether existing leases can still be renewed after a forced new cluster. By default
+    /// they cannot, so they expire.
     #[must_use]
     pub fn with_keep_leases(self, keep_leases: bool) -> Kv {
         Kv { keep_leases, ..self }
     }
 
-    /// Makes the machine apply commands whose values are lost. Its state may then differ from that
-    /// of other members, so it is only good for [`Self::salvaged`].
+    /// Enables salvage mode, in which a command that needs a lost value is applied with a
+    /// substitute.
+    ///
+    /// The state may then differ from that of other members, so use the machine only to call
+    /// [`Self::salvaged`].
     #[must_use]
     pub fn salvaging(self) -> Kv {
         Kv { salvage: Some(Salvage::default()), ..self }
     }
 
-    /// Reads all values, and returns the state without those that cannot be read.
+    /// Reads every stored value, and returns the state without the values that cannot be read.
     pub fn salvaged(&self) -> Salvaged {
         self.salvage.clone().unwrap_or_default().finish(&self.store)
     }
@@ -126,33 +138,35 @@ impl Kv {
         self.storage.damaged()
     }
 
-    /// Checks the store, and that no value is missing unnoticed. It reads the whole index, and is
-    /// for tests.
+    /// Checks the store's invariants, and that every value is either available or known to be
+    /// damaged. This scans the whole index, and is meant for tests.
     ///
     /// # Panics
     ///
-    /// With the invariant that is broken.
+    /// If an invariant is broken. The message names the invariant.
     pub fn check_invariants(&self) {
         self.store.check_invariants();
         self.storage.check_invariants(&self.store);
     }
 
-    /// The store.
+    /// The underlying store.
     pub fn store(&self) -> &Store {
         &self.store
     }
 
-    /// The operations on keys that this member has applied since its start.
+    /// Counts of the key operations that this member has applied since it started.
     pub fn operations(&self) -> OperationCounts {
         self.operations
     }
 
-    /// The value files.
+    /// Statistics of this member's value files.
     pub fn value_status(&self) -> ValueStatus {
         self.storage.status(&self.store)
     }
 
-    /// Applies a command with `execute`, and passes on what it has left.
+    /// Applies a command by calling `execute`, and then handles its by-products: counts its
+    /// operations, drops its garbage in the background, and sends notifications of znode changes
+    /// and compactions.
     fn apply_with<E>(
         &mut self,
         context: &mut Context<'_>,
@@ -199,15 +213,15 @@ impl Kv {
             let Applied { result, revision, .. } = self.store.apply_lazily(index, command);
             return Written { result, revision };
         }
-        // Only the member that took the request makes the response, which may be many times as
-        // large as the state.
+        // Only the member that received the request builds the response, which may be many times as
+        // large as the state. Nobody reads the placeholder that is returned here.
         let applied = self.store.apply_without_response(index, command);
         Written { result: applied.result.map(|()| Response::Cluster), revision: applied.revision }
     }
 
     fn write(&self, writer: Writer, since: i64, out: &mut dyn Write) -> io::Result<()> {
-        // Otherwise an unreadable snapshot would be noticed only at the next start, by all members
-        // at once.
+        // Verify the checkpoint while writing it. Otherwise an unreadable checkpoint would be
+        // noticed only at the next start, by all members at once.
         let mut verifier = Verifier::new(self.store.snapshot(), since);
         let unreadable = |why| {
             io::Error::other(format!(
@@ -349,8 +363,8 @@ impl Files for Kv {
         self.storage.save(&mut self.store, files)
     }
 
-    /// A file that is missing or damaged does not stop the member: its values are repaired from the
-    /// others.
+    /// Opens the value files of a checkpoint. A missing or damaged file does not stop the member:
+    /// its values are repaired from other members.
     fn open_files(&mut self, files: &dyn SnapshotFiles) -> io::Result<()> {
         self.storage.open(&mut self.store, files);
         Ok(())
@@ -407,16 +421,19 @@ impl Space for Kv {
 }
 
 impl ClusterHooks for Kv {
-    /// After a disagreement the alarm CORRUPT refuses writes until an operator disarms it, as in
-    /// etcd.
+    /// Applies an entry that has no command: a no-op, the removal of members, or the result of a
+    /// state hash comparison.
+    ///
+    /// A disagreement raises the CORRUPT alarm, which rejects writes until an operator disarms it,
+    /// as in etcd.
     fn advance(&mut self, context: &mut Context<'_>, event: ClusterEvent<'_>) {
         let index = context.index.0;
         self.store.set_time(context.time.0);
         self.store.set_term(context.term.0);
         let alarm = match event {
             ClusterEvent::NoOp => return self.store.apply_nothing(index),
-            // Only entries from etcd's log have no time, and etcd keeps the alarms of a removed
-            // member.
+            // Only entries inherited from etcd's log have no time. They must have the same effect
+            // as in etcd, which keeps the alarms of a removed member.
             ClusterEvent::Removed(_) if context.time.0 == 0 => {
                 return self.store.apply_nothing(index);
             }
@@ -440,8 +457,8 @@ impl ClusterHooks for Kv {
         if !self.keep_leases {
             self.store.fence_leases();
         }
-        // A restored member that is forced at its first start has begun a timeline in this term
-        // already.
+        // A restored member that is forced at its first start has already begun a timeline in this
+        // term.
         if self.store.revision() == term.0 as i64 {
             return;
         }
@@ -450,27 +467,34 @@ impl ClusterHooks for Kv {
         self.storage.on_compacted(before_bytes.saturating_sub(self.store.size_bytes()));
     }
 
-    /// The sender has checked it by its own limits, which may differ.
+    /// Validates a forwarded command without size limits: the sender has applied its own limits,
+    /// which may differ.
     fn is_valid(Proposal(command): &Proposal) -> bool {
         tenure_store::check(command, &Limits::NONE).is_ok()
     }
 
-    /// Keys are the data. Of two sets of users, the one with the higher auth revision has seen more
-    /// changes.
+    /// Returns the digest by which members compare inherited states.
+    ///
+    /// `data_hash` covers only the keys. `rank` is the auth revision, so that a tie goes to the set
+    /// of users that has seen more changes.
     fn digest(&self) -> Digest {
         let hash = self.store.state_hash().0;
         let data_hash = self.store.keys_hash();
         Digest { hash, data_hash, rank: self.store.users().revision() }
     }
 
-    /// The leader's quota is the one that all members enforce when they apply an entry. The checks
-    /// before a write is proposed cannot know what the writes in flight will add.
+    /// Returns the command that makes the leader's quota part of the state, if the state has a
+    /// different quota.
+    ///
+    /// All members enforce this replicated quota when they apply an entry. The check before a write
+    /// is proposed is not enough, because it cannot know how much the writes in flight will add.
     fn leader_command(&self, quota_bytes: Option<u64>) -> Option<Proposal> {
         let differs = self.store.quota_bytes() != quota_bytes;
         differs.then_some(Proposal(Command::Cluster(ClusterCommand::SetQuota(quota_bytes))))
     }
 
-    /// While authentication is enabled, only users with the role `root` may.
+    /// Whether a caller with these credentials may change the membership. While authentication is
+    /// enabled, only users with the role `root` may do so.
     fn may_change_members(&self, credentials: Option<&[u8]>) -> bool {
         let caller =
             credentials.map(|bytes| Caller::from_bytes(&Bytes::copy_from_slice(bytes))).transpose();

@@ -1,7 +1,8 @@
-//! Batches lease renewals: those that arrive within a short time share one entry of the log.
+//! Batches lease renewals, so that renewals that arrive close together share one log entry.
 //!
-//! Clients renew leases far more often than they write. So while one entry with renewals is in
-//! flight, and for a little longer, others are collected for the next.
+//! Clients renew leases far more often than they write. At most one batch is in flight, and batches
+//! are a minimum interval apart. Renewals that arrive in the meantime are collected for the next
+//! batch.
 
 use std::collections::BTreeSet;
 
@@ -11,25 +12,26 @@ use tenure_store::{Command, LeaseCommand, LeaseResponse, MAX_LEASES_IN_ENTRY, Re
 
 use crate::{Proposal, Written};
 
-/// The least time between two batches.
+/// Minimum time between two batches, in microseconds.
 const INTERVAL_US: u64 = 20_000;
 
-/// The pending renewals of a member, each with a `W` that identifies who waits for it.
+/// A member's pending lease renewals. Each renewal has a `W`, which identifies the request that
+/// waits for it.
 #[derive(Clone, Debug)]
 pub struct Renewals<W> {
     queued: Vec<(W, i64)>,
     in_flight: Vec<(W, i64)>,
-    /// The leases in flight, ascending, each once.
+    /// The lease ids of the batch in flight, sorted and without duplicates.
     ids: Vec<i64>,
     not_before: Time,
 }
 
-/// A lease was renewed, or does not exist.
+/// The result of renewing a lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct KeptAlive {
-    /// How long it lasts from now on, in seconds; 0 if the lease does not exist.
+    /// The lease's remaining time to live, in seconds; 0 if the lease does not exist.
     pub ttl_s: i64,
-    /// The store's revision at that moment.
+    /// The store's revision when the renewal was applied.
     pub revision: i64,
 }
 
@@ -45,12 +47,13 @@ impl<W> Renewals<W> {
         self.queued.push((waiter, lease));
     }
 
-    /// How many wait for the next batch.
+    /// The number of renewals that wait for the next batch.
     pub fn queued(&self) -> usize {
         self.queued.len()
     }
 
-    /// When the next batch is due.
+    /// The time at which the next batch is due; `Time::NEVER` if no renewal is queued or a batch is
+    /// in flight.
     pub fn next_deadline(&self) -> Time {
         if self.in_flight.is_empty() && !self.queued.is_empty() {
             self.not_before
@@ -59,8 +62,9 @@ impl<W> Renewals<W> {
         }
     }
 
-    /// The next batch, if it is due. The caller proposes it, and passes its outcome to
-    /// [`Renewals::finish`].
+    /// Returns the next batch, if one is due.
+    ///
+    /// The caller proposes the batch, and passes the outcome to [`Renewals::finish`].
     pub fn begin(&mut self, now: Time) -> Option<Proposal> {
         if self.next_deadline() > now {
             return None;
@@ -75,7 +79,8 @@ impl<W> Renewals<W> {
         Some(Proposal(Command::Leases(LeaseCommand::Renew { ids: self.ids.clone() })))
     }
 
-    /// The results of the batch in flight.
+    /// Completes the batch in flight with the outcome of its proposal, and returns each waiter with
+    /// its result. If the proposal failed, every waiter gets that failure.
     pub fn finish(
         &mut self,
         outcome: Result<Written, Failure>,

@@ -1,4 +1,4 @@
-//! What can be read from a replica of the store.
+//! Read access to a replica of the store: snapshots for reads, and the member's status.
 
 use std::collections::BTreeSet;
 
@@ -8,71 +8,76 @@ use tenure_store::{Alarm, AlarmKind, ApiVersion, OperationCounts, Revision, Snap
 
 use crate::{Kv, ValueStatus};
 
-/// A member of the key-value service.
+/// A replica whose state machine is the key-value store.
 pub type Replica = tenure_replica::Replica<Kv>;
 
-/// A state for reads, and when it was taken.
+/// An immutable view of the store for serving reads, with the cluster time and term at which it was
+/// taken.
 #[derive(Clone, Debug)]
 pub struct ReadPoint {
-    /// The state.
+    /// The snapshot of the store.
     pub state: Snapshot,
-    /// The time of the cluster's clock, as this member knows it.
+    /// The cluster time when the snapshot was taken, as far as this member knows it.
     pub time: ClusterTime,
-    /// This member's term.
+    /// This member's Raft term when the snapshot was taken.
     pub raft_term: u64,
 }
 
-/// A member's status, for display.
+/// The status of a member and its store, for status reports and metrics.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Status {
-    /// The part that every replica has.
+    /// The status of the replica, which is independent of the state machine.
     pub replica: ReplicaStatus,
     /// The store's revision; 0 until the member has caught up.
     pub revision: i64,
-    /// The revision of its last compaction; -1 if there was none.
+    /// The revision of the store's last compaction; -1 if it has never been compacted.
     pub compact_revision: i64,
-    /// How many keys are present.
+    /// The number of keys at the current revision.
     pub keys: usize,
-    /// How many leases there are.
+    /// The number of leases.
     pub leases: usize,
-    /// The operations on keys that were applied since the start.
+    /// Counts of the key operations that this member has applied since it started.
     pub operations: OperationCounts,
     /// The target version of a downgrade in progress.
     pub downgrade: Option<ApiVersion>,
-    /// The part of the store that a compaction would leave, in bytes.
+    /// The approximate size that the store would have if all history were compacted, in bytes.
     pub live_bytes: u64,
-    /// The part that has to be in memory, in bytes.
+    /// The size of the index in bytes. The index is the part of the store that cannot be moved to
+    /// value files, and so must fit in memory.
     pub index_bytes: u64,
-    /// The size of that part beyond which puts are refused.
+    /// The limit on `index_bytes` above which puts are rejected, if there is a limit.
     pub index_limit_bytes: Option<u64>,
-    /// What this member has of the store in memory, in bytes.
+    /// The approximate memory that the store occupies on this member, in bytes.
     pub resident_bytes: u64,
-    /// The value files.
+    /// Statistics of the value files.
     pub values: ValueStatus,
     /// Whether there are [lost values](KvReplica::lost_values).
     pub has_lost_values: bool,
-    /// The alarms in force.
+    /// The active alarms.
     pub alarms: Vec<Alarm>,
-    /// Whether puts are refused, for lack of space or by an alarm.
+    /// Whether puts are rejected, for lack of disk space or memory, or because of a NOSPACE alarm.
     pub refuses_puts: bool,
 }
 
-/// The store of a [`Replica`]. It can be forked, so it is always present.
+/// Extension methods that give access to the store of a [`Replica`].
+///
+/// The store is always available, because background workers operate on a fork of it.
 pub trait KvReplica {
-    /// The store, as this member has applied it.
+    /// The store, with all entries that this member has applied.
     fn store(&self) -> &Store;
 
-    /// Its value files.
+    /// Statistics of this member's value files.
     fn value_status(&self) -> ValueStatus;
 
-    /// The revisions of the values that it cannot read, and that no member has supplied for some
+    /// Returns the revisions of the values that this member cannot read. The set is empty until the
+    /// repair is overdue, that is, until no other member has supplied the values for several
     /// seconds.
     fn lost_values(&self) -> BTreeSet<Revision>;
 
-    /// A snapshot of the store.
+    /// Takes a snapshot of the store for serving reads.
     fn read_point(&self) -> ReadPoint;
 
-    /// The status of the member and its store.
+    /// Returns the status of the member and its store.
     fn kv_status(&self) -> Status;
 }
 

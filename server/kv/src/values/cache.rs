@@ -1,14 +1,15 @@
-//! The values that were read recently.
+//! A cache of values that were recently read from value files.
 //!
-//! There are two generations. When the young one is full, the old one is dropped; a hit in the old
-//! one moves the value to the young one. That approximates LRU without a list.
+//! The cache has two generations. When the young generation is full, it replaces the old
+//! generation, whose entries are evicted. A hit in the old generation moves the value to the young
+//! generation. This approximates LRU without a linked list.
 
 use std::hash::{BuildHasherDefault, DefaultHasher};
 
 use bytes::Bytes;
 use tenure_store::ValueRef;
 
-/// What an entry takes besides its value.
+/// Memory overhead of a cache entry, in addition to its value.
 const ENTRY_BYTES: usize = 128;
 
 #[expect(
@@ -28,17 +29,17 @@ pub struct ValueCache {
 }
 
 impl ValueCache {
-    /// An empty cache of at most this size.
+    /// Creates an empty cache that holds at most `max_bytes`.
     pub fn new(max_bytes: usize) -> ValueCache {
         ValueCache { max_bytes, ..ValueCache::default() }
     }
 
-    /// Its size in bytes.
+    /// The current size of the cache in bytes, including the overhead of each entry.
     pub fn size_bytes(&self) -> usize {
         self.young_bytes + self.old_bytes
     }
 
-    /// A value, if it is cached.
+    /// Returns the value if it is cached, and marks it as recently used.
     pub fn get(&mut self, reference: ValueRef) -> Option<Bytes> {
         if let Some(value) = self.young.get(&reference) {
             return Some(value.clone());

@@ -1,11 +1,12 @@
-//! Compresses each value by itself with zstd, so that it can be read by itself. What the values of
-//! a file have in common is in a dictionary, which is simply a sample of them: training one would
-//! take longer than compressing the file.
+//! Compresses each value separately with zstd, so that values can be read individually.
+//!
+//! Content that the values of a file have in common is in a dictionary. The dictionary is simply a
+//! sample of the values, because training a dictionary would take longer than compressing the file.
 
 #[cfg(not(target_family = "wasm"))]
 pub(super) use self::zstd::{Compressor, decompress};
 
-/// The size of a dictionary. Each file keeps its own in memory.
+/// Maximum size of a dictionary. Each open file keeps its dictionary in memory.
 pub(super) const DICTIONARY_BYTES: usize = 128 << 10;
 
 #[cfg(not(target_family = "wasm"))]
@@ -14,11 +15,13 @@ mod zstd {
 
     use zstd_safe::{CCtx, CDict, DCtx};
 
-    /// The hash table of level 1 is too small for the dictionary; level 3 gains another 1 %.
+    /// The zstd compression level. The hash table of level 1 is too small for the dictionary, and
+    /// level 3 gains only another 1 %.
     const LEVEL: i32 = 2;
 
     thread_local! {
-        /// A context takes longer to make than a value to decompress.
+        /// This thread's decompression context. It is reused because creating a context takes
+        /// longer than decompressing a value.
         static CONTEXT: RefCell<DCtx<'static>> = RefCell::new(DCtx::create());
     }
 
@@ -38,7 +41,8 @@ mod zstd {
             })
         }
 
-        /// The compressed value if that is shorter; else the value.
+        /// Returns the compressed value, or the value itself if compression does not make it
+        /// shorter.
         pub(crate) fn compress<'a>(&'a mut self, value: &'a [u8]) -> &'a [u8] {
             self.output.clear();
             self.output.reserve(value.len());
@@ -47,7 +51,8 @@ mod zstd {
         }
     }
 
-    /// A value of `len` bytes; none if the input is damaged.
+    /// Decompresses a value whose original length is `len` bytes. Returns `None` if zstd rejects
+    /// the input.
     pub(crate) fn decompress(input: &[u8], dictionary: &[u8], len: usize) -> Option<Vec<u8>> {
         let mut value = Vec::with_capacity(len);
         CONTEXT
@@ -57,8 +62,10 @@ mod zstd {
     }
 }
 
-/// zstd needs a C library, which the laboratory's engine for browsers does not have. The simulator
-/// compresses nothing.
+/// An uninhabited stand-in for the compressor in WebAssembly builds.
+///
+/// zstd needs a C library, which the laboratory's browser build does not have. The simulator does
+/// not compress values.
 #[cfg(target_family = "wasm")]
 pub(super) enum Compressor {}
 

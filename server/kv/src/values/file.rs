@@ -1,11 +1,13 @@
-//! One file of values.
+//! The format of a value file, with its reader and writer.
 //!
 //! ```text
-//! file   = value… dictionary table footer                    numbers are little endian
-//! footer = dictionary_offset:4 table_offset:4 crc:4 magic:8  CRC32C of everything from the dictionary up to it
+//! file   = value… dictionary table footer
+//! footer = dictionary_offset:4 table_offset:4 crc:4 magic:8
 //! ```
 //!
-//! A value that is shorter than its length in the [table](super::table) is compressed.
+//! Numbers are little endian. `crc` is the CRC32C of all bytes from the start of the dictionary up
+//! to the `crc` field. A value is compressed if it takes fewer bytes in the file than its length in
+//! the [table](super::table).
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -19,13 +21,14 @@ use super::table::{Entry, Table, put_entry};
 
 const MAGIC: &[u8; 8] = b"TENUREV2";
 const FOOTER_BYTES: usize = 20;
-/// A dictionary is made of this many values at most, and takes at most this much of each.
+/// Maximum number of values that are sampled for a dictionary.
 const MAX_SAMPLES: usize = 128;
+/// Maximum number of bytes that a dictionary takes from each sampled value.
 const SAMPLE_BYTES: usize = 16 << 10;
-/// So many values decide whether a file is compressed.
+/// Number of values that are compressed as a trial, to decide whether to compress a file.
 const PROBES: usize = 16;
 
-/// An open file, with its table in memory.
+/// An open value file, with its table and dictionary in memory.
 #[derive(Debug)]
 pub(super) struct File {
     pub(super) id: FileId,
@@ -35,7 +38,8 @@ pub(super) struct File {
 }
 
 impl File {
-    /// Reads the table and the dictionary.
+    /// Opens a value file by reading its table and dictionary. Fails with `InvalidData` if they or
+    /// the footer are corrupt.
     pub(super) fn open(info: FileInfo, reader: Arc<dyn SharedFile>) -> io::Result<File> {
         let damaged = || io::Error::from(io::ErrorKind::InvalidData);
         let footer_offset = info.len_bytes.checked_sub(FOOTER_BYTES as u64).ok_or_else(damaged)?;
@@ -96,8 +100,8 @@ impl ValueFile for File {
     }
 }
 
-/// Writes a file with these values, which are ascending. Those that `get` does not return are left
-/// out. Returns how many were written.
+/// Writes a value file with `values`, which must be in ascending order, and returns the number of
+/// values written. A value for which `get` returns `None` is left out.
 pub(super) fn write(
     out: &mut dyn Write,
     values: &[ValueRef],
@@ -128,17 +132,21 @@ pub(super) fn write(
     out.write_all(&tail).map(|()| count)
 }
 
-/// A compressor with its dictionary; none if values that are not in the dictionary hardly shrink,
-/// like encrypted ones.
+/// Builds a dictionary from a sample of `values`, and returns a compressor together with that
+/// dictionary.
+///
+/// Returns `None` if values outside the sample hardly shrink, as is the case for encrypted data.
 fn compressor_for(
     values: &[ValueRef],
     get: &mut dyn FnMut(ValueRef) -> Option<Bytes>,
 ) -> Option<(Compressor, Vec<u8>)> {
     let total_bytes: usize = values.iter().map(|value| value.len as usize).sum();
     let max_bytes = DICTIONARY_BYTES.min(total_bytes / 64);
-    // With its magic number at the beginning, zstd would take it for a trained dictionary.
+    // Start with a zero byte: if the first sample began with zstd's magic number, zstd would parse
+    // the dictionary as a trained one.
     let mut dictionary = vec![0];
-    // Samples and probes are spread over the whole file, and at even and odd positions.
+    // Samples and probes are both spread over the whole file. Samples are at even positions and
+    // probes at odd positions, so that the probes are not in the dictionary.
     let spread = |number: usize| {
         2 * ((number.reverse_bits() as u128 * values.len().div_ceil(2) as u128) >> usize::BITS)
             as usize
@@ -198,7 +206,7 @@ mod tests {
         File::open(info, disk.share("file")?)
     }
 
-    /// Values of 1,000 random bytes, of which so many are the same in all.
+    /// Generates `count` values of 1,000 random bytes, whose first `common_bytes` are identical.
     fn values(count: usize, common_bytes: usize) -> Vec<Bytes> {
         let mut random = fastrand::Rng::with_seed(1);
         let mut value = [0; 1000];

@@ -1,4 +1,4 @@
-//! The files of a checkpoint, and which of their values are still needed.
+//! The value files of a checkpoint, and which of their values are still live (needed by the state).
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,22 +10,25 @@ use tenure_store::{Cursor, Revision, ValueFile, ValueFiles, ValueRef};
 
 use super::file::File;
 
-/// An open file, and what is known of its values.
+/// An open value file, with its liveness and damage status.
 #[derive(Clone, Debug)]
 pub(super) struct Listed {
-    /// The main revisions of its first and its last value.
+    /// The main revisions of the file's first and last value.
     span: (i64, i64),
     pub(super) file: Arc<File>,
     pub(super) len_bytes: u64,
-    /// The size of its values before compression.
+    /// The total size of the file's values before compression.
     pub(super) plain_bytes: u64,
-    /// The part that was needed at the last scan. Fewer may be needed by now.
+    /// The uncompressed size of the values that were live at the last scan. Fewer may be live by
+    /// now.
     pub(super) live_bytes: u64,
-    /// One bit for each value that was not; none before the first scan.
+    /// A bitmap by position in the file, with a bit set for each value that was dead at the last
+    /// scan. `None` before the first scan.
     dead: Option<Arc<[u64]>>,
-    /// A read has failed, so it is to be replaced.
+    /// Whether the file is known to be damaged, so that a checkpoint should rewrite it.
     pub(super) is_damaged: bool,
-    /// It could not be replaced, and waits for repairs.
+    /// Whether a rewrite has failed to read some of the file's values. The file is not rewritten
+    /// again until the next scan or report of damage; a repair causes a scan.
     pub(super) is_stuck: bool,
 }
 
@@ -45,7 +48,7 @@ impl Listed {
         }
     }
 
-    /// The values that may be needed.
+    /// Returns the values that were live at the last scan, or all values before the first scan.
     pub(super) fn live_values(&self) -> impl Iterator<Item = ValueRef> {
         let is_live = |position: usize| {
             self.dead.as_ref().is_none_or(|dead| dead[position / 64] >> (position % 64) & 1 == 0)
@@ -58,13 +61,15 @@ impl Listed {
             .map(|(_, value)| value)
     }
 
-    /// Whether anything is needed. An empty value has no bytes, but needs its entry.
+    /// Whether the file has any live value. `live_bytes` alone does not show this: an empty value
+    /// has no bytes, but still needs its table entry.
     pub(super) fn is_live(&self) -> bool {
         self.live_bytes > 0 || self.live_values().next().is_some()
     }
 }
 
-/// A file that cannot be opened. It stays listed while values are missing: the error may pass.
+/// A value file that could not be opened. It stays in the checkpoint while any values are missing,
+/// because the error may be transient.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Lost {
     pub(super) info: FileInfo,
@@ -92,17 +97,19 @@ impl ValueFile for Lost {
     }
 }
 
-/// The files of a checkpoint. Their revisions may overlap, after a merge, a repair or a snapshot
-/// from another member.
+/// The value files of a checkpoint. Their revision ranges may overlap after a merge, a repair, or a
+/// snapshot from another member.
 #[derive(Clone, Debug, Default)]
 pub(super) struct FileSet {
-    /// The newest first: its copy of a value counts.
+    /// The open files, newest first. If several files have a value, the copy in the newest file is
+    /// used.
     pub(super) open: Vec<Listed>,
     pub(super) lost: Vec<Lost>,
 }
 
 impl FileSet {
-    /// The position of the file with a revision's value, and of the value in it.
+    /// Finds the value of `revision`. Returns the index of its file in `open`, and the value's
+    /// position in that file.
     pub(super) fn find(&self, revision: Revision) -> Option<(usize, usize)> {
         let mut candidates = self
             .open
@@ -112,7 +119,8 @@ impl FileSet {
         candidates.find_map(|(at, it)| Some((at, it.file.table.find(revision)?.0)))
     }
 
-    /// From now on only these values are needed. `on_missing` gets those that are in no file.
+    /// Marks the values in `needed` as live, and all other values as dead. Calls `on_missing` for
+    /// each needed value that is in no open file.
     pub(super) fn mark<T>(
         &mut self,
         needed: impl Iterator<Item = (Revision, T)>,
@@ -138,7 +146,8 @@ impl ValueFiles for FileSet {
         if let Some((at, _)) = self.find(revision) {
             return Some(self.open[at].file.clone());
         }
-        // The cursor of a file is its last revision.
+        // The value may be in a file that could not be opened. A file's cursor is its last
+        // revision.
         let may_have_it =
             self.lost.iter().filter(|lost| lost.info.cursor >= Cursor::from(revision.main).into());
         Some(Arc::new(*may_have_it.min_by_key(|lost| lost.info.cursor)?))

@@ -1,7 +1,8 @@
-//! Large values in files that are part of the checkpoints (ADR 39).
+//! Stores large values in files that are part of the checkpoints (ADR 39).
 //!
-//! Reading order: `file`, `table` and `compression` (one file), `file_set` (all of them), `storage`
-//! (when they are written, merged and removed), `repair`, `salvage`, `cache`.
+//! Reading order: `file`, `table` and `compression` (the format of one file), `file_set` (the files
+//! of a checkpoint), `storage` (when files are written, merged and removed), `repair`, `salvage`,
+//! `cache`.
 
 mod cache;
 mod compression;

@@ -1,5 +1,5 @@
-//! Repairs damaged values from the other members. A value is requested by its revision, and
-//! verified by the checksum in its record.
+//! Repairs damaged values by fetching them from other members. A value is requested by its
+//! revision, and verified against the checksum in its record.
 //!
 //! ```text
 //! request   = reference…
@@ -14,7 +14,7 @@ use tenure_store::{Revision, Store, ValueRef};
 
 use super::storage::Storage;
 
-/// A request is for this many bytes, or for one value.
+/// Maximum size of a repair response, unless it contains only a single value.
 const MAX_BYTES: usize = 1 << 20;
 const REFERENCE_BYTES: usize = 20;
 
@@ -35,7 +35,8 @@ fn take_reference(input: &mut Bytes) -> Option<ValueRef> {
     })
 }
 
-/// The first of these values, as many as fit into one response.
+/// Returns the longest prefix of `values` that fits into one response. The first value is always
+/// included.
 fn batch(values: impl Iterator<Item = ValueRef>) -> impl Iterator<Item = ValueRef> {
     let mut bytes = 0;
     values.take_while(move |value| {
@@ -45,11 +46,14 @@ fn batch(values: impl Iterator<Item = ValueRef>) -> impl Iterator<Item = ValueRe
     })
 }
 
-/// Requests some of the damaged values, beginning with another one at each attempt.
+/// Encodes a request for a batch of the damaged values, or returns `None` if no value is damaged.
+///
+/// The starting point varies with `attempt`, so that values that no member has do not block the
+/// repair of the rest.
 pub(crate) fn request(storage: &Storage, attempt: u64) -> Option<Bytes> {
     let first = storage.damaged.get_min()?;
     let last = storage.damaged.get_max()?;
-    // The multiples of the golden ratio are spread evenly, however many there are.
+    // Multiples of the golden ratio, modulo 1, are evenly spread for any number of attempts.
     let fraction = u128::from(attempt.wrapping_mul(0x9e37_79b9_7f4a_7c15));
     let offset = (fraction * (last.revision.main - first.revision.main + 1) as u128) >> 64;
     let start = ValueRef {
@@ -63,7 +67,8 @@ pub(crate) fn request(storage: &Storage, attempt: u64) -> Option<Bytes> {
     Some(out.into())
 }
 
-/// The requested values that this member can read.
+/// Encodes a response with the requested values that this member can read. Returns `None` if it can
+/// read none of them.
 pub(crate) fn serve(store: &Store, request: &Bytes) -> Option<Bytes> {
     let mut request = request.clone();
     let mut out = Vec::new();
@@ -78,7 +83,7 @@ pub(crate) fn serve(store: &Store, request: &Bytes) -> Option<Bytes> {
             Err(_) => drop(not_found.insert(reference.revision, reference)),
         }
     }
-    // With another threshold, this member may have them in their records.
+    // If this member has a different size threshold, the values may be inline in its records.
     if !not_found.is_empty() {
         for (revision, value) in store.puts() {
             if let Some((&reference, value)) = not_found.get(&revision).zip(value.bytes())
@@ -91,8 +96,10 @@ pub(crate) fn serve(store: &Store, request: &Bytes) -> Option<Bytes> {
     (!out.is_empty()).then(|| out.into())
 }
 
-/// Takes the values of a response that are still damaged. They are unsaved until the next
-/// checkpoint. Returns whether there were any.
+/// Accepts the values in a repair response that match their checksums and are still damaged here.
+/// Returns whether any value was repaired.
+///
+/// Repaired values stay in memory until the next checkpoint writes them to a file.
 pub(crate) fn repair(storage: &mut Storage, store: &mut Store, response: &Bytes) -> bool {
     let mut response = response.clone();
     let mut is_repaired = false;

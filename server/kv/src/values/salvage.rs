@@ -1,28 +1,30 @@
-//! Replays a log offline although values are lost, to save the rest of the state.
+//! Replays a log offline in spite of lost values, to recover the rest of the state.
 //!
 //! A command that needs a lost value may have been executed before the damage, and later commands
-//! may build on its revision. So it is not skipped, but gets a substitute: an operand of its own
-//! that has the value's length and checksum, or else a placeholder with those. A copy that
-//! `ignore_value` makes of it then has the right record, and is as lost as the original.
+//! may depend on the revision that it created. The command is therefore not skipped, but applied
+//! with a substitute for the value. The substitute is one of the command's own comparison operands
+//! if that has the value's length and checksum, and otherwise a placeholder with that length and
+//! checksum. If a put with `ignore_value` copies a placeholder, the copy gets the correct record,
+//! and counts as lost like the original.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use tenure_store::{Applied, Command, LostValue, Snapshot, Store, ValueRef};
 
-/// What could be saved of a member's state.
+/// The recoverable part of a member's state, and a report of what was lost.
 #[derive(Clone, Debug)]
 pub struct Salvaged {
     /// The state without the lost values: see [`Snapshot::without_values`].
     pub state: Snapshot,
-    /// Those values.
+    /// The values that could not be read.
     pub lost: Vec<LostValue>,
-    /// The indexes of the entries that were applied with a placeholder. A comparison in them may
-    /// have had another result.
+    /// The log indexes of the entries that were applied with a placeholder for a lost value. A
+    /// comparison in these entries may have had a different result originally.
     pub uncertain_entries: Vec<u64>,
 }
 
-/// The state of a replay.
+/// The state of an offline replay that tolerates lost values.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Salvage {
     uncertain_entries: Vec<u64>,
@@ -55,11 +57,11 @@ impl Salvage {
         applied
     }
 
-    /// Reads all values, and drops those that are lost.
+    /// Reads all stored values, and returns the state without the unreadable values.
     pub(crate) fn finish(&self, store: &Store) -> Salvaged {
         let is_lost = |value: &ValueRef| store.values().get(*value).read().is_err();
         let stored = store.puts().filter(|(_, value)| value.bytes().is_none());
-        // In the order of the files.
+        // Sort by revision, so that the files are read sequentially.
         let stored: BTreeSet<_> =
             stored.map(|(revision, value)| value.reference(revision)).collect();
         let state = store.snapshot();
@@ -73,10 +75,10 @@ impl Salvage {
     }
 }
 
-/// Bytes with the length and the checksum of a value. Four bytes at the end can give a CRC any
-/// result.
+/// Returns bytes that have the same length and checksum as a lost value. The bytes are zeros except
+/// for the last four, which can be chosen to produce any CRC.
 fn placeholder(lost: ValueRef) -> Bytes {
-    /// That of CRC-32C, with the lowest power first.
+    /// The CRC-32C polynomial, in reflected bit order.
     const POLYNOMIAL: u32 = 0x82f6_3b78;
     let mut bytes = vec![0; lost.len as usize];
     if let Some((body, end)) = bytes.split_last_chunk_mut::<4>() {

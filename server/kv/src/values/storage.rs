@@ -1,8 +1,8 @@
-//! What each checkpoint does with the files: it writes the unsaved values, removes files that are
-//! no longer needed, and rewrites those that are sparse, small or damaged.
+//! Maintains the value files at each checkpoint: writes the unsaved values, removes files that are
+//! no longer needed, and rewrites files that are sparse, small or damaged.
 //!
-//! What is needed is decided by the state of that checkpoint, never by a later one: a replay of the
-//! log may need a value that a later compaction has dropped.
+//! Which values are live is decided by the state of that checkpoint, never by a later state: a
+//! replay of the log may need a value that a later compaction has dropped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -18,29 +18,34 @@ use tenure_store::{
 use super::file::{self, File};
 use super::file_set::{FileSet, Listed, Lost};
 
-/// The records are scanned when compactions have dropped this part of the state. So a scan costs
-/// little for each record that was dropped, and at most this part is not reclaimed.
+/// Divisor that sets how often the records are scanned for live values: a scan is due when
+/// compactions have dropped 1/`SCAN_FRACTION` of the state's size.
+///
+/// This keeps the cost of a scan per dropped record low, and bounds the garbage that has not been
+/// detected yet.
 const SCAN_FRACTION: u64 = 16;
-/// A file with less than this part of a full one is small, and so many small ones are merged.
+/// Divisor that defines a small file: its live values are less than 1/`SMALL_FRACTION` of a full
+/// file.
 const SMALL_FRACTION: u64 = 8;
+/// Number of small files at which they are merged.
 const MAX_SMALL_FILES: usize = 8;
-/// The offsets in a file have 32 bits.
+/// Upper bound on the automatic growth of a full file, because offsets in a file have 32 bits.
 const MAX_FILE_BYTES: u64 = 2 << 30;
 
-/// How a member stores values. Members may differ in all of this.
+/// Options for storing large values in files. Each member may use different options.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ValueOptions {
-    /// Values of at least this size go to files. Above [`MOVABLE_VALUE_BYTES`] the index takes more
-    /// memory than is accounted for.
+    /// Minimum size of a value that is stored in a file. If this exceeds [`MOVABLE_VALUE_BYTES`],
+    /// the index takes more memory than the memory budget accounts for.
     pub threshold_bytes: usize,
-    /// While the keys and their history take less memory than this, only
-    /// [large](tenure_store::LARGE_VALUE_BYTES) values go to files.
+    /// The size below which the state counts as small. While the keys and their history take less
+    /// memory than this, only [large](tenure_store::LARGE_VALUE_BYTES) values are stored in files.
     pub small_state_bytes: u64,
-    /// The size of the values in a full file, before compression. A checkpoint rewrites about as
-    /// much at most.
+    /// The total uncompressed size of the values in a full file. This is also roughly the most that
+    /// one checkpoint rewrites.
     pub file_bytes: u64,
-    /// How many files there should be at most: each takes a file descriptor. Full files grow beyond
-    /// `file_bytes` to stay within it.
+    /// Target for the maximum number of value files, each of which takes a file descriptor. Full
+    /// files grow beyond `file_bytes` to stay within this number.
     pub max_files: usize,
     /// Whether values are compressed.
     pub compresses: bool,
@@ -58,24 +63,27 @@ impl Default for ValueOptions {
     }
 }
 
-/// A member's value files, for display.
+/// Statistics of a member's value files, for status reports and metrics.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ValueStatus {
-    /// How many there are.
+    /// The number of value files.
     pub files: usize,
-    /// Their size on the disk.
+    /// The total size of the value files on disk.
     pub file_bytes: u64,
-    /// The size of the values that are in no file yet.
+    /// The total size of the values that are in memory and wait for a checkpoint to write them to a
+    /// file.
     pub unsaved_bytes: u64,
-    /// How many values are known to be damaged or missing.
+    /// The number of values that are known to be damaged or missing.
     pub damaged: usize,
-    /// How many were repaired since the start.
+    /// The number of values that were repaired since the member started.
     pub repaired: u64,
-    /// Changes whenever values have moved.
+    /// A counter that increases whenever the location of values may have changed: when a
+    /// checkpoint's files are opened, and when a value is repaired.
     pub version: u64,
 }
 
-/// A value that this member cannot read, as an error that names its file and its revision.
+/// The error for a value that this member cannot read. Its message names the value's revision and
+/// file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct UnreadableValue(pub ValueError);
 
@@ -89,23 +97,25 @@ impl std::fmt::Display for UnreadableValue {
 
 impl std::error::Error for UnreadableValue {}
 
-/// The value files of a store. A clone only costs a few counters.
+/// The value files of a store, and the state of their garbage collection and repair. Cloning is
+/// cheap, because the collections are shared.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Storage {
     options: ValueOptions,
     files: Arc<FileSet>,
-    /// Sums over `files`, which would take too long to compute for each batch.
+    /// Cached aggregates of `files`, which would be too slow to recompute for each batch of
+    /// entries.
     totals: Totals,
-    /// The values to be requested from the other members.
+    /// The damaged or missing values, which are to be requested from other members.
     pub(super) damaged: OrdSet<ValueRef>,
-    /// Where a restored store has its values until its first checkpoint.
+    /// The backup from which a restored store reads its values until its first checkpoint.
     import: Option<Arc<dyn ValueFile>>,
-    /// How much compactions have dropped since the start.
+    /// The total size of the history that compactions have dropped since the member started.
     dropped_bytes: u64,
-    /// `dropped_bytes` at the last scan; none if a scan is due.
+    /// The value of `dropped_bytes` at the last scan for live values; `None` forces a scan.
     scanned_at: Option<u64>,
     repaired: u64,
-    /// `repaired` at the last checkpoint.
+    /// The value of `repaired` at the last checkpoint.
     saved_repairs: u64,
     version: u64,
 }
@@ -115,7 +125,7 @@ struct Totals {
     file_bytes: u64,
     plain_bytes: u64,
     largest_file_bytes: u64,
-    /// Some file is to be rewritten.
+    /// Whether any file is due to be rewritten.
     has_rewrites: bool,
 }
 
@@ -124,14 +134,15 @@ impl Storage {
         Storage { options, import, ..Storage::default() }
     }
 
-    /// Tells a store where its values are.
+    /// Configures `store` with the size thresholds and the current set of value files.
     pub(crate) fn attach(&self, store: &mut Store) {
         store.values_mut().set_threshold(self.options.threshold_bytes);
         store.values_mut().set_small_state(self.options.small_state_bytes);
         store.values_mut().set_files(self.files.clone());
     }
 
-    /// The store was replaced, or extended by a snapshot.
+    /// Resets the damage and scan state after the store was loaded from a full or incremental
+    /// snapshot, and attaches the files to the store.
     pub(crate) fn on_loaded(&mut self, store: &mut Store) {
         self.scanned_at = None;
         self.damaged.clear();
@@ -146,7 +157,8 @@ impl Storage {
         (self.repaired, self.version) = (self.repaired + 1, self.version + 1);
     }
 
-    /// A command could not read a value.
+    /// Records that a command could not read a value: the value is queued for repair, and its file
+    /// for a rewrite.
     pub(crate) fn on_unreadable(&mut self, reference: ValueRef) {
         if self.damaged.insert(reference).is_none()
             && let Some((at, _)) = self.files.find(reference.revision)
@@ -167,10 +179,10 @@ impl Storage {
         }
     }
 
-    /// Panics unless each value of a store is in memory, in a file, or known to be missing.
+    /// Asserts that each value of `store` is in memory, in a file, or known to be damaged.
     pub(crate) fn check_invariants(&self, store: &Store) {
         assert!(self.saved_repairs <= self.repaired, "only repairs that were made are saved");
-        // Until the first scan after a state was loaded, what is missing is not known.
+        // After a state is loaded, the missing values are unknown until the first scan.
         if self.scanned_at.is_none() || self.import.is_some() {
             return;
         }
@@ -185,24 +197,29 @@ impl Storage {
         }
     }
 
-    /// The revisions of the values that are to be repaired.
+    /// Returns the revisions of the values that need repair.
     pub(crate) fn damaged(&self) -> BTreeSet<Revision> {
         self.damaged.iter().map(|value| value.revision).collect()
     }
 
-    /// The size of the values in a full file. There are only a few small files, so this bounds the
-    /// number of all.
+    /// Returns the uncompressed size of a full file, raised above the configured size if that is
+    /// necessary to stay within `max_files`.
+    ///
+    /// Apart from a few small files, every file holds a fixed fraction of this size or more, so
+    /// this size bounds the number of files.
     fn full_file_bytes(&self) -> u64 {
         let large_files = self.options.max_files.saturating_sub(MAX_SMALL_FILES).max(1) as u64;
         let needed_bytes = (self.totals.plain_bytes * SMALL_FRACTION).div_ceil(large_files);
         needed_bytes.min(MAX_FILE_BYTES).max(self.options.file_bytes)
     }
 
-    /// The space that the next checkpoint needs for files. If it cannot rewrite several, it
-    /// rewrites one, which makes room for the next.
+    /// Estimates the disk space that the next checkpoint needs for value files.
+    ///
+    /// The estimate covers the unsaved values and the rewrite of one file. A checkpoint that has no
+    /// room to rewrite several files rewrites only one, which frees space for the next.
     pub(crate) fn next_write_bytes(&self, store: &Store) -> u64 {
         let unsaved_bytes = store.values().unsaved_bytes();
-        // With their table.
+        // The additional fifth is for the table entries of the unsaved values.
         self.totals.largest_file_bytes + unsaved_bytes + unsaved_bytes / 5
     }
 
@@ -223,7 +240,8 @@ impl Storage {
             && (!self.damaged.is_empty() || dropped_bytes >= store.size_bytes() / SCAN_FRACTION)
     }
 
-    /// See [`Files::save_files`](tenure_replica::StateMachine::save_files).
+    /// Implements [`Files::save_files`](tenure_replica::capability::Files::save_files): writes the
+    /// unsaved values, rewrites the files that are due, and removes files without live values.
     pub(crate) fn save(
         &mut self,
         store: &mut Store,
@@ -231,7 +249,8 @@ impl Storage {
     ) -> io::Result<()> {
         let listed = files.list();
         let has_repairs = self.repaired > self.saved_repairs;
-        // Also if there is nothing to do, or the member would take one checkpoint after another.
+        // Set this even if there is nothing to write, or the member would take checkpoints
+        // endlessly.
         self.saved_repairs = self.repaired;
         // A snapshot may have arrived without its only file, which only a scan reveals.
         let lacks_nothing = self.scanned_at.is_some() && self.damaged.is_empty();
@@ -265,7 +284,8 @@ impl Storage {
         }
         let rewritten = match files.failed_attempts() {
             0 => self.next_rewrites(),
-            // This makes room for the next one.
+            // The last attempt failed, perhaps for lack of space. Rewrite only the file with the
+            // least live data, which frees space for the next rewrite.
             1 => self
                 .next_rewrites()
                 .into_iter()
@@ -275,7 +295,7 @@ impl Storage {
             _ => Vec::new(),
         };
         for &at in &rewritten {
-            // A newer file may have another copy.
+            // Skip values of which a newer file has a copy.
             let is_current = |value: &ValueRef| {
                 self.files.find(value.revision).is_some_and(|(found, _)| found == at)
             };
@@ -294,7 +314,7 @@ impl Storage {
                 files.remove(set.open[at].file.id);
             }
         }
-        // A read that has failed once may have succeeded now.
+        // A value that was unreadable earlier is no longer damaged if it could be read now.
         self.damaged = self
             .damaged
             .iter()
@@ -305,14 +325,16 @@ impl Storage {
         Ok(())
     }
 
-    /// Finds out which values are needed, and forgets the others. Returns those that this member
-    /// lacks.
+    /// Scans the store's records to determine which values are live. Marks all other values in
+    /// files as dead, and drops the unsaved and damaged values that are no longer live.
+    ///
+    /// Returns the live values that this member has neither in memory nor in an open file.
     fn scan(&mut self, store: &mut Store) -> Vec<ValueRef> {
         let mut unsaved = BTreeSet::new();
         let mut damaged = OrdSet::new();
         let mut missing = Vec::new();
         let set = Arc::make_mut(&mut self.files);
-        // A repaired value replaces the copy in a file.
+        // A repaired value supersedes the copy in a file, so that file has to be rewritten.
         for (at, _) in store
             .values()
             .unsaved()
@@ -323,10 +345,11 @@ impl Storage {
         }
         let unsaved_revisions: BTreeSet<_> =
             store.values().unsaved().map(|(value, _)| value.revision).collect();
-        // A value that is in its record counts too: in a segment from another member, that record
-        // may have it by reference.
+        // A value that is inline in its record counts as live too: in a checkpoint segment from
+        // another member, the same record may hold a reference instead.
         let needed = store.puts().filter(|&(revision, value)| {
-            // Its checksum is computed only if a repair has brought a copy.
+            // Building the reference of an inline value computes its checksum. Do that only if a
+            // repair has supplied a copy of the value.
             if !unsaved_revisions.contains(&revision)
                 && (value.bytes().is_some() || self.damaged.is_empty())
             {
@@ -346,7 +369,8 @@ impl Storage {
         missing
     }
 
-    /// The positions of the files that the next checkpoint rewrites.
+    /// Selects the files that the next checkpoint rewrites, and returns their indexes in
+    /// `files.open`.
     fn next_rewrites(&self) -> Vec<usize> {
         let candidates =
             || self.files.open.iter().enumerate().filter(|(_, it)| !it.is_stuck && it.is_live());
@@ -356,7 +380,7 @@ impl Storage {
         let mut due: Vec<_> = candidates()
             .filter(|(_, it)| it.is_damaged || is_sparse(it) || merges && is_small(it))
             .collect();
-        // Then the oldest, so that neighbours end up in one file.
+        // Damaged files first, then the oldest, so that adjacent revisions end up in one file.
         due.sort_by_key(|(_, it)| (!it.is_damaged, it.file.id));
         let mut rewritten = Vec::new();
         let mut bytes = 0;
@@ -370,7 +394,10 @@ impl Storage {
         rewritten
     }
 
-    /// Writes ascending values to new files. Returns those that could not be read.
+    /// Writes `values`, which must be in ascending order, to new files. Returns the values that
+    /// could not be read.
+    ///
+    /// During a restore from a backup, an unreadable value is an error instead.
     fn write(
         &self,
         store: &Store,
@@ -413,7 +440,8 @@ impl Storage {
         }
     }
 
-    /// See [`Files::open_files`](tenure_replica::StateMachine::open_files).
+    /// Implements [`Files::open_files`](tenure_replica::capability::Files::open_files): switches to
+    /// the files of a checkpoint, and frees the unsaved values that the new files contain.
     pub(crate) fn open(&mut self, store: &mut Store, files: &dyn SnapshotFiles) {
         let known: BTreeMap<_, _> = self.files.open.iter().map(|it| (it.file.id, it)).collect();
         let mut set = FileSet::default();
@@ -455,7 +483,8 @@ impl Storage {
         self.attach(store);
     }
 
-    /// See [`Files::adopt_files`](tenure_replica::StateMachine::adopt_files).
+    /// Implements [`Files::adopt_files`](tenure_replica::capability::Files::adopt_files): takes
+    /// over the files of the fork that wrote a checkpoint.
     pub(crate) fn adopt(&mut self, saved: &Storage) {
         *self = Storage { dropped_bytes: self.dropped_bytes, ..saved.clone() };
     }

@@ -1,29 +1,34 @@
-//! The table of a value file: which values it has, and where.
+//! The table of a value file, which lists the file's values and their locations.
 //!
 //! ```text
-//! entry = main_delta sub length saved_bytes crc:4     unsigned LEB128, except for the CRC32C of the plain value
+//! entry = main_delta sub length saved_bytes crc:4
 //! ```
 //!
-//! Entries ascend by revision. `main_delta` is the difference to the entry before, and
-//! `saved_bytes` what compression has saved. Each value begins where the one before it ends. There
-//! are millions of entries, so they stay encoded in memory, with a sparse index.
+//! `crc` is the CRC32C of the uncompressed value; the other fields are unsigned LEB128. Entries are
+//! sorted by revision. `main_delta` is the difference from the previous entry's main revision, and
+//! `saved_bytes` is the number of bytes that compression has saved. Each value begins where the
+//! previous value ends.
+//!
+//! There are millions of entries, so they stay encoded in memory, with a sparse index for lookups.
 
 use std::ops::Range;
 
 use bytes::{Buf, BufMut};
 use tenure_store::{Revision, ValueRef};
 
-/// A lookup decodes at most this many entries.
+/// Number of table entries per entry of the sparse index. This bounds how many entries a lookup
+/// decodes.
 const INDEX_INTERVAL: usize = 16;
 
-/// A value, and its bytes in the file.
+/// A decoded table entry: a value's reference, and the byte range that the value occupies in the
+/// file.
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
     pub(super) value: ValueRef,
     pub(super) stored: Range<u32>,
 }
 
-/// Where an entry is decoded from.
+/// A position in an encoded table, with the state that is needed to decode the entry there.
 #[derive(Clone, Copy, Debug, Default)]
 struct Cursor {
     previous_main: i64,
@@ -31,21 +36,22 @@ struct Cursor {
     value_offset: u32,
 }
 
-/// A table whose entries are known to be well formed.
+/// The encoded table of a value file, validated and indexed.
 #[derive(Debug)]
 pub(super) struct Table {
     bytes: Box<[u8]>,
-    /// The revision of every [`INDEX_INTERVAL`]th entry, and where it is.
+    /// The sparse index: the revision and cursor of every [`INDEX_INTERVAL`]th entry.
     index: Box<[(Revision, Cursor)]>,
     len: usize,
     /// The main revisions of the first and the last value.
     pub(super) span: (i64, i64),
-    /// The size of the values before compression.
+    /// The total size of the values before compression.
     pub(super) plain_bytes: u64,
 }
 
 impl Table {
-    /// None unless the entries ascend, and their values take `values_bytes` of the file.
+    /// Validates and indexes an encoded table. Returns `None` unless all entries are well formed
+    /// and in ascending order, and their values occupy exactly `values_bytes` of the file.
     pub(super) fn parse(bytes: &[u8], values_bytes: u32) -> Option<Table> {
         let mut cursor = Cursor::default();
         let mut index = Vec::new();
@@ -77,12 +83,13 @@ impl Table {
         self.len
     }
 
-    /// All values, ascending.
+    /// Returns the references of all values, in ascending order of revision.
     pub(super) fn values(&self) -> impl Iterator<Item = ValueRef> {
         self.entries_from(Cursor::default()).map(|entry| entry.value)
     }
 
-    /// The entry of a revision, and its position among all.
+    /// Looks up the entry for `revision`, and returns its position in the table together with the
+    /// entry.
     pub(super) fn find(&self, revision: Revision) -> Option<(usize, Entry)> {
         let block = self.index.partition_point(|(first, _)| *first <= revision).checked_sub(1)?;
         let mut entries = (block * INDEX_INTERVAL..).zip(self.entries_from(self.index[block].1));
@@ -96,7 +103,8 @@ impl Table {
 }
 
 impl Cursor {
-    /// None at the end of the table, or if the entry is malformed.
+    /// Decodes the entry at this cursor, and advances the cursor. Returns `None` at the end of the
+    /// table, or if the entry is malformed.
     #[inline]
     fn next(&mut self, table: &[u8]) -> Option<Entry> {
         let mut rest = &table[self.table_offset as usize..];
@@ -115,8 +123,8 @@ impl Cursor {
     }
 }
 
-/// Appends the entry of a value that takes `stored_bytes` in the file. `previous_main` is 0 for the
-/// first one.
+/// Appends the table entry for a value that occupies `stored_bytes` in the file. `previous_main` is
+/// the main revision of the previous entry, or 0 for the first entry.
 pub(super) fn put_entry(value: ValueRef, stored_bytes: u32, previous_main: i64, out: &mut Vec<u8>) {
     let delta =
         u64::try_from(value.revision.main - previous_main).expect("values ascend by revision");
@@ -151,7 +159,8 @@ mod tests {
 
     #[test]
     fn every_value_is_found_and_no_other() {
-        // Gaps of any size, as a restore leaves them, and revisions with several values.
+        // Include a huge gap between revisions, as after a restore, and revisions with several
+        // values.
         let mains = (1..60).map(|number: i64| number * number + (number / 50) * (1 << 60));
         let revisions = mains
             .flat_map(|main| (0..=main as u32 % 3).map(move |sub| Revision { main, sub: 2 * sub }));

@@ -1,4 +1,4 @@
-//! The connections of a member: their queues of requests and of output.
+//! A member's ZooKeeper connections, each with a queue of requests and a queue of output.
 
 mod renewal;
 
@@ -17,92 +17,103 @@ use super::reads::Reading;
 use super::request::{Output, QUEUED_BYTES, Read, Request, Response};
 use super::watches::Watches;
 
-/// So many znodes fit into the processor's first cache.
+/// Number of znodes that are prefetched at a time. This many fit into the CPU's L1 cache.
 const READ_AHEAD: usize = 128;
-/// How many bytes of requests one entry has; a single request may be larger.
+/// The request size at which a batch is full. The last request of a batch may take it beyond this
+/// size.
 const MAX_BATCH_BYTES: usize = 256 << 10;
-/// With this much output that the caller has not taken, a connection's requests wait.
+/// Backpressure limit: a connection's requests wait while it has this much output that the caller
+/// has not taken.
 const MAX_OUTPUT_BYTES: usize = 1 << 20;
-/// Events cannot wait. When those of all connections cost this much, a connection with more than an
-/// equal share of it is closed. That limits their memory to twice as much, and the time of one
-/// [`Processor::advance`] to a fraction of a second.
+/// Limit on the total cost of the pending watch events of all connections.
+///
+/// Events cannot be delayed by backpressure. Above this limit, a connection that has more than an
+/// equal share of the limit is closed instead. This bounds the memory of events to twice the limit,
+/// and the duration of one [`Processor::advance`] to a fraction of a second.
 const MAX_EVENT_BYTES: usize = 32 << 20;
-/// Checking this many bytes of an ACL costs as much as one byte of an event.
+/// Number of ACL bytes whose check is charged like one byte of an event.
 const ACL_DISCOUNT: usize = 8;
-/// How many watches are removed at a time: about a millisecond of work.
+/// Number of watched paths of a closed connection that are removed in one step, which takes about a
+/// millisecond.
 const RELEASED_WATCHES: usize = 1 << 10;
 
 #[derive(Debug, Clone)]
 struct Pending<T> {
     tag: T,
     request: Request,
-    /// What the connection had proved when the request arrived.
+    /// The identities that the connection had authenticated as when the request arrived.
     identities: Arc<[Identity]>,
     bytes: usize,
 }
 
-/// The entry that a connection waits for.
+/// A log entry that a connection has proposed, and that has not been applied yet.
 #[derive(Debug, Clone, Copy)]
 struct InFlight {
-    /// How many of the oldest requests it still covers.
+    /// The number of requests at the front of the queue that the entry covers and that have no
+    /// response yet.
     requests: usize,
-    /// When it was proposed: the leader's time for it is later.
+    /// The local time at which the entry was proposed. The leader stamps the entry after this
+    /// moment.
     since: Time,
-    /// The time of day in it.
+    /// The wall-clock time in the entry, which is used to match the entry with its outcome.
     time_ms: i64,
-    /// Whether it may change anything but the end of the session.
+    /// Whether the entry may change anything other than the session's expiry time.
     has_writes: bool,
 }
 
 #[derive(Debug, Clone)]
 struct Connection<T> {
-    /// None during the handshake.
+    /// The connection's session; `None` during the handshake.
     session: Option<Session>,
     identities: Arc<[Identity]>,
     queue: VecDeque<Pending<T>>,
     queued_bytes: usize,
     in_flight: Option<InFlight>,
-    /// When the last renewal that is certain had been proposed.
+    /// The time at which the latest confirmed renewal of the session was proposed.
     renewed_at: Time,
     output: Vec<Output<T>>,
     output_bytes: usize,
-    /// What the output keeps alive at most, and what the output that was taken last does.
+    /// Bounds on the memory that responses keep alive: first for the pending output, then for the
+    /// output that the caller took last.
     pinned: [Pinned; 2],
-    /// The cost of the events since the output was last taken.
+    /// The cost of the watch events that were triggered since the caller last took the output.
     event_bytes: usize,
     is_closed: bool,
 }
 
-/// Responses refer to znodes, or to a whole tree, until they are encoded.
+/// An upper bound on the memory that a group of responses keeps alive. A response refers to znodes,
+/// or to a whole tree, until it is encoded.
 #[derive(Debug, Clone, Copy, Default)]
 struct Pinned {
     bytes: u64,
-    /// [`Tree::replaced_bytes`] before the first of them.
+    /// The value of [`Tree::replaced_bytes`] before the first response of the group.
     since: u64,
 }
 
 /// The resource usage of a connection.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Usage {
-    /// The requests without a response.
+    /// The number of requests that have no response yet.
     pub requests: usize,
-    /// Their size.
+    /// The total size of the requests that have no response yet, in bytes.
     pub request_bytes: usize,
-    /// The size of its watches, and of the events that were not taken yet.
+    /// The size of the connection's watches and of the events that the caller has not taken yet, in
+    /// bytes.
     pub watch_bytes: usize,
-    /// Whether it gets no further output, and has to be closed after what it has.
+    /// Whether the connection produces no further output. The caller must close the socket after
+    /// sending the remaining output.
     pub is_closed: bool,
 }
 
-/// Serves the connections of one member. The caller numbers them, never using a number twice, and
-/// attaches a `T` to each request.
+/// Serves the ZooKeeper connections of one member. The caller gives each connection an id that is
+/// never reused, and attaches a tag of type `T` to each request.
 ///
-/// After [`Processor::push`] and for each of [`Processor::take_ready`], the caller must
-/// [poll](Processor::poll) the connection and [take its output](Processor::take_output), until
-/// there is none.
+/// After [`Processor::push`], and for each connection that [`Processor::take_ready`] returns, the
+/// caller must [poll](Processor::poll) the connection and [take its
+/// output](Processor::take_output), repeating both until there is no more output.
 #[derive(Debug, Clone)]
 pub struct Processor<T> {
-    /// The tree after all outcomes so far.
+    /// The tree after all outcomes that have been processed.
     tree: Arc<Tree>,
     connections: BTreeMap<u64, Connection<T>>,
     by_session: BTreeMap<i64, u64>,
@@ -113,8 +124,8 @@ pub struct Processor<T> {
 }
 
 impl<T> Processor<T> {
-    /// A processor without connections. If `are_reads_linearizable`, each read is served as if it
-    /// followed a sync.
+    /// Creates a processor without connections. If `are_reads_linearizable`, each read is served as
+    /// if it followed a sync.
     pub fn new(tree: Tree, are_reads_linearizable: bool) -> Processor<T> {
         let (connections, by_session, watches, ready) = Default::default();
         Processor {
@@ -128,33 +139,34 @@ impl<T> Processor<T> {
         }
     }
 
-    /// The tree that reads see.
+    /// The tree from which local reads are served.
     pub fn tree(&self) -> &Arc<Tree> {
         &self.tree
     }
 
-    /// How many watches there are.
+    /// The number of watches of all connections.
     pub fn watch_count(&self) -> usize {
         self.watches.len()
     }
 
-    /// How many connections have watches, and on how many paths.
+    /// Returns the number of connections that have watches, and the number of watched paths.
     pub fn watch_spread(&self) -> (usize, usize) {
         self.watches.spread()
     }
 
-    /// How many syncs wait for their entry.
+    /// Counts the sync requests that have no response yet.
     pub fn pending_syncs(&self) -> usize {
         let requests = self.connections.values().flat_map(|connection| &connection.queue);
         requests.filter(|pending| matches!(pending.request, Request::Read(Read::Sync))).count()
     }
 
-    /// The session of a connection, after its handshake.
+    /// The session of connection `id`; `None` if the connection is unknown or has not completed its
+    /// handshake.
     pub fn session(&self, id: u64) -> Option<Session> {
         self.connections.get(&id)?.session
     }
 
-    /// The resource usage of a connection.
+    /// The resource usage of connection `id`. An unknown connection is reported as closed.
     pub fn usage(&self, id: u64) -> Usage {
         self.connections.get(&id).map_or(
             Usage { is_closed: true, ..Usage::default() },
@@ -167,8 +179,8 @@ impl<T> Processor<T> {
         )
     }
 
-    /// At most how much memory only the unsent responses of a connection keep alive, counting those
-    /// that were taken last.
+    /// Returns an upper bound on the memory that is kept alive only by the unsent responses of
+    /// connection `id`, in bytes. The output that the caller took last counts as unsent.
     pub fn pinned_bytes(&self, id: u64) -> u64 {
         let pinned = self.connections.get(&id).into_iter().flat_map(|connection| connection.pinned);
         pinned.map(|it| it.bytes.min(self.tree.replaced_bytes().saturating_sub(it.since))).sum()
@@ -176,9 +188,11 @@ impl<T> Processor<T> {
 
     // ---- From clients ---------------------------------------------------------------------------
 
-    /// Adds a connection, and returns the command to propose for its handshake. That goes through
-    /// the log also for an existing session: it fences the old connection, and afterwards this
-    /// member has everything that the client has seen.
+    /// Adds a connection, and returns the command to propose for its handshake.
+    ///
+    /// The handshake goes through the log even when it resumes an existing session. This fences the
+    /// session's previous connection, and ensures that this member has applied everything that the
+    /// client has seen.
     pub fn connect(
         &mut self,
         now: Time,
@@ -202,15 +216,18 @@ impl<T> Processor<T> {
         TreeCommand::Connect(connect)
     }
 
-    /// Replaces what a connection has proved, for its later requests and events. Here and in the
-    /// handshake, identities are sorted.
+    /// Replaces the authenticated identities of connection `id`, which apply to its later requests
+    /// and events.
+    ///
+    /// The identities must be sorted, both here and in [`Processor::connect`].
     pub fn set_identities(&mut self, id: u64, identities: Arc<[Identity]>) {
         if let Some(connection) = self.connections.get_mut(&id) {
             connection.identities = identities;
         }
     }
 
-    /// Queues a request that took `bytes` on the wire.
+    /// Queues a request on connection `id`. `bytes` is the request's size on the wire. Does nothing
+    /// if the connection is closed.
     pub fn push(&mut self, id: u64, tag: T, request: Request, bytes: usize) {
         let Some(connection) = self.connections.get_mut(&id).filter(|it| !it.is_closed) else {
             return;
@@ -221,9 +238,11 @@ impl<T> Processor<T> {
         connection.queue.push_back(Pending { tag, request, identities, bytes });
     }
 
-    /// Serves the reads that need not wait. Returns the next command to propose, with its size; if
-    /// that fails, the caller must [report that](Processor::on_failure). `time_ms` is the time of
-    /// day.
+    /// Serves the reads of connection `id` that can be served locally, and returns the next command
+    /// to propose, if any, with its size in bytes.
+    ///
+    /// If the proposal fails, the caller must call [`Processor::on_failure`]. `time_ms` is the
+    /// wall-clock time in milliseconds.
     pub fn poll(&mut self, id: u64, now: Time, time_ms: i64) -> Option<(TreeCommand, usize)> {
         let connection = self.connections.get_mut(&id).filter(|it| !it.is_closed)?;
         let session = connection.session?;
@@ -233,8 +252,8 @@ impl<T> Processor<T> {
             age_us < grace_us && pending.request.is_local(self.are_reads_linearizable)
         };
         let mut has_served = false;
-        // The oldest reads precede the entry in flight, so they need not wait for it, even if it
-        // has a barrier for them.
+        // Reads at the front of the queue are ordered before the writes in flight, so they need not
+        // wait for the entry, even if it has a barrier for them.
         while connection.output_bytes < MAX_OUTPUT_BYTES
             && connection.queue.front().is_some_and(is_local)
         {
@@ -242,7 +261,8 @@ impl<T> Processor<T> {
             connection.serve_read(id, &self.tree, &mut self.watches, &mut Access::new(&identities));
             has_served = true;
         }
-        // A busy reader is renewed in the background, so that it never has to wait.
+        // Renew the session of an active reader ahead of time, so that its reads never have to
+        // wait.
         let needs_renewal = has_served && age_us >= grace_us / 2;
         let has_work = !connection.queue.is_empty() && connection.output_bytes < MAX_OUTPUT_BYTES;
         if connection.in_flight.is_some() || !has_work && !needs_renewal {
@@ -260,7 +280,7 @@ impl<T> Processor<T> {
         Some((TreeCommand::Batch(batch), bytes))
     }
 
-    /// Takes what is to be sent.
+    /// Removes and returns the output that is to be sent on connection `id`.
     pub fn take_output(&mut self, id: u64) -> Vec<Output<T>> {
         let Some(connection) = self.connections.get_mut(&id) else { return Vec::new() };
         self.event_bytes -= std::mem::take(&mut connection.event_bytes);
@@ -270,7 +290,8 @@ impl<T> Processor<T> {
         std::mem::take(&mut connection.output)
     }
 
-    /// Ends a connection after the output that it has. Its session goes on.
+    /// Closes connection `id`, dropping its queued requests. Its pending output can still be taken,
+    /// and its session stays alive.
     pub fn close(&mut self, id: u64) {
         let Some(connection) = self.connections.get_mut(&id).filter(|it| !it.is_closed) else {
             return;
@@ -284,13 +305,15 @@ impl<T> Processor<T> {
         self.ready.insert(id);
     }
 
-    /// Removes some watches of a closed connection, and returns whether that was all. Removing a
-    /// million at once would hold up the other connections for half a second.
+    /// Removes a bounded number of the watches of a closed connection, and returns whether it has
+    /// finished.
+    ///
+    /// Removing a million watches at once would stall the other connections for half a second.
     pub fn release_watches(&mut self, id: u64) -> bool {
         self.watches.remove_some(id, RELEASED_WATCHES)
     }
 
-    /// Forgets a connection.
+    /// Removes connection `id` with all its watches and pending output.
     pub fn remove(&mut self, id: u64) {
         self.close(id);
         self.watches.remove_some(id, usize::MAX);
@@ -301,8 +324,8 @@ impl<T> Processor<T> {
 
     // ---- From the log ---------------------------------------------------------------------------
 
-    /// Processes the outcomes of the entries that the member has applied since the last call.
-    /// `tree` is the result of them.
+    /// Processes the outcomes of the entries that the member has applied since the last call, which
+    /// produces responses and watch events. `tree` is the tree after these entries.
     pub fn advance<'a>(&mut self, outcomes: impl IntoIterator<Item = &'a Outcome>, tree: Tree) {
         let mut zxid = self.tree.zxid();
         for outcome in outcomes {
@@ -314,13 +337,17 @@ impl<T> Processor<T> {
         self.tree = Arc::new(tree);
     }
 
-    /// The connections for which something has happened since the last call.
+    /// Returns the ids of the connections that may have new output or be able to make progress
+    /// since the last call.
     pub fn take_ready(&mut self) -> BTreeSet<u64> {
         std::mem::take(&mut self.ready)
     }
 
-    /// After a snapshot from the leader, events are missing and sessions may have moved. Clients
-    /// repair both by reconnecting.
+    /// Closes all connections that have a session if there is a gap between the zxids `reached` and
+    /// `next`.
+    ///
+    /// A gap follows a snapshot from the leader: events are missing, and sessions may have moved to
+    /// other members. Clients recover from both by reconnecting.
     fn check_continuity(&mut self, reached: i64, next: i64) {
         if reached != next {
             for id in self.by_session.values().copied().collect::<Vec<_>>() {
@@ -330,8 +357,8 @@ impl<T> Processor<T> {
     }
 
     fn on_outcome(&mut self, outcome: &Outcome) {
-        // An entry may be applied just after it has timed out, when the connection has proposed its
-        // next one.
+        // An entry may be applied just after it has timed out, when the connection has already
+        // proposed its next entry. The timestamp distinguishes the two entries.
         let is_awaited = |id: &u64| {
             let in_flight = self.connections.get(id).and_then(|connection| connection.in_flight);
             in_flight.is_some_and(|it| it.time_ms == outcome.time_ms)
@@ -342,7 +369,7 @@ impl<T> Processor<T> {
             .and_then(|id| Some(self.connections.get(&id)?.queue.front()?.identities.clone()));
         let mut access = Access::new(identities.as_deref().unwrap_or_default());
         for (at, effect) in outcome.effects.iter().enumerate() {
-            // The znodes of a large transaction are scattered in memory.
+            // The znodes of a large transaction are scattered in memory, so prefetch them.
             if at % READ_AHEAD == READ_AHEAD - 1 {
                 let next = outcome.effects[at..].iter().take(READ_AHEAD);
                 read_ahead(next.filter_map(|it| {
@@ -429,11 +456,12 @@ impl<T> Processor<T> {
             }
             let path = path.get_or_insert_with(|| Bytes::copy_from_slice(node.path())).clone();
             let output = Output::Event { zxid: *zxid, event: *event, path };
-            // Each watch takes time, and so does the ACL, also if it denies the event.
+            // Charge for the CPU time of each watch and of the ACL check, even if the ACL denies
+            // the event.
             let bytes = output.cost_bytes()
                 + (watches.len() - 1) * QUEUED_BYTES
                 + node.acl_bytes() / ACL_DISCOUNT;
-            // As in ZooKeeper, a one-shot watch is used up even so.
+            // As in ZooKeeper, a one-shot watch is consumed even if the ACL denies the event.
             if readers.get_or_insert_with(|| Readers::of(node)).include(&connection.identities) {
                 connection.send(output);
             }
@@ -460,7 +488,7 @@ impl<T> Connection<T> {
         pending
     }
 
-    /// Serves the oldest request.
+    /// Serves the request at the front of the queue, which must be a read.
     fn serve_read(
         &mut self,
         id: u64,
@@ -471,7 +499,7 @@ impl<T> Connection<T> {
         let Pending { tag, request: Request::Read(read), bytes, .. } = self.pop() else {
             unreachable!("the oldest request is a read")
         };
-        // The tag may hold the body of the response.
+        // Count the request's size as output, because its tag may hold the body of the response.
         self.output_bytes += bytes;
         let session = self.session.map_or(0, |session| session.id);
         let checked_bytes = access.checked_bytes();
@@ -485,8 +513,8 @@ impl<T> Connection<T> {
         self.send(Output::Response { tag, zxid: tree.zxid(), result });
     }
 
-    /// Moves the writes of the oldest requests into a batch. Also returns how many requests it
-    /// covers, and their size.
+    /// Moves the writes of the oldest requests into a batch, with a barrier for each run of reads.
+    /// Returns the batch, the number of requests that it covers, and their size in bytes.
     fn next_batch(&mut self, max_bytes: usize) -> (Vec<Write>, usize, usize) {
         let mut writes = Vec::new();
         let mut requests = 0;

@@ -1,4 +1,4 @@
-//! Serves a read from one tree, and sets its watches.
+//! Serves a ZooKeeper read from one version of the tree, and sets the watches that it requests.
 
 use std::sync::Arc;
 
@@ -8,14 +8,14 @@ use tenure_store::znodes::{Access, Code, EventType, Node, Tree, perms};
 use super::request::{Read, Response, SetWatches};
 use super::watches::{WatchKinds, Watches};
 
-/// A read that is being served.
+/// The context in which one read is served.
 pub(super) struct Reading<'a, 'b> {
     pub(super) tree: &'a Arc<Tree>,
     pub(super) watches: &'a mut Watches,
     pub(super) connection: u64,
     pub(super) session: i64,
     pub(super) access: &'a mut Access<'b>,
-    /// The events that the client has missed while it had no connection.
+    /// The watch events that the client missed while it was disconnected, as found by `SetWatches`.
     pub(super) missed: Vec<(EventType, Bytes)>,
 }
 
@@ -83,8 +83,10 @@ impl Reading<'_, '_> {
         }
     }
 
-    /// A one-shot watch whose znode has changed since is triggered at once. Persistent ones report
-    /// nothing that they have missed.
+    /// Restores the watches of a client that has reconnected.
+    ///
+    /// A one-shot watch whose znode has changed since `zxid` triggers immediately. Persistent and
+    /// recursive watches do not report missed events.
     fn set_watches(
         &mut self,
         SetWatches { zxid, data, exist, child, persistent, recursive }: SetWatches,

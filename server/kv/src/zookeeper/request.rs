@@ -1,4 +1,4 @@
-//! What goes into a [`Processor`](super::Processor), and what comes out.
+//! The requests and outputs of a [`Processor`](super::Processor).
 
 use std::sync::Arc;
 
@@ -7,20 +7,21 @@ use tenure_store::znodes::{Code, EventType, Node, Refusal, Session, Tree, Write,
 
 use super::watches::WatchKinds;
 
-/// The memory of anything that is queued, besides its paths and data.
+/// Estimated memory overhead of a queued request or output, excluding its paths and data.
 pub(super) const QUEUED_BYTES: usize = 160;
 
-/// A request of a session.
+/// A request from a ZooKeeper client that has a session.
 #[derive(Debug, Clone)]
 pub enum Request {
-    /// It goes through the log.
+    /// A write, which is replicated through the log.
     Write(Write),
-    /// The member serves it.
+    /// A read, which this member serves from its own tree.
     Read(Read),
 }
 
 impl Request {
-    /// Whether it can be served without an entry of its own, if its session was renewed recently.
+    /// Whether the request can be served without a log entry, provided that its session was renewed
+    /// recently.
     pub(super) fn is_local(&self, are_reads_linearizable: bool) -> bool {
         match self {
             Request::Write(_) | Request::Read(Read::Sync) => false,
@@ -29,72 +30,76 @@ impl Request {
     }
 }
 
-/// A request that changes at most the watches of its connection.
+/// A request that does not change the tree. It may change the watches of its connection.
 #[derive(Debug, Clone)]
 #[expect(missing_docs, reason = "the fields are ZooKeeper's")]
 pub enum Read {
-    /// The znode. The watch is also set if there is none.
+    /// Checks whether a znode exists, and returns it if so. The watch is set even if the znode does
+    /// not exist.
     Exists { path: Bytes, watch: bool },
-    /// The znode.
+    /// Returns a znode with its data.
     GetData { path: Bytes, watch: bool },
-    /// Its children.
+    /// Lists the children of a znode.
     GetChildren { path: Bytes, watch: bool },
-    /// Its ACL.
+    /// Returns the ACL of a znode.
     GetAcl { path: Bytes },
-    /// The number of its descendants.
+    /// Counts the descendants of a znode.
     GetAllChildrenNumber { path: Bytes },
-    /// The session's ephemeral znodes whose paths begin with this text.
+    /// Lists the session's ephemeral znodes whose paths begin with `prefix`.
     GetEphemerals { prefix: Bytes },
-    /// Several reads of one tree.
+    /// Serves several reads from the same version of the tree.
     Multi(Vec<Read>),
     /// Sets a persistent or a recursive watch.
     AddWatch { path: Bytes, kind: WatchKinds },
-    /// Fails unless the connection has a watch of one of these kinds.
+    /// Fails unless the connection has a watch of one of these kinds on `path`. If `removes` is
+    /// set, also removes the matching watches.
     CheckWatches { path: Bytes, kinds: WatchKinds, removes: bool },
-    /// Sets the watches of an earlier connection again.
+    /// Restores the watches that the client had on an earlier connection.
     SetWatches(Box<SetWatches>),
-    /// Waits until the member has everything that was committed before.
+    /// Waits until this member has applied everything that was committed before the request.
     Sync,
-    /// Needs no state, like a ping, but keeps its place among the responses.
+    /// A request, such as a ping, whose result is already known. It is queued only to keep the
+    /// responses in order.
     Reply(Result<(), Code>),
 }
 
-/// The watches that a client had when it had seen `zxid`.
+/// The watches that a reconnecting client had on its previous connection.
 #[derive(Debug, Clone, Default)]
 pub struct SetWatches {
-    /// The zxid of its last response.
+    /// The last zxid that the client has seen. Later changes trigger the one-shot watches
+    /// immediately.
     pub zxid: i64,
-    /// On the data of existing znodes.
+    /// The paths of data watches on znodes that existed.
     pub data: Vec<Bytes>,
-    /// On missing znodes.
+    /// The paths of watches for the creation of znodes that did not exist.
     pub exist: Vec<Bytes>,
-    /// On children.
+    /// The paths of child watches.
     pub child: Vec<Bytes>,
-    /// Persistent ones.
+    /// The paths of persistent watches.
     pub persistent: Vec<Bytes>,
-    /// Recursive ones.
+    /// The paths of persistent recursive watches.
     pub recursive: Vec<Bytes>,
 }
 
-/// The result of a request that has succeeded. Lists are made by the caller, from a tree that no
-/// longer changes.
+/// The result of a successful request. Lists and counts are not materialized: the caller computes
+/// them from an immutable version of the tree.
 #[derive(Debug, Clone)]
 pub enum Response {
-    /// Nothing to report.
+    /// A response without a body.
     Empty,
     /// The znode that was read, created or changed.
     Node(Node),
     /// A znode whose ACL is sent without its password hashes, which the client may not see.
     MaskedAcl(Node),
-    /// The children of this znode.
+    /// The children of this znode, to be listed from this tree.
     Children(Arc<Tree>, Node),
-    /// The number of its descendants.
+    /// The number of descendants of this znode, to be counted in this tree.
     Descendants(Arc<Tree>, Node),
-    /// The ephemeral znodes of this session, with this prefix.
+    /// The ephemeral znodes with this session id and path prefix, to be listed from this tree.
     Ephemerals(Arc<Tree>, i64, Bytes),
-    /// The results of a multi that was executed, or of a multi-read.
+    /// The result of each operation of a successful multi, or of a multi-read.
     Results(Vec<Result<Response, Code>>),
-    /// The operation at this position has failed, so the multi had no effect.
+    /// A multi that had no effect, because the operation at this index failed with this code.
     Aborted(usize, Code),
 }
 
@@ -123,7 +128,8 @@ impl Response {
         }
     }
 
-    /// About how many bytes it takes to encode it, or to look at what it counts.
+    /// Estimates the work of encoding the response, in bytes. This includes scanning the znodes for
+    /// a list or count.
     fn cost_bytes(&self) -> usize {
         const LISTED_BYTES: usize = 32;
         match self {
@@ -140,34 +146,35 @@ impl Response {
     }
 }
 
-/// What is to be sent on a connection. `T` is what the caller has attached to the request.
+/// A message to send on a connection. `T` is the tag that the caller attached to the request.
 #[derive(Debug, Clone)]
 pub enum Output<T> {
     /// The result of the handshake. After a refusal the connection is closed.
     Connected(Result<Session, Refusal>),
-    /// A watch was triggered.
+    /// A watch event.
     Event {
-        /// The transaction; -1 if the client has missed it, and [`Read::SetWatches`] has found that
-        /// out.
+        /// The zxid of the change; -1 for a missed event that [`Read::SetWatches`] has detected.
         zxid: i64,
-        /// What has happened.
+        /// The type of the change.
         event: EventType,
-        /// To which znode.
+        /// The path of the znode that changed.
         path: Bytes,
     },
-    /// The response to the oldest request that has none yet.
+    /// The response to the connection's oldest outstanding request.
     Response {
-        /// What came with the request.
+        /// The tag that the caller attached to the request.
         tag: T,
-        /// The transaction of a write, or the last one that a read has seen.
+        /// For a write, the zxid of its transaction; for a read, the last zxid of the tree that it
+        /// was served from.
         zxid: i64,
-        /// The result.
+        /// The response, or ZooKeeper's error code.
         result: Result<Response, Code>,
     },
 }
 
 impl<T> Output<T> {
-    /// The size of the znodes that it keeps alive, whatever happens to them in the tree.
+    /// The size in bytes of the znodes that this output keeps alive, even if they are replaced or
+    /// deleted in the tree.
     pub fn pinned_bytes(&self) -> u64 {
         if let Output::Response { result: Ok(response), .. } = self {
             response.pinned_bytes()
@@ -176,7 +183,7 @@ impl<T> Output<T> {
         }
     }
 
-    /// An estimate of the work of encoding it, in bytes.
+    /// Estimates the work of encoding this output, in bytes.
     pub fn cost_bytes(&self) -> usize {
         QUEUED_BYTES
             + match self {

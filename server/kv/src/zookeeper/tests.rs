@@ -1,4 +1,4 @@
-//! The limits of a [`Processor`], which the simulator's few clients do not reach.
+//! Tests of the resource limits of a [`Processor`], which the simulator's few clients do not reach.
 
 use std::sync::Arc;
 

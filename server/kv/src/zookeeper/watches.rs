@@ -1,28 +1,30 @@
-//! The watches of all connections of a member. They are lost with their connection; the client sets
-//! them again.
+//! The ZooKeeper watches of all connections of a member. Watches end with their connection; the
+//! client sets them again when it reconnects.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tenure_store::znodes::{EventType, parent_path};
 
-/// The memory of a watch besides its path.
+/// Estimated memory overhead of a watch, excluding its path.
 const WATCH_BYTES: usize = 160;
 
-/// A set of kinds of watches. A connection has at most one watch of each kind on a path.
+/// A set of watch kinds. A connection has at most one watch of each kind on a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WatchKinds(u8);
 
 impl WatchKinds {
-    /// Triggered once, when the znode is created, changed or deleted.
+    /// A one-shot watch that triggers when the znode is created, changed or deleted.
     pub const DATA: WatchKinds = WatchKinds(1);
-    /// Triggered once, when its children change or it is deleted.
+    /// A one-shot watch that triggers when the znode's list of children changes, or the znode is
+    /// deleted.
     pub const CHILD: WatchKinds = WatchKinds(2);
-    /// Triggered by all of these, every time.
+    /// A watch that triggers on the events of both `DATA` and `CHILD`, and stays set afterwards.
     pub const PERSISTENT: WatchKinds = WatchKinds(4);
-    /// Triggered every time that it or a descendant is created, changed or deleted.
+    /// A persistent watch that triggers whenever the znode or one of its descendants is created,
+    /// changed or deleted.
     pub const RECURSIVE: WatchKinds = WatchKinds(8);
-    /// All four.
+    /// The set of all four kinds.
     pub const ANY: WatchKinds = WatchKinds(15);
 
     const ONE_SHOT: u8 = WatchKinds::DATA.0 | WatchKinds::CHILD.0;
@@ -44,11 +46,13 @@ struct OfConnection {
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Watches {
-    /// The connections that watch each path, ascending, with their kinds.
+    /// For each watched path, the ids of the watching connections in ascending order, each with its
+    /// `WatchKinds` bits.
     by_path: BTreeMap<Arc<[u8]>, Vec<(u64, u8)>>,
     by_connection: BTreeMap<u64, OfConnection>,
     count: usize,
-    /// Without any, the ancestors of a change need not be looked up.
+    /// The number of recursive watches. While it is zero, a change needs no lookup of the znode's
+    /// ancestors.
     recursive: usize,
 }
 
@@ -57,7 +61,7 @@ impl Watches {
         self.count
     }
 
-    /// How many connections have watches, and on how many paths.
+    /// Returns the number of connections that have watches, and the number of watched paths.
     pub(super) fn spread(&self) -> (usize, usize) {
         (
             self.by_connection.values().filter(|own| !own.paths.is_empty()).count(),
@@ -65,7 +69,7 @@ impl Watches {
         )
     }
 
-    /// The memory of a connection's watches.
+    /// The estimated memory of a connection's watches, in bytes.
     pub(super) fn bytes_of(&self, connection: u64) -> usize {
         self.by_connection.get(&connection).map_or(0, |own| own.bytes)
     }
@@ -82,7 +86,7 @@ impl Watches {
         self.set(connection, path, self.kinds(connection, path) & !kinds.0);
     }
 
-    /// Removes up to `count` watched paths of a connection, and returns whether that was all.
+    /// Removes a connection's watches on up to `count` paths, and returns whether it has finished.
     pub(super) fn remove_some(&mut self, connection: u64, count: usize) -> bool {
         for _ in 0..count {
             let Some(path) =
@@ -96,8 +100,11 @@ impl Watches {
         false
     }
 
-    /// The connections that get an event for a change, ascending, once for each watched path. Their
-    /// one-shot watches are used up.
+    /// Triggers the watches that match `event` on `path`, and removes the one-shot watches among
+    /// them.
+    ///
+    /// Returns the ids of the connections to notify, in ascending order. An id appears once for
+    /// each of its watched paths that matches.
     pub(super) fn trigger(&mut self, path: &[u8], event: EventType) -> Vec<u64> {
         let mut connections = Vec::new();
         let triggered = WatchKinds::triggered_by(event);

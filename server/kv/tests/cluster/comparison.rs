@@ -1,4 +1,4 @@
-//! Members compare their states, and one that differs stops.
+//! Members compare their state hashes, and a member whose state has diverged stops.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -9,7 +9,7 @@ use tenure_store::{Alarm, AlarmKind};
 
 use crate::harness::Cluster;
 
-/// Members that compare their states often.
+/// Options with which members compare their state hashes every eight entries.
 fn options() -> Options {
     Options { compare_entries: 8, ..Options::default() }
 }
@@ -45,7 +45,7 @@ fn a_diverged_member_is_reported_in_an_alarm_and_stops() {
     let mut cluster = Cluster::new(options());
     let leader = cluster.await_leader();
     let other = leader % 3 + 1;
-    // As if the state of this follower were another one.
+    // Simulate a diverged follower by intercepting its hash and inverting it.
     let captured = Rc::new(RefCell::new(Vec::new()));
     let kept = captured.clone();
     cluster.network = Box::new(move |from, _, message| match message {
@@ -61,14 +61,14 @@ fn a_diverged_member_is_reported_in_an_alarm_and_stops() {
     cluster.run_until("it stops", |cluster| {
         cluster.members[&other].replica.halt() == Some(Halt::Diverged)
     });
-    // The others go on, and name it.
+    // The other members continue, and have an alarm that names the diverged member.
     put_some(&mut cluster, leader);
     for (number, member) in cluster.members.iter().filter(|(number, _)| **number != other) {
         let alarms: Vec<Alarm> = member.replica.store().alarms().collect();
         assert_eq!(alarms, [Alarm { kind: AlarmKind::Diverged, member: other }], "at {number}");
         assert_eq!(member.replica.halt(), None, "{number}");
     }
-    // Starting it again does not help.
+    // The diverged member stops again after a restart.
     cluster.restart(other);
     cluster.run_until("it stops again", |cluster| {
         cluster.members[&other].replica.halt() == Some(Halt::Diverged)

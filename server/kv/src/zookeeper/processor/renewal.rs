@@ -5,10 +5,11 @@ use tenure_store::znodes::{TreeCommand, grace_us};
 
 use super::{Connection, Processor};
 
-/// How many sessions one command renews. It shares a lane with heartbeats.
+/// Maximum number of sessions that one command renews. The command shares the urgent lane with
+/// heartbeats, so it must stay small.
 const MAX_SESSIONS: usize = 8 << 10;
 
-/// A renewal of the sessions of some connections that is not certain yet.
+/// A session renewal for a set of connections that has been requested, but not confirmed yet.
 #[derive(Debug, Clone)]
 pub struct Renewal {
     since: Time,
@@ -16,8 +17,8 @@ pub struct Renewal {
 }
 
 impl<T> Connection<T> {
-    /// Whether no entry up to this time can have ended its session. The grace period is the margin
-    /// for the drift of clocks.
+    /// Whether the connection is open, and no entry up to `now` can have expired its session. The
+    /// grace period serves as the margin for clock drift.
     fn is_alive_at(&self, now: Time) -> bool {
         let lasts_us = self.session.map_or(0, |session| u64::from(session.timeout_ms) * 1000);
         !self.is_closed && now.since_us(self.renewed_at) < lasts_us
@@ -25,10 +26,12 @@ impl<T> Connection<T> {
 }
 
 impl<T> Processor<T> {
-    /// The renewal for the connections whose oldest request has waited long, and for nothing but
-    /// that. The caller should ask several times a second, pass the command to
-    /// [`extend_timers`](tenure_replica::Replica::extend_timers), and
-    /// [report](Processor::on_renewed) if that succeeds.
+    /// Returns a renewal for the connections whose oldest request has waited too long, and needs
+    /// only a session renewal to be served. Returns `None` if there are no such connections.
+    ///
+    /// The caller should call this several times a second, pass the command to
+    /// [`extend_timers`](tenure_replica::Replica::extend_timers), and call
+    /// [`Processor::on_renewed`] if that succeeds.
     pub fn overdue_renewal(&self, now: Time) -> Option<(Renewal, TreeCommand)> {
         let overdue = |(&id, connection): (&u64, &Connection<T>)| {
             let in_flight = connection.in_flight?;
@@ -45,7 +48,8 @@ impl<T> Processor<T> {
             .then_some((Renewal { since: now, connections }, TreeCommand::Renew(sessions)))
     }
 
-    /// Reports that a renewal was confirmed.
+    /// Records that `renewal` was confirmed, so that its connections can serve local reads again. A
+    /// connection whose session may have expired in the meantime is skipped.
     pub fn on_renewed(&mut self, now: Time, renewal: Renewal) {
         for id in renewal.connections {
             if let Some(connection) = self.connections.get_mut(&id).filter(|it| it.is_alive_at(now))
@@ -56,8 +60,10 @@ impl<T> Processor<T> {
         }
     }
 
-    /// The proposal of a connection has failed. That closes it, unless nothing depends on the entry
-    /// and the session is being renewed without it.
+    /// Handles the failure of the proposal of connection `id` by closing the connection.
+    ///
+    /// The connection stays open if the entry had no writes, and a later [`Renewal`] has renewed
+    /// the session.
     pub fn on_failure(&mut self, id: u64) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let renewed_at = connection.renewed_at;
@@ -90,8 +96,8 @@ mod tests {
         processor.advance(&store.take_outcome(), store.tree().clone());
     }
 
-    /// A session of 4 s that has begun at 0, and has sent these requests at 2 s. Their entry is not
-    /// applied.
+    /// Sets up a session with a timeout of 4 s that connects at time 0 and sends `requests` at 2 s.
+    /// The returned command for these requests has not been applied.
     fn stalled(requests: &[Request]) -> (Store, Processor<()>, TreeCommand) {
         let mut store = Store::new();
         let mut processor = Processor::new(store.tree().clone(), false);
@@ -112,7 +118,8 @@ mod tests {
         (store, processor, command)
     }
 
-    /// Returns how many responses a renewal has led to.
+    /// Requests a renewal at `from_ms`, confirms it at `to_ms`, and returns the number of resulting
+    /// responses.
     fn renew(processor: &mut Processor<()>, from_ms: u64, to_ms: u64) -> usize {
         let (renewal, _) = processor.overdue_renewal(at(from_ms)).expect("a ping waits");
         processor.on_renewed(at(to_ms), renewal);
