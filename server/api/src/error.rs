@@ -1,14 +1,16 @@
-//! The one table of errors: what a client of etcd v3 receives when a request fails.
+//! The errors that a client of etcd v3 receives when a request fails, in one table.
 //!
 //! Clients distinguish errors by the text, not only by the code (clientv3 looks up the whole text
-//! in a map, others search for parts of it), so both are exactly etcd's. Clients retry a write that
-//! is refused with [`ApiError::LeaderChanged`] or [`ApiError::NoLeader`]: use these two only if the
-//! write was certainly not executed, and a timeout or [`ApiError::Stopped`] if that is not known.
+//! in a map, other clients search for substrings), so both are exactly etcd's. Clients retry a
+//! write that fails with [`ApiError::LeaderChanged`] or [`ApiError::NoLeader`]. Use these two
+//! errors only if the write was certainly not executed; if its outcome is unknown, use a timeout or
+//! [`ApiError::Stopped`].
 //!
-//! Texts that begin with `tenure: ` are ours, for conditions in which etcd does not answer at all.
+//! Texts that begin with `tenure: ` are Tenure's own, for conditions in which etcd does not respond
+//! at all.
 //!
-//! Source: etcd 3.7.3, `api/v3rpc/rpctypes/error.go`; `tests/etcd_3_7_3_errors.tsv` was taken from
-//! there.
+//! Source: etcd 3.7.3, `api/v3rpc/rpctypes/error.go`, from which `tests/etcd_3_7_3_errors.tsv` was
+//! extracted.
 
 use tonic::{Code, Status};
 
@@ -25,7 +27,7 @@ macro_rules! table {
         }
 
         impl ApiError {
-            /// All errors.
+            /// All variants of this error.
             pub const ALL: &[Self] = &[$(Self::$variant),+];
 
             /// The gRPC status code.
@@ -35,7 +37,7 @@ macro_rules! table {
                 }
             }
 
-            /// The text, which clients match on.
+            /// The error message. Clients match on this exact text.
             pub const fn message(self) -> &'static str {
                 match self {
                     $(Self::$variant => $message,)+
@@ -138,7 +140,8 @@ table! {
 }
 
 impl ApiError {
-    /// The error with this text, if it is one of etcd's; clients use it for a received status.
+    /// Returns the error with exactly this message, if there is one. Clients use it to classify a
+    /// received status.
     pub fn from_message(message: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|error| error.message() == message)
     }
@@ -150,17 +153,18 @@ impl From<ApiError> for Status {
     }
 }
 
-/// The response metadata key for a detailed reason, if etcd's text is not specific enough. The text
-/// itself remains etcd's, since clients match it exactly.
+/// The response metadata key for a detailed reason, used where etcd's error text is not specific
+/// enough. The text itself cannot be extended, since clients match it exactly.
 pub const REASON: &str = "tenure-reason";
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// One line per error: its name in etcd, code, text.
+    /// etcd's error table, one line per error: name, code and text, separated by tabs.
     const OF_ETCD: &str = include_str!("../tests/etcd_3_7_3_errors.tsv");
-    /// Errors that etcd sends without a name in its table (`server/etcdserver/api/v3rpc`).
+    /// The code and text of errors that etcd sends but does not list in its table
+    /// (`server/etcdserver/api/v3rpc`).
     const UNNAMED: [(&str, &str); 3] = [
         ("Unimplemented", "RangeStream does not support custom sort orders"),
         ("Unimplemented", "RangeStream does not support revision filters"),

@@ -1,12 +1,12 @@
 //! The generated code: messages, clients and services of etcd v3, from `proto/`.
 
-/// The key-value pair (`mvccpb`).
+/// Key-value pairs and watch events (`mvccpb`).
 #[allow(missing_docs, unreachable_pub, unused_qualifications, clippy::pedantic)]
 pub mod mvccpb {
     include!("generated/mvccpb.rs");
 }
 
-/// Users' permissions (`authpb`).
+/// Permissions and user options (`authpb`).
 #[allow(missing_docs, unreachable_pub, unused_qualifications, clippy::pedantic)]
 pub mod authpb {
     include!("generated/authpb.rs");
@@ -18,13 +18,13 @@ pub mod etcdserverpb {
     include!("generated/etcdserverpb.rs");
 }
 
-/// Locks (`v3lockpb`).
+/// The Lock service and its messages (`v3lockpb`).
 #[allow(missing_docs, unreachable_pub, unused_qualifications, clippy::pedantic)]
 pub mod v3lockpb {
     include!("generated/v3lockpb.rs");
 }
 
-/// Elections (`v3electionpb`).
+/// The Election service and its messages (`v3electionpb`).
 #[allow(missing_docs, unreachable_pub, unused_qualifications, clippy::pedantic)]
 pub mod v3electionpb {
     include!("generated/v3electionpb.rs");

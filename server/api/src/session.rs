@@ -1,36 +1,37 @@
 //! Exactly-once writes: the gRPC metadata that a client adds to etcd's requests.
 //!
-//! A put, a delete, a transaction, or the grant or revocation of a lease, whose call carries
-//! [`SESSION`] and [`SERIAL`] can be retried until it gets a response. Other servers, such as etcd,
-//! ignore both keys.
+//! A write whose call carries [`SESSION`] and [`SERIAL`] can safely be retried until it gets a
+//! response. This applies to puts, deletes, transactions, and lease grants and revocations. Other
+//! servers, such as etcd, ignore both keys.
 
 use tonic::{Code, Status};
 
 /// The metadata key for the session: its lease id, in hexadecimal.
 pub const SESSION: &str = "tenure-session";
-/// The metadata key for the serial number of a write in its session. It starts at 1, and a retry
-/// keeps its number.
+/// The metadata key for the serial number of a write in its session, in decimal. Serial numbers
+/// start at 1, and a retry has the same number as the original write.
 pub const SERIAL: &str = "tenure-serial";
-/// The metadata key for the revision after the write, sent with [`SessionError::ResponseNotKept`].
+/// The response metadata key for the store's revision after the write, sent with
+/// [`SessionError::ResponseNotKept`].
 pub const REVISION: &str = "tenure-revision";
 
-/// Why a write in a session was rejected. etcd's clients never see these errors, as they do not use
+/// An error of a write in a session. etcd's clients never see these errors, as they do not use
 /// sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SessionError {
-    /// The lease does not exist, or has ended. Whether the write was executed before is not known
-    /// any more.
+    /// The session's lease does not exist, or has ended. The server no longer knows whether an
+    /// earlier attempt of the write was executed.
     #[error("tenure: session not found")]
     NotFound,
     /// The session or serial number in the metadata is invalid, or this kind of request cannot be
     /// made in a session.
     #[error("tenure: invalid session or serial number")]
     Invalid,
-    /// The session has made too many writes since this one: the server no longer has its result.
+    /// The session has made so many later writes that the server no longer has this write's result.
     #[error("tenure: serial number is too old")]
     TooOld,
-    /// The write was executed, but its response was too large to cache. [`REVISION`] has its
-    /// revision.
+    /// The write was executed, but its response was too large to cache. The metadata key
+    /// [`REVISION`] has the revision after the write.
     #[error("tenure: already done, the response was not kept")]
     ResponseNotKept,
     /// The limit on cached responses, across all sessions, is reached.
@@ -39,7 +40,7 @@ pub enum SessionError {
 }
 
 impl SessionError {
-    /// All errors.
+    /// All variants of this error.
     pub const ALL: [SessionError; 5] = [
         Self::NotFound,
         Self::Invalid,
@@ -59,7 +60,7 @@ impl SessionError {
         }
     }
 
-    /// The error that a status stands for, if it is one of these.
+    /// Returns the session error that `status` represents, or `None` for any other status.
     pub fn of(status: &Status) -> Option<SessionError> {
         Self::ALL.into_iter().find(|error| error.to_string() == status.message())
     }

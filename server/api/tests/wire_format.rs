@@ -1,6 +1,6 @@
-//! The .proto files agree with etcd's: every declared message and service has all of its fields and
-//! calls, with etcd's numbers, names and types. `etcd_3_7_3_fields.tsv` was extracted from etcd's
-//! own files.
+//! Checks that the .proto files agree with etcd's: every declared message and service has all of
+//! its fields and methods, with etcd's numbers, names and types. `etcd_3_7_3_fields.tsv` was
+//! extracted from etcd's own files.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,8 @@ use prost_types::{
 
 const OF_ETCD: &str = include_str!("etcd_3_7_3_fields.tsv");
 
-/// The lines of one message, enum or service, by its name.
+/// A map from the name of a message, enum or service to its fields, values or methods, each as a
+/// line of text.
 type Declarations = BTreeMap<String, BTreeSet<String>>;
 
 fn of_etcd() -> Declarations {
@@ -28,7 +29,7 @@ fn of_ours() -> Declarations {
     let files = prost_types::FileDescriptorSet::decode(tenure_api::DESCRIPTORS)
         .expect("they are generated");
     let mut declarations = Declarations::new();
-    // The table has what these two files declare.
+    // The recorded table covers only these two files.
     for file in files.file.iter().filter(|file| ["rpc.proto", "kv.proto"].contains(&file.name())) {
         file.message_type.iter().for_each(|message| add_message(&mut declarations, "", message));
         file.enum_type.iter().for_each(|values| add_enum(&mut declarations, "", values));

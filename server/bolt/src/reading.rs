@@ -1,4 +1,4 @@
-//! Reads a bucket of a file whose bytes may be anything.
+//! Reads buckets from an untrusted file: corrupt input never causes a panic.
 
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -9,32 +9,32 @@ use crate::{
     BRANCH, ELEMENT_BYTES, HEADER_BYTES, IS_BUCKET, LEAF, MAGIC, PAGE_BYTES, VERSION, checksum,
 };
 
-/// A tree of more levels than any file can need.
+/// Maximum depth of a tree. No valid file needs as many levels.
 const MAX_DEPTH: usize = 32;
 
-/// A page with its overflow is no longer than this: it has two pairs or a few more, and no request
-/// is nearly as large.
+/// Maximum size of a page with its overflow pages. A page overflows only to hold two or a few more
+/// large pairs, and no request is nearly this large.
 const MAX_PAGE_BYTES: usize = 1 << 30;
 
 /// The file is not a bbolt database, or is corrupt.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BoltError {
-    /// Neither of the two first pages describes a database.
+    /// Neither of the first two pages is a valid meta page.
     #[error("not a bbolt database, or a corrupt one")]
     NoMeta,
-    /// A page is not where it should be, or not what it should be.
+    /// The page with this id is outside the database, or has invalid contents.
     #[error("page {0} is damaged")]
     Page(u64),
-    /// The file is shorter than the database in it.
+    /// The file is shorter than the size that its meta page states, which is given here in bytes.
     #[error("the file is truncated: it should have {0} bytes")]
     CutOff(u64),
 }
 
 /// The bytes of a database, in memory or in a file of any size.
 pub trait Source {
-    /// How many there are.
+    /// The total length, in bytes.
     fn len_bytes(&self) -> u64;
-    /// Some of them; none if they cannot be read.
+    /// Reads `len` bytes at `offset`. Returns `None` if they cannot all be read.
     fn read_at(&self, offset: u64, len: usize) -> Option<Bytes>;
 }
 
@@ -59,16 +59,29 @@ impl Source for fs::File {
     }
 }
 
-/// The flags, the key and the value of an element, and where the value is in the file.
+/// A callback for each leaf element. Its arguments are the flags, the key, the value, and the
+/// value's offset in the file.
 type Take<'a> = &'a mut dyn FnMut(u32, Bytes, Bytes, u64);
 
-/// The length of the database: what follows does not belong to it.
+/// Returns the length of the database in bytes. The file may be longer: a snapshot ends with a
+/// checksum.
+///
+/// # Errors
+///
+/// Fails if the file has no valid meta page, or is truncated.
 pub fn len_bytes(file: &dyn Source) -> Result<u64, BoltError> {
     Ok(Pages::open(file)?.len_bytes)
 }
 
-/// Gives the name of each bucket to `take`, by itself and then with each of its pairs, in the order
-/// of the names and the keys. What was taken before an error must not be used.
+/// Visits all buckets in name order, and their pairs in key order.
+///
+/// For each bucket, `take` is called with the bucket's name and `None`, and then with the name and
+/// each pair.
+///
+/// # Errors
+///
+/// Fails if the file is corrupt or truncated. The caller must then discard everything that `take`
+/// has received.
 pub fn read_all(
     file: &dyn Source,
     mut take: impl FnMut(&Bytes, Option<(Bytes, Bytes)>),
@@ -90,8 +103,13 @@ pub fn read_all(
     Ok(())
 }
 
-/// Gives all pairs of a bucket to `take`, in the order of the keys; none if there is no such
-/// bucket. What was taken before an error must not be used.
+/// Calls `take` with each key and value of a bucket, in key order. A missing bucket is treated as
+/// empty.
+///
+/// # Errors
+///
+/// Fails if the file is corrupt or truncated. The caller must then discard everything that `take`
+/// has received.
 pub fn read(
     file: &dyn Source,
     bucket: &str,
@@ -137,8 +155,10 @@ fn u64_at(bytes: &[u8], at: usize) -> Option<u64> {
 }
 
 impl<'a> Pages<'a> {
-    /// Finds the newer of the valid metas. The second one is at the end of the first page, whose
-    /// size only the first one says.
+    /// Opens a database at the newest of its valid meta pages.
+    ///
+    /// The offset of the second meta page depends on the page size, and the first meta page, which
+    /// states that size, may be corrupt. So every supported page size is tried.
     fn open(file: &'a dyn Source) -> Result<Pages<'a>, BoltError> {
         let sizes = [PAGE_BYTES, 1 << 13, 1 << 14, 1 << 15, 1 << 16];
         let starts = [0].into_iter().chain(sizes);
@@ -159,8 +179,9 @@ impl<'a> Pages<'a> {
         Ok(Pages { file, page_bytes, len_bytes, root })
     }
 
-    /// The pairs of a bucket, from the value that describes it. Those of a small one stand in the
-    /// value itself.
+    /// Visits the pairs of a bucket, given the bucket's value in the root tree and the file offset
+    /// of that value. A small bucket has no pages of its own: its leaf is stored inline in the
+    /// value.
     fn walk_bucket(
         &self,
         (bucket, offset): &(Bytes, u64),
@@ -178,8 +199,10 @@ impl<'a> Pages<'a> {
         }
     }
 
-    /// Visits a tree. `seen` counts the bytes of its pages, which cannot be more than those of the
-    /// file: in a damaged one, pages may overlap, or be a circle.
+    /// Visits the pairs of the tree whose root is page `id`.
+    ///
+    /// `seen` sums up the bytes of the visited pages. The walk fails if the sum exceeds the size of
+    /// the database, since the pages of a corrupt file may overlap or form a cycle.
     fn walk(
         &self,
         id: u64,
@@ -208,7 +231,8 @@ impl<'a> Pages<'a> {
         }
     }
 
-    /// A page with those that belong to it.
+    /// Reads a page together with its overflow pages. Returns `None` if the page is invalid or
+    /// unreadable.
     fn page(&self, id: u64) -> Option<Bytes> {
         let start =
             id.checked_mul(self.page_bytes as u64).filter(|&start| start < self.len_bytes)?;
@@ -227,8 +251,10 @@ fn kind_and_count(page: &[u8]) -> Option<(u16, usize)> {
     Some((word as u16, (word >> 16) as usize))
 }
 
-/// Visits the pairs of a leaf; `None` if it is damaged. Pairs that overlap could be many times as
-/// large as their page.
+/// Visits the pairs of a leaf page. Returns `None` if the page is corrupt.
+///
+/// The total size of the pairs must not exceed that of the page: overlapping pairs could otherwise
+/// yield many times as much data.
 fn leaf(page: &Bytes, offset: u64, take: Take<'_>) -> Option<()> {
     let (kind, count) = kind_and_count(page)?;
     (kind == LEAF).then_some(())?;

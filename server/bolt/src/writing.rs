@@ -1,5 +1,5 @@
-//! Writes a whole file in one pass. The pages at its beginning say where the last ones are, so the
-//! trees are laid out twice: first without writing anything.
+//! Writes a whole file sequentially. The meta pages at its start refer to the root, which is
+//! written last, so the trees are laid out twice: the first pass only counts pages.
 
 use std::convert::Infallible;
 
@@ -10,20 +10,21 @@ use crate::{
     PAGE_BYTES, VERSION, checksum,
 };
 
-/// Pairs of keys and values, in the order of the keys.
+/// An iterator over key-value pairs, in key order.
 pub type Pairs = Box<dyn Iterator<Item = (Bytes, Bytes)>>;
 
 /// A bucket that is to be written.
 pub struct Bucket {
-    /// The name.
+    /// The bucket's name.
     pub name: &'static str,
-    /// Its pairs: the same ones at each call.
+    /// Returns the bucket's pairs. It is called once to lay out the file and again to write it, and
+    /// must yield the same keys and value lengths each time.
     pub pairs: Box<dyn Fn() -> Pairs + Send>,
 }
 
 /// A file that is to be written.
 pub struct File {
-    /// In the order of their names.
+    /// The buckets, sorted by name.
     buckets: Vec<Bucket>,
     root: u64,
     pages: u64,
@@ -38,12 +39,16 @@ impl File {
         File { buckets, root, pages: layout.next }
     }
 
-    /// The length of the file.
+    /// The length of the file, in bytes.
     pub fn len_bytes(&self) -> u64 {
         self.pages * PAGE_BYTES as u64
     }
 
-    /// Writes the file: `sink` gets one page after the other, some of them longer than others.
+    /// Writes the file by passing each page, together with its overflow pages, to `sink`.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first error of `sink`.
     pub fn write<E>(&self, mut sink: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
         for transaction in [0, 1] {
             sink(&self.meta(transaction))?;
@@ -72,7 +77,7 @@ impl File {
     }
 }
 
-/// A page with its header, filled up with zeros.
+/// Encodes a page with its header, padded with zeros to a multiple of the page size.
 fn page(id: u64, kind: u16, count: usize, contents: &[u8]) -> Vec<u8> {
     let length = (HEADER_BYTES + contents.len()).next_multiple_of(PAGE_BYTES);
     let overflow = (length / PAGE_BYTES - 1) as u32;
@@ -86,19 +91,20 @@ fn page(id: u64, kind: u16, count: usize, contents: &[u8]) -> Vec<u8> {
     page
 }
 
-/// Gives out pages in the order of their numbers.
+/// Assigns consecutive ids to pages, and passes them to a sink in that order.
 struct Pages<S> {
     next: u64,
     sink: S,
 }
 
-/// What is being gathered for one page.
+/// The elements that have been collected for one branch or leaf page.
 #[derive(Default)]
 struct Gathered {
-    /// The first key.
+    /// The key of the first element.
     first: Bytes,
     count: usize,
-    /// The elements, with the positions of their data in `data`; these become positions from the
+    /// The elements: flags, position, key length and value length, and for a branch the child's
+    /// page id. A position is an offset into `data`, until `contents` makes it relative to its
     /// element.
     elements: Vec<([u32; 4], u64)>,
     data: Vec<u8>,
@@ -148,19 +154,20 @@ impl Gathered {
 }
 
 impl<E, S: FnMut(&[u8]) -> Result<(), E>> Pages<S> {
-    /// Writes all buckets, then the tree of their names; returns its root.
+    /// Writes all buckets, and then the tree of their names. Returns the id of that tree's root
+    /// page.
     fn buckets(&mut self, buckets: &[Bucket]) -> Result<u64, E> {
         let mut roots = Vec::new();
         for bucket in buckets {
             let root = self.tree((bucket.pairs)(), 0)?;
-            // The root, and a sequence number that nothing uses.
+            // A bucket's value is its root page and a sequence number, which is unused.
             let value = [root.to_le_bytes(), [0; 8]].concat();
             roots.push((Bytes::from_static(bucket.name.as_bytes()), Bytes::from(value)));
         }
         self.tree(Box::new(roots.into_iter()), IS_BUCKET)
     }
 
-    /// Writes a tree from its leaves to its root, which it returns.
+    /// Writes a tree bottom-up, and returns the id of its root page.
     fn tree(&mut self, pairs: Pairs, flags: u32) -> Result<u64, E> {
         let mut level = Vec::new();
         let mut gathered = Gathered::default();
@@ -175,8 +182,8 @@ impl<E, S: FnMut(&[u8]) -> Result<(), E>> Pages<S> {
             let mut above = Vec::new();
             let mut gathered = Gathered::default();
             for (remaining, (key, child)) in (1..=level.len()).rev().zip(level) {
-                // A branch has two children at least, however long their keys are: otherwise the
-                // levels would not shrink, and bbolt could not rebalance it.
+                // A branch has at least two children, however long their keys are: otherwise the
+                // levels would not shrink, and bbolt could not rebalance the branch.
                 if gathered.is_full(&key, &[]) && gathered.count >= 2 && remaining >= 2 {
                     above.push(self.put(BRANCH, std::mem::take(&mut gathered))?);
                 }
@@ -188,7 +195,7 @@ impl<E, S: FnMut(&[u8]) -> Result<(), E>> Pages<S> {
         Ok(level[0].1)
     }
 
-    /// Writes a page; returns its first key and its number.
+    /// Writes a page, and returns its first key and its id.
     fn put(&mut self, kind: u16, gathered: Gathered) -> Result<(Bytes, u64), E> {
         let id = self.next;
         let page = page(id, kind, gathered.count, &gathered.contents(kind));

@@ -1,5 +1,5 @@
-//! What is written is read again, and a damaged file is an error or has other pairs, but never a
-//! panic.
+//! Written files read back unchanged. Reading a corrupt file returns an error or different pairs,
+//! but never panics.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -79,7 +79,7 @@ proptest! {
             file[place] = byte;
         }
         let file = Bytes::from(file);
-        // The keys may repeat now.
+        // Not `pairs`, which asserts that keys are unique: corruption may have duplicated some.
         let _ = read(&file, "first", |_, _| ());
         let mut given_bytes = 0;
         let _ = read_all(&file, |_, pair| given_bytes += pair.map_or(0, |(key, value)| key.len() + value.len()));
@@ -88,14 +88,14 @@ proptest! {
     }
 }
 
-/// All values are made to last until the end of their page: together they are then far larger than
-/// the file.
+/// Extends every value to the end of its page, so that the values together are far larger than the
+/// file.
 #[test]
 fn overlapping_pairs_are_reported_as_corruption() {
     let pairs = (0..30_u8).map(|number| (vec![number], vec![7; 100]));
     let mut file = written(&pairs.collect(), &Contents::new()).to_vec();
-    // A page has its kind and the number of its elements at 8, the elements from 16 on: flags,
-    // position, lengths of key and value.
+    // A page has its kind and element count at offset 8, and its elements from offset 16. Each
+    // element has flags, a position, and the lengths of the key and the value.
     let mut pages = file.chunks_exact_mut(4096);
     let page = pages.find(|page| page[8..12] == [2, 0, 30, 0]).expect("the leaf of the pairs");
     for element in (16..).step_by(16).take(30) {

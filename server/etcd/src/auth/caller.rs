@@ -1,8 +1,10 @@
-//! Which user a request comes from: the token in its metadata, or else the client's certificate.
+//! Identifies the user of a request: by the token in its metadata, or else by the client's
+//! certificate.
 //!
-//! A client decides how long its request takes to arrive, and how long a stream stays open. So the
-//! check of the headers only rejects unauthenticated clients cheaply. It is repeated when the
-//! request has arrived, and for each request of a stream.
+//! A client decides how long its request takes to arrive, and how long a stream stays open, so its
+//! credentials may expire in the meantime. The check of the headers therefore only rejects
+//! unauthenticated clients cheaply. It is repeated when the request has arrived, and for each
+//! request of a stream.
 
 use std::sync::Arc;
 
@@ -18,11 +20,11 @@ use crate::convert::{as_etcd, rejected, to_status};
 use crate::grpc::compat;
 use crate::methods::{Method, Rule};
 
-/// The common name in the client's certificate, as an extension of its requests.
+/// The common name in the client's certificate, stored as an extension of each request.
 #[derive(Clone)]
 pub(crate) struct CommonName(pub(crate) Arc<str>);
 
-/// What a client has presented with a call.
+/// The token and the certificate name that a client has presented with a call.
 pub(crate) struct Credentials {
     token: Option<HeaderValue>,
     common_name: Option<Arc<str>>,
@@ -30,19 +32,20 @@ pub(crate) struct Credentials {
 
 impl Credentials {
     pub(crate) fn new(headers: &HeaderMap, common_name: Option<Arc<str>>) -> Credentials {
-        // As in etcd: a gRPC gateway marks its calls, so that its callers do not get the user of
-        // its certificate.
+        // As in etcd: a gRPC gateway marks the calls that it forwards, so that its clients are not
+        // authenticated by the gateway's own certificate.
         let common_name = common_name.filter(|_| !headers.contains_key("grpcgateway-accept"));
         Credentials { token: token(headers).cloned(), common_name }
     }
 
-    /// Those of a request that a handler has received.
+    /// Extracts the credentials from a request that a handler has received.
     pub(crate) fn of<T>(request: &Request<T>) -> Credentials {
         let common_name = request.extensions().get::<CommonName>().map(|name| name.0.clone());
         Credentials::new(request.metadata().as_ref(), common_name)
     }
 
-    /// The caller that they identify now. Fails if the token is invalid or has expired.
+    /// Returns the caller that these credentials identify at present, or `None` for an anonymous
+    /// caller. Fails if the token is invalid or has expired.
     pub(crate) async fn caller(&self, service: &Service) -> Result<Option<Caller>, Error> {
         let Some(text) = &self.token else {
             let name = self.common_name.as_deref().filter(|_| service.is_auth_enabled());
@@ -55,7 +58,7 @@ impl Credentials {
         service.caller_of_token(text).await
     }
 
-    /// The service in the name of that caller.
+    /// Returns a handle to the service that acts for the caller whom these credentials identify.
     pub(crate) async fn apply_to(&self, service: &Service) -> Result<Service, Error> {
         Ok(service.with_caller(self.caller(service).await?.map(Arc::new)))
     }
@@ -66,14 +69,17 @@ fn token(headers: &HeaderMap) -> Option<&HeaderValue> {
     headers.get(TOKEN).or_else(|| headers.get(header::AUTHORIZATION))
 }
 
-/// Whether there is nobody to identify: users are known to be disabled, and no token says that they
-/// may be enabled by now.
+/// Whether a call needs no identification: authentication is known to be disabled, and the call has
+/// no token, which would suggest that authentication has been enabled since.
 pub(crate) fn is_anybody(service: &Service, headers: &HeaderMap) -> bool {
     service.knows_users() && !service.is_auth_enabled() && token(headers).is_none()
 }
 
-/// The caller of a gRPC call, if it has shown a token. Refuses a call that its caller may not make,
-/// whatever the request says.
+/// Identifies the caller of a gRPC call, and applies the method's access rule.
+///
+/// Returns `None` for an anonymous caller, and for a method that needs no authentication. Fails if
+/// the caller may not use the method at all; checks that depend on the request are left to the
+/// handler.
 pub(crate) async fn identify(
     service: &Service,
     path: &str,
@@ -93,15 +99,16 @@ pub(crate) async fn identify(
             Err(error) if name == WATCH && error == Error::INVALID_TOKEN => None,
             caller => caller.map_err(to_status)?,
         };
-        // An anonymous call is refused before its request is read. (A watch is created first, and
-        // then cancelled.)
+        // An anonymous call is rejected before its request is read. Watches are the exception:
+        // their stream opens, and each watch is then cancelled.
         let is_left_to_handler = rule == Rule::Request && (caller.is_some() || name == WATCH);
         if is_left_to_handler || !service.is_auth_enabled() {
             return Ok(caller);
         }
         let checker = |users: &Users| users.permit(caller.as_ref(), rule == Rule::Root);
         let mut permitted = checker(&service.users().borrow());
-        // This member may not know the latest changes of users.
+        // This member may lack the latest changes to users and roles, so check again after a
+        // linearizable read.
         if permitted.is_err()
             && let Ok(ReadPoint { state, .. }) = service.read().await
         {
@@ -110,7 +117,7 @@ pub(crate) async fn identify(
         permitted.map_err(|why| rejected(Rejection::User(why)))?;
         Ok(caller)
     };
-    // The services that etcd runs as clients of itself lose the code of an error.
+    // etcd implements these two services as clients of itself, so their errors lose the code.
     let is_of_claims = name.starts_with("v3lockpb.") || name.starts_with("v3electionpb.");
     identified.await.map_err(|status| if is_of_claims { as_etcd(status) } else { status })
 }

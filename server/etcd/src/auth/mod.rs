@@ -1,4 +1,4 @@
-//! Which user a gRPC call comes from, and whether it may be made.
+//! Authentication and authorization of gRPC calls.
 
 mod caller;
 mod ready;

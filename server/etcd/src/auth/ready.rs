@@ -1,6 +1,8 @@
-//! Holds calls back until this member can authorize them. Without a quorum it can still report its
-//! status and its members, if its log contains no change of users. If lost values keep it from
-//! catching up, it also lists its alarms.
+//! Delays calls until this member knows the users well enough to authorize them.
+//!
+//! Without a quorum, the member still serves its status and the member list, provided that its log
+//! contains no pending change of users. If lost values prevent it from catching up, it also lists
+//! its alarms.
 
 use std::time::Duration;
 
@@ -10,10 +12,10 @@ use tokio::time::timeout;
 
 use crate::methods::Kind;
 
-/// How long a call waits, as etcd's calls do at the most.
+/// Maximum time that a call waits. It equals etcd's request timeout.
 const MAX_WAIT: Duration = Duration::from_secs(7);
 
-/// Waits until this member can authorize the caller of a method.
+/// Waits until this member can authorize the caller of a method of this kind.
 pub(super) async fn wait(service: &Service, kind: Kind) -> Result<(), ApiError> {
     if service.knows_users() {
         return Ok(());
@@ -30,10 +32,10 @@ pub(super) async fn wait(service: &Service, kind: Kind) -> Result<(), ApiError> 
     {
         Ok(Ok(AuthReadiness::Yes)) => Ok(()),
         Ok(Ok(AuthReadiness::OfOwnLog | AuthReadiness::Blocked)) if is_status => Ok(()),
-        // Its handler refuses the actions that change something.
+        // The Alarm handler itself rejects the actions that change an alarm.
         Ok(Ok(AuthReadiness::Blocked)) if kind == Kind::Alarms => Ok(()),
         Ok(Err(_)) => Err(ApiError::Stopped),
-        // Clients retry a write only after etcd's own error.
+        // Clients retry a write only if it fails with one of etcd's own errors.
         Ok(Ok(_)) | Err(_) if !is_local => Err(ApiError::NoLeader),
         Ok(Ok(_)) | Err(_) => Err(ApiError::NotCaughtUp),
     }

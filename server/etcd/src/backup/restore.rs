@@ -1,6 +1,6 @@
-//! Reads a snapshot: a file of etcd's database, from etcd or from Tenure.
+//! Reads a snapshot file in the format of etcd's database, written by etcd or by Tenure.
 //!
-//! It may be larger than the memory. Large values stay in the file until the member's first
+//! The file may be larger than memory. Large values stay in the file until the member's first
 //! checkpoint copies them.
 
 use std::collections::BTreeMap;
@@ -26,69 +26,74 @@ use tenure_store::{
 
 use crate::backup::save::{Lease, Role, User, ZNODES_BUCKET};
 
-/// So many records keep all but large values in memory, as those of a small state do.
+/// The number of initial records whose values are loaded into memory unless they are large, as in a
+/// small state. Later records leave every movable value in the file.
 const SMALL_STATE_RECORDS: usize = 20_000;
-/// Half of the largest revision that a checkpoint may have.
+/// Maximum revision after `--bump-revision`: half of the largest revision that a checkpoint may
+/// have.
 const MAX_BUMPED_REVISION: i64 = 1 << 61;
-/// No cluster gets beyond this term.
+/// Maximum term in a snapshot. No real cluster reaches it, so a higher term is invalid.
 const MAX_TERM: u64 = 1 << 61;
 
-/// How to restore.
+/// Options for restoring a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub struct RestoreOptions {
-    /// Accept a file without a checksum: one that was copied from a data directory.
+    /// Whether to skip the verification of the checksum. A file that was copied from a data
+    /// directory has none.
     pub skips_hash_check: bool,
     /// Whether the cluster continues at the snapshot's revision, with its history, instead of
     /// [beginning a timeline](tenure_store::Store::begin_timeline). Clients may then see a revision
     /// twice.
     pub keeps_revisions: bool,
-    /// Whether leases can still be renewed. A client may then hold a lock that the snapshot lacks.
+    /// Whether restored leases can be renewed. If so, a client may keep holding a lock that the
+    /// snapshot does not contain.
     pub keep_leases: bool,
-    /// By how much the snapshot's revision is raised, before anything else.
+    /// The amount that is added to the snapshot's revision, before the other options are applied.
     pub bump_revision: u64,
-    /// Whether everything up to that revision counts as compacted, although the revisions are kept.
+    /// Whether the history is compacted up to the bumped revision, even with `keeps_revisions`.
     pub marks_compacted: bool,
 }
 
-/// Why a snapshot cannot be restored.
+/// An error from restoring a snapshot.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// The checksum at the end is not that of the file.
+    /// The checksum at the end of the file does not match its contents.
     #[error("the file is damaged: its checksum is wrong")]
     Checksum,
-    /// There is no checksum.
+    /// The file does not end with a checksum.
     #[error(
         "snapshot missing hash but --skip-hash-check=false: was the file copied from a data directory?"
     )]
     NoChecksum,
-    /// The disk has failed.
+    /// Reading the file has failed.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// The file is no database.
+    /// The file is not a valid bbolt database.
     #[error(transparent)]
     File(#[from] BoltError),
-    /// A record cannot be read.
+    /// A record cannot be decoded, or is invalid.
     #[error("a record in the bucket {bucket} is invalid")]
     Record {
-        /// The bucket.
+        /// The name of the bucket that contains the record.
         bucket: &'static str,
     },
-    /// The raised revision leaves no room for further ones.
+    /// The bumped revision is too high to leave room for later revisions.
     #[error(
         "--bump-revision is too large: the revision must stay at or below {MAX_BUMPED_REVISION}"
     )]
     Bump,
-    /// The keys could not have come about so.
+    /// The key records are inconsistent: no sequence of writes could have produced them.
     #[error("the keys are inconsistent: {0}")]
     Keys(CheckpointError),
 }
 
-/// The large values in a snapshot file.
+/// The large values that stay in a snapshot file, and are read on demand.
 #[derive(Debug)]
 struct LargeValues {
     file: File,
-    /// The offset and the length of each one's pair, ascending by revision.
+    /// The revision, file offset and length of each encoded pair whose value stays in the file, in
+    /// revision order.
     pairs: Vec<(Revision, u64, usize)>,
 }
 
@@ -113,7 +118,12 @@ impl ValueFile for LargeValues {
     }
 }
 
-/// The state in a snapshot file, and the term of the member that saved it.
+/// Reads a snapshot file. Returns its state, and the Raft term of the member that saved it.
+///
+/// # Errors
+///
+/// Fails if the file is unreadable or corrupt, if it lacks a required checksum, or if
+/// `bump_revision` is too large.
 pub fn read_snapshot(file: File, options: RestoreOptions) -> Result<(Kv, u64), RestoreError> {
     if !options.skips_hash_check {
         verify_checksum(&file)?;
@@ -131,14 +141,18 @@ pub fn read_snapshot(file: File, options: RestoreOptions) -> Result<(Kv, u64), R
     })?;
     let term = term.ok_or(RestoreError::Record { bucket: "meta" })?;
     let begins_timeline = !options.keeps_revisions;
-    // The history would be compacted in a moment.
+    // Beginning a timeline compacts the history anyway, so the history is not imported.
     let options =
         RestoreOptions { marks_compacted: options.marks_compacted || begins_timeline, ..options };
     Ok((load(file, options, Imported { tree, begins_timeline, ..Imported::default() })?, term))
 }
 
-/// The state in the database of an etcd member, with its alarms. The last entry in it has the index
-/// `applied_index`.
+/// Reads the state, including the alarms, from the database of an etcd member. `applied_index` is
+/// the index of the last log entry that was applied to the database.
+///
+/// # Errors
+///
+/// Fails if the file is unreadable or corrupt.
 pub fn read_database(file: File, applied_index: u64) -> Result<Kv, RestoreError> {
     let mut members = Vec::new();
     read(&file, "alarm", |key, _| members.push(AlarmMember::decode(key)))?;
@@ -148,12 +162,13 @@ pub fn read_database(file: File, applied_index: u64) -> Result<Kv, RestoreError>
             member.map_err(|_| RestoreError::Record { bucket: "alarm" })?;
         alarms.extend(alarm_of(member_id, alarm));
     }
-    // No write is lost in a migration.
+    // A migration loses no writes, so the leases need not be fenced.
     let options = RestoreOptions { keep_leases: true, ..RestoreOptions::default() };
     load(file, options, Imported { alarms, applied_index, ..Imported::default() })
 }
 
-/// The alarm that a member's id and an `AlarmType` stand for.
+/// Converts a member id and the number of an `AlarmType` to an alarm. Returns `None` for the type
+/// `NONE` and for unknown types.
 pub fn alarm_of(member: u64, alarm_type: i32) -> Option<Alarm> {
     let kind = match AlarmType::try_from(alarm_type).ok()? {
         AlarmType::None => return None,
@@ -209,7 +224,7 @@ fn load(file: File, options: RestoreOptions, rest: Imported) -> Result<Kv, Resto
 
 /// Verifies the checksum that follows the database.
 fn verify_checksum(file: &File) -> Result<(), RestoreError> {
-    // Databases consist of pages, so their length alone tells whether something follows.
+    // A database consists of whole pages, so the file's length shows whether a checksum follows.
     const SECTOR_BYTES: u64 = 512;
     let len = file.metadata()?.len();
     if len % SECTOR_BYTES != SHA256_OUTPUT_LEN as u64 {
@@ -228,7 +243,8 @@ fn verify_checksum(file: &File) -> Result<(), RestoreError> {
     if digest.finish().as_ref() == checksum { Ok(()) } else { Err(RestoreError::Checksum) }
 }
 
-/// A revision as etcd's keys have it, and whether it is that of a deletion.
+/// Decodes a key of etcd's `key` bucket. Returns the revision, and whether the record is a
+/// tombstone.
 fn revision(key: &[u8]) -> Option<(Revision, bool)> {
     let (main, rest) = key.split_first_chunk()?;
     let (sub, mark) = rest.strip_prefix(b"_")?.split_first_chunk()?;
@@ -249,7 +265,7 @@ fn record(key: &[u8], value: Bytes, is_small_state: bool) -> Option<(Revision, E
     // then on. As in etcd, it is kept as a put of the empty key, which no request can reach.
     let (create_revision, version) =
         if key.is_empty() { (mod_revision, 1) } else { (create_revision, version) };
-    // Copies: as slices they would keep their whole page in memory.
+    // The key and the value are copied: as slices they would keep their whole page in memory.
     let key = Bytes::copy_from_slice(&key);
     let value = if value.len() < LARGE_VALUE_BYTES
         && (is_small_state || !is_movable(value.len(), lease != 0))
@@ -262,7 +278,8 @@ fn record(key: &[u8], value: Bytes, is_small_state: bool) -> Option<(Revision, E
     Some((revision, Event { kind, kv }))
 }
 
-/// What a compaction leaves. etcd may not have finished the last one when the snapshot was made.
+/// Removes the records that a compaction at `compact_revision` deletes. etcd may not have finished
+/// its last compaction when the snapshot was taken.
 fn compacted(mut records: Vec<(Revision, Event)>, compact_revision: i64) -> Vec<(Revision, Event)> {
     let mut newest = BTreeMap::new();
     for (revision, event) in
@@ -279,7 +296,7 @@ fn compacted(mut records: Vec<(Revision, Event)>, compact_revision: i64) -> Vec<
     records
 }
 
-/// The leases, roles and users.
+/// Reads the leases, roles, users and authentication settings into `imported`.
 fn leases_and_users(file: &File, mut imported: Imported) -> Result<Imported, RestoreError> {
     for Lease { id, ttl_s, is_fenced, .. } in all(file, "lease")? {
         let lease = tenure_store::Lease::restored(id, ttl_s);
@@ -309,8 +326,8 @@ fn leases_and_users(file: &File, mut imported: Imported) -> Result<Imported, Res
     Ok(imported)
 }
 
-/// Before 3.7, etcd takes any bytes for a name. Each one that is not UTF-8 becomes a character of
-/// Unicode's last private use plane.
+/// Converts a user or role name to a string. Before 3.7, etcd accepts any bytes as a name; each
+/// byte that is not valid UTF-8 is mapped to a character in Unicode's last private use plane.
 fn escaped(name: &[u8]) -> String {
     let escape = |&byte: &u8| char::from_u32(0x10_0000 + u32::from(byte)).expect("a character");
     name.utf8_chunks()
@@ -318,7 +335,8 @@ fn escaped(name: &[u8]) -> String {
         .collect()
 }
 
-/// As in etcd, an unknown type allows nothing.
+/// Converts one of etcd's permissions to the store's form. As in etcd, a permission of an unknown
+/// type allows nothing.
 pub fn permission(
     authpb::Permission { perm_type, key, range_end }: authpb::Permission,
 ) -> Permission {
@@ -326,7 +344,7 @@ pub fn permission(
     Permission { reads: is(Type::Read), writes: is(Type::Write), key, range_end }
 }
 
-/// The messages in a bucket.
+/// Decodes every value in a bucket as a protobuf message.
 fn all<M: Message + Default>(file: &File, bucket: &'static str) -> Result<Vec<M>, RestoreError> {
     let mut messages = Vec::new();
     read(file, bucket, |_, value| messages.push(M::decode(value)))?;

@@ -1,7 +1,7 @@
-//! Snapshots that operators save: the state as a file of etcd's database, which `etcdutl` reads and
-//! etcd starts from.
+//! Writes the snapshots that operators save: the state in the format of etcd's database, which
+//! `etcdutl` can read and etcd can start from.
 //!
-//! The file is written while it is sent, from a state that nothing changes, so it takes little
+//! The file is generated from an immutable view of the state while it is sent, so it takes little
 //! memory, however slowly the client reads.
 
 use std::io;
@@ -29,17 +29,19 @@ use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 use crate::convert::{ReadValue, key_value, permission, to_status};
 use crate::version::STORAGE_VERSION;
 
-/// The length of a chunk of the file, as in etcd.
+/// The size of the chunks in which the file is sent, as in etcd.
 const CHUNK_BYTES: usize = 32 << 10;
 
-/// The bucket with the znodes, by their numbers.
+/// The name of the bucket that holds the records of the znode tree, keyed by consecutive numbers.
 pub(crate) const ZNODES_BUCKET: &str = "tenureZnodes";
 
-/// The chunks of a file.
+/// The response stream of the Snapshot call: the file in chunks.
 pub(crate) type SnapshotStream = ReceiverStream<Result<SnapshotResponse, Status>>;
 
-/// Begins to send a state. Until it is sent it keeps everything that was overwritten or deleted
-/// since, so the client must keep up a minimum rate.
+/// Starts a thread that sends `state` as a snapshot file, and returns the response stream.
+///
+/// Until it is sent, `state` retains everything that has been overwritten or deleted since. The
+/// transfer is therefore aborted if the client falls below a minimum rate.
 pub(crate) fn stream(
     pool: &BlockingPool,
     state: Snapshot,
@@ -56,7 +58,7 @@ pub(crate) fn stream(
         let send = |chunk: SnapshotResponse| {
             let bytes = chunk.blob.len();
             let deadline = timeout.deadline();
-            // A timer can only be made within the runtime.
+            // A timer can only be created within the runtime.
             let sent =
                 runtime.block_on(async { timeout_at(deadline, chunks.send(Ok(chunk))).await });
             let Ok(sent) = sent else {
@@ -68,7 +70,8 @@ pub(crate) fn stream(
             sent.map_err(|_| Error::Canceled)
         };
         if let Err(error) = write(&state, raft_term, read, send) {
-            // If the client is still there, it must not take what it has for everything.
+            // End the stream with an error, so that the client does not mistake a partial file for
+            // a complete one.
             final_status.send(Err(to_status(error)));
         }
         drop(permit);
@@ -77,7 +80,7 @@ pub(crate) fn stream(
     Ok(ReceiverStream::new(stream))
 }
 
-/// Sends the file in chunks, and then its checksum.
+/// Passes the snapshot file to `send` in chunks, followed by its SHA-256 checksum.
 pub(crate) fn write(
     state: &Snapshot,
     raft_term: u64,
@@ -114,7 +117,12 @@ pub(crate) fn write(
     send(Bytes::copy_from_slice(digest.finish().as_ref()), 0)
 }
 
-/// Writes the same file from the state of a member that does not run.
+/// Writes a snapshot file, as the Snapshot call does, from the state of a member that is not
+/// running.
+///
+/// # Errors
+///
+/// Fails if a value cannot be read from its file, or if writing to `out` fails.
 pub fn write_snapshot(state: &Snapshot, raft_term: u64, out: &mut dyn io::Write) -> io::Result<()> {
     let send = |chunk: SnapshotResponse| {
         out.write_all(&chunk.blob).map_err(|error| Error::Internal(error.to_string()))
@@ -128,8 +136,12 @@ fn read_offline() -> ReadValue {
     })
 }
 
-/// Writes the database of an etcd member. `own` may change the pairs of each bucket but that of the
-/// keys.
+/// Writes the database file of an etcd member, without znodes and without a checksum. `own` is
+/// called with the name and the pairs of each bucket except `key`, and may modify the pairs.
+///
+/// # Errors
+///
+/// Fails if a value cannot be read from its file, or if writing to `out` fails.
 pub fn write_database(
     state: &Snapshot,
     mut own: impl FnMut(&str, &mut Vec<(Bytes, Bytes)>),
@@ -155,12 +167,14 @@ pub fn write_database(
     })
 }
 
-/// The values for both passes over the records.
+/// Supplies the values that are on disk to the two passes over the records: layout and writing.
 struct ValueSource {
     read: ReadValue,
-    /// The first pass needs only their lengths, and gets zeros.
+    /// Whether the layout pass has finished. That pass needs only the lengths of the values, so it
+    /// gets zeros instead of reading them.
     is_laid_out: AtomicBool,
-    /// A read has failed. That value is zeros too, so its page must not be sent.
+    /// The error of the first failed read. The value is replaced by zeros, so its page must not be
+    /// sent.
     failure: OnceLock<Error>,
 }
 
@@ -173,14 +187,14 @@ impl ValueSource {
     }
 }
 
-/// `leasepb.Lease`.
+/// A record of the `lease` bucket: etcd's `leasepb.Lease`.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Lease {
     #[prost(int64, tag = "1")]
     pub(crate) id: i64,
     #[prost(int64, tag = "2")]
     pub(crate) ttl_s: i64,
-    /// 0 if the lease has all of its time left.
+    /// The remaining TTL in seconds, or 0 if the lease has its full TTL left.
     #[prost(int64, tag = "3")]
     pub(crate) remaining_s: i64,
     /// Whether the lease can no longer be renewed. etcd lacks this field, and ignores it.
@@ -188,7 +202,7 @@ pub(crate) struct Lease {
     pub(crate) is_fenced: bool,
 }
 
-/// `authpb.User`.
+/// A record of the `authUsers` bucket: etcd's `authpb.User`.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct User {
     #[prost(bytes = "bytes", tag = "1")]
@@ -201,7 +215,7 @@ pub(crate) struct User {
     pub(crate) options: Option<tenure_api::pb::authpb::UserAddOptions>,
 }
 
-/// `authpb.Role`.
+/// A record of the `authRoles` bucket: etcd's `authpb.Role`.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Role {
     #[prost(bytes = "bytes", tag = "1")]
@@ -210,16 +224,18 @@ pub(crate) struct Role {
     pub(crate) permissions: Vec<Permission>,
 }
 
-/// A revision as etcd's keys have it: the main revision, `_`, the position of the change within it.
+/// Encodes a revision as a key of etcd's `key` bucket: the main revision, `_`, and the
+/// sub-revision.
 fn revision_key(revision: Revision) -> Vec<u8> {
     [&revision.main.to_be_bytes()[..], b"_", &u64::from(revision.sub).to_be_bytes()].concat()
 }
 
-/// The key and the value of a change. A deleted key is marked with a `t`, for tombstone.
+/// Encodes a put or a deletion as a pair of the `key` bucket. The key of a deletion ends with `t`,
+/// for tombstone.
 fn change((revision, event): (Revision, Event), values: &ValueSource) -> (Bytes, Bytes) {
     let mut key = revision_key(revision);
     let pair = match event.kind {
-        // The marker of a bumped revision.
+        // The empty record that `etcdutl snapshot restore --bump-revision` leaves.
         EventKind::Put if event.kv.key.is_empty() => tenure_api::pb::mvccpb::KeyValue::default(),
         EventKind::Put => {
             key_value(tenure_store::KeyValue { value: values.load(event.kv.value), ..event.kv })
@@ -232,7 +248,7 @@ fn change((revision, event): (Revision, Event), values: &ValueSource) -> (Bytes,
     (key.into(), pair.encode_to_vec().into())
 }
 
-/// A few pairs, in the order of their keys.
+/// Sorts the pairs of a small bucket by key, and wraps them for `Bucket::pairs`.
 fn few(mut pairs: Vec<(Bytes, Bytes)>) -> Box<dyn Fn() -> Pairs + Send> {
     pairs.sort_unstable();
     Box::new(move || Box::new(pairs.clone().into_iter()))
@@ -242,7 +258,8 @@ fn big_endian(number: u64) -> Bytes {
     Bytes::copy_from_slice(&number.to_be_bytes())
 }
 
-/// All buckets that etcd expects. Those of the members are empty: a restored cluster has new ones.
+/// Builds all buckets that etcd expects. The membership buckets are empty, because a restored
+/// cluster has new members.
 fn buckets(state: &Snapshot, raft_term: u64, values: Arc<ValueSource>) -> Vec<Bucket> {
     let mut meta: Vec<(Bytes, Bytes)> = vec![
         ("consistent_index".into(), big_endian(state.applied_index())),

@@ -1,9 +1,8 @@
-//! Large responses in chunks: the bytes of the whole protobuf message, without ever holding the
-//! message in memory.
+//! Encodes a large response in chunks, without ever holding the whole protobuf message in memory.
 //!
-//! gRPC sends the length of a message first. So the lengths are summed up first; then pairs are
-//! encoded chunk by chunk, as fast as the client reads them. A large value is passed on from the
-//! store without a copy.
+//! gRPC sends the length of a message first. So the length is computed in advance, and the
+//! key-value pairs are then encoded chunk by chunk, as fast as the client reads them. A large value
+//! is passed on from the store without a copy.
 
 use std::collections::VecDeque;
 
@@ -18,15 +17,15 @@ use tenure_store::{self as store, HasValues, StoredValue, ValueError};
 use crate::convert::key_value;
 use crate::convert::response::Responder;
 
-/// The longest message that etcd sends; a longer one is refused.
+/// Maximum size of a response message, as in etcd. A request with a longer response fails.
 pub(crate) const MAX_MESSAGE_BYTES: usize = i32::MAX as usize;
-/// A value of this size is not copied.
+/// Minimum size of a value that is sent without being copied into a chunk.
 const LONG_VALUE_BYTES: usize = 16 << 10;
-/// So many pairs of a range in a transaction are kept until they are sent. More of them are read
-/// again then.
+/// Maximum number of pairs that a range in a transaction retains until they are sent. A range with
+/// more pairs is run again when it is sent.
 const FEW_PAIRS: usize = 256;
 
-/// Numbers of fields.
+// Protobuf field numbers.
 const RANGE_KVS: u32 = 2;
 const PUT_PREV_KV: u32 = 2;
 const DELETE_PREV_KVS: u32 = 3;
@@ -36,29 +35,29 @@ const OP_PUT: u32 = 2;
 const OP_DELETE_RANGE: u32 = 3;
 const OP_TXN: u32 = 4;
 
-/// Why there is no response.
+/// An error from encoding a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum EncodeError {
-    /// It is longer than gRPC's clients take.
+    /// The response is longer than `MAX_MESSAGE_BYTES`, the most that gRPC clients accept.
     #[error("trying to send message larger than max ({found} vs. {MAX_MESSAGE_BYTES})")]
     TooLong {
-        /// Its length is at least this.
+        /// A lower bound on the response's length, in bytes.
         found: usize,
     },
-    /// Its reads take too long, or nobody waits for them any more.
+    /// The transaction's reads take too long, or the call was cancelled.
     #[error("the reads of this transaction take too long")]
     TooMuchWork,
-    /// A value that a read sorts by cannot be read.
+    /// A range is sorted by value, and one of the values cannot be read.
     #[error("{0}")]
     Unreadable(ValueError),
 }
 
-/// Reads a value from its file. It may block.
+/// A function that reads a value from its file. It may block.
 pub(crate) type ReadValue = Box<dyn Fn(&StoredValue) -> Result<Bytes, Error> + Send + Sync>;
 
 type Read<'a> = &'a dyn Fn(&StoredValue) -> Result<Bytes, Error>;
 
-/// A message that is still to be encoded.
+/// The unsent remainder of a response message, which is encoded chunk by chunk.
 #[derive(Debug, Default)]
 pub(crate) struct Chunks {
     segments: VecDeque<Segment>,
@@ -68,12 +67,13 @@ pub(crate) struct Chunks {
 #[derive(Debug)]
 enum Segment {
     Encoded(Bytes),
-    /// Each is a field of the message.
+    /// Key-value pairs, each to be encoded as an element of the repeated field `field`.
     Pairs {
         field: u32,
         pairs: store::Pairs,
     },
-    /// A range's message, whose length was computed by running the range once.
+    /// A range response that is produced when it is sent. The range was run once before, to compute
+    /// `len`.
     Deferred {
         deferred: store::DeferredRange,
         len: usize,
@@ -81,7 +81,7 @@ enum Segment {
 }
 
 impl Chunks {
-    /// The response to a range.
+    /// Prepares the response to a Range request.
     pub(crate) fn range(
         responder: Responder,
         selection: store::Selection,
@@ -89,8 +89,8 @@ impl Chunks {
         Chunks::of_selection(responder.header(selection.revision), selection).bounded()
     }
 
-    /// All of the response to a range but its header. None if that is longer than `max_bytes`, or a
-    /// value cannot be read.
+    /// Encodes a Range response without its header. Returns `None` if the result would be longer
+    /// than `max_bytes`, or if a value cannot be read.
     pub(crate) fn encode_range(
         selection: store::Selection,
         max_bytes: usize,
@@ -108,7 +108,8 @@ impl Chunks {
         Some(body.into())
     }
 
-    /// The response to a range, from what [`Self::encode_range`] has returned.
+    /// Prepares the response to a Range request from a `body` that [`Self::encode_range`] has
+    /// returned.
     pub(crate) fn encoded_range(responder: Responder, revision: i64, body: Bytes) -> Chunks {
         let mut chunks = Chunks::default();
         chunks.push(&pb::RangeResponse {
@@ -120,12 +121,12 @@ impl Chunks {
         chunks
     }
 
-    /// Whether all of it is encoded already.
+    /// Whether the rest of the message is already encoded.
     pub(crate) fn is_encoded(&self) -> bool {
         self.segments.iter().all(|segment| matches!(segment, Segment::Encoded(_)))
     }
 
-    /// The response to a delete.
+    /// Prepares the response to a `DeleteRange` request.
     pub(crate) fn delete_range(
         responder: Responder,
         response: store::DeleteRangeResponse,
@@ -133,8 +134,8 @@ impl Chunks {
         Chunks::of_delete(responder.header(response.revision), response).bounded()
     }
 
-    /// The response to a transaction. This takes as long as its reads do, unless `is_over` tells to
-    /// end.
+    /// Prepares the response to a transaction. Runs the transaction's deferred reads to compute the
+    /// length, and fails if `is_over` returns true before one of them.
     pub(crate) fn txn(
         responder: Responder,
         response: store::TxnResponse,
@@ -143,19 +144,20 @@ impl Chunks {
         Chunks::of_txn(responder.header(response.revision), response, is_over)
     }
 
-    /// Any other message.
+    /// Encodes an arbitrary message at once.
     pub(crate) fn whole(message: &impl Message) -> Result<Chunks, EncodeError> {
         let mut chunks = Chunks::default();
         chunks.push(message);
         chunks.bounded()
     }
 
-    /// The length of the rest.
+    /// The number of bytes that `next_chunk` has yet to return.
     pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    /// The next chunk, of at most `at_most` bytes; a single pair may be longer.
+    /// Returns the next chunk, or `None` at the end of the message. A chunk has at most `at_most`
+    /// bytes, except that its last pair may exceed the limit.
     pub(crate) fn next_chunk(
         &mut self,
         at_most: usize,
@@ -211,7 +213,7 @@ impl Chunks {
             }
         }
         self.len -= chunk.len();
-        // What comes next may be a long value, before much was encoded.
+        // A long value may have ended the chunk early, and left most of its capacity unused.
         chunk.shrink_to_fit();
         Ok((!chunk.is_empty()).then(|| chunk.into()))
     }
@@ -222,7 +224,8 @@ impl Chunks {
         }
     }
 
-    /// A pair whose value is not copied comes next.
+    /// Puts a pair at the front of the queue, with its value as a separate segment so that the
+    /// value is not copied.
     fn push_long(&mut self, field: u32, pair: store::KeyValue) {
         let [front, value, back] = with_long_value(field, pair);
         for part in [back, value, front] {
@@ -237,7 +240,9 @@ impl Chunks {
         Ok(Chunks::of_selection(header, selection))
     }
 
-    /// The pairs themselves if they are few: to find them may have taken a look at many.
+    /// Runs a deferred range to compute its length. Keeps the pairs if there are at most
+    /// `FEW_PAIRS`, since finding them may have taken a long scan; otherwise the range stays
+    /// deferred.
     fn of_deferred_or_few(deferred: store::DeferredRange) -> Result<Chunks, ValueError> {
         let chunks = Chunks::of_deferred(&deferred)?;
         let is_many = |segment: &Segment| matches!(segment, Segment::Pairs { pairs, .. } if pairs.len() > FEW_PAIRS);
@@ -295,13 +300,14 @@ impl Chunks {
         chunks.push(&pb::TxnResponse { header: Some(header), succeeded, responses: Vec::new() });
         for response in responses {
             chunks.append(Chunks::of_op(response, is_over)?.within(TXN_RESPONSES));
-            // The rest does not have to be read any more.
+            // Stop as soon as the response is too long, without running the remaining reads.
             chunks = chunks.bounded()?;
         }
         Ok(chunks)
     }
 
-    /// Inside a transaction a header contains only the revision.
+    /// Prepares the response to one operation of a transaction. Its header contains only the
+    /// revision.
     fn of_op(
         response: store::ResponseOp,
         is_over: &dyn Fn() -> bool,
@@ -345,7 +351,7 @@ impl Chunks {
         self.segments.append(&mut other.segments);
     }
 
-    /// The message as a field of another one.
+    /// Wraps the message as field number `field` of an enclosing message.
     fn within(mut self, field: u32) -> Chunks {
         let mut front = BytesMut::with_capacity(16);
         encode_key(field, WireType::LengthDelimited, &mut front);
@@ -364,7 +370,7 @@ impl Chunks {
     }
 }
 
-/// Whether a value is in memory, and copied into a chunk.
+/// Whether the pair's value is in memory, and short enough to be copied into a chunk.
 fn is_short(pair: store::KeyValueRef<'_>) -> bool {
     pair.value.bytes().is_some_and(|value| value.len() < LONG_VALUE_BYTES)
 }
@@ -380,7 +386,8 @@ fn encode_short(field: u32, pairs: &mut store::Pairs, at_most: usize, chunk: &mu
     }
 }
 
-/// What comes before the value of a pair, the value, and what comes after it.
+/// Encodes a pair in three parts: the bytes before the value, the value itself, and the bytes after
+/// it.
 fn with_long_value(field: u32, pair: store::KeyValue) -> [Bytes; 3] {
     const VALUE: u32 = 5;
     let mut pair = key_value(pair);
@@ -413,7 +420,8 @@ mod tests {
         store.apply_lazily(store.applied_index() + 1, command).result.expect("it is applied")
     }
 
-    /// Values of all lengths, some of them long, and some by reference.
+    /// Creates a store with values of many lengths, including long ones and ones that are stored by
+    /// reference.
     fn store() -> Store {
         let mut store = Store::new();
         store.values_mut().set_threshold(200);
@@ -513,7 +521,8 @@ mod tests {
         assert!(put_together(chunks, 5_000) == whole);
     }
 
-    /// 127 lists of 20 MB are longer than a client accepts; that is found without building them.
+    /// 127 ranges of 20 MB each exceed what a client accepts. The encoder detects that without
+    /// encoding them.
     #[test]
     fn oversized_response_is_refused_before_encoding() {
         let mut store = Store::new();

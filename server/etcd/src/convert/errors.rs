@@ -10,11 +10,12 @@ use tenure_store::{Rejection, UserRejection};
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
-/// etcd's text for a login of a user without a password, and for a hash that is not base64.
+/// etcd's error text for authenticating as a user who has no password, and for a password hash that
+/// is not valid base64.
 pub(crate) const NO_PASSWORD_USER: &str =
     "auth: authentication failed, password was given for no password user";
 
-/// The status with which etcd reports an error of the service.
+/// Converts an error of the service to the status that etcd returns for it.
 pub(crate) fn to_status(error: Error) -> Status {
     match error {
         Error::Rejected(rejection) => rejected(rejection),
@@ -42,16 +43,20 @@ pub(crate) fn to_status(error: Error) -> Status {
     }
 }
 
-/// The status for an error in the response to a write that was executed. `Unavailable` would mean a
-/// refused write, which clients retry.
+/// Converts an error that occurs while building the response to an executed write.
+///
+/// An unreadable value becomes `DataLoss` instead of `Unavailable`, from which clients would
+/// conclude that the write was rejected, and retry it.
 pub(crate) fn executed_status(error: Error) -> Status {
     let Error::Rejected(Rejection::Unreadable(error)) = error else { return to_status(error) };
     let cause = UnreadableValue(error);
     Status::data_loss(format!("tenure: the write was executed, but its response is lost: {cause}"))
 }
 
-/// etcd's Lock and Election services are clients of their own member, and errors of that member
-/// lose their code on the way. Errors after which the client should retry keep it here.
+/// Changes the code of an error of the Lock or Election service to `Unknown`, as in etcd.
+///
+/// etcd implements these services as clients of their own member, and the member's errors lose
+/// their code on the way. Tenure keeps the code of errors that the client should retry.
 pub(crate) fn as_etcd(status: Status) -> Status {
     match status.code() {
         Code::Unavailable | Code::ResourceExhausted => status,
@@ -59,12 +64,12 @@ pub(crate) fn as_etcd(status: Status) -> Status {
     }
 }
 
-/// The status of an error in those two services.
+/// Converts an error of the service to a status of the Lock or Election service.
 pub(crate) fn lock_status(error: Error) -> Status {
     as_etcd(to_status(error))
 }
 
-/// The error of a request that the store refuses.
+/// Converts a rejection by the store to a status.
 pub(crate) fn rejected(rejection: Rejection) -> Status {
     let error = match rejection {
         Rejection::EmptyKey => ApiError::EmptyKey,
@@ -83,7 +88,7 @@ pub(crate) fn rejected(rejection: Rejection) -> Status {
         Rejection::InvalidSerial => return SessionError::Invalid.into(),
         Rejection::SerialTooOld => return SessionError::TooOld.into(),
         Rejection::User(why) => user_error(why),
-        // Another member can serve it.
+        // `Unavailable`, because another member can serve the request.
         Rejection::Unreadable(error) => {
             return Status::unavailable(format!("tenure: {}", UnreadableValue(error)));
         }
@@ -99,7 +104,7 @@ pub(crate) fn rejected(rejection: Rejection) -> Status {
     error.into()
 }
 
-/// The error of a request that is refused because of its user, or of users.
+/// Converts an error of authentication, authorization or user management to etcd's error.
 pub(crate) fn user_error(why: UserRejection) -> ApiError {
     match why {
         UserRejection::NoUser => ApiError::UserEmpty,
@@ -132,7 +137,8 @@ fn refused(refusal: &ChangeRefusal) -> ApiError {
     }
 }
 
-/// The status of a refused membership change: etcd's, with the reason in the metadata.
+/// Converts a refused membership change to etcd's status. If the change would endanger the quorum,
+/// the metadata has the detailed reason.
 fn refused_change(refusal: &ChangeRefusal) -> Status {
     let mut status = Status::from(refused(refusal));
     match refusal {
@@ -153,7 +159,7 @@ fn refused_change(refusal: &ChangeRefusal) -> Status {
     status
 }
 
-/// The error of a request that failed, or whose outcome is unknown.
+/// Converts the failure of a request to etcd's error. The request's outcome may be unknown.
 fn failed(failure: Failure) -> ApiError {
     match failure {
         Failure::NoLeader => ApiError::NoLeader,
@@ -161,12 +167,12 @@ fn failed(failure: Failure) -> ApiError {
         Failure::TooManyRequests => ApiError::TooManyRequests,
         Failure::TooLarge => ApiError::RequestTooLarge,
         Failure::NoSpace => ApiError::NoSpace,
-        // As in etcd: not every member has a version that supports it.
+        // As in etcd: some member's version does not support the request.
         Failure::Unsupported | Failure::Undecodable => ApiError::NotCapable,
         Failure::NotCaughtUp => ApiError::NotCaughtUp,
         Failure::Stopped | Failure::Interrupted => ApiError::Stopped,
         Failure::TimedOutLeaderFailed => ApiError::TimeoutDueToLeaderFail,
-        // Its outcome is unknown, which is safe to say of any request.
+        // A timeout means that the outcome is unknown, which is safe to report for any request.
         _ => ApiError::Timeout,
     }
 }
@@ -203,15 +209,15 @@ mod tests {
             (Failure::TimedOutLeaderFailed, ApiError::TimeoutDueToLeaderFail),
         ] {
             assert_eq!(failed(failure), error);
-            // Clients retry a write on the texts of the one kind, and give up on those of the
-            // other.
+            // Clients decide by the text whether to retry a write: "timed out" must appear exactly
+            // if the outcome is unknown.
             let says_unknown = error.message().contains("timed out");
             assert_eq!(says_unknown, !failure.is_certainly_not_done(), "{failure:?}");
         }
     }
 
-    /// Everything that the lower layers can refuse or fail with becomes a row of etcd's table, with
-    /// no text appended.
+    /// These refusals and failures of the lower layers each map to a row of etcd's error table,
+    /// with no text appended.
     #[test]
     fn every_refusal_maps_to_an_etcd_error_text_and_code() {
         let refusals = [

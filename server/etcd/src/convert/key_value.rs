@@ -1,5 +1,6 @@
-//! Pairs as protobuf, from where they are in memory. A message of its own for each would cost more
-//! than to encode it: it counts the references to key and value.
+//! Encodes key-value pairs as protobuf directly from the store's memory. Building a prost message
+//! for each pair would cost more than the encoding itself, because it updates the reference counts
+//! of the key and the value.
 //!
 //! Fields are in the order of their numbers, and zero values are omitted, as in prost; a test
 //! compares the two.
@@ -7,7 +8,7 @@
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
 use tenure_store::KeyValueRef;
 
-/// Numbers of fields.
+// Protobuf field numbers of `mvccpb.KeyValue`.
 const KEY: u32 = 1;
 const CREATE_REVISION: u32 = 2;
 const MOD_REVISION: u32 = 3;
@@ -15,13 +16,14 @@ const VERSION: u32 = 4;
 const VALUE: u32 = 5;
 const LEASE: u32 = 6;
 
-/// The length of a pair as a field of a message.
+/// Returns the encoded length of a pair as field number `field` of a message.
 pub(crate) fn encoded_len(field: u32, pair: KeyValueRef<'_>) -> usize {
     let len = message_len(pair);
     key_len(field) + encoded_len_varint(len as u64) + len
 }
 
-/// Appends a pair as a field of a message. Its value must be loaded.
+/// Appends a pair to `out` as field number `field` of a message. The pair's value must be in
+/// memory.
 pub(crate) fn encode(field: u32, pair: KeyValueRef<'_>, out: &mut Vec<u8>) {
     encode_key(field, WireType::LengthDelimited, out);
     encode_varint(message_len(pair) as u64, out);
@@ -40,7 +42,8 @@ fn message_len(pair: KeyValueRef<'_>) -> usize {
     bytes.into_iter().chain(numbers).sum()
 }
 
-/// The keys of all fields above take one byte.
+/// Returns the encoded length of a `bytes` field with `len` bytes of content. The tag of every
+/// field of a pair takes one byte.
 fn bytes_len(len: usize) -> usize {
     if len == 0 { 0 } else { 1 + encoded_len_varint(len as u64) + len }
 }

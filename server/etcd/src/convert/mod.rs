@@ -1,9 +1,9 @@
-//! Translation between etcd's messages and ours: the only place where a client's request becomes
-//! one of the store, a response of the store one to a client, and a refusal or a failure one of
-//! etcd's errors.
+//! Conversion between etcd's messages and Tenure's types. This is the only place that converts
+//! client requests to store requests, store responses to client responses, and refusals and
+//! failures to etcd's errors.
 //!
-//! Not known here: sockets, tasks, which member leads, what a request means. This module only
-//! translates, and refuses what it cannot translate.
+//! The module knows nothing of sockets, tasks, leadership or the meaning of a request. It only
+//! converts, and rejects input that it cannot convert.
 
 pub(crate) mod chunked_encoder;
 pub(crate) mod errors;

@@ -1,8 +1,8 @@
 //! Translates client requests into requests of the store.
 //!
-//! Nothing is refused here: values that the API does not define (an unknown enum number, an empty
-//! operation) are passed on, so that the store's checks can answer in etcd's order. Keys and values
-//! remain slices of the buffer in which they arrived.
+//! The conversion never fails: values that the API does not define (an unknown enum number, an
+//! empty operation) are passed on, so that the store's validation reports errors in the same order
+//! as etcd. Keys and values remain slices of the buffer in which they arrived.
 
 use bytes::Bytes;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -15,12 +15,12 @@ use tonic::Status;
 
 use crate::convert::errors::rejected;
 
-/// A client's request that has a corresponding request of the store.
+/// Conversion of a protobuf request, or a part of one, to the corresponding type of the store.
 pub trait IntoStore {
-    /// The store's form of it.
+    /// The corresponding type of the store.
     type Form;
 
-    /// Translates it into the store's form.
+    /// Converts the message to the store's type.
     fn into_store(self) -> Self::Form;
 }
 
@@ -147,8 +147,8 @@ fn relation(number: i32) -> store::Relation {
     }
 }
 
-/// Target and union may disagree: then the given side reads as zero (etcd's `GetVersion()` and so
-/// on).
+/// Converts the target and the value of a comparison. If the value is of a different kind than the
+/// target, it reads as zero or empty, as with etcd's getters such as `GetVersion()`.
 fn operand(target: i32, union: Option<TargetUnion>) -> store::Operand {
     match CompareTarget::try_from(target) {
         Ok(CompareTarget::Version) => store::Operand::Version(match union {
@@ -175,7 +175,8 @@ fn operand(target: i32, union: Option<TargetUnion>) -> store::Operand {
     }
 }
 
-/// What a streamed range may not ask for, after what no range may (etcd 3.7.3, `v3rpc/key.go`).
+/// Validates a `RangeStream` request. The checks of every range come first; then custom sort orders
+/// and revision filters are rejected (etcd 3.7.3, `v3rpc/key.go`).
 pub(crate) fn check_range_stream(request: &store::RangeRequest) -> Result<(), Status> {
     store::check_range(request).map_err(rejected)?;
     let is_default_order = match request.sort_order {

@@ -1,7 +1,7 @@
 //! Translates responses of the store into responses to clients.
 //!
-//! The store knows the revision of a response; the member, its cluster and its term are added here.
-//! Its values must be loaded.
+//! The store supplies the revision of a response; the member id, cluster id and term are added
+//! here. All values in a response must have been loaded into memory.
 
 use pb::response_op::Response;
 use tenure_api::pb::authpb::{self, permission::Type};
@@ -11,40 +11,41 @@ use tenure_raft::NodeId;
 use tenure_replica::MemberInfo;
 use tenure_store as store;
 
-/// What every response of a member contains about the member.
+/// Builds responses, and fills their headers with the identity and the term of the responding
+/// member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Responder {
-    /// The cluster.
+    /// The id of the cluster.
     pub(crate) cluster_id: u64,
-    /// The member that answers.
+    /// The id of the responding member.
     pub(crate) member_id: u64,
-    /// Its current term.
+    /// The member's current Raft term.
     pub(crate) raft_term: u64,
 }
 
 impl Responder {
-    /// The header of a response at a revision of the store.
+    /// Returns the header for a response at the given revision of the store.
     pub(crate) fn header(self, revision: i64) -> pb::ResponseHeader {
         let Self { cluster_id, member_id, raft_term } = self;
         pb::ResponseHeader { cluster_id, member_id, revision, raft_term }
     }
 
-    /// The header of a response about the cluster, which has no revision.
+    /// Returns the header for a response of the Cluster service, which has no revision.
     pub(crate) fn cluster_header(self) -> pb::ResponseHeader {
         self.header(0)
     }
 
-    /// The response to a range.
+    /// Builds the response to a Range request.
     pub(crate) fn range(self, response: store::RangeResponse) -> pb::RangeResponse {
         range(self.header(response.revision), response)
     }
 
-    /// The response to a put.
+    /// Builds the response to a Put request.
     pub(crate) fn put(self, response: store::PutResponse) -> pb::PutResponse {
         put(self.header(response.revision), response)
     }
 
-    /// The response to a delete.
+    /// Builds the response to a `DeleteRange` request.
     pub(crate) fn delete_range(
         self,
         response: store::DeleteRangeResponse,
@@ -52,17 +53,18 @@ impl Responder {
         delete_range(self.header(response.revision), response)
     }
 
-    /// The response to a transaction.
+    /// Builds the response to a transaction.
     pub(crate) fn txn(self, response: store::TxnResponse) -> pb::TxnResponse {
         txn(self.header(response.revision), response)
     }
 
-    /// The response to a compaction; `revision` is the store's.
+    /// Builds the response to a compaction. `revision` is the store's current revision.
     pub(crate) fn compaction(self, revision: i64) -> pb::CompactionResponse {
         pb::CompactionResponse { header: Some(self.header(revision)) }
     }
 
-    /// The response to HashKV; `revision` is the store's, not the one that was hashed.
+    /// Builds the response to `HashKV`. `revision` is the store's current revision, not the one
+    /// that was hashed.
     pub(crate) fn hash_kv(self, revision: i64, hash: store::HashKv) -> pb::HashKvResponse {
         let store::HashKv { hash, compact_revision, hash_revision } = hash;
         pb::HashKvResponse {
@@ -73,7 +75,7 @@ impl Responder {
         }
     }
 
-    /// The response to MemberList.
+    /// Builds the response to `MemberList`.
     pub(crate) fn member_list(self, members: Vec<pb::Member>) -> pb::MemberListResponse {
         pb::MemberListResponse { header: Some(self.cluster_header()), members }
     }
@@ -102,7 +104,7 @@ fn txn(header: pb::ResponseHeader, response: store::TxnResponse) -> pb::TxnRespo
     pb::TxnResponse { header: Some(header), succeeded, responses }
 }
 
-/// Inside a transaction a header contains only the revision.
+/// Converts the response to one operation of a transaction. Its header contains only the revision.
 fn response_op(response: store::ResponseOp) -> pb::ResponseOp {
     let header = |revision| pb::ResponseHeader { revision, ..Default::default() };
     let response = match response {
@@ -129,7 +131,7 @@ fn key_values(pairs: Vec<store::KeyValue>) -> Vec<mvccpb::KeyValue> {
     pairs.into_iter().map(key_value).collect()
 }
 
-/// A pair as clients see it. Its value must be loaded.
+/// Converts a key-value pair to its protobuf message. The pair's value must be in memory.
 pub(crate) fn key_value(pair: store::KeyValue) -> mvccpb::KeyValue {
     let store::KeyValue { key, create_revision, mod_revision, version, value, lease } = pair;
     mvccpb::KeyValue {
@@ -142,20 +144,20 @@ pub(crate) fn key_value(pair: store::KeyValue) -> mvccpb::KeyValue {
     }
 }
 
-/// A member as clients see it; the configuration says whether it is a learner.
+/// Converts a member to its protobuf message. `is_learner` comes from the Raft configuration.
 pub(crate) fn member(id: NodeId, info: MemberInfo, is_learner: bool) -> pb::Member {
     let MemberInfo { name, peer_urls, client_urls, .. } = info;
     pb::Member { id: id.as_u64(), name, peer_urls, client_urls, is_learner }
 }
 
-/// etcd's form of a permission.
+/// Converts a permission of the store to etcd's protobuf message.
 pub fn permission(permission: &store::Permission) -> authpb::Permission {
     let store::Permission { reads, writes, key, range_end } = permission;
     let perm_type = match (reads, writes) {
         (true, true) => Type::Readwrite.into(),
         (false, true) => Type::Write.into(),
         (true, false) => Type::Read.into(),
-        // etcd stores any number, and an undefined one allows nothing.
+        // etcd stores any type number, and an undefined type allows nothing.
         (false, false) => i32::from(Type::Readwrite) + 1,
     };
     authpb::Permission { perm_type, key: key.clone(), range_end: range_end.clone() }

@@ -1,9 +1,9 @@
 //! Accepts HTTP/2 requests whatever their `:authority` is.
 //!
-//! gRPC clients send their target there: a list of addresses, the path of a Unix socket, or
-//! `#initially=[127.0.0.1:2379]` (etcd's Go client 3.5.0). etcd ignores the field. h2 resets the
-//! stream, before any handler sees it, unless the field is a host and a port. Nothing here needs
-//! it, so it is overwritten as it is read.
+//! gRPC clients send their target in this field: a list of addresses, the path of a Unix socket, or
+//! `#initially=[127.0.0.1:2379]` (etcd's Go client 3.5.0). etcd ignores the field. h2, however,
+//! resets the stream before any handler sees it, unless the field is a host and a port. The server
+//! does not need the field, so its value is overwritten as the bytes are read.
 
 mod masker;
 
@@ -15,7 +15,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use self::masker::Masker;
 
-/// A connection whose HTTP/2 requests have a meaningless, valid authority.
+/// A connection that replaces the `:authority` of each incoming HTTP/2 request with a valid
+/// placeholder.
 pub(crate) struct MaskedAuthority<S> {
     stream: S,
     masker: Masker,

@@ -1,6 +1,6 @@
-//! Ends a call when its client no longer wants it: at its deadline (`grpc-timeout`), or, for a
-//! stream with `hasleader`, when this member has had no leader for a while, so that the client
-//! moves to another member.
+//! Cancels a call as its metadata requests: at its deadline (`grpc-timeout`), or, for a stream with
+//! `hasleader`, when this member has had no leader for a while, so that the client moves to another
+//! member.
 
 use std::future::pending;
 use std::pin::Pin;
@@ -22,14 +22,15 @@ use crate::grpc::framing::Messages;
 
 const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
-/// The most digits allowed.
+/// Maximum number of digits in a `grpc-timeout` value.
 const MAX_DIGITS: usize = 8;
 
-/// Detects that this member has been without a leader for long.
+/// Detects that this member has had no leader for longer than a grace period.
 #[derive(Clone)]
 pub(crate) struct LeaderLoss {
     pub(crate) leadership: watch::Receiver<Leadership>,
-    /// Longer than an election takes: a new stream costs more than a failed request.
+    /// The time without a leader that is tolerated. It is longer than an election, since reopening
+    /// a stream costs more than retrying a request.
     pub(crate) grace_period: Duration,
 }
 
@@ -43,19 +44,20 @@ impl LeaderLoss {
                 Ok(false) => break,
             }
         }
-        // The member stops, which ends the stream with another status.
+        // The member is stopping, which ends the stream with another status.
         pending::<()>().await;
     }
 }
 
-/// What ends a call early.
+/// The conditions under which a call is cancelled: a deadline, the loss of the leader, or both.
 pub(crate) struct Cancellation {
     deadline: Option<Instant>,
     leader_loss: Option<LeaderLoss>,
 }
 
 impl Cancellation {
-    /// What the metadata of a call ask for, if anything.
+    /// Reads the conditions from the metadata of a call. Returns `None` if there are none, and
+    /// fails if `grpc-timeout` is malformed.
     pub(crate) fn of(
         headers: &HeaderMap,
         leader_loss: &LeaderLoss,
@@ -70,7 +72,8 @@ impl Cancellation {
             .then_some(Cancellation { deadline, leader_loss }))
     }
 
-    /// Applies it to a response and its body.
+    /// Awaits a response until the deadline, and wraps its body so that the conditions also apply
+    /// while it is sent.
     pub(crate) async fn apply(
         self,
         response: impl Future<Output = Response<Body>>,
@@ -93,12 +96,12 @@ impl Cancellation {
     }
 }
 
-/// The message of a server written in Go when the time of a request has passed.
+/// Returns the status that a Go server sends when a request's deadline has passed.
 fn expired() -> Status {
     Status::deadline_exceeded("context deadline exceeded")
 }
 
-/// At most eight digits and a unit.
+/// Parses a `grpc-timeout` value: at most eight digits, followed by a unit.
 fn parse(text: &HeaderValue) -> Option<Duration> {
     let text = text.to_str().ok()?;
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
@@ -120,13 +123,13 @@ fn parse(text: &HeaderValue) -> Option<Duration> {
     }
 }
 
-/// The body of a response that may be ended early.
+/// A response body that ends early when its call is cancelled.
 struct Cancellable {
     body: Body,
     cancellation: Cancellation,
     messages: Messages,
-    /// These are made when the body has to be waited for; a response that is ready at once never
-    /// needs them.
+    /// The timer for the deadline. Like `leader_lost`, it is created only when the body is first
+    /// pending, so a response that is ready at once allocates neither.
     timer: Option<Pin<Box<Sleep>>>,
     leader_lost: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
 }
@@ -139,7 +142,8 @@ impl Cancellable {
                 return Poll::Ready(expired());
             }
         }
-        // A message that has begun is completed: the client still waits for it.
+        // Losing the leader does not interrupt a partly sent message: the client is waiting for the
+        // rest.
         if self.messages.is_incomplete() {
             return Poll::Pending;
         }
@@ -150,7 +154,8 @@ impl Cancellable {
         lost.as_mut().poll(cx).map(|()| ApiError::NoLeader.into())
     }
 
-    /// The last frame.
+    /// Ends the body with `status`: as trailers between messages, or as a stream reset within a
+    /// message.
     fn end(&mut self, mut status: Status) -> Result<Frame<Bytes>, Status> {
         self.body = Body::empty();
         if self.messages.is_incomplete() {
@@ -179,7 +184,8 @@ impl HttpBody for Cancellable {
         if let Some(Ok(frame)) = &next
             && let Some(data) = frame.data_ref()
         {
-            // A body that always has more data is never waited for.
+            // A body that always has data is never pending, so the timer alone would miss the
+            // deadline.
             if self.cancellation.deadline.is_some_and(|deadline| Instant::now() >= deadline) {
                 return Poll::Ready(Some(self.end(expired())));
             }
@@ -230,8 +236,8 @@ mod tests {
         leadership
     }
 
-    /// A call with this header: the leadership that it sees, the producer of its response, and the
-    /// response.
+    /// Starts a call with the given header. Returns a sender that sets the leadership, a sender for
+    /// the response's data, and the response body.
     async fn call(
         name: HeaderName,
         value: &'static str,

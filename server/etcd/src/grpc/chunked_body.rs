@@ -1,9 +1,9 @@
-//! Large responses: a message that is sent in chunks, as fast as its client reads them.
+//! Sends a large response message in chunks, as fast as the client reads them.
 //!
-//! tonic encodes a message as a whole. So a handler returns an empty message together with a
-//! [`LargeResponse`] (an extension of the response), and [`unfold`], which wraps all services,
-//! replaces it by the chunks: the same bytes, under HTTP/2's flow control. If a client does not
-//! read its response, it finds its stream reset after a while.
+//! tonic encodes a message as a whole. So a handler returns an empty message with a
+//! [`LargeResponse`] as an extension, and [`unfold`], which wraps all services, replaces the body
+//! with the chunks. The client receives the same bytes, under HTTP/2's flow control. If it stops
+//! reading, its stream is reset after the stall timeout.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -24,15 +24,16 @@ use tonic::body::Body;
 use crate::convert::{Chunks, ReadValue, to_status};
 use crate::grpc::unary::{ok_trailers, put_prefix};
 
-/// The size of a chunk: much more than a packet, but little memory.
+/// The size of a chunk: much larger than a packet, but small enough to take little memory.
 const CHUNK_BYTES: usize = 128 << 10;
 
-/// A response in chunks, before it is sent.
+/// A response extension that carries a chunked body from a handler to [`unfold`].
 #[derive(Clone)]
 pub(crate) struct LargeResponse(Arc<Mutex<Option<LargeBody>>>);
 
 impl LargeResponse {
-    /// To be sent by the blocking pool, with the permit of the request.
+    /// Creates a response whose chunks are encoded on the blocking pool. `permit` is held until
+    /// that work ends.
     pub(crate) fn new(service: &Service, chunks: Chunks, permit: Permit) -> LargeResponse {
         let values = service.values().clone();
         let message = Message { chunks, read: Box::new(move |value| values.read(value)) };
@@ -40,7 +41,7 @@ impl LargeResponse {
         LargeResponse(Arc::new(Mutex::new(Some(body))))
     }
 
-    /// The response of a handler, for [`unfold`].
+    /// Returns an empty response with `self` as an extension, for [`unfold`] to replace.
     pub(crate) fn respond<T: Default>(self) -> tonic::Response<T> {
         let mut response = tonic::Response::new(T::default());
         response.extensions_mut().insert(self);
@@ -48,7 +49,7 @@ impl LargeResponse {
     }
 }
 
-/// Replaces an empty response by the large one that belongs to it.
+/// Replaces the body of a response with the body in its [`LargeResponse`] extension, if it has one.
 pub(crate) fn unfold(mut response: Response<Body>) -> Response<Body> {
     if let Some(large) = response.extensions_mut().remove::<LargeResponse>()
         && let Some(body) = large.0.lock().unwrap_or_else(PoisonError::into_inner).take()
@@ -58,7 +59,7 @@ pub(crate) fn unfold(mut response: Response<Body>) -> Response<Body> {
     response
 }
 
-/// The rest of a message, and how its values are read.
+/// The unsent remainder of a message, with the function that reads its values from disk.
 struct Message {
     chunks: Chunks,
     read: ReadValue,
@@ -80,7 +81,7 @@ impl Source for Message {
     }
 }
 
-/// What comes next.
+/// The kind of frame that a `LargeBody` yields next.
 enum Next {
     /// gRPC's prefix, which contains the length of the message.
     Prefix,
@@ -92,7 +93,7 @@ enum Next {
 struct LargeBody {
     chunks: ResponseStream<Bytes>,
     next: Next,
-    /// The length of the message, without what was sent of it.
+    /// The number of bytes of the message that have not been sent yet.
     left_bytes: usize,
 }
 
@@ -110,7 +111,7 @@ impl LargeBody {
 
     fn poll_chunk(&mut self, context: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {
         let chunk = ready!(self.chunks.poll_recv(context));
-        // The threads that make the chunks have ended.
+        // A closed channel means that the threads that encode the chunks have stopped.
         let chunk = chunk.unwrap_or(Err(Error::STOPPED)).map_err(to_status)?;
         self.left_bytes -= chunk.len();
         Poll::Ready(Ok(chunk))
@@ -165,7 +166,7 @@ mod tests {
     const RESPONDER: Responder = Responder { cluster_id: 1, member_id: 2, raft_term: 3 };
     const SOON: Duration = Duration::from_millis(50);
 
-    /// A megabyte.
+    /// Returns a selection of 1,000 pairs, about one megabyte in total.
     fn selection() -> Selection {
         let mut store = Store::new();
         for number in 1..=1_000 {

@@ -1,5 +1,5 @@
-//! Differences between our gRPC library and grpc-go, which clients of etcd rely on: which requests
-//! are calls, the error for an unknown method, and when a response is compressed.
+//! Makes tonic behave like grpc-go where clients of etcd rely on it: which requests count as gRPC
+//! calls, the error for an unknown method, and when a response is compressed.
 
 use std::sync::LazyLock;
 
@@ -11,10 +11,10 @@ use tonic::{Code, Status};
 
 use crate::grpc::oversize;
 
-/// The accepted compression of requests.
+/// The only compression that requests may use.
 pub(crate) const ENCODING: CompressionEncoding = CompressionEncoding::Gzip;
 
-/// The services and messages of the API.
+/// The protobuf descriptors of the API's services and messages.
 pub(crate) static DESCRIPTORS: LazyLock<DescriptorPool> = LazyLock::new(|| {
     DescriptorPool::decode(tenure_api::DESCRIPTORS).expect("the build has checked the descriptors")
 });
@@ -22,21 +22,23 @@ pub(crate) static DESCRIPTORS: LazyLock<DescriptorPool> = LazyLock::new(|| {
 const GRPC_ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 const GRPC_ACCEPT_ENCODING: &str = "grpc-accept-encoding";
 
-/// Whether a request is a call of gRPC: over HTTP/2, with gRPC's content type. Other types, such as
-/// `text/plain`, a browser sends to a foreign server without asking it first, and with the
-/// certificate of the person before it: any page could make calls in that person's name.
+/// Whether a request is a gRPC call: HTTP/2 with gRPC's content type.
+///
+/// Other content types must not count. A browser sends a cross-origin request of a type such as
+/// `text/plain` without a CORS preflight, and with the user's client certificate, so any web page
+/// could make calls as that user.
 pub(crate) fn is_call(version: Version, headers: &HeaderMap) -> bool {
     let content_type = headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
     let rest = content_type.and_then(|content_type| content_type.strip_prefix(b"application/grpc"));
     version == Version::HTTP_2 && matches!(rest, Some([] | [b'+' | b';', ..]))
 }
 
-/// Whether a request is not compressed.
+/// Whether a request is uncompressed, according to its `grpc-encoding` header.
 pub(crate) fn is_plain(headers: &HeaderMap) -> bool {
     headers.get(GRPC_ENCODING).is_none_or(|encoding| encoding == "identity" || encoding.is_empty())
 }
 
-/// The response to a call whose body is not encoded by the library.
+/// Builds a gRPC response from a body that is already encoded, bypassing tonic.
 pub(crate) fn response(body: Body, is_compressed: bool) -> Response<Body> {
     let mut response = Response::new(body);
     response.headers_mut().insert(header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
@@ -46,9 +48,9 @@ pub(crate) fn response(body: Body, is_compressed: bool) -> Response<Body> {
     response
 }
 
-/// Wraps the library's services: a request may be compressed, and then its response is too; the
-/// error for an unknown method names it; and a message that is too long is refused with etcd's
-/// text.
+/// Middleware that gives tonic's services the behaviour of grpc-go: a response is compressed if its
+/// request is, the error for an unknown method names the method, and an oversized message is
+/// rejected with etcd's text.
 pub(crate) async fn as_grpc_go<B, F>(
     mut request: Request<B>,
     next: impl FnOnce(Request<B>) -> F,
@@ -61,19 +63,21 @@ where
     }
     let path = request.uri().path().to_owned();
     let response = next(request).await;
-    // The status is in the headers only if the request was refused before it was read, or at once
-    // by a handler.
+    // The headers contain a status only if the call failed before any response message.
     let Some(status) = Status::from_header_map(response.headers()) else { return response };
-    // An existing handler returns its own error.
+    // tonic reports an unknown method with an empty message. A handler's own `Unimplemented` has a
+    // text, and is kept.
     if status.code() == Code::Unimplemented && status.message().is_empty() {
         return unknown_method(&path).into_http();
     }
     oversize::in_etcds_words(&status).map_or(response, Status::into_http)
 }
 
-/// Compresses a response if the request is compressed. That is grpc-go's only criterion; our
-/// library would compress whenever the client could read it, and so spend CPU time for clients that
-/// never asked for it.
+/// Rewrites `grpc-accept-encoding` so that the response is compressed exactly if the request is.
+/// Fails if the request's encoding is not supported.
+///
+/// This is grpc-go's rule. tonic would compress whenever the client accepts compression, and so
+/// spend CPU time on clients that never requested it.
 fn answer_as_asked(headers: &mut HeaderMap) -> Result<(), Status> {
     let encoding = headers.get(GRPC_ENCODING).map(HeaderValue::as_bytes);
     match encoding {
@@ -94,7 +98,7 @@ fn answer_as_asked(headers: &mut HeaderMap) -> Result<(), Status> {
     }
 }
 
-/// The error for an unknown service.
+/// Returns grpc-go's error for a call to an unknown service.
 pub(crate) fn unknown_service(path: &str) -> Status {
     match service_and_method(path) {
         Some((service, _)) => Status::unimplemented(format!("unknown service {service}")),
@@ -102,10 +106,10 @@ pub(crate) fn unknown_service(path: &str) -> Status {
     }
 }
 
-/// The error for an unknown method of an existing service.
+/// Returns grpc-go's error for an unknown method of an existing service.
 fn unknown_method(path: &str) -> Status {
     match service_and_method(path) {
-        // For our library the service name ends at the first slash, for grpc-go at the last.
+        // For tonic the service name ends at the first slash, for grpc-go at the last.
         Some((service, method)) if !service.contains('/') => {
             Status::unimplemented(format!("unknown method {method} for service {service}"))
         }
@@ -113,7 +117,7 @@ fn unknown_method(path: &str) -> Status {
     }
 }
 
-/// Splits a path at its last slash, as grpc-go does.
+/// Splits a path into service and method at its last slash, as grpc-go does.
 pub(crate) fn service_and_method(path: &str) -> Option<(&str, &str)> {
     path.strip_prefix('/')?.rsplit_once('/')
 }

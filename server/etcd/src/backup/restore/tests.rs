@@ -1,4 +1,4 @@
-//! A restored state is the one that was saved, also where today's requests could not produce it.
+//! A restored state equals the saved one, even if current requests could not have produced it.
 
 use tenure_store::{
     Access, Caller, Command, LeaseCommand, Proof, PutRequest, RangeRequest, Rejection,
@@ -109,7 +109,8 @@ fn restore_resets_lease_ttls_and_ends_sessions() {
     let command = Box::new(Command::put(PutRequest { key: "k".into(), ..PutRequest::default() }));
     let write = Command::Sessions(SessionCommand { session: 7, serial: 1, command });
     assert_eq!(apply(&mut restored, &write), Err(Rejection::SerialTooOld));
-    // Nothing else is kept for it, so no limit of the sessions applies to the number of leases.
+    // No session state is kept for the lease, so the limits on sessions do not restrict the number
+    // of restored leases.
     assert_eq!(restored.size_bytes(), store.size_bytes());
 }
 

@@ -1,11 +1,11 @@
-//! Finds the values of `:authority` in what an HTTP/2 client sends, and overwrites them in place
-//! (RFC 9113 §4 and §6.2, RFC 7541 §5 and §6).
+//! Finds the values of `:authority` in the byte stream from an HTTP/2 client, and overwrites them
+//! in place (RFC 9113 §4 and §6.2, RFC 7541 §5 and §6).
 //!
 //! No length on the wire changes. A decoded value never grows, so h2's dynamic table keeps every
-//! entry that the client's has, at the same index. Malformed input is left for h2 to reject. This
-//! file uses nothing of the server, so that `fuzz/` can include it.
+//! entry of the client's table, at the same index. Malformed input is left for h2 to reject. This
+//! file does not depend on the rest of the server, so that `fuzz/` can include it.
 
-/// What an HTTP/2 client sends first.
+/// The connection preface, which an HTTP/2 client sends first.
 pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const FRAME_HEADER_BYTES: usize = 9;
 const HEADERS: u8 = 1;
@@ -13,17 +13,18 @@ const CONTINUATION: u8 = 9;
 const PADDED: u8 = 0x8;
 const PRIORITY: u8 = 0x20;
 const PRIORITY_BYTES: usize = 5;
-/// The name of the field, as plain text and Huffman-coded. It also has index 1 in the static table.
+/// The field name `:authority`, as plain text and Huffman-coded. A client may also refer to the
+/// name by index 1 of the static table.
 const NAMES: [&[u8]; 2] = [b":authority", b"\xb8\x3b\x53\x39\xec\x32\x7d\x7f"];
 
-/// The position in the frames of a connection.
+/// An incremental parser of one connection's HTTP/2 frames that overwrites each `:authority` value.
 #[derive(Default)]
 pub(super) struct Masker {
     position: Position,
     field: Field,
 }
 
-/// What the next byte belongs to.
+/// The parser's position in the HTTP/2 framing.
 #[derive(Clone, Copy)]
 enum Position {
     Preface {
@@ -37,7 +38,8 @@ enum Position {
         priority: usize,
         payload: usize,
     },
-    /// A frame's payload: bytes to skip, a part of a header block, and padding.
+    /// In a frame's payload. The fields count the remaining bytes to skip, of the header block
+    /// fragment, and of padding.
     Payload {
         skip: usize,
         block: usize,
@@ -55,7 +57,8 @@ impl Default for Position {
 }
 
 impl Masker {
-    /// Processes the next bytes of the connection.
+    /// Parses the next bytes of the connection, and overwrites those that belong to an `:authority`
+    /// value.
     pub(super) fn mask(&mut self, mut data: &mut [u8]) {
         while let Some(&byte) = data.first() {
             let (used, next) = match self.position {
@@ -113,17 +116,18 @@ fn split(length: usize, skip: usize, padding: usize) -> Position {
     Position::Payload { skip, block: length - skip - padding, padding }
 }
 
-/// The position in a field of a header block.
+/// The parser's position within an HPACK header field.
 #[derive(Clone, Copy, Default)]
 enum Field {
     #[default]
     Start,
-    /// In a long index, which a value may follow.
+    /// In the continuation bytes of a multi-byte index. `has_value` says whether a literal value
+    /// follows.
     Index {
         has_value: bool,
     },
     Length(Kind),
-    /// In a long length.
+    /// In the continuation bytes of a multi-byte string length.
     LongLength {
         literal: Literal,
         shift: u32,
@@ -143,7 +147,7 @@ struct Literal {
 
 #[derive(Clone, Copy)]
 enum Kind {
-    /// A name; `matches` as long as it may be `:authority`.
+    /// A field name. `matches` is true while the bytes so far are a prefix of `:authority`.
     Name {
         matches: bool,
     },
@@ -152,7 +156,7 @@ enum Kind {
 }
 
 impl Field {
-    /// Processes at least one byte; returns how many.
+    /// Consumes at least one byte of a header block, and returns the number of bytes consumed.
     fn advance(&mut self, data: &mut [u8]) -> usize {
         let byte = data[0];
         let mut used = 1;
@@ -169,7 +173,7 @@ impl Field {
             }
             Field::LongLength { mut literal, shift } => {
                 literal.length = literal.length.saturating_add(low << shift);
-                // h2 rejects longer numbers.
+                // The shift can be capped, because h2 rejects longer integers.
                 if is_high {
                     Field::LongLength { literal, shift: (shift + 7).min(21) }
                 } else {
@@ -203,7 +207,7 @@ impl Field {
 }
 
 impl Literal {
-    /// The position after `seen` of its bytes.
+    /// Returns the parser's position after the first `seen` bytes of this literal.
     fn at(self, seen: usize) -> Field {
         match self.kind {
             _ if seen < self.length => Field::Text { literal: self, seen },
@@ -236,8 +240,10 @@ impl Literal {
     }
 }
 
-/// A byte of the shortest host name whose Huffman code has `length` bytes: tildes, and perhaps a
-/// zero. No character that occurs in addresses has a longer code than the tilde's 13 bits (RFC
+/// Returns byte `at` of the placeholder for a Huffman-coded authority of `length` bytes.
+///
+/// The placeholder is the shortest host name whose code has that length: tildes, possibly followed
+/// by a `0`. No character that occurs in addresses has a longer code than the tilde's 13 bits (RFC
 /// 7541, appendix B).
 fn huffman_filler(at: usize, length: usize) -> u8 {
     const TILDE: u16 = 0x1ffd;
@@ -267,7 +273,7 @@ mod tests {
     use super::*;
 
     const END_HEADERS: u8 = 0x4;
-    /// `:method: POST`, `:scheme: http`, `:path: /`.
+    /// The HPACK encoding of `:method: POST`, `:scheme: http` and `:path: /`.
     const REQUEST: &[u8] = b"\x83\x86\x84";
     const OTHER_FIELD: &[u8] = b"\x40\x01a\x03b,c";
 
@@ -284,7 +290,8 @@ mod tests {
         }
     }
 
-    /// The authority that h2 sees in the request of these frames, if it accepts it.
+    /// Sends `frames` to an h2 server, and returns the request's authority if h2 accepts the
+    /// request. With `chunk_bytes`, the bytes are first masked in chunks of that size.
     async fn accepted(frames: &[u8], chunk_bytes: Option<usize>) -> Option<String> {
         let mut sent = [PREFACE, &frame(4, 0, &[]), frames].concat();
         if let Some(chunk_bytes) = chunk_bytes {
