@@ -1,4 +1,4 @@
-//! A disk that is real or simulated, for code that learns which at run time.
+//! A disk that is either real or simulated, chosen at run time.
 
 use std::io;
 use std::path::PathBuf;

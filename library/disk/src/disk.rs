@@ -1,9 +1,9 @@
-//! The operations that are needed of a disk: one flat directory of files.
+//! The traits of a disk: one flat directory of files.
 //!
-//! `RealDisk` implements them with the operating system, `MemoryDisk` with a simulation down to the
-//! sector. The traits promise no more than POSIX does. Written data can be read back at once, but
-//! survives a power failure only after [`DiskFile::sync`]. A name that was created, renamed or
-//! removed is durable only after [`Disk::sync_directory`].
+//! `RealDisk` implements the traits with system calls, `MemoryDisk` with a sector-level simulation.
+//! The traits promise no more than POSIX does. Written data can be read back at once, but survives
+//! a power failure only after [`DiskFile::sync`]. The creation, renaming or removal of a file is
+//! durable only after [`Disk::sync_directory`].
 
 use std::fmt::Debug;
 use std::io;
@@ -23,19 +23,19 @@ pub(crate) mod errno {
     pub(crate) const ENOSPC: i32 = 28;
 }
 
-/// One flat directory.
+/// A flat directory of files, without subdirectories.
 pub trait Disk {
     /// An open file of this disk.
     type File: DiskFile;
 
-    /// The names of all files, in ascending order.
+    /// Returns the names of all files, in ascending order.
     fn list(&self) -> io::Result<Vec<String>>;
     /// Opens an existing file for reading and writing.
     fn open(&self, name: &str) -> io::Result<Self::File>;
-    /// Opens a file that no longer changes, for any thread to read. It stays readable after it is
-    /// removed.
+    /// Opens an immutable file so that any thread can read it. The handle stays readable after the
+    /// file is removed.
     fn share(&self, name: &str) -> io::Result<Arc<dyn SharedFile>>;
-    /// Creates an empty file; fails if there is one of that name.
+    /// Creates an empty file. Fails if a file of that name exists.
     fn create(&self, name: &str) -> io::Result<Self::File>;
     /// Renames a file, replacing `to` if it exists.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
@@ -43,22 +43,25 @@ pub trait Disk {
     fn remove(&self, name: &str) -> io::Result<()>;
     /// Makes all creations, renames and removals so far survive a power failure.
     fn sync_directory(&self) -> io::Result<()>;
-    /// A readable name of this file for error messages; the directory, if the name is empty.
+    /// Returns the path of the file `name`, for error messages. An empty name stands for the
+    /// directory itself.
     fn path_of(&self, name: &str) -> PathBuf {
         PathBuf::from(name)
     }
 }
 
-/// One open file.
+/// An open file of a [`Disk`].
 pub trait DiskFile {
-    /// The length of the file.
+    /// Returns the length of the file, in bytes.
     fn len_bytes(&self) -> io::Result<u64>;
     /// Reads at `offset` into `buffer`; returns the number of bytes read, 0 at the end of the file.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize>;
     /// Writes all of `data` at `offset`.
     fn write_at(&mut self, offset: u64, data: &[u8]) -> io::Result<()>;
-    /// Writes at the end of a log, in a file whose length is a multiple of 4 KiB: the rest of the
-    /// last such block may be overwritten with zeros. That allows direct I/O, which writes whole
+    /// Writes `data` at `offset`, which is the end of the records in a preallocated log file.
+    ///
+    /// The length of the file must be a multiple of 4 KiB. The rest of the last 4 KiB block that
+    /// `data` touches may be overwritten with zeros. This allows direct I/O, which writes whole
     /// blocks.
     fn append_at(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
         self.write_at(offset, data)
@@ -67,15 +70,17 @@ pub trait DiskFile {
     /// the disk, so that overwriting it later can neither run out of space nor require a metadata
     /// update.
     fn allocate(&mut self, len_bytes: u64) -> io::Result<()>;
-    /// Reserves disk space for the file up to `len_bytes`, either all of it or none; content and
-    /// length do not change. Returns whether the space is guaranteed: some file systems do not
-    /// support it.
+    /// Reserves disk space for the first `len_bytes` of the file, either all of it or none. The
+    /// content and length of the file do not change.
+    ///
+    /// Returns whether the space is guaranteed: `false` if the file system does not support
+    /// reservations.
     fn reserve(&mut self, len_bytes: u64) -> io::Result<bool>;
     /// Makes the content, and the length, survive a power failure (`fdatasync`).
     fn sync(&mut self) -> io::Result<()>;
 }
 
-/// An immutable file that threads share.
+/// An immutable file that several threads can read concurrently.
 pub trait SharedFile: Debug + Send + Sync {
     /// Fills `buffer` from `offset`, or fails with `UnexpectedEof`.
     fn read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
@@ -84,11 +89,11 @@ pub trait SharedFile: Debug + Send + Sync {
     fn try_read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> bool;
 }
 
-/// A disk that can be copied with all its contents, like a simulated one. Code that has files open
-/// on it can then be copied too, and both copies continue independently.
+/// A disk that can be copied with all its contents, such as a simulated disk. A value that has
+/// files open on the disk can then be copied too, and both copies continue independently.
 pub trait ForkedDisk: Disk {
-    /// The file on this disk that corresponds to `file`, which is open on the disk that this one is
-    /// a copy of.
+    /// Returns this disk's copy of `file`, which is open on the disk that this disk was copied
+    /// from.
     fn counterpart(&self, file: &Self::File) -> Self::File;
 }
 
@@ -100,8 +105,8 @@ pub fn lacks_space(error: &io::Error) -> bool {
 
 /// Whether an operation failed because the disk is full, or a quota is used up.
 pub fn is_full(error: &io::Error) -> bool {
-    // The number is checked too, because without Unix the standard library does not map numbers to
-    // kinds.
+    // The error number is checked too, because the standard library maps these numbers to error
+    // kinds only on Unix.
     error.raw_os_error() == Some(errno::ENOSPC)
         || matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
@@ -119,12 +124,12 @@ pub fn read_exact_at(file: &impl DiskFile, offset: u64, buffer: &mut [u8]) -> io
     Ok(())
 }
 
-/// Whether there is a file of that name.
+/// Whether the disk has a file called `name`.
 pub fn exists<D: Disk>(disk: &D, name: &str) -> io::Result<bool> {
     Ok(disk.list()?.iter().any(|existing| existing == name))
 }
 
-/// Removes a file. Returns whether it existed.
+/// Removes a file if it exists. Returns whether it existed.
 pub fn remove_if_there<D: Disk>(disk: &D, name: &str) -> io::Result<bool> {
     let is_there = exists(disk, name)?;
     if is_there {

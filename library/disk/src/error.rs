@@ -1,25 +1,25 @@
-//! The errors of taking a directory into use.
+//! Errors from opening a directory.
 
 use std::io;
 use std::path::PathBuf;
 
-/// Why a directory cannot be used.
+/// An error from opening and locking a directory.
 #[derive(Debug, thiserror::Error)]
 pub enum DiskError {
-    /// Another process is using it.
+    /// Another process holds the lock on the directory.
     #[error("{} is in use by another process: two processes must never write to one log", path.display())]
     InUse {
         /// The directory.
         path: PathBuf,
     },
-    /// An operation on it failed.
+    /// A system call on the directory, its parent or its lock file failed.
     #[error("cannot {op} {}: {source}", path.display())]
     Io {
-        /// The operation.
+        /// The operation that failed, such as `"create"` or `"lock"`.
         op: &'static str,
-        /// The file or directory.
+        /// The directory that the operation concerned.
         path: PathBuf,
-        /// The system's error.
+        /// The underlying I/O error.
         r#source: io::Error,
     },
 }

@@ -1,17 +1,19 @@
-//! A disk in memory that loses what was not synced, tears unfinished writes, and fails on command.
+//! An in-memory disk that loses unsynced data, tears unfinished writes, and fails on command.
 //!
-//! The model is the worst behaviour that POSIX allows. Written data can be read back at once. Until
-//! the file is synced, a power failure leaves in each 512-byte sector any of the contents that it
-//! has had since the last sync, independently of other sectors: so writes are torn, reordered and
-//! dropped. A file that has grown may have its old length again. Creations, renames and removals
-//! after the last sync of the directory are each kept or lost, independently of other names; later
-//! changes of the same name are lost with a lost one. After a failed sync everything is as
-//! uncertain as before. A second sync then reports success without making anything durable until
-//! the sector is written again, as Linux does (Rebello et al., "Can Applications Recover from fsync
-//! Failures?", ATC 2020).
+//! The model is the worst behaviour that POSIX allows:
 //!
-//! All random choices come from a seed, or from a function of the caller, so that a test can try
-//! all outcomes. Stalls must be simulated by the caller: there is no time here.
+//! - Written data can be read back at once.
+//! - Until the file is synced, a power failure leaves each 512-byte sector with any of the contents
+//!   that it has had since the last sync, independently of other sectors. Writes are therefore
+//!   torn, reordered and dropped. A file that has grown may revert to its old length.
+//! - Each creation, rename and removal since the last sync of the directory is kept or lost,
+//!   independently of other names. If a change is lost, so are all later changes of the same name.
+//! - A failed sync makes nothing durable. A second sync then reports success, but the affected
+//!   sectors become durable only if they are written again, as on Linux (Rebello et al., "Can
+//!   Applications Recover from fsync Failures?", ATC 2020).
+//!
+//! All random choices come from a seed, or from a function that the caller supplies, so that a test
+//! can enumerate all outcomes. Operations take no time: the caller must simulate stalls.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -30,23 +32,26 @@ pub use inode::SECTOR_BYTES;
 use random::SplitMix64;
 use shared::Frozen;
 
-/// What crashes: the process alone, or the machine.
+/// The kind of a simulated crash: of the process alone, or of the machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Crash {
-    /// Everything that was written can still be read, but is no more durable than before.
+    /// A crash of the process. All written data can still be read, but unsynced data stays
+    /// unsynced.
     Process,
     /// A power failure: any subset of the unsynced data may survive.
     Power,
 }
 
-/// The operations that can be made to fail, and that are counted.
+/// A kind of disk operation, for injecting faults and counting calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Operation {
-    /// [`DiskFile::read_at`](crate::DiskFile::read_at).
+    /// [`DiskFile::read_at`](crate::DiskFile::read_at), and every other operation that changes
+    /// nothing, such as listing or opening files.
     Read,
     /// [`DiskFile::write_at`](crate::DiskFile::write_at).
     Write,
-    /// [`DiskFile::allocate`](crate::DiskFile::allocate).
+    /// [`DiskFile::allocate`](crate::DiskFile::allocate) and
+    /// [`DiskFile::reserve`](crate::DiskFile::reserve).
     Allocate,
     /// [`DiskFile::sync`](crate::DiskFile::sync).
     Sync,
@@ -60,14 +65,14 @@ pub enum Operation {
     SyncDirectory,
 }
 
-/// How an operation fails.
+/// The error that an injected fault returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FaultKind {
-    /// EIO. A part of a failed write may still have reached the disk.
+    /// An I/O error (`EIO`). A part of a failed write may still have reached the disk.
     InputOutput,
-    /// ENOSPC, without any effect.
+    /// The disk is full (`ENOSPC`). The operation has no effect.
     NoSpace,
-    /// EMFILE, without any effect.
+    /// The process has too many open files (`EMFILE`). The operation has no effect.
     TooManyFiles,
 }
 
@@ -76,13 +81,14 @@ pub enum FaultKind {
 pub struct Fault {
     /// The operation that will fail.
     pub operation: Operation,
-    /// How many of these operations will succeed before one fails.
+    /// The number of calls of `operation` that succeed before one fails.
     pub after: u64,
-    /// How it fails.
+    /// The error that the failing call returns.
     pub kind: FaultKind,
 }
 
-/// A simulated directory. Clones are handles on the same one; [`MemoryDisk::fork`] makes a copy.
+/// A simulated directory. Clones are handles to the same directory; [`MemoryDisk::fork`] makes an
+/// independent copy.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryDisk {
     state: SharedState,
@@ -99,11 +105,11 @@ impl SharedState {
 
 #[derive(Clone, Debug, Default)]
 struct State {
-    /// Grows with each crash: files that were opened before it cannot be used afterwards.
+    /// The number of crashes so far. A handle that was opened before a crash is unusable after it.
     generation: u64,
     next_inode: u64,
     inodes: BTreeMap<u64, Inode>,
-    /// The number of handles for each file.
+    /// The number of open handles, by inode number.
     open_files: BTreeMap<u64, usize>,
     names: BTreeMap<String, u64>,
     durable_names: BTreeMap<String, u64>,
@@ -124,7 +130,7 @@ enum NameChange {
     Remove { name: String },
 }
 
-/// Whether an operation is the one during which the power fails.
+/// Whether the power stays on during an operation, or fails in the middle of it.
 #[derive(PartialEq, Eq)]
 enum Power {
     On,
@@ -132,30 +138,37 @@ enum Power {
 }
 
 impl MemoryDisk {
-    /// An empty directory.
+    /// Creates an empty directory.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// An independent copy of the disk, to test several scenarios from one state. It has no open
-    /// files yet: see [`ForkedDisk::counterpart`].
+    /// Returns an independent copy of the disk, to test several scenarios from one state. The copy
+    /// has no open files yet: see [`ForkedDisk::counterpart`].
     #[must_use]
     pub fn fork(&self) -> Self {
         let state = State { open_files: BTreeMap::new(), ..self.state.lock().clone() };
         Self { state: SharedState(Arc::new(Mutex::new(state))) }
     }
 
-    /// Crashes; random choices come from `seed`. Open files cannot be used afterwards.
+    /// Simulates a crash, with random choices derived from `seed`. Open files cannot be used
+    /// afterwards.
     pub fn crash(&self, crash: Crash, seed: u64) {
         let mut random = SplitMix64(seed);
         self.crash_choosing(crash, &mut |bound| random.below(bound));
     }
 
-    /// Crashes; `choose` makes the random choices: it receives a bound and returns a number below
-    /// it. First, for each unsynced directory change that does not depend on a lost one: whether it
-    /// is kept (1). Then, for each file: whether it keeps its new length (1), and which of its
-    /// contents each unsynced sector has, from the oldest to the newest.
+    /// Simulates a crash in which `choose` makes the random choices: it receives a bound and
+    /// returns a number below that bound.
+    ///
+    /// A power failure calls `choose` in this order:
+    ///
+    /// 1. For each unsynced directory change that does not depend on a lost change: 1 keeps the
+    ///    change.
+    /// 2. For each file: if its length has changed, 1 keeps the new length. Then, for each of its
+    ///    unsynced sectors, the number selects a version of the sector, from the oldest (0) to the
+    ///    newest.
     pub fn crash_choosing(&self, crash: Crash, choose: &mut dyn FnMut(u64) -> u64) {
         let mut state = self.state.lock();
         state.generation += 1;
@@ -166,7 +179,7 @@ impl MemoryDisk {
         }
     }
 
-    /// Makes one operation fail.
+    /// Schedules a fault, which makes one future operation fail.
     pub fn inject(&self, fault: Fault) {
         self.state.lock().faults.push(fault);
     }
@@ -176,9 +189,9 @@ impl MemoryDisk {
         self.state.lock().faults.clear();
     }
 
-    /// Makes the power fail in the middle of a future change (anything but a read), after `changes`
-    /// more have succeeded. From then on every operation fails, until [`crash`](Self::crash)
-    /// restarts the disk.
+    /// Makes the power fail in the middle of a future change (any operation but a read), after
+    /// `changes` more changes have succeeded. From then on every operation fails, until
+    /// [`crash`](Self::crash) restarts the disk.
     pub fn fail_power_after(&self, changes: u64) {
         self.state.lock().changes_until_power_fails = Some(changes);
     }
@@ -189,37 +202,38 @@ impl MemoryDisk {
     }
 
     /// Sets the fraction of bad sectors, in parts per million, for files that are
-    /// [shared](Disk::share) from now on: each read of such a sector fails, or has a flipped bit.
+    /// [shared](Disk::share) from now on. Every read of a bad sector either fails or returns a
+    /// flipped bit.
     pub fn set_bad_sectors_ppm(&self, ppm: u32) {
         self.state.lock().bad_sectors_ppm = ppm;
     }
 
-    /// Limits the total size of all files.
+    /// Limits the total size of all files. `None` removes the limit.
     pub fn set_capacity_bytes(&self, capacity_bytes: Option<u64>) {
         self.state.lock().capacity_bytes = capacity_bytes;
     }
 
-    /// The limit, if there is one.
+    /// The limit on the total size of all files, in bytes, if one is set.
     pub fn capacity_bytes(&self) -> Option<u64> {
         self.state.lock().capacity_bytes
     }
 
-    /// The total size of all files.
+    /// The total size of all files, including reserved space, in bytes.
     pub fn used_bytes(&self) -> u64 {
         self.state.lock().used_bytes() as u64
     }
 
-    /// How often an operation was called, failures included.
+    /// The number of calls of `operation` so far, including failed calls.
     pub fn count(&self, operation: Operation) -> u64 {
         self.state.lock().counts.get(&operation).copied().unwrap_or(0)
     }
 
-    /// How many bytes were read.
+    /// The total number of bytes read with [`DiskFile::read_at`](crate::DiskFile::read_at).
     pub fn read_bytes(&self) -> u64 {
         self.state.lock().read_bytes
     }
 
-    /// How many changes (anything but a read) there were, failures included.
+    /// The number of changes (any operation but a read) so far, including failed changes.
     pub fn change_count(&self) -> u64 {
         self.state
             .lock()
@@ -251,19 +265,19 @@ impl MemoryDisk {
         self.state.lock().names.keys().cloned().collect()
     }
 
-    /// Simulates bit rot: flips a bit of synced data, counted from the start of the file. Call it
-    /// right after a crash, when there is no unsynced data.
+    /// Simulates bit rot: flips bit number `bit`, counted from the start of the file `name`. Call
+    /// this right after a crash, when there is no unsynced data.
     ///
     /// # Panics
     ///
-    /// If there is no such bit.
+    /// If the file does not exist, or is too short to have that bit.
     pub fn rot(&self, name: &str, bit: u64) {
         let mut state = self.state.lock();
         let inode = state.names[name];
         state.inode(inode).content[(bit / 8) as usize] ^= 1 << (bit % 8);
     }
 
-    /// Simulates the loss of a file and its directory entry. Call it right after a crash.
+    /// Simulates the loss of a file and its directory entry. Call this right after a crash.
     pub fn lose(&self, name: &str) {
         let mut state = self.state.lock();
         state.names.remove(name);
@@ -271,7 +285,7 @@ impl MemoryDisk {
         state.drop_unreachable();
     }
 
-    /// The content of a file as it would be read now.
+    /// The current content of a file, including unsynced writes; `None` if the file does not exist.
     pub fn content(&self, name: &str) -> Option<Vec<u8>> {
         let state = self.state.lock();
         state.names.get(name).map(|inode| state.inodes[inode].content.clone())
@@ -285,7 +299,7 @@ impl MemoryDisk {
         inode.content[offset] ^= xor;
     }
 
-    /// Creates a file as if it had always existed, durably.
+    /// Creates a file whose name and content are already durable, as if it had always existed.
     pub fn place(&self, name: &str, content: &[u8]) {
         let mut state = self.state.lock();
         let inode = state.add_inode();
@@ -309,7 +323,8 @@ impl State {
         inode
     }
 
-    /// Counts an operation, and makes it fail if a fault is due.
+    /// Counts an operation, and fails it if the power is off or an injected fault is due. Otherwise
+    /// returns whether the power fails during the operation.
     fn enter(&mut self, operation: Operation) -> Result<Power, Failure> {
         if self.power_failed {
             return Err(Failure::PowerIsOff);
@@ -374,8 +389,8 @@ impl State {
 
     fn ensure_space(&self, more_bytes: usize) -> Result<(), Failure> {
         match self.capacity_bytes {
-            // After a crash the files may exceed the capacity, because removed ones are there
-            // again. Writes that need no more space still succeed.
+            // After a crash the files may exceed the capacity, because unsynced removals are
+            // undone. Writes that need no more space still succeed.
             Some(capacity)
                 if more_bytes > 0 && (self.used_bytes() + more_bytes) as u64 > capacity =>
             {
@@ -498,7 +513,7 @@ impl ForkedDisk for MemoryDisk {
 }
 
 impl State {
-    /// Removes files that have no name, neither now nor after any crash, and are not open.
+    /// Frees the inodes that are not open, have no name, and cannot get a name back in a crash.
     fn drop_unreachable(&mut self) {
         let State { inodes, names, durable_names, unsynced_names, open_files, .. } = self;
         inodes.retain(|inode, _| {
@@ -514,7 +529,7 @@ impl State {
     }
 }
 
-/// Why an operation of the simulated disk fails.
+/// The cause of a failed operation on the simulated disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Failure {
     Fault(FaultKind),

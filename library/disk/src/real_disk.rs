@@ -1,8 +1,8 @@
-//! A directory of the operating system: the only module of this crate that accesses one.
+//! A directory in the real file system. No other part of this crate does real I/O.
 //!
-//! In addition to the plain operations it has a lock against a second process, and allocations that
-//! really reserve disk space. The log is appended to with [direct I/O](direct_io). It does not use
-//! io_uring, which container runtimes forbid.
+//! In addition to the plain operations, `RealDisk` locks the directory against a second process,
+//! and its allocations really reserve disk space. Appends to the log use [direct I/O](direct_io).
+//! io_uring is not used, because container runtimes forbid it.
 #![expect(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -28,22 +28,28 @@ use crate::error::DiskError;
 
 /// The file whose lock shows that a process is using the directory.
 const LOCK_FILE: &str = "lock";
-/// The unit in which the system reports the size of a file on the disk.
+/// The unit of `st_blocks`, in which `stat` reports the disk space of a file.
 const STAT_BLOCK_BYTES: u64 = 512;
 
 /// A directory that is locked for exclusive use by this process.
 #[derive(Debug)]
 pub struct RealDisk {
     path: PathBuf,
-    /// Kept open for syncs of the directory.
+    /// The directory itself, kept open so that it can be synced.
     directory: File,
-    /// Kept open for its lock, which ends with the process in any case.
+    /// The lock file, kept open to hold the lock. The kernel releases the lock when the process
+    /// exits.
     _lock: File,
     uses_direct_io: bool,
 }
 
 impl RealDisk {
     /// Opens and locks a directory, creating it with owner-only permissions if it does not exist.
+    ///
+    /// # Errors
+    ///
+    /// [`DiskError::InUse`] if another process holds the lock, and [`DiskError::Io`] if a system
+    /// call fails.
     pub fn open(path: impl Into<PathBuf>) -> Result<Self, DiskError> {
         let path = path.into();
         let io = |op| {
@@ -68,12 +74,13 @@ impl RealDisk {
 }
 
 impl RealDisk {
-    /// [`open`](Self::open), for files that are overwritten repeatedly in place, and seldom read.
+    /// Like [`open`](Self::open), but for a write-ahead log, whose files are repeatedly overwritten
+    /// in place and seldom read. Appends use direct I/O where it is supported.
     ///
-    /// A copy-on-write file system (btrfs) would allocate new space for each of those writes, so
-    /// that an allocation would guarantee nothing. It is asked to overwrite in place in this
-    /// directory; the log's records have their own checksums. Other file systems ignore this
-    /// request, and always overwrite in place.
+    /// A copy-on-write file system (btrfs) would allocate new space for each write, so that
+    /// preallocation would guarantee nothing. On Linux the directory therefore gets the `NOCOW`
+    /// attribute. That also disables the file system's checksums, but the log's records have their
+    /// own. File systems that always overwrite in place ignore the attribute.
     pub fn open_for_log(path: impl Into<PathBuf>) -> Result<Self, DiskError> {
         let disk = Self { uses_direct_io: true, ..Self::open(path)? };
         #[cfg(target_os = "linux")]
@@ -98,7 +105,7 @@ fn create_directory(path: &Path) -> Result<(), DiskError> {
     };
     let sync_parent = || File::open(parent)?.sync_all();
     if path.is_dir() {
-        // An earlier start may have created it, and crashed before this sync.
+        // An earlier process may have created the directory, and crashed before this sync.
         return match sync_parent() {
             // A parent that we may not read was not created by us.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
@@ -123,8 +130,8 @@ impl Disk for RealDisk {
         for entry in fs::read_dir(&self.path)? {
             let entry = entry?;
             let kind = entry.file_type()?;
-            // Subdirectories are ignored. Any other link is a file that an operator has moved
-            // elsewhere: ignoring it would mean losing its content.
+            // Subdirectories and links to directories are ignored. Any other symbolic link stands
+            // for a file that an operator has moved elsewhere: ignoring it would lose its content.
             let is_directory = kind.is_dir() || kind.is_symlink() && entry.path().is_dir();
             // Files without a UTF-8 name are not ours.
             if !is_directory
@@ -181,8 +188,10 @@ pub struct RealFile {
 }
 
 impl RealFile {
-    /// The disk space that the file has, also beyond its end. On a full disk, a file system may
-    /// refuse to allocate a range without looking whether the file already has it.
+    /// The disk space that is allocated to the file, including space beyond its end.
+    ///
+    /// On a full disk, a file system may reject the allocation of a range even though the file
+    /// already has that space.
     fn held_bytes(&self) -> io::Result<u64> {
         Ok(self.file.metadata()?.blocks().saturating_mul(STAT_BLOCK_BYTES))
     }
@@ -242,21 +251,21 @@ impl DiskFile for RealFile {
         let missing_bytes = len_bytes - filled_bytes;
         let reserve =
             || fallocate(&self.file, FallocateFlags::empty(), filled_bytes, missing_bytes);
-        // A signal to the process is not a disk error.
+        // An interruption by a signal is not a disk error.
         match retry_on_intr(reserve) {
             // If a file system cannot reserve space, writing zeros below allocates it.
             Ok(()) | Err(Errno::OPNOTSUPP) => {}
             Err(Errno::NOSPC) if self.held_bytes()? >= len_bytes => {}
             Err(errno) => return Err(errno.into()),
         }
-        // Writing to a reserved block for the first time changes metadata, and causes a journal
-        // commit in the next fdatasync. So write it now, when no request waits.
+        // The first write to a reserved block changes metadata, and causes a journal commit in the
+        // next fdatasync. Write every block now, while no request is waiting.
         self.direct.write_zeros(&self.file, filled_bytes..len_bytes)
     }
 
     fn reserve(&mut self, len_bytes: u64) -> io::Result<bool> {
-        // Some file systems would allocate all free space before they report that it is not enough;
-        // that must not affect others.
+        // Some file systems allocate all free space before they report that it is not enough, which
+        // makes other writers fail in the meantime. Check the free space first.
         let volume = fstatvfs(&self.file)?;
         let held_bytes = self.held_bytes()?;
         let free_bytes = volume.f_bavail.saturating_mul(volume.f_frsize);
@@ -264,7 +273,7 @@ impl DiskFile for RealFile {
             return Err(Errno::NOSPC.into());
         }
         let reserve = || fallocate(&self.file, FallocateFlags::KEEP_SIZE, 0, len_bytes);
-        // A signal to the process is not a disk error.
+        // An interruption by a signal is not a disk error.
         match retry_on_intr(reserve) {
             Ok(()) => Ok(true),
             Err(Errno::NOSPC) if held_bytes >= len_bytes => Ok(true),

@@ -4,7 +4,7 @@ use std::io;
 
 use crate::disk::{Disk, DiskFile, is_full, remove_if_there};
 
-/// The suffix of incomplete files.
+/// The name suffix of temporary files, which may be incomplete.
 pub const TEMPORARY_SUFFIX: &str = ".new";
 
 /// Replaces the content of a small file atomically and durably: after a crash it has the old
@@ -13,7 +13,7 @@ pub fn replace_file<D: Disk>(disk: &D, name: &str, bytes: &[u8]) -> io::Result<(
     let temporary = &format!("{name}{TEMPORARY_SUFFIX}");
     if let Err(error) = write(disk, temporary, bytes) {
         if is_full(&error) {
-            // An incomplete file would take space that others need.
+            // The incomplete file would occupy space that other files need.
             let _ = disk.remove(temporary);
         }
         return Err(error);
@@ -29,7 +29,8 @@ fn write<D: Disk>(disk: &D, temporary: &str, bytes: &[u8]) -> io::Result<()> {
     file.sync()
 }
 
-/// Removes incomplete files of an earlier process, which no longer uses this directory.
+/// Removes the temporary files that an earlier process left behind. No other process may be using
+/// the directory.
 pub fn clear_leftovers<D: Disk>(disk: &D) -> io::Result<()> {
     for name in disk.list()?.iter().filter(|name| name.ends_with(TEMPORARY_SUFFIX)) {
         disk.remove(name)?;

@@ -1,5 +1,5 @@
-//! The common format of small files. It shows which file it is, the version of its format, and
-//! whether it is intact.
+//! The common format of small files. It identifies the file type and the format version, and
+//! detects corruption.
 //!
 //! ```text
 //! offset  size  what
@@ -16,22 +16,22 @@ use crate::disk::{Disk, DiskFile, exists, read_exact_at};
 const MAGIC_BYTES: usize = 8;
 const HEAD_BYTES: usize = MAGIC_BYTES + 4;
 const CHECKSUM_BYTES: usize = 4;
-/// The maximum size of a small file: invalid bytes cannot use more memory than this.
+/// The maximum size of a small file, which bounds the memory used to read a corrupt file.
 const MAX_FILE_BYTES: usize = 1 << 20;
 
-/// A kind of small file.
+/// The format of one type of small file: its magic number and version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SmallFile {
     /// The magic number that identifies the file type.
     pub magic: &'static [u8; MAGIC_BYTES],
-    /// The only version of its format that is written and read.
+    /// The format version that is written. Files with any other version are rejected.
     pub version: u32,
 }
 
-/// Why bytes are not a valid small file of a kind.
+/// An error from decoding the content of a small file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum FrameError {
-    /// The file is corrupt.
+    /// The file is corrupt, or has the magic number of another file type.
     #[error("it is damaged")]
     Damaged,
     /// The file is intact, but its format version is not supported.
@@ -39,20 +39,20 @@ pub enum FrameError {
         "its format version {found} is not known to this version of Tenure, which knows version {supported}"
     )]
     UnknownVersion {
-        /// The version found.
+        /// The version in the file.
         found: u32,
         /// The supported version.
         supported: u32,
     },
 }
 
-/// Why the body of a small file cannot be read.
+/// An error from reading a small file.
 #[derive(Debug, thiserror::Error)]
 pub enum SmallFileError {
-    /// It is damaged, or has another version.
+    /// The file is corrupt, or has an unsupported format version.
     #[error(transparent)]
     Frame(#[from] FrameError),
-    /// The disk failed.
+    /// The file could not be opened or read.
     #[error("{0}")]
     Io(io::Error),
 }
@@ -63,7 +63,7 @@ impl From<io::Error> for SmallFileError {
     }
 }
 
-/// For callers that treat all errors of a file alike.
+/// Converts format errors to `InvalidData`, for callers that treat all errors of a file alike.
 impl From<SmallFileError> for io::Error {
     fn from(error: SmallFileError) -> io::Error {
         match error {
@@ -74,7 +74,7 @@ impl From<SmallFileError> for io::Error {
 }
 
 impl SmallFile {
-    /// The maximum size of a body.
+    /// The maximum size of the body of a small file, in bytes.
     pub const MAX_BODY_BYTES: usize = MAX_FILE_BYTES - HEAD_BYTES - CHECKSUM_BYTES;
 
     /// Encodes `body` as the content of a file.
@@ -107,12 +107,13 @@ impl SmallFile {
         }
     }
 
-    /// The body of the file with that name; none if there is no such file.
+    /// Reads and validates the file `name`, and returns its body, or `None` if the file does not
+    /// exist.
     pub fn load<D: Disk>(&self, disk: &D, name: &str) -> Result<Option<Vec<u8>>, SmallFileError> {
         if exists(disk, name)? { self.read(disk, name).map(Some) } else { Ok(None) }
     }
 
-    /// The body of the file with that name, which must exist.
+    /// Reads and validates the file `name`, and returns its body. A missing file is an I/O error.
     pub fn read<D: Disk>(&self, disk: &D, name: &str) -> Result<Vec<u8>, SmallFileError> {
         let file = disk.open(name)?;
         let len = usize::try_from(file.len_bytes()?).unwrap_or(usize::MAX);

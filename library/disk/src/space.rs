@@ -1,22 +1,25 @@
-//! Reserves a little space for small files: a member must be able to start, and to pin a peer, on a
-//! disk that others have filled.
+//! Reserves a little disk space for small files. A member must be able to start, and to store a
+//! peer's directory id, on a disk that other programs have filled.
 
 use std::io;
 
 use crate::disk::{Disk, DiskFile, exists, is_full, remove_if_there};
 
-/// The file that reserves space, and contains no data.
+/// The name of the file that holds the reserved space. It contains no data, and is removed to
+/// release the space.
 pub const SPACE_FILE: &str = "headroom";
-/// More than a new file and its name take on any file system.
+/// The amount of space to reserve: more than a new file and its directory entry take on any file
+/// system.
 pub(crate) const SPACE_BYTES: u64 = 1 << 20;
 
-/// Reserves space for small files: 1 MiB, or as little as 128 KiB if the disk is nearly full.
+/// Reserves space for small files in [`SPACE_FILE`]: 1 MiB, or as little as 128 KiB if the disk is
+/// nearly full. If even that is not available, removes the file and returns `Ok`.
 pub fn keep_space<D: Disk>(disk: &D) -> io::Result<()> {
     let is_there = exists(disk, SPACE_FILE)?;
     let opened = if is_there { disk.open(SPACE_FILE) } else { disk.create(SPACE_FILE) };
     let kept = opened.and_then(|mut file| {
-        // A start on a full disk uses a little of the reserve. The rest is kept for the next start,
-        // before others take it.
+        // A start on a full disk uses a little of the reserve. Reserve the rest again for the next
+        // start, before other programs take it.
         let mut bytes = SPACE_BYTES;
         while let Err(error) = reserve(&mut file, bytes) {
             bytes -= bytes / 8;
@@ -24,7 +27,7 @@ pub fn keep_space<D: Disk>(disk: &D) -> io::Result<()> {
                 return Err(error);
             }
         }
-        // Without a sync others may have the space after a power failure.
+        // Without a sync, a power failure may undo the reservation.
         file.sync()
     });
     match kept {
@@ -35,8 +38,9 @@ pub fn keep_space<D: Disk>(disk: &D) -> io::Result<()> {
     }
 }
 
-/// Reserves space for a file.
+/// Ensures that `file` has `bytes` of disk space: by a reservation if the file system supports
+/// that, and otherwise by extending the file.
 pub fn reserve<F: DiskFile>(file: &mut F, bytes: u64) -> io::Result<()> {
-    // If nothing can be reserved, the file is filled with zeros.
+    // Without support for reservations, only writing zeros allocates the space.
     if file.reserve(bytes)? { Ok(()) } else { file.allocate(bytes) }
 }

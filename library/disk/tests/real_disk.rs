@@ -1,4 +1,4 @@
-//! A directory of the operating system.
+//! Tests of `RealDisk` on the real file system.
 #![cfg(unix)]
 #![expect(clippy::disallowed_methods, reason = "these tests look at real files")]
 
@@ -52,7 +52,7 @@ fn appends_of_any_size_mix_with_reads_and_writes() {
     for (len, byte) in [1, 4095, 4096, 100, 8, 9000, 0, 3180, 20_000, 7].into_iter().zip(1..) {
         file.append_at(expected.len() as u64, &vec![byte; len]).expect("it is written");
         expected.resize(expected.len() + len, byte);
-        // The next append writes this block again.
+        // The next append rewrites this block, and must keep the changed byte.
         if byte % 4 == 0 {
             file.write_at(expected.len() as u64 - 1, &[0xff]).expect("it is written");
             *expected.last_mut().expect("a byte") = 0xff;

@@ -1,6 +1,6 @@
-//! What the log costs on a real disk, for batches of 1, 64 and 1,024 entries:
-//! `cargo bench -p tenure-wal`. The files are in the directory for temporary files:
-//! `TMPDIR=/var/lib/tenure` measures another disk.
+//! Benchmarks of the log on a real disk, for batches of 1, 64 and 1,024 entries:
+//! `cargo bench -p tenure-wal`. The files are in the system's temporary directory; set
+//! `TMPDIR=/var/lib/tenure`, for example, to measure another disk.
 
 use bytes::Bytes;
 use divan::Bencher;
@@ -9,22 +9,22 @@ use tempfile::TempDir;
 use tenure_disk::RealDisk;
 use tenure_wal::{HardState, Options, Position, Record, Wal};
 
-/// How many entries are written together.
+/// The batch sizes to measure, in entries.
 const BATCHES: [u64; 3] = [1, 64, 1024];
-/// About what a put of 256 bytes has.
+/// The size of an entry's data: about that of a put with a 256-byte value.
 const ENTRY_BYTES: usize = 300;
-/// The log is compacted when it has become so large, as a member does after each checkpoint.
+/// The size at which the log is compacted, as a member does after each checkpoint.
 const MAX_LOG_BYTES: u64 = 256 << 20;
 
 fn main() {
     divan::main();
 }
 
-/// A log that always takes another batch.
+/// A log in a temporary directory that compacts itself, so that it can take any number of batches.
 struct Log {
     wal: Wal<RealDisk>,
     last_index: u64,
-    /// Removed at the end.
+    /// The directory of the log, which is removed on drop.
     directory: TempDir,
 }
 
@@ -76,7 +76,7 @@ fn append_and_sync(bencher: Bencher<'_, '_>, count: u64) {
     });
 }
 
-/// What a restart reads: a log of 100,000 entries.
+/// Measures the recovery of a log of 100,000 entries, as at a restart.
 #[divan::bench(sample_count = 5, sample_size = 1)]
 fn open(bencher: Bencher<'_, '_>) {
     const ENTRIES: u64 = 100_000;

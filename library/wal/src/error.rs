@@ -1,54 +1,55 @@
-//! What can go wrong outside the program: the one error type of this crate.
+//! The error type of this crate.
 //!
-//! Bugs of the caller (a gap in the log, a term that decreases) are not included: they panic with
-//! the rule that was broken.
+//! Bugs in the caller (a gap in the log, a term that decreases) are not errors: they cause a panic
+//! that names the broken rule.
 
 use std::io;
 use std::path::PathBuf;
 
-/// A fault of the disk, or a request that the log cannot serve.
+/// A disk failure, corruption, or a request that the log cannot serve.
 #[derive(Debug, thiserror::Error)]
 pub enum WalError {
-    /// Synced data was changed: the log is damaged. Nothing was modified on the disk.
+    /// The log is corrupt: synced data was changed or lost. The log's files are left as they were
+    /// found.
     #[error(
         "{} is damaged at byte {offset}: {why}. Nothing was changed. This member may have lost \
          acknowledged entries, so it must not start from this log: move its data directory away, remove the member \
          from the cluster and add it as a new one, and it will be sent the state by its peers", segment.display()
     )]
     Corrupt {
-        /// The file.
+        /// The path of the corrupt segment.
         segment: PathBuf,
-        /// Where the first damaged record (or header) begins.
+        /// The byte offset of the first corrupt record or header.
         offset: u64,
-        /// What is wrong.
+        /// A description of the corruption.
         why: String,
     },
-    /// The log was written by a version of the program with a newer format.
+    /// A segment has a format version that this release cannot read.
     #[error(
         "{} has log format version {found}, and this program knows none newer than {supported}: start the \
          version of Tenure that wrote it, or a later one", segment.display()
     )]
     UnsupportedVersion {
-        /// The file.
+        /// The path of the segment.
         segment: PathBuf,
-        /// The version in its header.
+        /// The format version in the segment's header.
         found: u32,
-        /// The newest version known here.
+        /// The format version that this release reads and writes.
         supported: u32,
     },
-    /// An operation on the disk failed. If it was a write or a sync, the log is poisoned from now
-    /// on.
+    /// A disk operation failed. If the call was changing or syncing the log, later calls fail with
+    /// [`WalError::Poisoned`].
     #[error("cannot {op} {}: {source}", path.display())]
     Io {
-        /// The operation.
+        /// The operation that failed, such as `"write"` or `"sync"`.
         op: &'static str,
-        /// The file.
+        /// The file or directory that the operation concerned.
         path: PathBuf,
-        /// The system's error.
+        /// The underlying I/O error.
         r#source: io::Error,
     },
-    /// There is no space for the next segment, or too many files are open. Nothing was written and
-    /// nothing is lost: the call can be repeated when there is space.
+    /// There is no disk space for the next segment, or too many files are open. Nothing was written
+    /// and nothing is lost: the call can be retried later.
     #[error(
         "no space for the next log segment {} of {needed_bytes} bytes ({source}): free some space on its volume",
         path.display()
@@ -56,15 +57,15 @@ pub enum WalError {
     NoSpace {
         /// The file that could not be allocated.
         path: PathBuf,
-        /// The required size.
+        /// The required size of the segment, in bytes.
         needed_bytes: u64,
-        /// The system's error.
+        /// The underlying I/O error.
         r#source: io::Error,
     },
-    /// One batch is larger than a record may be. Nothing was written.
+    /// The batch exceeds the maximum size of a record. Nothing was written.
     #[error("a batch of {bytes} bytes exceeds the log record size limit of {limit_bytes} bytes")]
     BatchTooLarge {
-        /// Its encoded size.
+        /// The encoded size of the batch, in bytes.
         bytes: u64,
         /// The limit, [`MAX_BATCH_BYTES`](crate::MAX_BATCH_BYTES).
         limit_bytes: u64,
@@ -72,20 +73,20 @@ pub enum WalError {
     /// Some of the requested entries have been compacted or never existed.
     #[error("the log holds entries {first_index} to {last_index} only")]
     NotInLog {
-        /// The first entry that exists.
+        /// The index of the first entry in the log.
         first_index: u64,
-        /// The last entry that exists.
+        /// The index of the last entry in the log.
         last_index: u64,
     },
-    /// An earlier write or sync failed. What is on the disk is unknown until the log is opened
+    /// An earlier write or sync failed. The state of the files is unknown until the log is opened
     /// again.
     #[error("an earlier write or sync of the log failed: the member must stop")]
     Poisoned,
 }
 
 impl WalError {
-    /// Whether the state of the disk is unknown after this error, so that nothing more must be
-    /// written.
+    /// Whether this error poisons the log: the state of the files is unknown, so nothing more may
+    /// be written.
     pub(crate) fn is_final(&self) -> bool {
         match self {
             Self::Io { .. }

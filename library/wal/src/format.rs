@@ -1,4 +1,4 @@
-//! The bytes on the disk: segment headers and batch records.
+//! The on-disk format: segment headers, and the records that follow them, one for each batch.
 //!
 //! Everything that is read is parsed here and verified before it is used; a length is compared with
 //! the available data before memory is allocated for it. All numbers are little-endian. The meaning
@@ -10,20 +10,22 @@ use bytes::{Buf, Bytes};
 
 use crate::types::{HardState, Position, Record};
 
-/// The newest format this program reads, and the one it writes.
+/// The version of the on-disk format that this release reads and writes.
 pub const FORMAT_VERSION: u32 = 2;
-/// The largest batch that one record may hold, headers included.
+/// The maximum encoded size of a batch, including all headers, in bytes.
 pub const MAX_BATCH_BYTES: u64 = 64 << 20;
 
-/// A whole block, so that no sector (of up to 4096 bytes) contains both the header and later
-/// records.
+/// The size of a segment header. The header fills a whole block, so that no sector (of up to 4096
+/// bytes) contains both the header and records.
 pub(crate) const SEGMENT_HEADER_BYTES: usize = 4096;
 pub(crate) const BATCH_HEADER_BYTES: usize = 88;
 pub(crate) const ENTRY_HEADER_BYTES: usize = 24;
-/// Records begin at multiples of this, so that a search need not try every byte.
+/// The alignment of records within a segment, so that a search for records need not try every byte
+/// offset.
 pub(crate) const ALIGNMENT_BYTES: usize = 8;
 
-/// The maximum of all indexes and epochs on the disk, so that one may be added to any of them.
+/// The largest index or epoch that is accepted from the disk, so that incrementing one cannot
+/// overflow.
 const MAX_COUNT: u64 = u64::MAX >> 1;
 
 const MAGIC: [u8; 8] = *b"TenurLog";
@@ -33,7 +35,7 @@ const _: () = assert!(BATCH_HEADER_BYTES.is_multiple_of(ALIGNMENT_BYTES));
 const _: () = assert!(SEGMENT_HEADER_BYTES.is_multiple_of(ALIGNMENT_BYTES));
 const _: () = assert!(MAX_BATCH_BYTES <= u32::MAX as u64, "a batch's length is stored in 32 bits");
 
-/// The initial value of every checksum of a log.
+/// The initial value of every checksum in a log, derived from the log's salt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Seed(u32);
 
@@ -47,35 +49,35 @@ impl Seed {
     }
 }
 
-/// The first block of a segment: the state of the log when the segment was begun.
+/// The first block of a segment, with the state of the log when the segment was started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
     pub(crate) salt: u64,
     pub(crate) sequence: u64,
-    /// The length of the file, which never changes while it is a segment.
+    /// The length of the file, which never changes while the file is a live segment.
     pub(crate) len_bytes: u64,
     pub(crate) epoch: u64,
-    /// Where the records of the previous segment end; all of them were synced before this header
-    /// was written.
+    /// The offset at which the records of the previous segment end. All those records were synced
+    /// before this header was written.
     pub(crate) previous_end: u64,
     /// The checksum of the previous segment's last record (or of its header, if it has no records).
     pub(crate) chain: u32,
-    /// The last entry of the log when this segment was begun.
+    /// The last entry of the log when this segment was started.
     pub(crate) last: Position,
     pub(crate) hard_state: Option<HardState>,
 }
 
-/// Why a segment header cannot be used.
+/// An error from parsing a segment header.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum BadHeader {
-    /// It is damaged.
+    /// The header is corrupt, for the given reason.
     Damaged(&'static str),
-    /// It has an unknown format version.
+    /// The header has this unsupported format version.
     Version(u32),
 }
 
 impl SegmentHeader {
-    /// The whole block, and the header's checksum.
+    /// Encodes the header. Returns the whole block and its checksum.
     pub(crate) fn encode(&self) -> (Vec<u8>, u32) {
         let mut block = Vec::with_capacity(SEGMENT_HEADER_BYTES);
         block.extend_from_slice(&MAGIC);
@@ -94,7 +96,8 @@ impl SegmentHeader {
         (block, checksum)
     }
 
-    /// The header in this block, and its checksum, which the first record of the segment refers to.
+    /// Parses and verifies a header block. Returns the header and its checksum, to which the first
+    /// record of the segment is chained.
     pub(crate) fn parse(block: &[u8; SEGMENT_HEADER_BYTES]) -> Result<(Self, u32), BadHeader> {
         let mut rest = &block[..];
         if rest.copy_to_bytes(MAGIC.len()) != MAGIC[..] {
@@ -129,19 +132,19 @@ impl SegmentHeader {
     }
 }
 
-/// What a record does to the log.
+/// The type of a record, which determines its effect on the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum BatchKind {
     /// The log was opened: a new epoch begins after `position`, which is the last entry.
     Open = 1,
-    /// Entries follow `position`; they replace all entries after it.
+    /// The record's entries follow `position`, and replace all existing entries after it.
     Append = 2,
     /// Entries up to `position` are no longer needed.
     Compact = 3,
     /// All entries are removed, and the log continues after `position`.
     Reset = 4,
-    /// Does not change the log: the segment is full, and another one follows.
+    /// Marks the segment as full, and shows that a next segment exists. Does not change the log.
     Full = 5,
 }
 
@@ -152,16 +155,17 @@ impl BatchKind {
     }
 }
 
-/// The header of a record. It has its own checksum, so that it is still valid evidence if its body
-/// is torn.
+/// The header of a record. The header has its own checksum, so that recovery can trust its
+/// `synced_offset` even if the body is torn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BatchHeader {
     pub(crate) kind: BatchKind,
-    /// The checksum of the record before this one, or of the segment header.
+    /// The checksum of the previous record, or of the segment header for the first record of a
+    /// segment.
     pub(crate) chain: u32,
-    /// The sequence number of the segment.
+    /// The sequence number of the segment that contains this record.
     pub(crate) segment: u64,
-    /// Where in the segment this record begins.
+    /// The byte offset of this record in its segment.
     pub(crate) offset: u64,
     pub(crate) epoch: u64,
     /// Everything before this offset in the segment was known to be synced when this record was
@@ -171,7 +175,7 @@ pub(crate) struct BatchHeader {
     pub(crate) hard_state: Option<HardState>,
     pub(crate) position: Position,
     pub(crate) entry_count: u32,
-    /// The whole record, with header and padding.
+    /// The length of the whole record in bytes, including the header and padding.
     pub(crate) length: u32,
     pub(crate) body_checksum: u32,
 }
@@ -194,17 +198,19 @@ impl BatchHeader {
         bytes.extend_from_slice(&checksum.to_le_bytes());
     }
 
-    /// The header at the start of `bytes` (at least `BATCH_HEADER_BYTES` of them), which were read
-    /// at `offset` of `segment`, and its checksum. `None` if it is not a header that was written at
-    /// this place.
+    /// Parses the record header at the start of `bytes`, which were read at `offset` of `segment`
+    /// and must be at least `BATCH_HEADER_BYTES` long.
+    ///
+    /// Returns the header and its checksum, or `None` unless the bytes are a valid header that was
+    /// written for this segment and offset.
     pub(crate) fn parse(
         bytes: &[u8],
         seed: Seed,
         segment: u64,
         offset: u64,
     ) -> Option<(Self, u32)> {
-        // The address first: this check is cheap, and fails for nearly everything that is not a
-        // record of this place, such as the old content of a recycled file.
+        // Check the segment and offset first: that is cheap, and rejects nearly everything that is
+        // not a record written here, such as the old content of a recycled file.
         if u64_at(bytes, 16) != segment || u64_at(bytes, 24) != offset {
             return None;
         }
@@ -240,17 +246,18 @@ impl BatchHeader {
         Some((header, checksum))
     }
 
-    /// Whether these bytes look like a header of this place with some sectors missing.
+    /// Whether `bytes` look like a torn record header: they contain the expected segment, offset
+    /// and epoch. The checksum is not verified.
     pub(crate) fn is_trace(bytes: &[u8], segment: u64, offset: u64, epoch: u64) -> bool {
         u64_at(bytes, 16) == segment && u64_at(bytes, 24) == offset && u64_at(bytes, 32) == epoch
     }
 
-    /// Where the next record begins.
+    /// The offset just after this record, where the next record begins.
     pub(crate) fn end(&self) -> u64 {
         self.offset + u64::from(self.length)
     }
 
-    /// The entries in the body of this record; `None` if the body is damaged.
+    /// Verifies the body of this record and returns its entries, or `None` if the body is corrupt.
     pub(crate) fn parse_body(&self, mut body: Bytes, seed: Seed) -> Option<Vec<Record>> {
         if seed.checksum(&body) != self.body_checksum {
             return None;
@@ -279,26 +286,26 @@ impl BatchHeader {
     }
 }
 
-/// The length of a record with these entries.
+/// The encoded length of a record with these entries, including headers and padding.
 pub(crate) fn batch_length(entries: &[Record]) -> u64 {
     let entries: u64 =
         entries.iter().map(|entry| ENTRY_HEADER_BYTES as u64 + entry.data.len() as u64).sum();
     (BATCH_HEADER_BYTES as u64 + entries).next_multiple_of(ALIGNMENT_BYTES as u64)
 }
 
-/// A buffer in which the records are built one after another, so that an append does not allocate.
+/// A reusable buffer for encoding records, so that an append does not allocate.
 #[derive(Debug, Default)]
 pub(crate) struct BatchBuffer {
     bytes: Vec<u8>,
     header: Vec<u8>,
 }
 
-/// A larger buffer is freed after a huge batch.
+/// The capacity to which the encoding buffer shrinks after a larger batch.
 const KEPT_BUFFER_BYTES: usize = 4 << 20;
 
 impl BatchBuffer {
-    /// Builds the record of `entries` with this header, and fills in its counts, length and body
-    /// checksum. Returns its bytes and its checksum.
+    /// Encodes a record of `entries` with `header`, whose entry count, length and body checksum are
+    /// filled in here. Returns the bytes of the record and the checksum of its header.
     pub(crate) fn encode(
         &mut self,
         header: BatchHeader,

@@ -1,14 +1,14 @@
-//! The position of each entry of the log in the files: a list of spans, one for each run of entries
-//! that share a record and a term.
+//! The in-memory index from log entries to their locations in the segments: a list of spans, one
+//! for each run of entries that share a record and a term.
 //!
-//! It also defines the effect of an append, a truncation, a compaction or a reset, both for the
-//! open log and for recovery, so these rules exist only once.
+//! The index also defines the effect of an append, a truncation, a compaction and a reset. The open
+//! log and recovery both use it, so these rules exist only once.
 
 use std::collections::VecDeque;
 
 use crate::types::{Position, Record};
 
-/// The location of a record.
+/// The location of a record on the disk: its segment, byte offset and length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Location {
     pub(crate) segment: u64,
@@ -25,7 +25,7 @@ pub(crate) struct Span {
     pub(crate) location: Location,
 }
 
-/// The log as positions: `start`, then the spans, without gaps.
+/// The terms and locations of all entries in the log. The spans follow `start` without gaps.
 #[derive(Clone, Debug)]
 pub(crate) struct LogIndex {
     start: Position,
@@ -47,12 +47,13 @@ impl LogIndex {
             .map_or(self.start, |span| Position { index: span.last_index, term: span.term })
     }
 
-    /// The term at this index, from `start` to the last entry.
+    /// The term of the entry at `index`; `None` if `index` is before `start` or after the last
+    /// entry.
     pub(crate) fn term_at(&self, index: u64) -> Option<u64> {
         if index == self.start.index {
             return Some(self.start.term);
         }
-        // Each append asks for the last one.
+        // Every append looks up the last entry, so try that before the binary search.
         let last = self.spans.back().filter(|span| span.last_index == index);
         last.or_else(|| self.spans_from(index).next())
             .filter(|span| span.first_index <= index)
@@ -65,12 +66,13 @@ impl LogIndex {
         self.spans.range(skipped..)
     }
 
-    /// The oldest segment that holds an entry of the log.
+    /// The sequence number of the oldest segment that holds an entry; `None` if the log is empty.
     pub(crate) fn oldest_segment(&self) -> Option<u64> {
         self.spans.front().map(|span| span.location.segment)
     }
 
-    /// Puts `entries` after `previous`, and removes all old entries after it.
+    /// Removes all entries after `previous`, and appends `entries`, which are in the record at
+    /// `location`.
     pub(crate) fn append(&mut self, previous: Position, entries: &[Record], location: Location) {
         assert_eq!(
             self.term_at(previous.index),
@@ -103,7 +105,7 @@ impl LogIndex {
         }
     }
 
-    /// Removes the entries up to `through`, which must be an entry of the log.
+    /// Removes the entries up to and including `through`, which must be an entry of the log.
     pub(crate) fn compact(&mut self, through: Position) {
         assert_eq!(
             self.term_at(through.index),

@@ -1,13 +1,13 @@
-//! Reading a segment from front to back without a system call for each record.
+//! Buffered sequential reading of a segment, to avoid a system call for each record.
 
 use std::io;
 
 use tenure_disk::{DiskFile, read_exact_at};
 
-/// How much is read at once.
+/// The size of each read from the file, unless a record is larger or the file ends earlier.
 const WINDOW_BYTES: u64 = 1 << 20;
 
-/// A window that moves over a file.
+/// A buffered reader that keeps a sliding window of a segment in memory.
 pub(crate) struct SegmentReader<'a, F> {
     file: &'a F,
     len_bytes: u64,
@@ -24,7 +24,7 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
         self.len_bytes
     }
 
-    /// `count` bytes at `offset`, or `None` if the file does not reach that far.
+    /// Returns the `count` bytes at `offset`, or `None` if they extend beyond the end of the file.
     pub(crate) fn bytes(&mut self, offset: u64, count: usize) -> io::Result<Option<&[u8]>> {
         let Some(end) = offset.checked_add(count as u64).filter(|end| *end <= self.len_bytes)
         else {
@@ -32,7 +32,7 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
         };
         if offset < self.start || end > self.start + self.window.len() as u64 {
             let size = WINDOW_BYTES.max(count as u64).min(self.len_bytes - offset);
-            // If a read fails in the middle, none of the window may be used.
+            // If the read fails part-way, the window must not show data from its old offset.
             self.window.clear();
             self.window.resize(size as usize, 0);
             self.start = offset;

@@ -1,9 +1,9 @@
-//! Reading the log back: which records are valid, and how a torn tail is distinguished from damage.
+//! Recovery: reads the valid records of the log, and distinguishes a torn tail from corruption.
 //!
-//! The records of a segment are read one after another; each must refer to the checksum of the one
-//! before it. Where that ends in the newest segment, a write was either never completed or was
-//! damaged later. It is damage if anything after that point proves that everything up to it had
-//! been synced. Nothing is changed on the disk here.
+//! The records of a segment are read in order, and each must contain the checksum of the previous
+//! record. If this chain ends at an invalid record in the newest segment, that record was either
+//! never written completely or was corrupted later. It counts as corrupt if a later record header
+//! proves that it had been synced. This module changes nothing on the disk.
 
 use std::io;
 
@@ -17,17 +17,17 @@ use crate::segments::Segments;
 use crate::types::TornTail;
 use tenure_disk::{Disk, DiskFile};
 
-/// The log as it was found.
+/// The result of recovery: the replayed log, and where its records end.
 pub(crate) struct Found {
     pub(crate) replay: Replay,
     pub(crate) salt: u64,
-    /// Where the records of the newest segment end.
+    /// The offset at which the valid records of the newest segment end.
     pub(crate) end_offset: u64,
     pub(crate) torn_tail: Option<TornTail>,
 }
 
-/// Reads all segments, of which there is at least one. Keeps the entries after `held_behind` in
-/// memory.
+/// Reads and verifies all segments, of which there must be at least one. Keeps only the entries
+/// after index `held_behind` in memory.
 pub(crate) fn recover<D: Disk>(
     segments: &Segments<D>,
     held_behind: u64,
@@ -36,7 +36,8 @@ pub(crate) fn recover<D: Disk>(
     let newest = segments.newest().expect("there is a segment");
     check_none_missing(segments)?;
     let (mut header, checksum) = segments.header(oldest)?;
-    // Every other header is compared with what was read before it; this is the first one.
+    // Later headers are compared with the state replayed before them. The first header has no
+    // predecessor, so it is checked on its own.
     check_entry_terms(header.hard_state, header.last, &[])
         .map_err(|why| segments.corrupt(oldest, 0, why))?;
     let salt = header.salt;
@@ -75,8 +76,11 @@ fn check_none_missing<D: Disk>(segments: &Segments<D>) -> Result<(), WalError> {
     Ok(())
 }
 
-/// Replays records up to `end`, which is recorded in the next segment, or as far as there are valid
-/// ones. Returns where they end.
+/// Replays the records of one segment, and returns the offset at which they end.
+///
+/// `end` is the end offset that the next segment's header records: ending anywhere else is
+/// corruption. For the newest segment it is `None`, and the replay stops at the first invalid
+/// record.
 fn replay_segment<D: Disk>(
     segments: &Segments<D>,
     reader: &mut SegmentReader<'_, D::File>,
@@ -107,7 +111,8 @@ fn replay_segment<D: Disk>(
     }
 }
 
-/// The record at `offset`, if its header is valid; its body is not checked.
+/// Reads the record at `offset`, and returns its header, the header's checksum and the unverified
+/// body. Returns `None` if the header is invalid or the record extends beyond the file.
 fn read_record<F: DiskFile>(
     reader: &mut SegmentReader<'_, F>,
     sequence: u64,
@@ -123,8 +128,8 @@ fn read_record<F: DiskFile>(
     Ok(body.map(|body| (header, checksum, Bytes::copy_from_slice(body))))
 }
 
-/// Determines what the end of the records in the newest segment is: damage, a torn tail, or just
-/// the end.
+/// Examines the bytes after the last valid record of the newest segment. Returns the torn tail,
+/// `None` for a clean end, or an error if a later record proves that synced data is corrupt.
 fn classify_end<D: Disk>(
     segments: &Segments<D>,
     reader: &mut SegmentReader<'_, D::File>,
@@ -151,19 +156,21 @@ fn classify_end<D: Disk>(
     }
 }
 
-/// What was found after the end of the records.
+/// The record headers that were found after the last valid record of a segment.
 struct Traces {
-    /// The header that claims the most synced data.
+    /// The valid header with the highest synced offset.
     witness: Option<BatchHeader>,
-    /// How far headers of the current epoch reach.
+    /// The end offset of the torn tail: of the last record, complete or not, of the current or a
+    /// later epoch.
     end: u64,
 }
 
 impl Traces {
-    /// Checks every place where a record could begin, from `from` to the end of the segment. A
-    /// header is accepted if its checksum is valid and it contains this segment and this offset.
-    /// Its body and its chain may be torn, and its epoch may be older. But what it says was synced
-    /// had been synced, and synced bytes are never written again.
+    /// Scans every aligned offset from `from` to the end of the segment for record headers.
+    ///
+    /// A header is accepted if its checksum is valid and it names this segment and offset. Its body
+    /// may be torn, its chain broken and its epoch older. Its synced offset is still reliable,
+    /// because synced bytes are never changed.
     fn find<F: DiskFile>(
         reader: &mut SegmentReader<'_, F>,
         sequence: u64,

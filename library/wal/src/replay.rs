@@ -1,8 +1,9 @@
-//! The meaning of a sequence of records: the resulting log, and the rules for each record after the
-//! previous one.
+//! Replay of a sequence of records: the log that results, and the rules that each record must
+//! satisfy with respect to its predecessors.
 //!
-//! The headers of the records have been checked already. A record that breaks a rule was written by
-//! a program with a bug, or was changed later; in both cases the log is not used.
+//! The checksums of the record headers have already been verified. A record that breaks a rule was
+//! written by a program with a bug, or was changed later. In both cases the log is rejected as
+//! corrupt.
 
 use bytes::Bytes;
 
@@ -10,11 +11,11 @@ use crate::format::{BatchHeader, BatchKind, Seed, SegmentHeader};
 use crate::index::{Location, LogIndex};
 use crate::types::{HardState, Position, Record};
 
-/// The log as read so far.
+/// The state of the log after the records that have been replayed so far.
 pub(crate) struct Replay {
     pub(crate) index: LogIndex,
     pub(crate) hard_state: Option<HardState>,
-    /// Only entries after this index are kept.
+    /// The index after which entries are kept in `entries`. Earlier entries are only verified.
     held_behind: u64,
     entries: Vec<Record>,
     epoch: u64,
@@ -22,21 +23,23 @@ pub(crate) struct Replay {
     pub(crate) chain: u32,
     /// The largest synced offset in any record of this segment.
     pub(crate) synced_offset: u64,
-    /// Whether a record has defined where the log begins. Until then `index.start` is only the end
-    /// of the entries in the removed segments, some of which may have been truncated later.
+    /// Whether a `Compact` or `Reset` record has defined where the log begins. Until then
+    /// `index.start` is only the last entry of the removed segments, and later records may truncate
+    /// the log to before that entry.
     start_is_known: bool,
 }
 
-/// Why a record is not accepted.
+/// The reason why a record is not replayed.
 pub(crate) enum Rejected {
-    /// It does not follow the previous one: the records end here.
+    /// The record has the wrong epoch or an invalid body, so the valid records end before it.
     NotNext,
-    /// It follows the previous one, but our program cannot have written it.
+    /// The record is intact and of the right epoch, but breaks the given rule, so the log is
+    /// corrupt.
     Impossible(&'static str),
 }
 
 impl Replay {
-    /// Begins with the oldest segment.
+    /// Starts a replay from the header of the oldest segment, and that header's checksum.
     pub(crate) fn new(header: &SegmentHeader, checksum: u32, held_behind: u64) -> Self {
         Self {
             index: LogIndex::new(header.last),
@@ -54,8 +57,8 @@ impl Replay {
         self.epoch
     }
 
-    /// The header that must follow a segment with `header` that ends at `end_offset`, for a segment
-    /// of `len_bytes`.
+    /// Returns the header that the next segment must have if it is `len_bytes` long. The current
+    /// segment has `header`, and its records end at `end_offset`.
     pub(crate) fn header_of_next(
         &self,
         header: &SegmentHeader,
@@ -80,7 +83,7 @@ impl Replay {
         self.synced_offset = 0;
     }
 
-    /// Applies one more record.
+    /// Verifies the next record and applies it to the replayed state.
     pub(crate) fn apply(
         &mut self,
         header: &BatchHeader,
@@ -93,8 +96,8 @@ impl Replay {
             return Err(Rejected::NotNext);
         }
         let Some(entries) = header.parse_body(body, seed) else { return Err(Rejected::NotNext) };
-        // In one epoch every location is written only once. So this is not an old record, and the
-        // record before it is not the one that was there when this one was written.
+        // Within an epoch every location is written only once, so this record is not stale. A
+        // broken chain then means that the previous record was replaced after this one was written.
         if header.chain != self.chain {
             return Err(Rejected::Impossible("the record does not continue the one before it"));
         }
@@ -137,8 +140,8 @@ impl Replay {
                 self.start_is_known = true;
                 Ok(())
             }
-            // If there is a next segment, its header says where this one ends, and this record is
-            // not read.
+            // If the next segment existed, its header would end the replay of this segment just
+            // before this record.
             BatchKind::Full => Err("the segment that follows this one is missing"),
         }
     }
@@ -146,8 +149,8 @@ impl Replay {
     fn append(&mut self, header: &BatchHeader, entries: Vec<Record>) -> Result<(), &'static str> {
         let previous = header.position;
         if previous.index < self.index.start().index && !self.start_is_known {
-            // It overwrites entries of removed segments, and so replaces the entries before them
-            // too.
+            // The record overwrites entries of removed segments, so the log really starts earlier
+            // than the oldest header says, and all entries replayed so far are replaced.
             self.index.reset(previous);
             self.entries.clear();
         }
@@ -177,7 +180,7 @@ impl Replay {
         Ok(())
     }
 
-    /// Removes and returns the entries of the log.
+    /// Removes and returns the entries that were kept in memory, except the compacted ones.
     pub(crate) fn take_entries(&mut self) -> Vec<Record> {
         let first_index = self.index.start().index + 1;
         let mut entries = std::mem::take(&mut self.entries);
@@ -186,7 +189,8 @@ impl Replay {
     }
 }
 
-/// Terms never decrease, and there is only one vote per term (paper, figure 2).
+/// Checks that the hard state `new` may follow `old`: the term never decreases, and there is only
+/// one vote per term (Raft paper, figure 2).
 pub(crate) fn check_succession(old: HardState, new: Option<HardState>) -> Result<(), &'static str> {
     let Some(new) = new else { return Err("the hard state is missing") };
     if new.current_term < old.current_term {
@@ -201,8 +205,8 @@ pub(crate) fn check_succession(old: HardState, new: Option<HardState>) -> Result
     Ok(())
 }
 
-/// Terms never decrease along the log, and no entry has a later term than the hard state: otherwise
-/// the member could have forgotten that term, and could follow an old leader.
+/// Checks that terms never decrease along the log, and that no entry has a later term than the hard
+/// state. Otherwise the member could forget that term in a restart, and follow an old leader.
 pub(crate) fn check_entry_terms(
     hard_state: Option<HardState>,
     previous: Position,
@@ -238,7 +242,7 @@ mod tests {
         Record { index, term, time: 0, kind: 0, data: Bytes::new() }
     }
 
-    /// A log in term 5 that starts after 10@3 and holds 11@3, 12@4 and 13@5.
+    /// Returns a log in term 5 that starts after 10@3 (index@term) and holds 11@3, 12@4 and 13@5.
     fn replay() -> Replay {
         let last = Position { index: 10, term: 3 };
         let header = SegmentHeader {
@@ -258,7 +262,7 @@ mod tests {
         replay
     }
 
-    /// Applies a valid record that `spoil` has changed before it was written.
+    /// Builds a valid record, lets `spoil` change its header before it is encoded, and replays it.
     fn apply(
         replay: &mut Replay,
         kind: BatchKind,

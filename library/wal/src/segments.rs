@@ -1,12 +1,12 @@
-//! The files of the log: which ones exist, how a new one is taken into use and an old one is
-//! retired.
+//! The files of the log: creating, recycling and retiring segments.
 //!
-//! A live segment is called `segment-` and its sequence number; a file kept for reuse `spare-` and
-//! any number. A file gets its header while it is still a spare, and is renamed when that header is
-//! durable: so a segment with an invalid header is damaged, never incomplete.
+//! A live segment is named `segment-` plus its sequence number. A spare, which is a file kept for a
+//! later segment, is named `spare-` or `reserved-` plus an arbitrary number. A file gets its header
+//! while it is still a spare, and is renamed once that header is durable. A segment with an invalid
+//! header is therefore corrupt, never incomplete.
 //!
-//! Segments start small and grow up to the full size. From the start, the log holds the disk space
-//! of two full-size segments: on a full disk it continues in those, and reuses them in turn.
+//! Segments start small and grow up to the full size. From the start, the log reserves disk space
+//! for two full-size segments: on a full disk it continues in those two, and reuses them in turn.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,14 +20,14 @@ use tenure_disk::{Disk, DiskFile, ForkedDisk, is_full, lacks_space, read_exact_a
 const SEGMENT_PREFIX: &str = "segment-";
 const SPARE_PREFIX: &str = "spare-";
 const RESERVED_PREFIX: &str = "reserved-";
-/// The length of a segment is a multiple of this.
+/// The granularity of segment lengths: every length is a multiple of this size.
 const BLOCK_BYTES: u64 = 4096;
 
-/// How many full-size segments are reserved while segments are smaller. One would not do: the
-/// newest segment cannot be retired, so a compaction would free nothing.
+/// The number of full-size segments for which space is reserved while segments are still smaller.
+/// One is not enough: the newest segment cannot be retired, so a compaction would free nothing.
 const RESERVED_SEGMENTS: u64 = 2;
 
-/// The maximum number in a name, so that one may be added to any.
+/// The largest number that is accepted in a file name, so that incrementing it cannot overflow.
 const MAX_NUMBER: u64 = u64::MAX >> 1;
 
 /// A file that holds a part of the log.
@@ -36,12 +36,14 @@ pub(crate) struct Segment<F> {
     pub(crate) len_bytes: u64,
 }
 
-/// A file that may become a segment, in the order in which they are used.
+/// A file that may become a segment, identified by the number in its name. Spares are used in sort
+/// order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Spare {
-    /// Holds the space of a full-size segment, and stays empty while segments are smaller.
+    /// A file that holds the disk space of a full-size segment, and stays unused while segments are
+    /// smaller.
     Reserved(u64),
-    /// A retired segment, or a file that was created for the next one.
+    /// A retired segment, or a file that was created for the next segment.
     Plain(u64),
 }
 
@@ -63,7 +65,7 @@ impl Spare {
     }
 }
 
-/// All files of the log.
+/// All files of the log: the live segments and the spares.
 pub(crate) struct Segments<D: Disk> {
     disk: D,
     live: BTreeMap<u64, Segment<D::File>>,
@@ -73,18 +75,19 @@ pub(crate) struct Segments<D: Disk> {
     /// The full size, at which segments stop growing.
     full_bytes: u64,
     max_spares: usize,
-    /// How many reserved spares are known to hold their space. Only meaningful while segments grow.
+    /// The number of reserved spares that are known to hold their disk space. Only meaningful while
+    /// segments are below the full size.
     reserved: u64,
-    /// Nothing more can be done now for the next segment: a spare is ready, or there was no space
-    /// for one. Stored, because it is checked whenever the disk is idle, and the disk should not be
-    /// asked each time.
+    /// Whether `prepare` has nothing to do: the spare for the next segment is ready, or there was
+    /// no space for it. Cached, because `prepare` runs whenever the disk is idle, and should not
+    /// make system calls each time.
     is_prepared: bool,
     /// Whether the last attempt to create a spare found no space.
     lacks_space: bool,
 }
 
 impl<D: ForkedDisk> Segments<D> {
-    /// The same files on a copy of the disk.
+    /// Returns a copy whose files are open on `disk`, which is a copy of this log's disk.
     pub(crate) fn fork_onto(&self, disk: D) -> Self {
         let forked = |segment: &Segment<D::File>| Segment {
             file: disk.counterpart(&segment.file),
@@ -97,7 +100,7 @@ impl<D: ForkedDisk> Segments<D> {
 }
 
 impl<D: Disk> Segments<D> {
-    /// Opens the existing files. Files with other names are ignored.
+    /// Opens the existing segments and lists the spares. Files with other names are ignored.
     pub(crate) fn open(disk: D, options: &Options) -> Result<Self, WalError> {
         let full_bytes = options.segment_bytes.max(2 * BLOCK_BYTES).next_multiple_of(BLOCK_BYTES);
         let mut segments = Self {
@@ -136,8 +139,8 @@ impl<D: Disk> Segments<D> {
         Ok(names.iter().any(|name| parse_name(name, SEGMENT_PREFIX).is_some()))
     }
 
-    /// Removes the spares from this disk, but only one of the reserved ones. Returns whether there
-    /// were any.
+    /// Removes all plain spares and one of the reserved spares from `disk`. Returns whether any
+    /// file was removed.
     pub(crate) fn remove_spares(disk: &D) -> Result<bool, WalError> {
         let io = |op, name: &str, source| WalError::Io { op, path: disk.path_of(name), source };
         let names = disk.list().map_err(|source| io("list", "", source))?;
@@ -182,12 +185,12 @@ impl<D: Disk> Segments<D> {
         self.live.keys().next_back().copied()
     }
 
-    /// A segment that must be live.
+    /// Returns the live segment with this sequence number. Panics if there is none.
     pub(crate) fn segment(&self, sequence: u64) -> &Segment<D::File> {
         &self.live[&sequence]
     }
 
-    /// A live segment, for writing.
+    /// Returns the live segment with this sequence number, for writing. Panics if there is none.
     pub(crate) fn segment_mut(&mut self, sequence: u64) -> &mut Segment<D::File> {
         self.live.get_mut(&sequence).expect("only live segments are written to")
     }
@@ -197,7 +200,8 @@ impl<D: Disk> Segments<D> {
         self.live.len()
     }
 
-    /// The size of the live segments and the spares, if all spares are ready.
+    /// The total size of the live segments and the spares. Each spare counts with the size that it
+    /// has when fully allocated.
     pub(crate) fn size_bytes(&self) -> u64 {
         let live: u64 = self.live.values().map(|segment| segment.len_bytes).sum();
         let spare_bytes =
@@ -220,12 +224,13 @@ impl<D: Disk> Segments<D> {
         self.next_bytes < self.full_bytes
     }
 
-    /// The spares that the next segment may be made of, in the order of their use.
+    /// The spares that can become the next segment, in order of preference. Reserved spares qualify
+    /// only once segments have their full size.
     fn usable_spares(&self) -> impl Iterator<Item = Spare> {
         self.spares.iter().copied().filter(|spare| !spare.is_reserved() || !self.is_growing())
     }
 
-    /// The header of a live segment and its checksum.
+    /// Reads and verifies the header of a live segment. Returns the header and its checksum.
     pub(crate) fn header(&self, sequence: u64) -> Result<(SegmentHeader, u32), WalError> {
         let segment = self.segment(sequence);
         if segment.len_bytes < SEGMENT_HEADER_BYTES as u64 {
@@ -256,9 +261,9 @@ impl<D: Disk> Segments<D> {
         }
     }
 
-    /// Begins a segment that has space for `needed_bytes` of records, with this header except for
-    /// its length. Returns the header's checksum. The segment and its name are durable when this
-    /// returns.
+    /// Turns a spare into a new segment with room for `needed_bytes` of records, and writes
+    /// `header` to it with `len_bytes` filled in. Returns the header's checksum. The segment and
+    /// its name are durable when this returns.
     pub(crate) fn begin(
         &mut self,
         header: SegmentHeader,
@@ -285,16 +290,17 @@ impl<D: Disk> Segments<D> {
         Ok(checksum)
     }
 
-    /// Does up to `max_bytes` of the work for the next segment; returns whether everything possible
-    /// is done.
+    /// Preallocates up to `max_bytes` more of the next segment. Returns whether there is nothing
+    /// left to do: the spare is ready, or there is no space for it.
     pub(crate) fn prepare(&mut self, max_bytes: u64) -> Result<bool, WalError> {
         if self.is_prepared {
             return Ok(true);
         }
         let (spare, file) = match self.next_spare(0, max_bytes) {
             Ok(found) => found,
-            // There may be space again before it is needed, and the current segment still has some.
-            // Trying again before anything has changed would fill up the disk again and again.
+            // Not an error: the current segment still has room, and space may be freed before the
+            // next one is needed. Retrying before anything has changed would fill the disk again
+            // and again.
             Err(WalError::NoSpace { .. }) => {
                 self.is_prepared = true;
                 return Ok(true);
@@ -307,26 +313,29 @@ impl<D: Disk> Segments<D> {
         Ok(self.is_prepared)
     }
 
-    /// Whether there was no space for another full-size segment at the last attempt.
+    /// Whether the last attempt to allocate or reserve space for another segment failed for lack of
+    /// disk space or file descriptors.
     pub(crate) fn lacks_space(&self) -> bool {
         self.lacks_space
     }
 
-    /// Allows a new attempt after a lack of space: something may have changed.
+    /// Lets `prepare` retry after it ran out of space, because space may have been freed since.
     pub(crate) fn try_again(&mut self) {
         if self.lacks_space {
             self.is_prepared = false;
         }
     }
 
-    /// Removes all spares except the reserved ones and the one for the next segment.
+    /// Removes all spares except the reserved spares and the longest plain spare, which becomes the
+    /// next segment.
     pub(crate) fn release_spares(&mut self) -> Result<(), WalError> {
         let mut ranked = Vec::new();
         for &spare in self.spares.iter().filter(|spare| !spare.is_reserved()) {
             let name = spare.name();
             let opened =
                 self.open_segment(&name).map_err(|source| self.io("open", &name, source))?;
-            // A retired segment is ready; another spare may still be in preparation.
+            // Keep the longest: a retired segment is ready, while another spare may be only partly
+            // allocated.
             ranked.push((Reverse(opened.len_bytes), spare));
         }
         ranked.sort_unstable();
@@ -338,8 +347,9 @@ impl<D: Disk> Segments<D> {
         Ok(())
     }
 
-    /// Provides the spare for a next segment of at least `needed_bytes`; it may be extended by up
-    /// to `max_growth_bytes` for that.
+    /// Returns the spare for a next segment of at least `needed_bytes`, extended towards that size
+    /// by at most `max_growth_bytes`. While segments are below the full size, first tops up the
+    /// reserve.
     fn next_spare(
         &mut self,
         needed_bytes: u64,
@@ -366,7 +376,8 @@ impl<D: Disk> Segments<D> {
         self.ensure_spare(needed_bytes.max(self.next_bytes), max_growth_bytes)
     }
 
-    /// Gives a reserved spare its space. Returns whether there was space.
+    /// Reserves the disk space of a full-size segment for `spare`, durably. Returns whether there
+    /// was enough space.
     fn reserve(&mut self, spare: Spare) -> Result<bool, WalError> {
         let name = spare.name();
         let reserved = self.open_spare(spare, &name).and_then(|mut file| {
@@ -385,8 +396,8 @@ impl<D: Disk> Segments<D> {
         }
     }
 
-    /// Provides a spare of at least `len_bytes`; it may be extended by up to `max_growth_bytes` for
-    /// that.
+    /// Opens or creates the next usable spare, and extends it towards `len_bytes` by at most
+    /// `max_growth_bytes`. Fails with `NoSpace` if disk space or file descriptors run out.
     fn ensure_spare(
         &mut self,
         len_bytes: u64,
@@ -408,9 +419,11 @@ impl<D: Disk> Segments<D> {
         Err(WalError::NoSpace { path: self.disk.path_of(&name), needed_bytes: len_bytes, source })
     }
 
-    /// Frees what was allocated for a spare that found no space. If that fails too, the file stays
-    /// as a short spare, and is extended when it is needed. If the file only cannot be opened at
-    /// the moment, it is still usable.
+    /// Removes a spare whose allocation failed on a full disk, to free what it did allocate.
+    ///
+    /// If the removal fails too, the file stays as a short spare, and is extended when it is
+    /// needed. If `cause` is only a lack of file descriptors, the spare is still usable and is
+    /// kept.
     fn abandon_spare(&mut self, spare: Spare, cause: &io::Error) {
         if is_full(cause) && self.disk.remove(&spare.name()).is_ok() {
             self.spares.remove(&spare);
@@ -437,20 +450,21 @@ impl<D: Disk> Segments<D> {
         let mut file = self.open_spare(spare, name)?;
         let old_bytes = file.len_bytes().map_err(failed("open"))?;
         if old_bytes < len_bytes {
-            // Reserve everything before writing the first part: if there is too little space, this
-            // takes none from others meanwhile (for example from a checkpoint that is being
-            // written).
+            // Reserve the whole length before writing the first part. If there is too little space,
+            // this fails at once, without taking space from other writers (such as a checkpoint in
+            // progress).
             file.reserve(len_bytes).map_err(failed("reserve space for"))?;
             let filled_bytes = len_bytes.min(old_bytes.saturating_add(max_growth_bytes));
             file.allocate(filled_bytes).map_err(failed("allocate"))?;
-            // Not needed for safety, which `begin` ensures, but so that its sync has little left to
-            // write.
+            // This sync is not needed for safety, because `begin` syncs too. It leaves little for
+            // that later sync to write.
             file.sync().map_err(failed("sync"))?;
         }
         Ok(file)
     }
 
-    /// Retires the oldest segment.
+    /// Retires the oldest segment: keeps it as a spare if it has the current segment size and
+    /// another spare is allowed, and removes it otherwise.
     pub(crate) fn retire_oldest(&mut self) -> Result<(), WalError> {
         let (sequence, segment) = self.live.pop_first().expect("only a live segment is retired");
         assert!(!self.live.is_empty(), "the newest segment stays");
@@ -468,7 +482,7 @@ impl<D: Disk> Segments<D> {
         } else {
             self.disk.remove(&name).map_err(|source| self.io("remove", &name, source))?;
         }
-        // One at a time: segments must disappear from the old end, otherwise a crash could leave a
+        // Sync after each segment: segments must disappear oldest first, or a crash could leave a
         // gap.
         self.sync_directory()
     }
@@ -503,7 +517,7 @@ impl<D: Disk> Segments<D> {
     }
 }
 
-/// An operation on a spare that failed, and why.
+/// The name of a failed operation on a spare, and its error.
 type Failed = (&'static str, io::Error);
 
 fn failed(op: &'static str) -> impl FnOnce(io::Error) -> Failed {

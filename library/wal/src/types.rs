@@ -5,24 +5,24 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 
-/// What Raft persists besides the entries (paper, figure 2).
+/// The state that Raft persists besides the entries (Raft paper, figure 2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HardState {
     /// The latest term this member has seen.
     pub current_term: u64,
-    /// The member that it voted for in that term.
+    /// The id of the member that this member voted for in `current_term`, if any.
     pub voted_for: Option<NonZeroU64>,
 }
 
-/// One entry of the Raft log, opaque except for its position.
+/// One entry of the Raft log. Its kind and data are opaque to this crate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// Its position in the log, from 1.
+    /// The index of the entry. The first entry of a log has index 1.
     pub index: u64,
-    /// The term of the leader that created it.
+    /// The term of the leader that created the entry.
     pub term: u64,
-    /// When the leader created it, in microseconds by a clock of the caller. The log only derives
-    /// the write rate from it, to size its segments.
+    /// The time at which the leader created the entry, in microseconds on a clock of the caller's
+    /// choice. The log uses it only to derive the write rate, by which it sizes its segments.
     pub time: u64,
     /// The kind of the caller's data; not interpreted here.
     pub kind: u8,
@@ -30,34 +30,35 @@ pub struct Record {
     pub data: Bytes,
 }
 
-/// The position and the term of an entry; (0, 0) is before the first one.
+/// The index and term of an entry. (0, 0) is the position before the first entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Position {
-    /// The position in the log.
+    /// The index of the entry.
     pub index: u64,
-    /// The term of the entry at that position.
+    /// The term of the entry.
     pub term: u64,
 }
 
 /// Consecutive entries that were written together and have the same term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Run {
-    /// The first of them.
+    /// The index and term of the first entry of the run.
     pub first: Position,
-    /// The last of them.
+    /// The index of the last entry of the run.
     pub last_index: u64,
-    /// The size of the written data, in bytes.
+    /// The on-disk size of the whole batch that contains the run, in bytes.
     pub bytes: u64,
 }
 
-/// What was in the log when it was opened. All of it is durable.
+/// The contents of the log when it was opened. All of them are durable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovered {
     /// The newest hard state, if one was ever written.
     pub hard_state: Option<HardState>,
-    /// The entry before the first one kept.
+    /// The position just before the first entry of the log.
     pub start: Position,
-    /// The requested entries, contiguous; all of them if they begin at `start.index + 1`.
+    /// The entries of the log, without gaps. They begin at `start.index + 1`, unless
+    /// [`Wal::open_behind`](crate::Wal::open_behind) has skipped the earlier ones.
     pub entries: Vec<Record>,
     /// The incomplete write that was truncated at the end of the log, if any.
     pub torn_tail: Option<TornTail>,
@@ -66,33 +67,35 @@ pub struct Recovered {
 /// An incomplete write at the end of the log, with at least one recognisable record header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TornTail {
-    /// The file.
+    /// The path of the segment that contains the incomplete write.
     pub segment: PathBuf,
-    /// Where the log was truncated.
+    /// The byte offset in the segment at which the log was truncated.
     pub offset: u64,
     /// The number of bytes that were truncated.
     pub bytes_cut: u64,
 }
 
-/// The layout of a log.
+/// Options for opening a log: segment sizes, recycling, and the checksum salt.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// The size of the first segments of a new log. Each segment that fills up quickly doubles the
-    /// size of later ones.
+    /// The size of the first segments of a new log, in bytes. Each segment that fills up quickly
+    /// doubles the size of later segments.
     pub first_segment_bytes: u64,
-    /// The full size of a segment, at which they stop growing. The log reserves disk space for two
-    /// of these from the start. A batch that needs more gets a segment of its own size.
+    /// The full size of a segment in bytes, at which segments stop growing. The log reserves disk
+    /// space for two full-size segments from the start. A larger batch gets a segment that fits it.
     pub segment_bytes: u64,
-    /// How many segments that are no longer needed are kept for reuse.
+    /// The maximum number of retired segments that are kept for reuse.
     pub max_spares: usize,
-    /// A random number that outsiders cannot guess, mixed into every checksum of a new log. Without
-    /// it, a client could write a value that looks like a record, and a torn write of that value
-    /// could look like damage. An existing log keeps its original number.
+    /// A random number that clients cannot guess, which is mixed into every checksum of a new log.
+    ///
+    /// Without a salt, a client could write a value that looks like a record, and a torn write of
+    /// that value could look like corruption. An existing log keeps its original salt.
     pub salt: u64,
 }
 
 impl Default for Options {
-    /// Segments of 1 to 64 MiB, two spares, salt 0 (which is for tests: a server should draw one).
+    /// Returns options with segments of 1 to 64 MiB, two spares, and salt 0. That salt is for
+    /// tests: a server should draw a random one.
     fn default() -> Self {
         Self { first_segment_bytes: 1 << 20, segment_bytes: 64 << 20, max_spares: 2, salt: 0 }
     }

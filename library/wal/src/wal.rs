@@ -16,27 +16,30 @@ use crate::segments::Segments;
 use crate::types::{HardState, Options, Position, Record, Recovered, Run};
 use tenure_disk::{Disk, DiskFile, ForkedDisk, read_exact_at};
 
-/// How much is rewritten at a time when the log is opened.
+/// The chunk size in which the possibly unsynced tail is rewritten when the log is opened.
 const REWRITE_CHUNK_BYTES: u64 = 1 << 20;
 
-/// Segments grow if one fills up faster than this: beginning a segment costs several syncs.
+/// The minimum time in which a segment should fill up, in microseconds. If one fills faster, later
+/// segments are larger, because starting a segment costs several syncs.
 const MIN_SEGMENT_LIFETIME_US: u64 = 60_000_000;
-/// Segments also grow if the log has more than these: each one takes a file descriptor.
+/// The number of live segments above which later segments are larger, because each segment takes a
+/// file descriptor.
 const MAX_SMALL_SEGMENTS: usize = 8;
 
 /// A durable log of entries, and of the hard state.
 ///
-/// Appended data becomes durable with the next [`sync`](Self::sync), and not before. A batch is
-/// recovered completely or not at all. After a crash the remaining batches are the oldest ones,
-/// without gaps. After a failed write or sync every call returns [`WalError::Poisoned`].
+/// Appended data is guaranteed to be durable only after the next [`sync`](Self::sync). A batch is
+/// recovered completely or not at all, and the batches that survive a crash are a prefix of those
+/// that were written. After a failed write or sync, every later read or change returns
+/// [`WalError::Poisoned`].
 pub struct Wal<D: Disk> {
     segments: Segments<D>,
     index: LogIndex,
     hard_state: Option<HardState>,
     salt: u64,
     seed: Seed,
-    /// Grows each time the log is opened, so that records left by an earlier one are not taken for
-    /// new ones.
+    /// A counter that is incremented each time the log is opened. Every record contains it, so that
+    /// stale records from before a restart are not mistaken for new records.
     epoch: u64,
     tail: Tail,
     buffer: BatchBuffer,
@@ -45,27 +48,28 @@ pub struct Wal<D: Disk> {
     synced_bytes: u64,
 }
 
-/// The end of the newest segment's records.
+/// The write position in the newest segment, and how much of that segment is synced.
 #[derive(Clone)]
 struct Tail {
     segment: u64,
-    /// Where the next record goes.
+    /// The offset at which the next record is written.
     offset: u64,
-    /// Everything in this segment below here is synced.
+    /// The offset up to which this segment is synced.
     synced_offset: u64,
-    /// The synced offset in the last record.
+    /// The `synced_offset` that the header of the last written record contains.
     named_offset: u64,
-    /// The synced offset in the last synced record: any damage before it will be noticed.
+    /// The `synced_offset` that the header of the last synced record contains. Recovery detects any
+    /// corruption before this offset.
     vouched_offset: u64,
     /// The checksum of the last record, or of the segment header.
     chain: u32,
-    /// The time of an entry at the beginning of this segment, if one was written since the log was
-    /// opened.
+    /// The time of the first entry that was written to this segment since the log was opened, if
+    /// that entry is in the first half of the segment. Used to estimate how fast the segment fills.
     began_at: Option<u64>,
 }
 
 impl<D: ForkedDisk> Wal<D> {
-    /// A copy of the open log, on a copy of its disk.
+    /// Returns a copy of the open log that uses `disk`, which must be a copy of this log's disk.
     #[must_use]
     pub fn fork_onto(&self, disk: D) -> Self {
         let Self { hard_state, salt, seed, epoch, poisoned, appended_bytes, synced_bytes, .. } =
@@ -92,8 +96,8 @@ impl<D: Disk> Wal<D> {
         Segments::any(disk)
     }
 
-    /// Removes the spares of a log that is not open, including the space for one full-size segment.
-    /// Returns whether there were any.
+    /// Frees disk space by removing the spare files of a log that is not open, including one of the
+    /// two reservations for a full-size segment. Returns whether any file was removed.
     pub fn remove_spares(disk: &D) -> Result<bool, WalError> {
         Segments::remove_spares(disk)
     }
@@ -103,14 +107,20 @@ impl<D: Disk> Wal<D> {
         Segments::remove_all(disk)
     }
 
-    /// Opens the log on this disk, or creates one if there is none. Everything that is returned is
-    /// durable.
+    /// Opens the log on `disk`, or creates an empty log if there is none. Truncates a torn tail.
+    /// All recovered data is durable when this returns.
+    ///
+    /// # Errors
+    ///
+    /// [`WalError::Corrupt`] or [`WalError::UnsupportedVersion`] if the existing log cannot be
+    /// used, [`WalError::NoSpace`] if a segment is needed and cannot be allocated, and
+    /// [`WalError::Io`] if the disk fails.
     pub fn open(disk: D, options: Options) -> Result<(Self, Recovered), WalError> {
         Self::open_behind(disk, options, 0)
     }
 
-    /// Like [`Self::open`], but only the entries after `index` are returned and kept in memory; the
-    /// others are only checked.
+    /// Like [`Self::open`], but returns only the entries after `index`. The earlier entries are
+    /// verified without being kept in memory, and remain in the log.
     pub fn open_behind(
         disk: D,
         options: Options,
@@ -154,11 +164,14 @@ impl<D: Disk> Wal<D> {
         Ok((wal, recovered))
     }
 
-    /// After a crash of the process alone, the page cache still shows data that the next power
-    /// failure would lose. After a failed sync even another sync would not help, because the system
-    /// considers those pages clean. So everything that no record proves to be synced is written
-    /// again and synced before it is used. Then a record is added that proves all of it to be
-    /// synced. It begins a new epoch, in which no old record after the end can ever be read again.
+    /// Makes all recovered data durable, and begins a new epoch.
+    ///
+    /// After a crash of the process alone, the page cache still holds data that the next power
+    /// failure would lose. After a failed sync even another sync would not help, because the kernel
+    /// considers those pages clean. Everything that no record proves to be synced is therefore
+    /// rewritten and synced before it is used. An `Open` record then proves all of it to be synced.
+    /// That record begins a new epoch, so stale records after the end of the log can never be
+    /// replayed.
     fn make_recovered_durable(&mut self) -> Result<(), WalError> {
         self.segments.sync_directory()?;
         self.rewrite_tail()
@@ -184,12 +197,19 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// Writes one batch: optionally a new hard state, and entries, which replace all entries from
-    /// their first index on. Durable only after the next [`sync`](Self::sync).
+    /// Writes one batch: an optional new hard state, and entries that replace all existing entries
+    /// from their first index on. The batch is durable only after the next [`sync`](Self::sync).
     ///
-    /// Panics, because of a bug in the caller, if the entries leave a gap, overwrite compacted
-    /// ones, have a later term than the hard state or decreasing terms, or if the hard state goes
-    /// back.
+    /// # Errors
+    ///
+    /// After [`WalError::BatchTooLarge`] or [`WalError::NoSpace`], nothing was written and the log
+    /// is still usable. [`WalError::Io`] poisons the log.
+    ///
+    /// # Panics
+    ///
+    /// If the entries leave a gap, overwrite compacted entries, have decreasing terms or have a
+    /// later term than the hard state, or if the hard state lowers the term or changes the vote
+    /// within a term.
     pub fn append(
         &mut self,
         hard_state: Option<HardState>,
@@ -245,8 +265,13 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// The entries from `first_index` to `last_index`, inclusive, as many as fit into `max_bytes`
-    /// of data, but at least one. They are read from the disk and checked again.
+    /// Reads the entries from `first_index` to `last_index`, inclusive, from the disk, and verifies
+    /// their checksums. Returns as many entries as fit into `max_bytes` of data, but at least one.
+    ///
+    /// # Errors
+    ///
+    /// [`WalError::NotInLog`] if the range is empty or not completely in the log,
+    /// [`WalError::Corrupt`] if a checksum is wrong, and [`WalError::Io`] if the read fails.
     pub fn read(
         &self,
         first_index: u64,
@@ -305,8 +330,12 @@ impl<D: Disk> Wal<D> {
         })
     }
 
-    /// Removes the entries up to `through`, which must be an entry of the log, and reuses the
-    /// segments that are no longer needed.
+    /// Removes the entries up to and including `through`, and recycles the segments that are no
+    /// longer needed. Does nothing if those entries are already compacted.
+    ///
+    /// # Panics
+    ///
+    /// If `through` is after the start of the log but is not one of its entries.
     pub fn compact(&mut self, through: Position) -> Result<(), WalError> {
         self.guarded(|wal| wal.try_compact(through))
     }
@@ -324,8 +353,8 @@ impl<D: Disk> Wal<D> {
         self.retire_unneeded()
     }
 
-    /// Removes all entries and continues after `start`, the last entry of a snapshot. The hard
-    /// state stays. Durable when this returns.
+    /// Removes all entries and continues the log after `start`, the last entry of a snapshot. The
+    /// hard state is kept. The reset is durable when this returns.
     pub fn reset(&mut self, start: Position) -> Result<(), WalError> {
         self.guarded(|wal| wal.try_reset(start))
     }
@@ -340,15 +369,17 @@ impl<D: Disk> Wal<D> {
         self.retire_unneeded()
     }
 
-    /// Preallocates up to `max_bytes` of the next segment, and returns whether everything possible
-    /// is done. To be called when the disk is idle: otherwise the append that begins a segment does
-    /// the work. A full disk is not an error here: there may be space again at that append.
+    /// Preallocates up to `max_bytes` more of the next segment, and returns whether there is
+    /// nothing left to do.
+    ///
+    /// Call this when the disk is idle; otherwise the append that starts a segment does the work. A
+    /// full disk is not an error here, because space may be freed before that append.
     pub fn prepare(&mut self, max_bytes: u64) -> Result<bool, WalError> {
         self.guarded(|wal| wal.segments.prepare(max_bytes))
     }
 
-    /// Whether there was no space for another full-size segment at the last attempt: when the
-    /// current one is full, appends may be refused with [`WalError::NoSpace`].
+    /// Whether the last attempt to get disk space for another segment failed. If so, appends may be
+    /// rejected with [`WalError::NoSpace`] once the current segment is full.
     pub fn lacks_space(&self) -> bool {
         self.segments.lacks_space()
     }
@@ -358,13 +389,14 @@ impl<D: Disk> Wal<D> {
         self.segments.try_again();
     }
 
-    /// Frees space that the log needs neither for its next segment nor as its reserve.
+    /// Frees disk space by removing the spare files that the log needs neither for its next segment
+    /// nor as its reserve.
     pub fn release_spares(&mut self) -> Result<(), WalError> {
         self.guarded(|wal| wal.segments.release_spares())
     }
 
-    /// Closes the log cleanly: syncs, and adds an empty record that proves all others to be synced,
-    /// so that any later damage to them will be noticed when the log is opened.
+    /// Closes the log cleanly: syncs it, and adds an empty record that proves all earlier records
+    /// to be synced. Any later corruption of those records is then detected when the log is opened.
     pub fn close(mut self) -> Result<(), WalError> {
         self.sync()?;
         let last = self.index.last();
@@ -377,22 +409,23 @@ impl<D: Disk> Wal<D> {
         }
     }
 
-    /// The last entry, or the start if there is none.
+    /// The position of the last entry, or [`start`](Self::start) if the log is empty.
     pub fn last(&self) -> Position {
         self.index.last()
     }
 
-    /// The index of the first entry, or of the next one if there is none.
+    /// The index of the first entry, or of the next entry to be appended if the log is empty.
     pub fn first_index(&self) -> u64 {
         self.index.start().index + 1
     }
 
-    /// The entry before the first one.
+    /// The position just before the first entry: that of the last compaction or reset, or (0, 0).
     pub fn start(&self) -> Position {
         self.index.start()
     }
 
-    /// The term of an entry of the log, or of the one before the first.
+    /// The term of the entry at `index`; `None` if `index` is before [`start`](Self::start) or
+    /// after the last entry.
     pub fn term_at(&self, index: u64) -> Option<u64> {
         self.index.term_at(index)
     }
@@ -413,29 +446,29 @@ impl<D: Disk> Wal<D> {
         self.hard_state
     }
 
-    /// The size of the log on the disk, including spares.
+    /// The size of the log on the disk in bytes, including spare files.
     pub fn size_bytes(&self) -> u64 {
         self.segments.size_bytes()
     }
 
-    /// How many bytes of records were written since the log was opened.
+    /// The number of bytes of records that were written since the log was opened.
     pub fn appended_bytes(&self) -> u64 {
         self.appended_bytes
     }
 
-    /// How many of [`appended_bytes`](Self::appended_bytes) are durable.
+    /// The part of [`appended_bytes`](Self::appended_bytes) that is durable, in bytes.
     pub fn synced_bytes(&self) -> u64 {
         self.synced_bytes
     }
 
-    /// The size of the part of the newest segment, from its beginning, that a durable record proves
-    /// to be synced: if any of it is lost, that will be noticed when the log is opened.
+    /// The length of the prefix of the newest segment that a durable record proves to be synced.
+    /// Any loss or corruption within this prefix is detected when the log is opened.
     pub fn vouched_bytes(&self) -> u64 {
         self.tail.vouched_offset
     }
 
-    /// Writes one record at the tail, and then updates the index accordingly. The log changes only
-    /// by this function.
+    /// Writes one record at the tail, in a new segment if necessary, and then updates the index.
+    /// Every change of the log goes through this function.
     fn write_record(
         &mut self,
         kind: BatchKind,
@@ -449,8 +482,8 @@ impl<D: Disk> Wal<D> {
         }
         check_entry_terms(hard_state, position, entries)
             .unwrap_or_else(|rule| panic!("broken rule of terms: {rule}"));
-        // Leave space for the record that says that the segment is full; and for a compaction, so
-        // that a log without space for another segment can still free some.
+        // Leave room for the `Full` record that ends the segment. Other records also leave room for
+        // a compaction, so that a log without space for another segment can still free some.
         let reserved_headers = match kind {
             BatchKind::Compact | BatchKind::Reset => 1,
             BatchKind::Open | BatchKind::Append | BatchKind::Full => 2,
@@ -520,8 +553,8 @@ impl<D: Disk> Wal<D> {
         Ok((Location { segment, offset, length }, checksum))
     }
 
-    /// Continues in a new segment. The old one is synced first: the existence of the new one proves
-    /// that all of the old one was synced.
+    /// Starts a new segment with room for `needed_bytes` of records. The old segment is synced
+    /// first, because recovery takes the existence of the new segment as proof of that sync.
     fn begin_segment(&mut self, needed_bytes: u64) -> Result<(), WalError> {
         self.sync_tail()?;
         let header = SegmentHeader {
@@ -563,9 +596,8 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// Runs a change, and prevents all later ones if it leaves the disk in an unknown state. A
-    /// failed sync is not repeated: the next one would report success without having written the
-    /// lost data.
+    /// Runs `change`, and poisons the log if an error leaves the disk in an unknown state. A failed
+    /// sync is never retried: the retry would report success without having written the lost data.
     fn guarded<T>(
         &mut self,
         change: impl FnOnce(&mut Self) -> Result<T, WalError>,

@@ -1,4 +1,4 @@
-//! The files of the disk in memory: reads, writes and syncs, each of which may fail.
+//! Open files of the simulated disk: reads, writes and syncs, each of which may fail.
 
 use std::io;
 use std::sync::MutexGuard;
@@ -20,7 +20,7 @@ impl MemoryFile {
         MemoryFile { state: state.clone(), inode, generation: state.lock().generation }
     }
 
-    /// The same file on a copy of the disk, with the same state.
+    /// Returns a handle to the same file on a copy of the disk, whose state is `state`.
     pub(super) fn on(&self, state: &SharedState) -> MemoryFile {
         let mut file = MemoryFile::new(state, self.inode);
         file.generation = self.generation;
@@ -98,7 +98,7 @@ impl DiskFile for MemoryFile {
         self.change(len_bytes, &[], Operation::Allocate)
     }
 
-    /// The reservation is durable at once, which makes no difference.
+    /// Reserves the space. Unlike on a real disk, the reservation is durable without a sync.
     fn reserve(&mut self, len_bytes: u64) -> io::Result<bool> {
         let inode = self.inode;
         let mut state = self.state()?;

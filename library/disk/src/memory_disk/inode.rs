@@ -1,31 +1,32 @@
-//! One file of the simulated disk: its content, and the content before each write that is not
-//! durable yet.
+//! One file of the simulated disk: its current content, and the older versions of its unsynced
+//! sectors.
 
 use std::collections::BTreeMap;
 
-/// The unit in which a disk writes; a sector itself is never torn.
+/// The size of a sector of the simulated disk. Writes are torn between sectors, never within one.
 pub const SECTOR_BYTES: usize = 512;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Inode {
     pub(super) content: Vec<u8>,
     pub(super) durable_len: usize,
-    /// How much space is reserved, whether the file is that long or not.
+    /// The reserved space in bytes, which may exceed the length of the file.
     pub(super) reserved_len: usize,
-    /// The contents of dirty sectors before each write since they were last durable, oldest first.
+    /// The older versions of each unsynced sector, by sector number: the content before each write
+    /// since the sector was last durable, oldest first.
     unsynced: BTreeMap<usize, Vec<OldSector>>,
 }
 
 #[derive(Clone, Debug)]
 struct OldSector {
     bytes: [u8; SECTOR_BYTES],
-    /// A sync of the write that replaced this has failed, and the system considers the sector
-    /// clean.
+    /// Whether a sync failed after this version was overwritten. The simulated kernel then
+    /// considers the sector clean, and later syncs skip it until it is written again.
     taken_for_clean: bool,
 }
 
 impl Inode {
-    /// Its size on the disk.
+    /// The disk space that the file occupies, including reserved space.
     pub(super) fn used_bytes(&self) -> usize {
         self.content.len().max(self.reserved_len)
     }
@@ -57,8 +58,8 @@ impl Inode {
 
     pub(super) fn sync(&mut self) {
         self.durable_len = self.content.len();
-        // A sector that was written since a failed sync is written completely; one that was not
-        // stays lost.
+        // A sector that was written again since a failed sync becomes durable. Any other sector of
+        // the failed sync stays unsynced.
         self.unsynced.retain(|_, versions| versions.iter().all(|version| version.taken_for_clean));
     }
 

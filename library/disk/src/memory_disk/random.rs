@@ -1,4 +1,4 @@
-//! Pseudorandom numbers, the same for the same seed.
+//! Deterministic pseudorandom numbers for the simulated disk.
 
 /// A small pseudorandom number generator (Steele, Lea and Flood, "Fast splittable pseudorandom
 /// number generators", OOPSLA 2014).

@@ -1,5 +1,5 @@
-//! The shared files of the disk in memory. They have no mutable state, so copies of a simulation
-//! can share them.
+//! The simulated disk's implementation of `SharedFile`. These files have no mutable state, so
+//! copies of a simulation can share them.
 
 use std::io;
 
@@ -7,7 +7,7 @@ use super::inode::SECTOR_BYTES;
 use super::random::SplitMix64;
 use crate::disk::{SharedFile, errno};
 
-/// A copy of a file, with its bad sectors.
+/// An immutable copy of a file's content, in which some sectors may be corrupt or unreadable.
 #[derive(Debug)]
 pub(super) struct Frozen {
     content: Vec<u8>,
@@ -44,7 +44,7 @@ impl SharedFile for Frozen {
         Ok(())
     }
 
-    /// Nothing is cached.
+    /// Always returns `false`: the simulated disk has no page cache.
     fn try_read_exact_at(&self, _: u64, _: &mut [u8]) -> bool {
         false
     }

@@ -1,9 +1,9 @@
 //! Appends that bypass the page cache (`O_DIRECT`).
 //!
-//! A log is written once and seldom read. Through the page cache, each append allocates pages, and
-//! displaces data that is read. Direct I/O needs the offset, the length and the memory to be
-//! aligned, so an append writes the last partial block again, as the page cache would. The file
-//! must still be synced: the device has a cache of its own.
+//! A log is written once and seldom read. Through the page cache, each append allocates pages and
+//! evicts data that is more likely to be read. Direct I/O requires an aligned offset, length and
+//! buffer, so an append rewrites the last partial block, as the page cache would. The file must
+//! still be synced, because the device has a cache of its own.
 
 use std::cell::Cell;
 use std::fs::File;
@@ -11,23 +11,27 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
-/// A multiple of the logical block size of common devices.
+/// The alignment for direct I/O: a multiple of the logical block size of common devices.
 const BLOCK_BYTES: usize = 4096;
-/// How much is zeroed with one direct write.
+/// The size of each direct write that fills a file with zeros.
 const DIRECT_ZEROS_BYTES: u64 = 1 << 20;
-/// How much is zeroed with one buffered write. Linux caches a file in chunks as large as the writes
-/// that filled it, and each later write and sync of a few bytes walks through its whole chunk.
+/// The size of each buffered write that fills a file with zeros.
+///
+/// The size is small because Linux caches a file in chunks as large as the writes that filled it,
+/// and each later write and sync of a few bytes walks through its whole chunk.
 const BUFFERED_ZEROS_BYTES: u64 = 16 << 10;
 
-/// The state of direct I/O for one open file. The flag is switched on that descriptor, so a file
-/// does not need a second one.
+/// The direct I/O state of one open file. `O_DIRECT` is switched on and off on the file's
+/// descriptor, so buffered I/O needs no second descriptor.
 #[derive(Debug)]
 pub(crate) struct DirectIo {
-    /// False once the file system has refused it.
+    /// Whether appends should use direct I/O. Cleared once the file system rejects it, or the file
+    /// is extended to an unaligned length.
     is_wanted: bool,
-    /// Whether the descriptor has the flag.
+    /// Whether `O_DIRECT` is currently set on the descriptor.
     is_on: Cell<bool>,
-    /// Where the last append ended, and the bytes of its last block up to there.
+    /// The end offset of the last append, and the content of the partial block before that offset.
+    /// The next append rewrites that block without reading it.
     tail: Option<(u64, Vec<u8>)>,
 }
 
@@ -36,7 +40,7 @@ impl DirectIo {
         DirectIo { is_wanted, is_on: Cell::new(false), tail: None }
     }
 
-    /// The file, for a read through the page cache.
+    /// Switches `O_DIRECT` off and returns `file`, for I/O through the page cache.
     pub(crate) fn buffered<'a>(&self, file: &'a File) -> io::Result<&'a File> {
         self.switch(file, false).map(|()| file)
     }
@@ -52,8 +56,8 @@ impl DirectIo {
         self.buffered(file)?.write_all_at(data, offset)
     }
 
-    /// Writes `data`, and zeros up to the end of its last block. Where direct I/O is not supported,
-    /// it writes only `data`.
+    /// Writes `data` with direct I/O, padded with zeros to the end of its last block. Without
+    /// direct I/O, writes only `data`, through the page cache.
     pub(crate) fn append(&mut self, file: &File, offset: u64, data: &[u8]) -> io::Result<()> {
         if self.is_wanted {
             match self.write_blocks(file, offset, data) {
@@ -65,7 +69,7 @@ impl DirectIo {
         self.write_buffered(file, offset, data)
     }
 
-    /// Fills exactly this range with zeros.
+    /// Fills `range` of the file with zeros, and writes nothing beyond it.
     pub(crate) fn write_zeros(&mut self, file: &File, range: Range<u64>) -> io::Result<()> {
         self.is_wanted &= range.end.is_multiple_of(BLOCK_BYTES as u64);
         let buffer = vec![0; BLOCK_BYTES + DIRECT_ZEROS_BYTES as usize];
@@ -122,7 +126,7 @@ impl DirectIo {
     }
 }
 
-/// How many bytes of a buffer are before its first aligned address.
+/// The number of bytes from the start of `buffer` to its first block-aligned address.
 fn to_alignment(buffer: &[u8]) -> usize {
     buffer.as_ptr().addr().wrapping_neg() % BLOCK_BYTES
 }

@@ -1,12 +1,14 @@
-//! The power fails during each change that a workload makes to the disk, and then during each
-//! change that the recovery makes. All synced data must be there, and no batch may be incomplete.
+//! Crash tests: the power fails during each change that a workload makes to the disk, and then
+//! during each change that recovery makes. All synced data must survive, and no batch may be
+//! incomplete.
 
 use tenure_disk::{Crash, Disk, MemoryDisk, Operation};
 use tenure_wal::{Options, WalError};
 
 use crate::common::{GROWING, Model, Op, Pair, SMALL};
 
-/// Appends, overwrites, votes, fills segments, compacts, and receives a snapshot.
+/// Returns a workload that appends, overwrites, votes, fills segments, compacts, and resets the log
+/// for a snapshot.
 fn workload() -> Vec<Op> {
     let append = |back, count, data_bytes, next_term| Op::Append {
         back,
@@ -41,8 +43,8 @@ fn workload() -> Vec<Op> {
     ]
 }
 
-/// Runs the workload until it is finished or the power fails, and returns the contents that may
-/// then be found.
+/// Runs the workload until it finishes or the power fails. Returns the model of the states that
+/// recovery may find, and whether the workload finished.
 fn run(disk: &MemoryDisk, options: Options) -> (Model, bool) {
     let mut pair = match Pair::open(disk.clone(), options, Model::default()) {
         Ok(pair) => pair,
@@ -66,7 +68,7 @@ fn reopen(disk: &MemoryDisk, model: Model) -> Pair<MemoryDisk> {
         .unwrap_or_else(|(_, error)| panic!("the log opens after a crash: {error}"))
 }
 
-/// A recovered log can be used like any other.
+/// Checks that a recovered log is usable: appends, syncs, crashes and reopens it.
 fn go_on(mut pair: Pair<MemoryDisk>, disk: &MemoryDisk, seed: u64) {
     let op = Op::Append { back: 1, count: 2, data_bytes: 40, next_term: true, vote: true };
     pair.apply(&op).expect("a recovered log takes entries");
@@ -95,7 +97,7 @@ fn the_power_may_fail_during_any_change() {
     assert!(interrupted > 60, "the workload changes the disk often, not only {interrupted} times");
 }
 
-/// With and without space for anything but the first segment and the reserve.
+/// Runs on an unlimited disk, and on a disk with space only for the first segment and the reserve.
 #[test]
 fn the_power_may_fail_while_segments_grow() {
     let tight = GROWING.first_segment_bytes + 2 * GROWING.segment_bytes;
@@ -174,8 +176,8 @@ fn the_power_may_fail_during_any_change_of_a_recovery() {
     }
 }
 
-/// Iterates over all sequences of choices, like the digits of a number whose bases become known on
-/// the way.
+/// An enumerator of all sequences of choices. It counts like a mixed-radix number, whose bases are
+/// discovered during each run.
 #[derive(Default)]
 struct AllChoices {
     digits: Vec<(u64, u64)>,

@@ -1,5 +1,5 @@
-//! A model of the log, simple enough to be trusted: a list of all its states since the last sync.
-//! After a crash the real log must be in one of them.
+//! A reference model of the log: a list of all the log's states since the last sync. After a crash
+//! the real log must be in one of these states.
 
 use std::num::NonZeroU64;
 
@@ -7,10 +7,10 @@ use bytes::Bytes;
 use tenure_disk::{Disk, MemoryDisk};
 use tenure_wal::{HardState, Options, Position, Record, Recovered, Wal, WalError};
 
-/// The smallest possible segments: a header and 4096 bytes of records.
+/// Options with the smallest possible segments: a header and 4096 bytes of records.
 pub(crate) const SMALL: Options =
     Options { first_segment_bytes: 8192, segment_bytes: 8192, max_spares: 1, salt: 0x5eed };
-/// Segments that start as small, and double twice.
+/// Options with segments that start at the size of `SMALL`, and double twice.
 pub(crate) const GROWING: Options = Options { segment_bytes: 32768, ..SMALL };
 
 /// The contents of a log.
@@ -50,10 +50,10 @@ impl From<Recovered> for Contents {
     }
 }
 
-/// The states in which the log may be found.
+/// The reference model: the states in which the log may be found after a crash.
 #[derive(Clone, Debug)]
 pub(crate) struct Model {
-    /// From the last one known to be synced to the newest.
+    /// The states of the log, from the last one that is known to be synced to the newest.
     pub(crate) states: Vec<Contents>,
 }
 
@@ -96,7 +96,7 @@ impl Model {
         self.states.drain(..self.states.len() - 1);
     }
 
-    /// The log was opened, and had these contents.
+    /// Asserts that the recovered contents are an allowed state, and makes that the only state.
     pub(crate) fn recovered(&mut self, recovered: Recovered) {
         let state = Contents::from(recovered);
         assert!(
@@ -116,7 +116,8 @@ pub(crate) fn record(index: u64, term: u64, data: impl Into<Bytes>) -> Record {
     Record { index, term, time: index * 7, kind: (index % 3) as u8, data: data.into() }
 }
 
-/// `count` entries of `term` from `first_index` on, of about `data_bytes` each, all different.
+/// Returns `count` entries of `term` from `first_index` on, each with about `data_bytes` of
+/// distinct data.
 pub(crate) fn records(first_index: u64, count: u64, term: u64, data_bytes: usize) -> Vec<Record> {
     (first_index..first_index + count)
         .map(|index| {
@@ -132,7 +133,7 @@ pub(crate) fn records(first_index: u64, count: u64, term: u64, data_bytes: usize
 /// One operation on a log.
 #[derive(Clone, Debug)]
 pub(crate) enum Op {
-    /// Appends, after removing some entries from the end (but none that were compacted).
+    /// Appends `count` entries, which replace up to `back` entries at the end of the log.
     Append {
         back: u64,
         count: u64,
@@ -142,11 +143,11 @@ pub(crate) enum Op {
     },
     HardState,
     Sync,
-    /// Compacts up to an entry, given in 16ths of the log.
+    /// Compacts the first `sixteenths`/16 of the log.
     Compact {
         sixteenths: u64,
     },
-    /// A snapshot replaces everything up to here, counted from the start.
+    /// Resets the log, as for a snapshot whose last index is `ahead` entries after the log's start.
     Reset {
         ahead: u64,
     },
@@ -178,13 +179,13 @@ impl<D: Disk> Pair<D> {
         }
     }
 
-    /// Applies it to both. The model is changed first: the effect of a failed change may still be
-    /// found later.
+    /// Applies `op` to the model and to the log, and compares them. The model is changed first,
+    /// because the effect of a failed operation may still be found after a crash.
     pub(crate) fn apply(&mut self, op: &Op) -> Result<(), WalError> {
         let state = self.model.now().clone();
         match *op {
             Op::Append { back, count, data_bytes, next_term, vote } => {
-                // A member overwrites entries only after it has heard of a later term.
+                // A member overwrites entries only after it has seen a later term.
                 let next_term =
                     next_term || state.term() == 0 || (back > 0 && !state.entries.is_empty());
                 let term = state.term() + u64::from(next_term);
@@ -223,7 +224,7 @@ impl<D: Disk> Pair<D> {
         Ok(())
     }
 
-    /// Compares both.
+    /// Asserts that the log matches the newest state of the model.
     pub(crate) fn check(&self) {
         let state = self.model.now();
         assert_eq!(self.wal.hard_state(), state.hard_state);
