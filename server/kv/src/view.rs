@@ -40,7 +40,7 @@ pub struct Status {
     pub operations: OperationCounts,
     /// The target version of a downgrade in progress.
     pub downgrade: Option<ApiVersion>,
-    /// The approximate size that the store would have if all history were compacted, in bytes.
+    /// The approximate size of the current key-value pairs, without their history, in bytes.
     pub live_bytes: u64,
     /// The size of the index in bytes. The index is the part of the store that cannot be moved to
     /// value files, and so must fit in memory.

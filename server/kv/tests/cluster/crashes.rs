@@ -1,5 +1,6 @@
-//! A member loses power, or its process crashes, at every change that it makes to any of its disks.
-//! After the restart nothing acknowledged is lost, nothing panics, and the member continues.
+//! A member loses power, or its process crashes, at each change that it makes to any of its disks.
+//! After the restart, no acknowledged write may be lost, nothing may panic, and the member must
+//! accept writes again.
 
 use tenure_disk::{Crash, MemoryDisk};
 use tenure_kv::{KvReplica, Written};
@@ -12,7 +13,7 @@ fn options() -> Options {
     Options { checkpoint_entries: 8, catch_up_entries: 3, ..Options::default() }
 }
 
-/// The kinds of crash, with random seeds.
+/// Returns the crashes to test, each with its seed: `seeds` power failures and one process crash.
 pub(crate) fn crashes(seeds: u64) -> Vec<(Crash, u64)> {
     let mut crashes: Vec<_> = (0..seeds).map(|seed| (Crash::Power, seed)).collect();
     crashes.push((Crash::Process, 0));
@@ -27,8 +28,9 @@ pub(crate) fn crash(disks: &Disks, (crash, seed): (Crash, u64)) {
 
 type Request = Box<dyn FnOnce(&mut Cluster) -> RequestId>;
 
-/// Every write puts a key. The second of every four also puts another key, which the third deletes;
-/// then the history is compacted.
+/// Returns the requests of step `number` of the workload. Every step puts a key. In each group of
+/// four steps, the second also puts an extra key, the third deletes that key, and the fourth
+/// compacts the history.
 fn requests(number: u64) -> Vec<Request> {
     let mut requests: Vec<Request> =
         vec![Box::new(move |cluster| cluster.put(1, &format!("key {number}"), "value"))];
@@ -44,7 +46,8 @@ fn requests(number: u64) -> Vec<Request> {
     requests
 }
 
-/// A single member writes until its disk fails. Returns how many writes were acknowledged.
+/// Runs up to `writes` steps of the workload on a single member, until its disk fails. Returns the
+/// number of steps that were fully acknowledged.
 fn write_alone(cluster: &mut Cluster, writes: u64) -> u64 {
     for number in 0..writes {
         for _ in 0..3_000 {
@@ -76,7 +79,8 @@ fn write_alone(cluster: &mut Cluster, writes: u64) -> u64 {
     writes
 }
 
-/// Restarts from `disks`, checks that acknowledged writes are there, and writes more.
+/// Restarts the member from `disks`, checks that the acknowledged writes have survived, and writes
+/// one more key.
 fn come_back(disks: &Disks, acknowledged: u64) -> Cluster {
     let mut cluster = Cluster::of(0, options());
     cluster.resize(1);
@@ -101,8 +105,9 @@ fn come_back(disks: &Disks, acknowledged: u64) -> Cluster {
     cluster
 }
 
-/// Crashes at every change of one of the disks. Returns how many files the checkpoints have in the
-/// end.
+/// Runs the workload repeatedly, crashing at each successive change to the disk that `which`
+/// selects, and checks the recovery. Returns the number of checkpoint segments after the run that
+/// completes.
 fn cut_everywhere(which: fn(&Disks) -> &MemoryDisk, writes: u64, at_least: u64) -> usize {
     for changes in 0.. {
         let disks = Disks::default();
@@ -121,7 +126,7 @@ fn cut_everywhere(which: fn(&Disks) -> &MemoryDisk, writes: u64, at_least: u64) 
             let disks = disks.fork();
             crash(&disks, how);
             drop(come_back(&disks, acknowledged));
-            // The recovery must be as safe: the second crash is a power failure.
+            // Recovery must be crash-safe too, so follow it with a power failure and recover again.
             crash(&disks, (Crash::Power, changes));
             come_back(&disks, acknowledged);
         }
@@ -152,8 +157,8 @@ fn survives_power_loss_at_every_change_of_the_checkpoints() {
     assert!(segments >= 3, "checkpoints have several files, not only {segments}");
 }
 
-/// Two members write without the third, which is then sent a checkpoint and loses power during the
-/// transfer.
+/// Sets up a cluster in which one follower is partitioned and so far behind that it needs a
+/// checkpoint. Returns the cluster, the leader and that follower.
 fn behind() -> (Cluster, u64, u64) {
     let mut cluster = Cluster::new(options());
     let leader = cluster.await_leader();
@@ -166,7 +171,8 @@ fn behind() -> (Cluster, u64, u64) {
     (cluster, leader, behind)
 }
 
-/// Crashes at every change that installing a checkpoint makes to one of the disks.
+/// Crashes a follower at each change that installing a checkpoint makes to the disk that `which`
+/// selects, and checks that the follower recovers.
 fn cut_install_everywhere(which: fn(&Disks) -> &MemoryDisk, at_least: u64) {
     for changes in 0.. {
         for how in crashes(2) {
@@ -212,7 +218,7 @@ fn survives_power_loss_while_the_log_is_reset_to_a_checkpoint() {
     cut_install_everywhere(|disks| &disks.log, 2);
 }
 
-/// The disks of a single member that has written twice.
+/// Returns the disks of a single member that has run two steps of the workload.
 fn used_disks() -> Disks {
     let disks = Disks::default();
     let mut cluster = Cluster::of(0, options());
@@ -222,7 +228,7 @@ fn used_disks() -> Disks {
     disks
 }
 
-/// The error with which a member refuses to start from these disks.
+/// Returns the message of the error with which a member refuses to start from `disks`.
 fn refusal(disks: Disks) -> String {
     let mut cluster = Cluster::of(0, options());
     cluster.resize(1);

@@ -1,5 +1,5 @@
-//! Members of two versions in one cluster: a command that one of them does not understand is never
-//! executed by only some of them.
+//! Clusters with members of two versions. A member that does not support the cluster's feature
+//! level stops, or refuses to start, instead of skipping commands.
 
 use tenure_kv::{Kv, KvReplica};
 use tenure_replica::{FeatureLevel, Halt, Incompatible, Options, Reply, StateMachine};
@@ -8,12 +8,12 @@ use tenure_store::znodes::TreeCommand;
 
 use crate::harness::{Cluster, Disks, Member, machine};
 
-/// The options of the version before this one.
+/// Options that make a member behave like the previous version, one feature level lower.
 fn older() -> Options {
     Options { feature_level: FeatureLevel(Kv::FEATURE_LEVEL - 1), ..Options::default() }
 }
 
-/// A command that needs the newest level.
+/// A command that needs the newest feature level.
 fn newest() -> Command {
     Command::Znodes(TreeCommand::Expire)
 }

@@ -1,5 +1,5 @@
 //! Forwarded writes on a network that loses, duplicates and delays messages: each write is executed
-//! at most once, and its reported outcome is true.
+//! at most once, and the outcome that is reported for it is correct.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -10,10 +10,11 @@ use tenure_replica::{Failure, Options, PeerMessage};
 
 use crate::harness::{Cluster, Reply, id};
 
-/// Copies of all forwards, with sender and receiver.
+/// Copies of the `Forward` messages that were sent, each with its sender and receiver.
 type Captured = Rc<RefCell<Vec<(u64, u64, PeerMessage)>>>;
 
-/// Captures forwards, and delivers each `copies` times.
+/// Installs a network that records each `Forward` message and delivers it `copies` times. Other
+/// messages are delivered once.
 fn capture(cluster: &mut Cluster, copies: usize) -> Captured {
     let captured = Captured::default();
     let kept = captured.clone();
@@ -57,16 +58,18 @@ fn a_doubled_forward_is_executed_once() {
     let captured = capture(&mut cluster, 2);
     let request = cluster.put(follower, "key", "value");
     assert!(is_done(&cluster.await_reply(follower, request)));
-    // And once more, long after the write was applied.
+    // Deliver the forward once more, after the write was applied.
     for (from, to, message) in captured.take() {
         cluster.deliver(from, to, message);
     }
     assert_eq!(cluster.get_versioned(follower, "key"), Some(("value".to_owned(), 1)));
 }
 
-/// The scenario: A leads and takes B's write, then is partitioned together with the write and steps
-/// down. A second copy of the forward reaches A. If A answered "not the leader, not taken", B would
-/// offer the write to the next leader; but A's entry could still be committed.
+/// The leader must not reject a duplicate of a forward that it has already appended.
+///
+/// Leader A appends B's write, is partitioned, and steps down. Then a second copy of the forward
+/// reaches A. If A rejected the copy with "not the leader", B would retry the write at the next
+/// leader, although A's entry could still be committed.
 #[test]
 fn a_duplicate_forward_is_not_rejected_if_the_original_is_in_a_log() {
     let mut cluster = Cluster::new(Options::default());
@@ -140,7 +143,7 @@ fn a_first_copy_that_comes_too_late_is_refused_or_dropped_but_never_executed() {
     cluster.run_until("the transfer", |cluster| cluster.leader() == Some(third));
     pass_all(&mut cluster);
     assert!(is_done(&cluster.await_reply(origin, request)), "offered to the new leader");
-    // They were meant for the old leader's term, whichever member leads now.
+    // The captured forwards are for the old leader's term, so no member may execute them now.
     for (from, _, message) in captured.take() {
         for to in [old, third] {
             cluster.deliver(from, to, message.clone());
@@ -170,8 +173,8 @@ fn a_lost_forward_costs_a_retry_and_not_the_whole_timeout() {
     assert_eq!(cluster.get_versioned(follower, "key"), Some(("value".to_owned(), 1)));
 }
 
-/// A slow leader has lost nothing: it is rarely asked, only by numbers, and nothing is sent to it
-/// twice.
+/// A follower does not resend its forwards to a leader that is only slow. The follower sends probes
+/// without the commands instead, with exponential backoff.
 #[test]
 fn a_slow_request_is_not_sent_twice() {
     let mut cluster = Cluster::new(Options { forward_repeat_us: 200_000, ..Options::default() });
@@ -226,8 +229,8 @@ fn only_what_was_lost_is_sent_again() {
     assert_eq!(*sent.borrow(), 9);
 }
 
-/// The bytes that may be pending are limited. A write that waits meanwhile is certainly not
-/// executed when it times out.
+/// A follower limits the bytes of its forwards in flight. A write that times out while this limit
+/// holds it back is reported as certainly not executed.
 #[test]
 fn forwarded_bytes_in_flight_are_bounded() {
     let mut cluster = Cluster::new(Options { max_forwarded_bytes: 200, ..Options::default() });
@@ -292,7 +295,7 @@ fn an_unanswered_write_is_unknown_but_a_rejected_one_is_not() {
     let request = cluster.put(follower, "key", "given back");
     cluster.run_until("a reply", |cluster| {
         cluster.members[&follower].replies.contains_key(&request) || {
-            // None of the captured messages was sent.
+            // Stop at the first captured forward. The loop below reports each one as not sent.
             !captured.borrow().is_empty()
         }
     });

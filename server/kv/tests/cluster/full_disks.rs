@@ -1,5 +1,5 @@
-//! Full disks: no member stops, writes that need space are refused before the reserve is used, and
-//! writes that free space continue.
+//! Members with full disks: no member stops, writes that need space are rejected before the reserve
+//! is used, and writes that free space still succeed.
 
 use tenure_disk::{Disk, DiskFile, MemoryDisk};
 use tenure_kv::KvReplica;
@@ -21,7 +21,7 @@ fn options() -> Options {
     }
 }
 
-/// Space for a handful of the log's segments and three small checkpoints.
+/// Limits a member's disks to five log segments and about three small checkpoints.
 fn limit(cluster: &Cluster, number: u64) {
     let disks = &cluster.members[&number].disks;
     disks.log.set_capacity_bytes(Some(5 * (16 << 10)));
@@ -52,7 +52,7 @@ fn delete(cluster: &mut Cluster, at: u64, key: u64) -> Result<(), Failure> {
     outcome(cluster, at, request)
 }
 
-/// Puts keys until there is no more space. Returns how many puts succeeded.
+/// Puts keys until a put is rejected for lack of space. Returns the number of successful puts.
 fn fill(cluster: &mut Cluster, at: u64) -> u64 {
     let puts = (0..1000).find(|&key| match put(cluster, at, key) {
         Ok(()) => false,
@@ -80,7 +80,7 @@ fn members_on_full_disks_read_delete_compact_restart_and_continue() {
         let status = cluster.members[&leader].replica.status();
         assert!(status.refuses_puts);
         assert_eq!(cluster.get(1, "key 0"), Some("x".repeat(VALUE_BYTES)), "what is there is read");
-        // Each member is restarted on its full disk, while others elect a leader.
+        // Restart each member on its full disk, one at a time.
         for number in 1..=size {
             cluster.restart(number);
             cluster.await_leader();
@@ -164,7 +164,7 @@ fn low_disk_space_reports_expire_unless_repeated() {
         limit(&cluster, number);
     }
     fill(&mut cluster, leader);
-    // The other members have been replaced, for example, and send nothing about their disks.
+    // Drop all further disk space reports, as if the full members had been replaced.
     cluster.network = Box::new(|_, _, message| match message {
         tenure_replica::PeerMessage::DiskSpace { .. } => 0,
         _ => 1,
@@ -173,7 +173,8 @@ fn low_disk_space_reports_expire_unless_repeated() {
     assert!(!cluster.members[&leader].replica.status().refuses_puts);
 }
 
-/// The leader's checkpoint is damaged, or fails to be read once, while a follower needs it.
+/// Asserts that a lagging follower catches up although `spoil` has corrupted the leader's
+/// checkpoint, or has made one read of it fail.
 fn assert_a_follower_gets_over(spoil: impl Fn(&MemoryDisk)) {
     let mut cluster = Cluster::new(options());
     let leader = cluster.await_leader();
@@ -192,7 +193,7 @@ fn assert_a_follower_gets_over(spoil: impl Fn(&MemoryDisk)) {
     assert_eq!(cluster.members.len(), 3, "nobody has stopped");
     assert_eq!(cluster.leader(), Some(leader));
     cluster.assert_equal_states();
-    // It could start from what is on its disk now.
+    // The leader must be able to restart from what is on its disk now.
     cluster.restart(leader);
 }
 
@@ -214,7 +215,7 @@ fn corrupt_checkpoint_is_rewritten_instead_of_resent() {
 fn transient_checkpoint_read_error_does_not_stop_a_member() {
     use tenure_disk::{Fault, FaultKind, Operation};
     for kind in [FaultKind::InputOutput, FaultKind::TooManyFiles] {
-        // The first read may be of the reserve file.
+        // Try several positions for the fault, because the first read may be of the reserve file.
         for after in 0..3 {
             assert_a_follower_gets_over(|disk| {
                 disk.inject(Fault { operation: Operation::Read, after: 0, kind });
@@ -238,7 +239,8 @@ fn too_many_open_files_while_a_checkpoint_is_taken_stop_nobody() {
             disk.inject(Fault { operation, after, kind: FaultKind::TooManyFiles });
             for key in 0..60 {
                 if put(&mut cluster, 1, key).is_err() {
-                    // The space is reserved again as soon as that is allowed.
+                    // The member restores its reserve at its next retry, and then accepts puts
+                    // again.
                     wait(&mut cluster, 200);
                     assert_eq!(put(&mut cluster, 1, key), Ok(()));
                 }
@@ -250,7 +252,7 @@ fn too_many_open_files_while_a_checkpoint_is_taken_stop_nobody() {
 
 #[test]
 fn other_files_cannot_use_the_reserved_space() {
-    // The reserved space is real: other files cannot take it.
+    // The reserve is allocated on the disk, so other files cannot take its space.
     let mut cluster = Cluster::of(1, options());
     cluster.await_leader();
     wait(&mut cluster, 10);

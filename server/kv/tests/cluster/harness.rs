@@ -1,5 +1,5 @@
-//! Members in one process, on simulated disks, with a network that delivers immediately whatever a
-//! test lets pass: the smallest complete system.
+//! A test cluster: members in one process, on simulated disks, with a network that immediately
+//! delivers every message that the test does not drop.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
@@ -16,7 +16,7 @@ use tenure_wal::WalError;
 
 pub(crate) type Reply = tenure_replica::Reply<Written>;
 
-/// The three directories of a member.
+/// The three directories of a member, each on its own simulated disk.
 #[derive(Clone, Default)]
 pub(crate) struct Disks {
     pub(crate) member: MemoryDisk,
@@ -34,17 +34,17 @@ impl Disks {
     }
 }
 
-/// A member with its workers and disks.
+/// A running member: its replica, its log and checkpoint workers, and its disks.
 pub(crate) struct Member {
     pub(crate) replica: Replica,
     log: LogWorker<MemoryDisk>,
     log_jobs: VecDeque<LogJob>,
-    /// What the replica was last told about the log's space.
+    /// Whether the log was out of disk space at the last report to the replica.
     lacks_space: bool,
     checkpoints: CheckpointWorker<MemoryDisk>,
     pub(crate) disks: Disks,
     pub(crate) replies: BTreeMap<RequestId, Reply>,
-    /// Why it stopped.
+    /// The error that stopped the member, if any.
     failed: Option<String>,
 }
 
@@ -52,12 +52,12 @@ pub(crate) fn id(number: u64) -> NodeId {
     NodeId::new(number).unwrap()
 }
 
-/// The first address of a member.
+/// The initial peer URLs of member `number`.
 pub(crate) fn url(number: u64) -> Vec<String> {
     vec![format!("http://{number}")]
 }
 
-/// The first configuration of a cluster of this size.
+/// The initial configuration of a cluster with members 1 to `size`.
 fn first_configuration(size: u64) -> Configuration {
     let info = |number| MemberInfo { peer_urls: url(number), ..MemberInfo::default() };
     let context = (1..=size).map(|number| (id(number), info(number).encode())).collect();
@@ -74,7 +74,8 @@ fn how(record: MemberRecord, options: &Options) -> Start {
 }
 
 impl Member {
-    /// Starts a member of a cluster of initially `size` members from its disks, as a server does.
+    /// Starts member `number` from its disks, as a server does. `size` is the number of founders; a
+    /// member with a higher number joins the cluster.
     pub(crate) fn open(
         number: u64,
         size: u64,
@@ -112,7 +113,8 @@ impl Member {
         })
     }
 
-    /// Does a job; a disk failure stops the member, as it stops a server.
+    /// Executes one of the replica's jobs, and returns the message to send, if any. A disk failure
+    /// stops the member, as it stops a server.
     fn work(&mut self, now: Time, job: Job<Kv>) -> Option<(NodeId, PeerMessage)> {
         match job {
             Job::Send { to, message } => return Some((to, message)),
@@ -136,7 +138,8 @@ impl Member {
         None
     }
 
-    /// Does the pending jobs of the log, as the server's thread does.
+    /// Executes the pending log jobs, as the server's WAL thread does. Returns whether there was
+    /// any work.
     fn work_at_log(&mut self, now: Time) -> bool {
         let mut worked = false;
         loop {
@@ -166,7 +169,8 @@ impl Member {
     }
 }
 
-/// Returns how often a message is delivered.
+/// The network's behaviour: given a sender, a receiver and a message, returns how many copies of
+/// the message to deliver.
 type Network = Box<dyn FnMut(u64, u64, &PeerMessage) -> usize>;
 
 pub(crate) struct Cluster {
@@ -177,7 +181,7 @@ pub(crate) struct Cluster {
     pub(crate) now: Time,
     size: u64,
     options: Options,
-    /// What each member starts with.
+    /// The initial state machine, of which each member gets a clone when it starts.
     machine: Kv,
     messages: VecDeque<(u64, u64, PeerMessage)>,
 }
@@ -208,7 +212,7 @@ impl Cluster {
         cluster
     }
 
-    /// Sets the number of initial members before the first of them is started by hand.
+    /// Sets the number of founders, for a test that starts the members itself with `boot`.
     pub(crate) fn resize(&mut self, size: u64) {
         self.size = size;
     }
@@ -220,8 +224,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Makes the member of these disks, which does not run, the only one of its cluster, as a
-    /// server does.
+    /// Makes the stopped member that owns `disks` the only member of its cluster, as
+    /// `--force-new-cluster` does.
     pub(crate) fn go_on_alone(&self, disks: &Disks) -> Result<(), Box<dyn Error>> {
         let how = how(MemberRecord::load(&disks.member)?.ok_or("it has never run")?, &self.options);
         let mut state = State::new(machine(), Index(0));
@@ -235,7 +239,8 @@ impl Cluster {
         self.boot(number, disks).unwrap();
     }
 
-    /// Advances the time by a millisecond, in which every job is done and every message arrives.
+    /// Advances time by one millisecond, and then executes jobs and delivers messages until none
+    /// are left.
     pub(crate) fn tick(&mut self) {
         self.now = self.now.after(1_000);
         let now = self.now;
@@ -264,7 +269,7 @@ impl Cluster {
             tenure_raft::invariants::check(member.replica.node());
         }
         self.members.retain(|number, member| {
-            // Printed if the test fails.
+            // The test runner shows this output only if the test fails.
             member.failed.iter().for_each(|why| eprintln!("member {number} stops: {why}"));
             member.failed.is_none()
         });
@@ -279,7 +284,8 @@ impl Cluster {
         worked
     }
 
-    /// Partitions a follower for so long that the leader considers it gone.
+    /// Partitions a follower, and runs for an election timeout so that the leader considers the
+    /// follower unreachable.
     pub(crate) fn cut_off_for_long(&mut self, number: u64) {
         self.cut_off = Some(number);
         for _ in 0..=self.options.raft.election_timeout_us / 1_000 {
@@ -312,7 +318,7 @@ impl Cluster {
         leaders.map(|(&number, _)| number).next()
     }
 
-    /// Waits until all reachable members know the leader.
+    /// Runs until all reachable members know the leader, and returns the leader's number.
     pub(crate) fn await_leader(&mut self) -> u64 {
         self.run_until("a leader", |cluster| {
             let connected =
@@ -340,7 +346,7 @@ impl Cluster {
         self.write(at, &Command::delete_range(request))
     }
 
-    /// Compacts the whole history.
+    /// Proposes, at member `at`, a compaction of the whole history.
     pub(crate) fn compact(&mut self, at: u64) -> RequestId {
         let revision = self.members[&at].replica.store().revision();
         self.write(at, &Command::compact(revision))
@@ -361,7 +367,7 @@ impl Cluster {
         self.members.get_mut(&at).unwrap().replica.change_members(now, change, force, None)
     }
 
-    /// What a member knows about another one, as of its last applied entry.
+    /// Returns the information about member `of` in the applied configuration of member `at`.
     pub(crate) fn info(&self, at: u64, of: u64) -> MemberInfo {
         MemberInfo::of(self.members[&at].replica.applied_configuration(), id(of))
     }
@@ -371,7 +377,7 @@ impl Cluster {
         self.members.get_mut(&at).unwrap().replies.remove(&request).unwrap()
     }
 
-    /// A linearizable read: the value of a key, and its version.
+    /// Reads `key` linearizably at member `at`, and returns its value and version.
     pub(crate) fn get_versioned(&mut self, at: u64, key: &str) -> Option<(String, i64)> {
         let now = self.now;
         let request = self.members.get_mut(&at).unwrap().replica.read(now);
@@ -388,7 +394,7 @@ impl Cluster {
         self.get_versioned(at, key).map(|(value, _)| value)
     }
 
-    /// How many files the checkpoints of a member have.
+    /// The number of checkpoint segments on the disk of member `number`.
     pub(crate) fn segment_count(&self, number: u64) -> usize {
         let names = self.members[&number].disks.snap.list().unwrap();
         names.iter().filter(|name| name.ends_with(".segment")).count()
@@ -412,7 +418,8 @@ impl Cluster {
     }
 }
 
-/// Without compression, so that tests can fill a disk with simple values.
+/// Creates a state machine without value compression, so that tests can fill a disk with repetitive
+/// values.
 pub(crate) fn machine() -> Kv {
     Kv::default().with_values(tenure_kv::ValueOptions { compresses: false, ..Default::default() })
 }

@@ -1,4 +1,5 @@
-//! Incremental checkpoints of the store: how much is written, and how much stays on the disk.
+//! Incremental checkpoints of the store: how many bytes they write, and how much disk space they
+//! occupy.
 
 use bytes::Bytes;
 use tenure_disk::MemoryDisk;
@@ -8,13 +9,13 @@ use tenure_replica::{CheckpointDone, CheckpointJob, CheckpointWorker, State};
 use tenure_store::checkpoint::Writer;
 use tenure_store::{Command, DeleteRangeRequest, PutRequest, Store};
 
-/// Files of this size are merged less often.
+/// The size from which checkpoint segments count as large, and are merged less often.
 const LARGE_BYTES: u64 = 1 << 20;
 
-/// A large state that changes slowly, and the checkpoints taken of it.
+/// A store with many keys, and a worker that takes checkpoints of it.
 struct Machine {
     store: Store,
-    /// The lengths of the files of the newest checkpoint.
+    /// The size in bytes of each segment of the newest checkpoint.
     segments: Vec<u64>,
     worker: CheckpointWorker<MemoryDisk>,
     written_bytes: u64,
@@ -89,8 +90,8 @@ fn p3_bytes_written_are_proportional_to_the_changes() {
     }
     let whole_bytes = machine.whole_bytes();
     let changed_bytes = CHECKPOINTS * whole_bytes / 100;
-    // Each record is written at most six times (six binary digits), and a complete checkpoint once
-    // all has changed.
+    // Merging writes each record at most six times (log2 of 64 checkpoints). In addition, a full
+    // checkpoint is written once everything has changed.
     let most = 8 * changed_bytes + whole_bytes;
     assert!(machine.written_bytes < most, "{} bytes for {changed_bytes}", machine.written_bytes);
     assert!(machine.written_bytes > changed_bytes, "nothing is missing");
@@ -126,7 +127,8 @@ fn disk_usage_is_proportional_to_the_state() {
         assert!(stored < 3 * machine.whole_bytes(), "{stored} bytes");
         whole += u64::from(machine.segments.len() == 1);
     }
-    // The segments of a hundred keys each are merged repeatedly: that is never much data.
+    // Only the small segments with the same hundred keys are merged, so the first segment is never
+    // rewritten.
     assert_eq!(whole, 0, "nothing of the rest was ever written again");
 }
 

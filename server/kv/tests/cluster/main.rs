@@ -1,5 +1,5 @@
-//! Clusters of simulated members: what they guarantee, what happens to forwarded writes on a bad
-//! network, and what a crash at any moment leaves behind.
+//! Tests of clusters of simulated members: their guarantees to clients, forwarded writes on an
+//! unreliable network, and recovery from a crash at any moment.
 
 mod comparison;
 mod crashes;

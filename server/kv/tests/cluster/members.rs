@@ -1,4 +1,4 @@
-//! Clients add and remove members through any member.
+//! Membership changes, which a client may request through any member.
 
 use tenure_kv::{Kv, Proposal, Written};
 use tenure_raft::{AppendReply, Configuration, Envelope, Learner, Message, RoleKind};
@@ -24,7 +24,7 @@ fn promote(number: u64, replaces: Option<u64>) -> MemberChange {
 
 const JOINS: Learner = Learner::Joins { votes: 1 };
 
-/// Requests a change, and waits for the response.
+/// Requests a membership change at member `at`, and waits for the response.
 fn change(
     cluster: &mut Cluster,
     at: u64,
@@ -61,7 +61,8 @@ fn follower_of(leader: u64) -> u64 {
     leader % 3 + 1
 }
 
-/// A cluster of three whose members have published their names.
+/// Starts a cluster of three, and waits until all members have published their names. Returns the
+/// cluster and its leader.
 fn cluster() -> (Cluster, u64) {
     let mut cluster = Cluster::new(Options::default());
     publish(&mut cluster);
@@ -72,7 +73,8 @@ fn cluster() -> (Cluster, u64) {
     (cluster, leader)
 }
 
-/// Each member publishes what its flags say.
+/// Makes each member publish its name, peer URLs and directory id, as a server does with the values
+/// of its flags.
 fn publish(cluster: &mut Cluster) {
     for (&number, member) in &mut cluster.members {
         member.replica.publish(MemberInfo {
@@ -119,7 +121,7 @@ fn a_member_that_is_added_joins_and_votes_when_it_has_caught_up() {
     assert_eq!(change(&mut cluster, at, add(4, JOINS), false), Ok(()));
     assert_eq!(shows(&cluster, at), "{n1 n2 n3 + n4!}", "the one that was asked has applied it");
     assert_eq!(cluster.info(at, 4).peer_urls, url(4));
-    // The new member does not run yet: its vote is not needed.
+    // The new member is not running yet. Writes succeed because it does not count for the quorum.
     put(&mut cluster, at, "during");
     cluster.boot(4, Disks::default()).unwrap();
     await_configuration(&mut cluster, "{n1 n2 n3 n4}");
@@ -189,7 +191,8 @@ fn a_removed_member_is_forgotten_and_its_id_is_never_reused() {
     cluster.assert_equal_states();
 }
 
-/// Requests through members never do that, but the library's own call can.
+/// Client requests cannot reuse the id of a removed member, but the library's `change_membership`
+/// can.
 #[test]
 fn a_member_that_was_removed_and_added_again_is_a_member() {
     let (mut cluster, leader) = cluster();
@@ -255,8 +258,9 @@ fn one_member_takes_the_place_of_another_in_one_step() {
     cluster.assert_equal_states();
 }
 
-/// The old leader may or may not have begun the change. Its successor is asked: there the change is
-/// already done, or it is begun again. It is answered once, and done once.
+/// A membership change is executed once and gets one response, whether or not the old leader had
+/// begun it. The request is sent again to the new leader, which either finds the change done or
+/// begins it again.
 #[test]
 fn a_membership_change_survives_a_leader_change() {
     for ticks_before in 0..4 {
@@ -308,7 +312,8 @@ fn a_quorum_of_an_outdated_configuration_does_not_extend_timers() {
         });
     }
     cluster.tick();
-    // These two are a majority of the first three, but the other three elect a leader without them.
+    // The stale member and the old leader are a majority of the original three members, but the
+    // other three members elect a leader without them.
     cluster.cut_off = None;
     cluster.network = Box::new(move |from, to, message| {
         let minority = [from, to].map(|end| end == stale || end == leader);
@@ -334,7 +339,7 @@ fn a_lost_membership_request_is_retried() {
             left_to_lose -= 1;
             0
         }
-        // Duplicated, too.
+        // After the losses, deliver each request and response twice.
         PeerMessage::ChangeMembers(_) | PeerMessage::MembersChanged(_) => 2,
         PeerMessage::Raft(_)
         | PeerMessage::Forward(_)
@@ -374,7 +379,7 @@ fn a_late_copy_of_a_request_that_was_answered_changes_nothing() {
     let copies: Vec<PeerMessage> = copies.try_iter().collect();
     assert_eq!(change(&mut cluster, at, update(1, 8), false), Ok(()));
     assert_eq!(change(&mut cluster, at, update(2, 9), false), Ok(()));
-    // In their own term, and in a later one.
+    // Deliver the stale copies in their own term, and again in a later term.
     for _ in 0..2 {
         for copy in copies.iter().rev() {
             cluster.deliver(at, leader, copy.clone());
@@ -391,7 +396,8 @@ fn a_late_copy_of_a_request_that_was_answered_changes_nothing() {
     }
 }
 
-/// A cluster of three whose third member is dead, which the leader knows.
+/// Starts a cluster of three, partitions a follower, and waits until the leader has noticed.
+/// Returns the cluster, and the numbers of the leader, the live follower and the dead follower.
 fn cluster_with_a_dead_member() -> (Cluster, [u64; 3]) {
     let (mut cluster, leader) = cluster();
     let dead = follower_of(leader);
@@ -469,7 +475,8 @@ fn only_one_of_two_concurrent_updates_to_the_same_url_succeeds() {
     assert_eq!((made, refused), (1, 1), "{replies:?}");
 }
 
-/// A deposed leader that does not know yet that it was deposed has stale state.
+/// A leader that has been deposed without knowing it has stale state, and must not conclude from
+/// that state that a change is already in effect.
 #[test]
 fn deposed_leader_does_not_confirm_a_change_from_stale_state() {
     let (mut cluster, old) = cluster();
@@ -496,16 +503,17 @@ fn deposed_leader_does_not_confirm_a_change_from_stale_state() {
     assert_eq!(cluster.info(new, old).peer_urls, url(old));
 }
 
-/// The last thing that a removed member receives is its own removal, even if the leader has applied
-/// more when it reports that this is done.
+/// A follower that removes itself responds to the request even under load. Its removal is the last
+/// entry that it receives, although the leader has applied later entries by the time it reports
+/// that the change is done.
 #[test]
 fn a_follower_that_is_asked_to_remove_itself_answers_under_load() {
     let (mut cluster, leader) = cluster();
     let gone = follower_of(leader);
     put(&mut cluster, leader, "all are equal");
     let other = follower_of(gone);
-    // Without replies C-new, the second entry from here, is not committed. Later entries are
-    // committed, and applied, together with it.
+    // Drop the acknowledgements beyond the joint configuration, so that C-new (the second entry
+    // from here) is committed and applied only together with later entries.
     let joint = cluster.members[&leader].replica.node().log().last_index().next();
     cluster.network = Box::new(move |_, to, message| {
         let is_late = matches!(message, PeerMessage::Raft(Envelope {
@@ -531,8 +539,8 @@ fn a_follower_that_is_asked_to_remove_itself_answers_under_load() {
     assert!(matches!(cluster.members[&gone].replies[&request], Reply::Change(Ok(_))));
 }
 
-/// A restarted leader leads before it has applied its log: its flags must not undo what is in the
-/// log.
+/// A restarted member may become leader before it has applied its log. The peer URLs from its flags
+/// must not overwrite an update that is in that log.
 #[test]
 fn peer_url_update_survives_a_restart_with_the_old_flags() {
     let (mut cluster, leader) = cluster();
@@ -546,7 +554,8 @@ fn peer_url_update_survives_a_restart_with_the_old_flags() {
     assert_eq!(cluster.info(leader, at).peer_urls, url(9));
 }
 
-/// The same holds for a change that was requested before there was a leader.
+/// The peer URLs from a member's flags must not overwrite an update that was requested before the
+/// first leader was elected.
 #[test]
 fn peer_url_update_survives_the_first_publish() {
     let mut cluster = Cluster::new(Options::default());

@@ -1,4 +1,5 @@
-//! A majority is lost for good, and a member that is left becomes the only one.
+//! Disaster recovery: a majority is lost permanently, and a surviving member is forced to form a
+//! cluster by itself.
 
 use tenure_disk::MemoryDisk;
 use tenure_kv::{Kv, KvReplica, Written};
@@ -9,7 +10,7 @@ use tenure_store::Store;
 use crate::crashes::{crash, crashes};
 use crate::harness::{Cluster, Disks, id, url};
 
-/// How much is written before the loss.
+/// The number of keys that are written before the majority is lost.
 const WRITES: u64 = 30;
 
 fn options() -> Options {
@@ -22,7 +23,7 @@ fn put(cluster: &mut Cluster, at: u64, number: u64) {
     assert!(matches!(reply, Reply::Write(Ok(Written { result: Ok(_), .. }))), "{reply:?}");
 }
 
-/// A message that only says how far the log is committed.
+/// Whether `message` carries a commit index but no entries.
 fn tells_commit(message: &PeerMessage) -> bool {
     let PeerMessage::Raft(envelope) = message else { return false };
     match &envelope.message {
@@ -32,9 +33,10 @@ fn tells_commit(message: &PeerMessage) -> bool {
     }
 }
 
-/// Three members write; then two are lost, and the third was never told that the last writes are
-/// committed, although its acknowledgement committed them. Returns its number, its disks, and its
-/// cluster.
+/// Writes to a cluster of three, and then loses two members. The survivor does not know that the
+/// last write is committed, although its own acknowledgement completed the quorum.
+///
+/// Returns the survivor's number, its disks, and the cluster with no member running.
 fn loss() -> (u64, Disks, Cluster) {
     let mut cluster = Cluster::new(options());
     let leader = cluster.await_leader();
@@ -55,7 +57,7 @@ fn loss() -> (u64, Disks, Cluster) {
     (survivor, disks, cluster)
 }
 
-/// Starts the survivor, which must have everything, and be alone.
+/// Starts the survivor, and asserts that it is the only member and has all acknowledged writes.
 fn assert_alone(cluster: &mut Cluster, survivor: u64, disks: Disks) {
     cluster.boot(survivor, disks).unwrap_or_else(|error| panic!("it starts: {error}"));
     assert_eq!(
@@ -105,7 +107,8 @@ fn a_survivor_keeps_all_that_was_acknowledged_and_takes_in_new_members() {
     cluster.assert_equal_states();
 }
 
-/// Whenever the power fails, the member is what it was, or alone; and it can try again.
+/// After a power failure at any point, the member has either its old configuration or is the only
+/// member. In the first case the operation can be repeated.
 #[test]
 fn survives_power_loss_during_force_new_cluster() {
     let (survivor, disks, mut cluster) = loss();
@@ -152,7 +155,7 @@ fn force_new_cluster_fails_on_a_server_that_has_not_joined() {
     assert!(matches!(error.downcast_ref(), Some(RecoveryError::NotAMember)), "{error}");
 }
 
-/// Otherwise the member would begin without the state that it was given.
+/// A restore onto a full disk must fail, or the member would start without the restored state.
 #[test]
 fn restore_fails_if_the_state_does_not_fit_on_disk() {
     let disk = MemoryDisk::new();

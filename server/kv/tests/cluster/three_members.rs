@@ -1,4 +1,5 @@
-//! What a small cluster guarantees its clients, on a network that only delays messages.
+//! The guarantees that a cluster of three members gives its clients, across restarts, partitions
+//! and snapshot transfers.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -32,9 +33,11 @@ fn m7_a_write_at_any_member_is_read_at_every_member() {
     cluster.assert_equal_states();
 }
 
-/// A command of one megabyte whose response has two hundred million pairs, more than any member
-/// could hold. Only the member that took the request makes the response, when it is sent; other
-/// members do not, and neither does a restart.
+/// Only the member that received a request builds its response, and only while sending it. Other
+/// members do not, and neither does a replay after a restart.
+///
+/// The test uses a command of one megabyte whose response has two hundred million pairs, more than
+/// any member could hold in memory.
 #[test]
 fn responses_are_built_only_for_waiting_clients() {
     let mut cluster = Cluster::new(Options::default());
@@ -93,8 +96,8 @@ fn e8_a_write_at_an_isolated_leader_is_neither_acknowledged_nor_applied() {
     cluster.await_reply(new, kept);
     assert!(!cluster.members[&old].replies.contains_key(&lost), "nothing is known of it yet");
     cluster.cut_off = None;
-    // Once an entry of the new term is applied, the old attempt is certainly over, and the write is
-    // proposed again.
+    // Once an entry of the new term is applied, the old attempt can no longer be committed, so the
+    // write is proposed again.
     assert!(matches!(
         cluster.await_reply(old, lost),
         Reply::Write(Ok(Written { result: Ok(_), .. }))
@@ -139,7 +142,7 @@ fn p2_a_member_far_behind_is_sent_the_state() {
     cluster.cut_off = None;
     cluster.assert_equal_states();
     assert_eq!(cluster.get(behind, "key 7").as_deref(), Some("value"));
-    // The received snapshot is on its disk.
+    // The follower has stored the snapshot durably.
     cluster.restart(behind);
     assert!(cluster.members[&behind].replica.store().applied_index() >= 250);
     cluster.assert_equal_states();
@@ -168,11 +171,12 @@ fn p1_only_acknowledged_entries_are_reported() {
     let term = replica.node().current_term();
     let said = [old, silent].map(|member| replica.acknowledged_by(id(member)).term == term);
     assert_eq!(said, [true, false], "the other has not heard of this term");
-    // The others learn it from the leader, including the leader's own index.
+    // The leader reports the acknowledged indexes to the followers, including its own index.
     let has_heard =
         |cluster: &Cluster| cluster.members[&old].replica.acknowledged_by(id(next)).term == term;
     cluster.run_until("the leader has said what it has", has_heard);
-    // A restarted member begins with what it had acknowledged, in the same term or a later one.
+    // A restarted member still has everything that it acknowledged, in the same term or a later
+    // one.
     let had = cluster.members[&next].replica.acknowledged_by(id(old));
     cluster.restart(old);
     let began = cluster.members[&old].replica.durable();
@@ -197,7 +201,7 @@ fn a_member_detects_that_it_has_lost_acknowledged_entries() {
         let members = vec![(id(follower), Index(index.0 + more))];
         PeerMessage::Acknowledged(Acknowledged { term, members, archived: Box::default() })
     };
-    // Only the current leader is believed; and a correct message does no harm.
+    // Only a report from the current leader counts, and a correct report has no effect.
     cluster.deliver(other, follower, said(term, 1));
     cluster.deliver(leader, follower, said(Term(term.0 - 1), 1));
     cluster.deliver(leader, follower, said(term, 0));
@@ -231,7 +235,8 @@ fn l4_leadership_is_handed_over_and_writes_continue() {
     assert!(cluster.now.0 < 5_000_000, "no election timeout had to pass");
 }
 
-/// The checkpoint that a follower receives can be durable before the term in which it came is.
+/// A checkpoint that a follower receives can become durable before the term in which it was sent.
+/// The follower must be able to start from that state.
 #[test]
 fn p2_a_crash_between_an_installed_checkpoint_and_the_log_does_no_harm() {
     let options = Options { checkpoint_entries: 20, catch_up_entries: 5, ..Options::default() };
@@ -292,8 +297,8 @@ fn p3_incremental_parts_are_appended_to_a_received_checkpoint() {
     cluster.members[&behind].replica.store().check_invariants();
 }
 
-/// A member that has a checkpoint of its own is sent only the parts above it, and stores them after
-/// its own.
+/// A follower that has its own checkpoint is sent only the newer parts, and stores them after its
+/// own parts.
 #[test]
 fn p3_a_follower_is_sent_only_what_it_lacks() {
     let mut cluster =
@@ -338,13 +343,14 @@ fn p3_a_follower_is_sent_only_what_it_lacks() {
     cluster.restart(behind);
     cluster.assert_equal_states();
     cluster.members[&behind].replica.store().check_invariants();
-    // The member continues from there.
+    // The follower takes further checkpoints on top of the received parts.
     write(&mut cluster, 0..200);
     cluster.restart(behind);
     cluster.assert_equal_states();
 }
 
-/// The last entries of the snapshots whose transfer has begun, and whether their chunks arrive.
+/// The last included entry of each snapshot whose transfer has begun, and a switch that controls
+/// whether snapshot chunks are delivered.
 type Transfers = (Rc<RefCell<BTreeSet<EntryId>>>, Rc<Cell<bool>>);
 
 fn watch_transfers(cluster: &mut Cluster) -> Transfers {
@@ -365,7 +371,7 @@ fn watch_transfers(cluster: &mut Cluster) -> Transfers {
     transfers
 }
 
-/// The transfer completes however many checkpoints are taken meanwhile.
+/// A snapshot transfer completes, no matter how many checkpoints the leader takes in the meantime.
 #[test]
 fn p2_a_snapshot_transfer_completes_despite_newer_checkpoints() {
     let mut cluster =
@@ -427,7 +433,8 @@ fn p2_the_log_retained_for_a_follower_is_bounded_in_bytes() {
     cluster.assert_equal_states();
 }
 
-/// 5,000 entries may be gigabytes.
+/// The log that is kept for lagging followers is limited in bytes too, because 5,000 entries may be
+/// gigabytes.
 #[test]
 fn p3_catch_up_entries_are_bounded_in_bytes_and_not_read_at_start() {
     const MOST_BYTES: u64 = 50_000;
@@ -459,7 +466,7 @@ fn p3_catch_up_entries_are_bounded_in_bytes_and_not_read_at_start() {
         "{} bytes are in memory",
         log.recent_bytes()
     );
-    // They are read when a follower needs them.
+    // The retained entries are read from disk when a follower needs them.
     let behind = leader % 3 + 1;
     let (begun, _) = watch_transfers(&mut cluster);
     cluster.await_leader();

@@ -16,7 +16,8 @@ use crate::harness::{Cluster, id};
 
 const UNKNOWN_PEER: u64 = 9;
 
-/// A command as it is stored in the log.
+/// Encodes `command` as the payload of a log entry, with the proposal id (`member`, `boot`,
+/// `attempt`).
 fn command_of(member: u64, boot: u64, attempt: u64, command: &Command) -> Bytes {
     let mut bytes = vec![1, 1, 0, 0];
     for number in [member, boot, attempt] {
@@ -38,7 +39,7 @@ fn raft(to: u64, term: Term, message: Message) -> PeerMessage {
     PeerMessage::Raft(Envelope { from: id(UNKNOWN_PEER), to: id(to), term, message })
 }
 
-/// All messages that a non-member could send to `to` and that would do harm if they were accepted.
+/// Returns messages from a non-member that would do harm if member `to` accepted them.
 fn lies(cluster: &Cluster, to: u64) -> Vec<PeerMessage> {
     let node = cluster.members[&to].replica.node();
     let term = node.current_term();
@@ -108,7 +109,7 @@ fn an_unknown_peer_changes_nothing_where_there_is_a_leader() {
             cluster.members.values().map(|member| member.replica.node().log().commit_index());
         commits.collect::<std::collections::BTreeSet<_>>().len() == 1
     });
-    // A pending write: messages about it from a non-member must be ignored.
+    // Keep a write pending, to check that a non-member's refusals of its forward are ignored.
     cluster.network =
         Box::new(|_, _, message| usize::from(!matches!(message, PeerMessage::Forward(_))));
     let follower = leader % 3 + 1;
@@ -132,8 +133,8 @@ fn an_unknown_peer_changes_nothing_where_there_is_a_leader() {
     assert_eq!(cluster.leader(), Some(leader));
 }
 
-/// Thesis §4.2.2: a member may be so far behind that it knows none of the remaining members. It
-/// must still be able to catch up.
+/// A member may be so far behind that it knows none of the current members. It must still be able
+/// to catch up (thesis §4.2.2).
 #[test]
 fn a_leaderless_member_accepts_only_raft_messages_from_unknown_peers() {
     let mut cluster = Cluster::new(Options::default());
@@ -164,7 +165,8 @@ fn a_leaderless_member_accepts_only_raft_messages_from_unknown_peers() {
     assert!(!hears(&cluster, &heartbeat));
 }
 
-/// Replaces the command in a member's forwards.
+/// Intercepts the forwards that are sent during one tick, and delivers them with each command
+/// replaced by `with(member, boot, attempt)`.
 fn replace_forwards(cluster: &mut Cluster, with: impl Fn(NodeId, u64, u64) -> Bytes) {
     let captured = std::rc::Rc::new(std::cell::RefCell::new(Vec::new()));
     let kept = captured.clone();
@@ -205,7 +207,7 @@ fn a_forward_that_the_leader_cannot_execute_is_certainly_not_done() {
     let mut cluster = Cluster::new(Options::default());
     let leader = cluster.await_leader();
     let follower = leader % 3 + 1;
-    // One command of a newer version, and one that breaks a rule which the sender did not check.
+    // An unknown command type, a newer encoding version, and an invalid command (an empty key).
     let unknown = |member: NodeId, boot, attempt| {
         let mut bytes = command_of(member.as_u64(), boot, attempt, &put("key")).to_vec();
         bytes[28] = 0xff;
@@ -233,7 +235,8 @@ fn a_forward_that_the_leader_cannot_execute_is_certainly_not_done() {
     assert!(matches!(cluster.await_reply(follower, request), Reply::Write(Ok(_))));
 }
 
-/// When a leader shuts down, its leadership goes to a member that can take it.
+/// A leadership transfer without a target, as at a shutdown, chooses a live member over a dead
+/// member with a longer log.
 #[test]
 fn leadership_is_not_handed_to_a_member_that_has_just_died() {
     let mut cluster = Cluster::new(Options::default());

@@ -1,4 +1,4 @@
-//! Value files: members that cannot read them, and how many there are.
+//! Value files in a cluster: members whose files are damaged, and the limit on the number of files.
 
 use tenure_kv::{Kv, KvReplica, ValueOptions};
 use tenure_replica::{Options, PeerMessage, Repair};
@@ -6,7 +6,7 @@ use tenure_store::{Command, PutRequest};
 
 use crate::harness::{Cluster, id};
 
-/// Puts a value, and has every member move it to a file.
+/// Puts a value, and makes every member take a checkpoint that moves the value to a file.
 fn put_in_file(cluster: &mut Cluster, key: &str, value: &str) {
     let leader = cluster.await_leader();
     let request = cluster.put(leader, key, value);
@@ -18,7 +18,8 @@ fn put_in_file(cluster: &mut Cluster, key: &str, value: &str) {
     });
 }
 
-/// The restart makes it open them again.
+/// Corrupts each value file of member `number`, and restarts the member so that it reopens the
+/// files.
 fn damage_files(cluster: &mut Cluster, number: u64) {
     let disk = &cluster.members[&number].disks.snap;
     disk.names()
@@ -46,7 +47,8 @@ fn the_leadership_reaches_the_only_member_that_can_apply_an_entry() {
             damage_files(&mut cluster, number);
         }
         lead(&mut cluster, leader);
-        // As if the third had compacted the value: only its snapshot helps.
+        // Drop repair requests, as if the intact member had compacted the value. Then only a
+        // snapshot from that member helps.
         cluster.network = Box::new(|_, _, message| {
             usize::from(!matches!(message, PeerMessage::Repair(Repair::Request(_))))
         });
@@ -72,7 +74,7 @@ fn a_snapshot_lacks_a_damaged_value_only_if_no_voter_has_it() {
         if is_lost {
             damage_files(&mut cluster, 2);
         } else {
-            // The second has the value, but is not heard.
+            // Member 2 has the value, but its repair responses are dropped.
             cluster.network = Box::new(|from, _, message| {
                 usize::from(
                     from != 2 || !matches!(message, PeerMessage::Repair(Repair::Response(_))),
