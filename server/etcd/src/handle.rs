@@ -1,4 +1,4 @@
-//! The service in gRPC's terms: its errors as statuses, and its responses with etcd's header.
+//! Adapts [`Service`] to gRPC: errors become statuses, and responses get etcd's header.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use tonic::{Request, Status};
 use crate::convert::{Responder, to_status};
 use crate::metrics::Metrics;
 
-/// What every handler needs. Cheap to clone.
+/// The context that every gRPC handler needs: the service and the metrics. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Handle {
     pub(crate) service: Service,
@@ -24,20 +24,20 @@ pub(crate) struct Handle {
 /// The result of a request that was executed.
 pub(crate) struct Executed<T> {
     pub(crate) response: T,
-    /// The store's revision after it.
+    /// The store's revision after the request.
     pub(crate) revision: i64,
     pub(crate) responder: Responder,
 }
 
 impl<T> Executed<T> {
-    /// The header of the response.
+    /// Returns the header for the response.
     pub(crate) fn header(&self) -> pb::ResponseHeader {
         self.responder.header(self.revision)
     }
 }
 
 impl Handle {
-    /// A handle that acts for the caller of a request.
+    /// Returns a handle that acts for the caller of a request.
     pub(crate) fn of<T>(&self, request: &Request<T>) -> Handle {
         let caller = request.extensions().get::<Arc<Caller>>().cloned();
         Handle { service: self.service.with_caller(caller), metrics: self.metrics.clone() }
@@ -47,7 +47,8 @@ impl Handle {
         self.service.permit(state, access).map_err(to_status)
     }
 
-    /// This member's current state, if by that state the caller has the role `root`.
+    /// Returns this member's current state, after checking in that state that the caller has the
+    /// role `root`.
     pub(crate) async fn state_for_root(&self) -> Result<(Snapshot, Responder), Status> {
         let (state, responder) = self.state().await?;
         self.permit(&state, Access::Root)?;
@@ -62,7 +63,10 @@ impl Handle {
         self.execute_once(request, size_bytes, None).await
     }
 
-    /// Not an `async fn`, whose future would keep space for the request.
+    /// Executes a request through the log; with a `serial`, exactly once.
+    ///
+    /// This is not an `async fn`, whose future would reserve space for the request throughout the
+    /// call.
     pub(crate) fn execute_once<R: Operation>(
         &self,
         request: R,
@@ -88,25 +92,25 @@ impl Handle {
         self.service.status().await.map_err(to_status)
     }
 
-    /// Makes response headers for a term.
+    /// Returns a builder for responses whose headers have the given term.
     pub(crate) fn responder(&self, raft_term: u64) -> Responder {
         let Identity { cluster_id, member_id, .. } = self.service.identity();
         Responder { cluster_id, member_id: member_id.as_u64(), raft_term }
     }
 
-    /// Makes response headers for the current term.
+    /// Returns a builder for responses whose headers have the current term.
     pub(crate) fn responder_now(&self) -> Responder {
         let raft_term = self.service.leadership().borrow().raft_term;
         self.responder(raft_term)
     }
 
-    /// The header of a response at a revision.
+    /// Returns the header for a response at the given revision, in the current term.
     pub(crate) fn header(&self, revision: i64) -> pb::ResponseHeader {
         self.responder_now().header(revision)
     }
 
-    /// The checks that etcd makes before every call: that this member is not a learner, that the
-    /// client's metadata is valid, and that there is a leader if the client requires one.
+    /// Makes the checks that etcd makes before every call: that this member is not a learner, that
+    /// the client's metadata is valid, and that there is a leader if the client requires one.
     pub(crate) fn admit<T>(&self, request: &Request<T>) -> Result<(), Status> {
         if self.service.leadership().borrow().is_learner {
             return Err(ApiError::NotSupportedForLearner.into());

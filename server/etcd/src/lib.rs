@@ -1,8 +1,8 @@
 //! The etcd v3 front end of [`tenure_service`]: gRPC, the JSON gateway, the health endpoints,
 //! etcd's metrics and its snapshot files.
 //!
-//! What this crate does not know: how a request is admitted, authenticated or executed; flags; the
-//! data directory.
+//! This crate does not know how a request is admitted, authenticated or executed, nor anything of
+//! flags or the data directory.
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 

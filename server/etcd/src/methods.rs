@@ -1,53 +1,58 @@
-//! The gRPC methods: one row for each, with all that the server knows of it.
+//! The table of gRPC methods: their paths, access rules, needs of the cluster, and handlers.
 //!
 //! Source: the behaviour of etcd 3.7.3.
 
-/// What a call needs of its caller while authentication is enabled.
+/// The access rule of a method: the callers that may use it while authentication is enabled.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Rule {
-    /// Nothing.
+    /// No authentication is required.
     Nobody,
-    /// Any user.
+    /// Any authenticated user may call the method.
     AnyUser,
-    /// A user with the role `root`.
+    /// Only users with the role `root` may call the method.
     Root,
-    /// That depends on the request: its handler, or the entry that executes it, decides
-    /// (`store/tables/access.rs`).
+    /// Access depends on the request. The handler checks it, or the store when it applies the log
+    /// entry (`store/src/tables/access.rs`).
     Request,
 }
 
-/// What a call needs of the cluster.
+/// The category of a method, by its need for a quorum. It determines how a call is treated until
+/// the member has caught up, and whether the call may block.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
-    /// A quorum.
+    /// The method needs a quorum.
     Quorum,
-    /// A quorum, and other clients to release something. So it may take any time.
+    /// The method needs a quorum, and waits for other clients to release a lock or a leadership, so
+    /// it may take arbitrarily long.
     Waiting,
-    /// It may read this member's state, so an operator may try it without a quorum.
+    /// The method can be served from this member's own state, so an operator may try it without a
+    /// quorum.
     Local,
-    /// Like `Local`, but it shows no keys and ends at once, so the users in the member's own log
-    /// suffice to authorize it.
+    /// The Status method. It is like `Local`, but reveals no keys and returns at once, so the users
+    /// in the member's own log suffice to authorize it.
     Status,
-    /// The member list, for which those users suffice too.
+    /// The `MemberList` method. The users in the member's own log suffice to authorize it.
     Members,
-    /// The alarms, which a member lists also if lost values keep it from catching up.
+    /// The Alarm method. A member lists its alarms even if lost values prevent it from catching up.
     Alarms,
 }
 
-/// A row of the table.
+/// The properties of one gRPC method: a row of the table of methods.
 #[derive(Debug)]
 pub(crate) struct Method {
-    /// `/SERVICE/METHOD`.
+    /// The gRPC path, `/SERVICE/METHOD`.
     pub(crate) path: &'static str,
-    /// Its paths in the JSON gateway, behind `/v3/`.
+    /// The method's paths in the JSON gateway, without the prefix `/v3/`.
     json: &'static [&'static str],
     pub(crate) rule: Rule,
     pub(crate) kind: Kind,
 }
 
-/// Passes the table to another macro. A row has the path, the JSON paths, the [`Rule`] and the
-/// [`Kind`]; then the shape of the response and the handler, unless the requests are a stream or a
-/// library serves them.
+/// Passes the table of methods to the macro `$consumer`.
+///
+/// A row has the gRPC path, the JSON paths, the [`Rule`] and the [`Kind`]. The shape of the
+/// response and the handler follow, unless the method takes a stream of requests, or `tonic_health`
+/// serves it.
 macro_rules! with_table {
     ($consumer:ident) => {
         $consumer! {
@@ -115,13 +120,14 @@ macro_rules! rows {
 with_table!(rows);
 
 impl Method {
-    /// The method at a path. Any other path needs `root`: it does not exist, or is no gRPC method.
+    /// Returns the method at a gRPC path. For any other path, returns a placeholder that requires
+    /// the role `root`.
     pub(crate) fn at(path: &str) -> &'static Method {
         const OTHER: Method = Method { path: "", json: &[], rule: Rule::Root, kind: Kind::Quorum };
         METHODS.iter().find(|method| method.path == path).unwrap_or(&OTHER)
     }
 
-    /// The method at a path of the JSON gateway.
+    /// Returns the method at a path of the JSON gateway, given without the prefix `/v3/`.
     pub(crate) fn at_json(path: &str) -> Option<&'static Method> {
         METHODS.iter().find(|method| method.json.contains(&path))
     }

@@ -1,8 +1,8 @@
 //! Delays calls until this member knows the users well enough to authorize them.
 //!
 //! Without a quorum, the member still serves its status and the member list, provided that its log
-//! contains no pending change of users. If lost values prevent it from catching up, it also lists
-//! its alarms.
+//! has no unapplied change to users or roles. If lost values prevent it from catching up, it also
+//! lists its alarms.
 
 use std::time::Duration;
 

@@ -1,12 +1,13 @@
-//! The boundaries of gRPC's messages in a body.
+//! Tracks the boundaries of gRPC messages in an HTTP body.
 
-/// Finds the messages in a body. Each has a prefix: a flag, and its length in four bytes.
+/// An incremental parser that finds the message boundaries in a body. Each message has a five-byte
+/// prefix: a compression flag, and the length.
 #[derive(Default)]
 pub(crate) struct Messages {
     prefix_bytes: u8,
-    /// The last four bytes of the prefix so far.
+    /// The last four prefix bytes seen. Once a prefix is complete, they are the message's length.
     length: u32,
-    /// What is still to come of the last message.
+    /// The number of payload bytes of the current message that are still to come.
     missing_bytes: usize,
 }
 
@@ -16,7 +17,7 @@ impl Messages {
         self.prefix_bytes > 0 || self.missing_bytes > 0
     }
 
-    /// How many messages begin in the next chunk of the body.
+    /// Consumes the next chunk of the body, and returns the number of messages that begin in it.
     pub(crate) fn begun_in(&mut self, mut data: &[u8]) -> u64 {
         let mut count = 0;
         while let Some(&byte) = data.get(self.missing_bytes) {

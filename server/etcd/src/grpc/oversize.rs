@@ -1,32 +1,34 @@
-//! Messages that are too long for gRPC: refused by their length, before anything is decoded, with
-//! etcd's text.
+//! Rejects oversized gRPC messages by their length prefix, before they are decoded, with etcd's
+//! error text.
 //!
-//! A message that is short on the wire can be long in memory (an empty operation of a transaction
-//! takes two bytes there, and a hundred and fifty here), so the limit has to be checked before
-//! decoding. The library does that, but it has its own error texts.
+//! A message that is short on the wire can be large in memory (an empty operation of a transaction
+//! takes 2 bytes on the wire, and 150 in memory), so the limit has to be checked before decoding.
+//! tonic does that, but has its own error texts.
 
 use std::fmt::Display;
 
 use tonic::{Code, Status};
 
-/// Messages that exceed the request limit by up to this much are still decoded, and refused with
-/// etcd's own error.
+/// The number of bytes by which a message may exceed the request limit and still be decoded. Such a
+/// request is then rejected with etcd's own error instead of gRPC's.
 const TRANSPORT_SLACK_BYTES: usize = 512 << 10;
-/// The beginning and the continuation of the library's error for a message that is too long.
+/// The start of tonic's error text for an oversized message. The length, `LIMIT` and the limit
+/// follow.
 const FOUND: &str = "Error, decoded message length too large: found ";
 const LIMIT: &str = " bytes, the limit is: ";
 
-/// The beginning of the library's error for a message that becomes too long when it is
-/// decompressed.
+/// The start of tonic's error text for a message that is too long once decompressed. The limit and
+/// `EXCEEDED` follow.
 const UNPACKED: &str = "Error decompressing: size limit, of ";
 const EXCEEDED: &str = " bytes, exceeded while decompressing message";
 
-/// The longest message that gRPC accepts.
+/// Returns the size limit for a gRPC message, which is somewhat above the limit for a request.
 pub(crate) fn max_message_bytes(max_request_bytes: usize) -> usize {
     max_request_bytes + TRANSPORT_SLACK_BYTES
 }
 
-/// etcd's error in place of the library's error for a message that is too long.
+/// Translates tonic's error for an oversized message into the error that etcd sends. Returns `None`
+/// for any other status.
 pub(crate) fn in_etcds_words(status: &Status) -> Option<Status> {
     let unpacked =
         status.message().strip_prefix(UNPACKED).and_then(|rest| rest.strip_suffix(EXCEEDED));
@@ -40,14 +42,14 @@ pub(crate) fn in_etcds_words(status: &Status) -> Option<Status> {
     Some(too_long(found, limit))
 }
 
-/// etcd's error for a message that is too long.
+/// Returns the error that etcd sends for an oversized message.
 fn too_long(found: impl Display, limit: impl Display) -> Status {
     Status::resource_exhausted(format!(
         "grpc: received message larger than max ({found} vs. {limit})"
     ))
 }
 
-/// Refuses a message of more than `max_bytes`.
+/// Fails with etcd's error if a message's `length` exceeds `max_bytes`.
 pub(crate) fn check(length: usize, max_bytes: usize) -> Result<(), Status> {
     if length > max_bytes { Err(too_long(length, max_bytes)) } else { Ok(()) }
 }

@@ -1,12 +1,12 @@
-//! Limits for requests that are arriving or in flight: their memory, and the pauses between their
+//! Limits the memory of requests that are arriving or in flight, and the pauses between their
 //! chunks.
 //!
-//! The library reads a message chunk by chunk into memory until it is complete, and a client may
-//! send all but the last byte of any number of messages. So the bytes read are counted until the
-//! request has been answered ([`tenure_service::admission::memory_budget`]). Requests for which
-//! there is no memory are refused, as are requests that stop arriving. (Waiting instead, with the
-//! bytes unread in the connection's window, would block those requests of the connection that are
-//! nearly complete.)
+//! tonic buffers a message until it is complete, and a client may send all but the last byte of any
+//! number of messages. So the bytes read are charged to the client's budget until the response has
+//! been sent ([`tenure_service::admission::memory_budget`]). A request is rejected if it exceeds
+//! the budget, or if it stalls. (Backpressure is not an option: unread bytes would fill the
+//! connection's flow-control window, and block the connection's other requests that are nearly
+//! complete.)
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -23,12 +23,13 @@ use tonic::Status;
 
 use crate::convert::to_status;
 
-/// The prefix of a message: the compression flag, and the length as four bytes, big-endian.
+/// The size of a gRPC message's prefix: the compression flag, and the length as four bytes,
+/// big-endian.
 pub(crate) const PREFIX_BYTES: usize = 5;
-/// The largest expansion by gzip, in bytes per byte.
+/// Maximum ratio of decompressed to compressed size with gzip.
 const MAX_EXPANSION: usize = 1032;
 
-/// How much of the current message has arrived.
+/// The parser's position within the message that is arriving.
 #[derive(Default)]
 struct Message {
     prefix: [u8; PREFIX_BYTES],
@@ -36,31 +37,33 @@ struct Message {
     missing_bytes: usize,
 }
 
-/// The body of a request.
+/// A request body that charges its bytes to the client's memory budget, and fails if it stalls.
 pub(crate) struct Counted<B> {
     body: B,
     reserved: Arc<Reservation>,
-    /// The longest message that is not refused.
+    /// Maximum size of a message, in bytes. It caps the estimate for a compressed message.
     max_message_bytes: usize,
     message: Message,
-    /// What the current message needs so far.
+    /// The memory that the current message needs so far, in bytes.
     message_bytes: usize,
-    /// What was taken: enough for the largest message. It may still be there when the next one
-    /// begins, or the buffer that it was in.
+    /// The bytes reserved for this body: enough for its largest message so far. The reservation
+    /// never shrinks, because that message or its buffer may still exist when the next message
+    /// begins.
     reserved_bytes: usize,
     /// Whether the client may send any number of messages. Otherwise it has to end the request
-    /// after the first.
+    /// after the first message.
     is_stream: bool,
     /// Whether a message has begun to arrive.
     has_begun: bool,
-    /// Whether one has arrived completely.
+    /// Whether at least one message has arrived completely.
     has_message: bool,
-    /// Fires when nothing has arrived for too long in the middle of a message, or before the first.
+    /// The stall timer. It fires if no data arrives for too long, except between the messages of a
+    /// stream.
     alarm: Option<Pin<Box<Sleep>>>,
 }
 
 impl<B> Counted<B> {
-    /// The body of a request for which this was taken.
+    /// Wraps the body of a unary request, whose memory is charged to `reserved`.
     pub(crate) fn new(body: B, reserved: Arc<Reservation>, max_message_bytes: usize) -> Self {
         let message = Message::default();
         Counted {
@@ -83,7 +86,7 @@ impl<B> Counted<B> {
     }
 
     fn count(&mut self, mut data: &[u8]) -> Result<(), Error> {
-        // Further bytes do not prolong a request that already has its only message.
+        // Once a unary request has its message, further bytes do not restart the stall timer.
         let is_complete = !self.is_stream && self.has_message;
         if !data.is_empty() && !is_complete {
             self.alarm = None;
@@ -112,8 +115,7 @@ impl<B> Counted<B> {
                 let [compression, length @ ..] = *prefix;
                 *missing_bytes = u32::from_be_bytes(length) as usize;
                 if compression != 0 {
-                    // Its largest possible size when decompressed, up to the longest allowed
-                    // message.
+                    // Charge the largest size that the message can have once decompressed.
                     *message_bytes +=
                         missing_bytes.saturating_mul(MAX_EXPANSION).min(self.max_message_bytes);
                 }
@@ -263,7 +265,7 @@ mod tests {
         }
     }
 
-    /// A body that delivers these chunks, and then nothing more.
+    /// A body that yields these chunks, last first, and then stays pending.
     struct Chunks(Vec<Vec<u8>>);
 
     impl HttpBody for Chunks {

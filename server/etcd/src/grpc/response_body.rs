@@ -1,8 +1,7 @@
-//! Responses on their way to a client, which count as memory of that client until they have been
-//! sent.
+//! Charges each response to its client's memory budget until the response has been sent.
 //!
-//! The library keeps a response until the client's flow-control window has space for it, and a
-//! client may leave that closed for any time.
+//! The HTTP/2 library buffers a response until the client's flow-control window has space for it,
+//! and a client may keep that window closed indefinitely.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -18,22 +17,25 @@ use tonic::body::Body;
 
 use crate::convert::to_status;
 
-/// The cost of a chunk in addition to its bytes.
+/// The fixed overhead that is charged for each chunk, in bytes.
 const CHUNK_BYTES: usize = 512;
-/// What the cost of a request includes of its response: nearly all responses to writes are shorter.
+/// The bytes of a response that the request's reservation already covers. Nearly all responses to
+/// writes fit.
 const INCLUDED_BYTES: usize = 1 << 10;
 
-/// A request in flight.
+/// The future that produces the response to a request.
 pub(crate) type Call = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
 
-/// A request in flight, in the name of its client.
+/// A response future that runs with its client as the current one, so that its memory is charged to
+/// that client.
 pub(crate) struct PendingResponse {
     call: Call,
     reserved: Option<Arc<Reservation>>,
 }
 
 impl PendingResponse {
-    /// The memory of the request is held until its response has been sent. None if it was refused.
+    /// Wraps a call. `reserved` is the request's memory reservation, which is held until the
+    /// response has been sent; it is `None` if admission control has rejected the request.
     pub(crate) fn new(call: Call, reserved: Option<Arc<Reservation>>) -> PendingResponse {
         PendingResponse { call, reserved }
     }
@@ -56,10 +58,11 @@ impl Future for PendingResponse {
 
 type Next = Option<Result<Frame<Bytes>, Status>>;
 
-/// The body of a response.
+/// A response body that charges each chunk to the client's memory budget.
 pub(crate) struct ResponseBody {
     body: Body,
-    /// The first chunk. It is made at once, because what it is made of is not counted.
+    /// The first frame. It is produced as soon as the response exists, because a message is charged
+    /// only once it is encoded.
     first: Option<Next>,
     reserved: Option<Arc<Reservation>>,
     included_bytes: usize,
@@ -93,14 +96,15 @@ impl ResponseBody {
         }))
     }
 
-    /// Counts a chunk until it has been sent.
+    /// Charges a chunk to the client until the returned bytes are dropped, after they have been
+    /// sent.
     fn count(&mut self, data: Bytes) -> Result<Bytes, Status> {
         let Some(reserved) = &self.reserved else { return Ok(data) };
-        // A buffer that has grown has up to twice the length of what is in it.
+        // A growable buffer can have up to twice the capacity that its contents need.
         let needed = CHUNK_BYTES + 2 * data.len();
         let included = needed.min(self.included_bytes);
         self.included_bytes -= included;
-        // The client finds its stream reset: it leaves too much unread.
+        // If the client has left too much unread, this fails and the stream is reset.
         reserved.hold(data, needed - included).map_err(to_status)
     }
 }

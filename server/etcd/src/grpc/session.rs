@@ -1,10 +1,11 @@
-//! Writes that are executed once: the session and the serial number in the metadata of a call.
+//! Exactly-once writes: parses the session and the serial number in the metadata of a call.
 
 use tenure_api::session::{SERIAL, SESSION, SessionError};
 use tenure_service::Serial;
 use tonic::Request;
 
-/// What the metadata say; none if the client has no session.
+/// Returns the session and the serial number in a request's metadata, or `None` if it has neither.
+/// Fails if one of them is missing or malformed.
 pub(crate) fn serial<T>(request: &Request<T>) -> Result<Option<Serial>, SessionError> {
     let metadata = request.metadata();
     let session = metadata.get(SESSION);

@@ -1,8 +1,8 @@
-//! Calls with one message each way, without the library's streams.
+//! A fast path for unary calls, which bypasses tonic's streams.
 //!
-//! The library treats every call as a stream in both directions, with a buffer of 8 KiB for each.
-//! For a small put or get that is more work than the request itself. So those calls come here,
-//! unless they are compressed. Their handlers are the same either way.
+//! tonic treats every call as a stream in both directions, with a buffer of 8 KiB for each. For a
+//! small put or get, that costs more than the request itself. So uncompressed Range, Put and Txn
+//! calls take this path. Both paths use the same handlers.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -19,8 +19,8 @@ use tonic::metadata::{GRPC_CONTENT_TYPE, MetadataMap};
 use crate::grpc::request_body::PREFIX_BYTES;
 use crate::grpc::response_body::Call;
 
-/// Reads a request, has it handled, and encodes the response. `admit` is told the message's length
-/// with each chunk that arrives, and may refuse it.
+/// Reads a request, passes it to `handler`, and encodes the response. `admit` is called with the
+/// message's declared length as each chunk arrives, and may reject the request.
 pub(crate) fn call<B, In, Out, F>(
     request: Request<B>,
     admit: impl FnMut(usize) -> Result<(), Status> + Send + 'static,
@@ -71,7 +71,8 @@ where
     In::decode(bytes.freeze()).map_err(|error| Status::internal(error.to_string()))
 }
 
-/// The length of the message that these bytes begin with, if it is all there.
+/// Returns the length of the first message in `bytes`, or `None` if the message is still
+/// incomplete. Fails if the message is compressed, or if `admit` rejects it.
 fn whole_length(
     bytes: &[u8],
     mut admit: impl FnMut(usize) -> Result<(), Status>,
@@ -103,18 +104,18 @@ fn encode(reply: tonic::Response<impl Message>) -> Response<Body> {
     response
 }
 
-/// The flag for "not compressed", and the length.
+/// Appends the gRPC prefix of an uncompressed message: a zero flag, and the length.
 pub(crate) fn put_prefix(message_bytes: usize, out: &mut Vec<u8>) {
     out.put_u8(0);
     out.put_u32(u32::try_from(message_bytes).expect("no longer message is made"));
 }
 
-/// The end of a call that has succeeded.
+/// Returns the trailers of a successful call.
 pub(crate) fn ok_trailers() -> HeaderMap {
     HeaderMap::from_iter([(Status::GRPC_STATUS, HeaderValue::from_static("0"))])
 }
 
-/// What comes next of a response.
+/// The state of a unary response body: the frame that it yields next.
 enum UnaryBody {
     Message(Bytes),
     Trailers,

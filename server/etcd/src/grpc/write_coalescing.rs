@@ -1,12 +1,12 @@
-//! Buffers what a connection sends, so that the frames of many small responses are written with one
-//! system call.
+//! Buffers the output of a connection, so that the frames of many small responses are written with
+//! one system call.
 //!
-//! h2 appends small frames to a buffer of its own and writes that at once. Which frames count as
-//! small depends on the stream: below 256 bytes if the stream supports vectored writes, since h2
-//! then writes a frame's head and content without copying the content; below 1 KiB otherwise. So
-//! most responses to a `Range` needed their own system call, which costs more than the rest of a
-//! small read. This stream reports no support for vectored writes, and joins the chunks of a larger
-//! frame itself.
+//! h2 collects small frames in a buffer of its own, and writes them together. Which frames count as
+//! small depends on the stream. If the stream supports vectored writes, the limit is 256 bytes,
+//! since h2 can then write a frame's header and payload without copying the payload; otherwise it
+//! is 1 KiB. With the lower limit, most responses to a `Range` would need their own system call,
+//! which costs more than the rest of a small read. So this stream reports no support for vectored
+//! writes, and itself joins the chunks of a larger frame.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -15,12 +15,13 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// How much is held back, until the connection flushes.
+/// Maximum number of bytes that are buffered until the connection flushes.
 const MAX_HELD_BYTES: usize = 16 << 10;
-/// A longer chunk is not copied: it is written at once, after the buffered data.
+/// Maximum size of a write that is copied into the buffer. A longer write is sent at once, after
+/// the buffered data.
 const MAX_COPIED_BYTES: usize = 4 << 10;
 
-/// A stream whose writes are gathered.
+/// A stream that buffers small writes until it is flushed.
 pub(crate) struct Coalescing<S> {
     stream: S,
     /// Buffered data that has not been written yet.
@@ -42,7 +43,7 @@ impl<S: AsyncWrite + Unpin> Coalescing<S> {
                 sent => self.held.advance(sent),
             }
         }
-        // An idle connection holds no memory for it.
+        // Free the buffer, so that an idle connection holds no memory.
         self.held = BytesMut::new();
         Poll::Ready(Ok(()))
     }

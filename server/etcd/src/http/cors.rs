@@ -1,16 +1,17 @@
-//! Requests over plain HTTP may come from the scripts of any web page that a person near the member
-//! has opened: `--cors` says which pages may read the responses, `--host-whitelist` by which names
-//! the member can be called.
+//! Protects the HTTP endpoints from web pages. The scripts of any page that is open in a browser on
+//! the member's network can send requests to the member. `--cors` lists the origins that may read
+//! the responses, and `--host-whitelist` the host names by which the member may be addressed.
 //!
-//! Browsers keep to the first, as they tell a server where a page is from (`ClientId`) and obey its
-//! `Access-Control` headers. The second is against pages that have their own name resolved to the
-//! member's address (DNS rebinding): to the browser these are one site. A certificate protects from
-//! that, so encrypted connections are not checked.
+//! Browsers enforce `--cors`: they send a page's origin (`Origin`), and obey the server's
+//! `Access-Control` headers. `--host-whitelist` protects against DNS rebinding, in which a page's
+//! own host name is resolved to the member's address, so that the browser takes both for one
+//! origin. A server certificate prevents that attack, so the host name is not checked on TLS
+//! connections.
 //!
-//! gRPC needs neither. Only HTTP/2 with gRPC's content type is a call (`grpc::is_call`). Browsers
-//! speak HTTP/2 on encrypted connections alone, and before they send this type to a foreign server
-//! they ask (`OPTIONS`): no response of ours lets a page use the certificate of the person before
-//! it.
+//! gRPC needs neither protection. Only HTTP/2 with gRPC's content type is a call
+//! (`compat::is_call`). Browsers use HTTP/2 only with TLS, and send a preflight request (`OPTIONS`)
+//! before a cross-origin request of this type. No response of this server allows a page to use the
+//! client certificate of the browser's user.
 
 use axum::http::uri::Authority;
 use axum::http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
@@ -20,19 +21,20 @@ use tonic::body::Body;
 
 use crate::http::endpoints::NOSNIFF;
 
-/// Which pages and which names are allowed; nothing means all.
+/// The allowed origins (`--cors`) and host names (`--host-whitelist`). An empty list allows all.
 pub(crate) struct Cors {
     origins: Vec<String>,
     hosts: Vec<String>,
 }
 
-/// What the browser is told of a response: the pages that may read it, if any.
+/// The value of `Access-Control-Allow-Origin` for a response, or `None` if the request's origin may
+/// not read the response.
 pub(crate) struct Readers(Option<HeaderValue>);
 
 impl Cors {
     pub(crate) fn new(origins: &[Url], hosts: &[String]) -> Cors {
         let mut texts: Vec<_> = origins.iter().map(Url::to_string).collect();
-        // Browsers leave out the usual port, which `--cors` must have.
+        // Browsers omit the default port from an origin, whereas `--cors` requires a port.
         for origin in origins {
             let port = if origin.is_encrypted() { ":443" } else { ":80" };
             texts.extend(origin.to_string().strip_suffix(port).map(str::to_owned));
@@ -40,8 +42,10 @@ impl Cors {
         Cors { origins: texts, hosts: hosts.to_vec() }
     }
 
-    /// Which pages may read the response to a request; or the response, if the request must not be
-    /// served, or only asks for that.
+    /// Checks an HTTP request, and returns the origins that may read its response.
+    ///
+    /// Returns the response to send as `Err` if the host name is not allowed, or if the request is
+    /// a CORS preflight.
     pub(crate) fn admit<B>(
         &self,
         request: &Request<B>,
@@ -62,8 +66,10 @@ impl Cors {
         }
     }
 
-    /// Whether a WebSocket may be opened. Browsers do not apply CORS to these, so its rule is
-    /// applied here: a foreign page must be allowed, and `*` does not cover credentials that the
+    /// Whether a request may open a WebSocket.
+    ///
+    /// Browsers do not apply CORS to WebSocket connections, so the server enforces the same rule: a
+    /// cross-origin page must be allowed by `--cors`, and `*` does not cover credentials that the
     /// browser adds by itself.
     pub(crate) fn admits_websocket<B>(
         &self,
@@ -93,7 +99,7 @@ impl Cors {
 }
 
 impl Readers {
-    /// The response, with these headers.
+    /// Adds the CORS headers to a response, if the request's origin is allowed.
     pub(crate) fn mark(self, mut response: Response<Body>) -> Response<Body> {
         if let Some(origin) = self.0 {
             let headers = response.headers_mut();
@@ -114,7 +120,7 @@ fn authority<B>(request: &Request<B>) -> &str {
     authority.or_else(|| request.headers().get(header::HOST)?.to_str().ok()).unwrap_or_default()
 }
 
-/// The host in `host:port`, as Go's parser finds it.
+/// Returns the host part of `host:port`, as Go's parser does.
 fn host(authority: &str) -> &str {
     match authority.rsplit_once(':') {
         Some((host, _)) if host.starts_with('[') && host.ends_with(']') => &host[1..host.len() - 1],
@@ -139,7 +145,8 @@ mod tests {
         vec![url.parse().expect("a URL")]
     }
 
-    /// The status of a response and the pages that may read it; no status if the request is served.
+    /// Sends a request through `cors`. Returns the status if `cors` itself responds, and the value
+    /// of `Access-Control-Allow-Origin`.
     fn ask(cors: &Cors, method: Method, host: &str, origin: &str) -> (Option<u16>, Option<String>) {
         let request = Request::builder().method(method).uri("/health").header(header::HOST, host);
         let request = request.header(header::ORIGIN, origin).body(()).expect("a request");

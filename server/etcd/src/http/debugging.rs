@@ -1,4 +1,4 @@
-//! Endpoints for an operator who looks for a fault: `/debug/vars`, and the level of the log.
+//! Debugging endpoints for operators: `/debug/vars`, and one that changes the log level.
 
 use axum::Router;
 use axum::body::to_bytes;
@@ -18,14 +18,14 @@ use crate::http::endpoints::{NOSNIFF, not_allowed};
 use crate::http::gateway;
 use crate::options::OnLogLevel;
 
-/// Where etcd had it until 3.4.
+/// The path of the endpoint that changes the log level, as in etcd up to 3.4.
 const LOG_LEVEL: &str = "/config/local/log";
 const MAX_BODY_BYTES: usize = 256;
-/// The ends of the names of flags whose values are secrets. A digest is open to guessing, and the
-/// user may be `NAME:PASSWORD`.
+/// Suffixes of the names of flags whose values are secret. A digest is included because it allows
+/// guessing the password, and the discovery user because it may be `NAME:PASSWORD`.
 const SECRET_FLAGS: [&str; 4] = ["-password", "-digest", "-discovery-user", "-discovery-token"];
 
-/// The endpoints.
+/// Builds the routes for `/debug/vars` and the log level.
 pub(crate) fn router(handle: Handle, on_log_level: OnLogLevel) -> Router {
     Router::new()
         .route("/debug/vars", get(variables).head(not_allowed).fallback(not_allowed))
@@ -36,7 +36,7 @@ pub(crate) fn router(handle: Handle, on_log_level: OnLogLevel) -> Router {
         .with_state(handle)
 }
 
-/// etcd's variables, without those of Go's runtime.
+/// Serves `/debug/vars`: etcd's variables, except those of the Go runtime.
 async fn variables(State(handle): State<Handle>) -> Response {
     let words =
         without_secrets(std::env::args_os().map(|word| word.to_string_lossy().into_owned()));
@@ -49,7 +49,7 @@ async fn variables(State(handle): State<Handle>) -> Response {
         .into_response()
 }
 
-/// Anybody may read the variables.
+/// Hides the secrets among the command-line arguments, since `/debug/vars` needs no authentication.
 fn without_secrets(words: impl Iterator<Item = String>) -> Vec<String> {
     let is_secret_flag =
         |name: &str| name.starts_with('-') && SECRET_FLAGS.iter().any(|end| name.ends_with(end));
@@ -87,7 +87,7 @@ async fn set_level(handle: Handle, request: Request, on_log_level: OnLogLevel) -
         to_bytes(body, MAX_BODY_BYTES),
     )
     .await;
-    // The table of rules does not have this path, so it needs `root`.
+    // This path is not in the table of methods, so it requires `root`.
     if let Err(status) =
         identify(&handle.service, LOG_LEVEL, &Credentials::new(&head.headers, None)).await
     {

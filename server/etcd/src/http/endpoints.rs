@@ -1,4 +1,4 @@
-//! The HTTP endpoints beside gRPC: `/version`, `/health`, `/metrics`.
+//! The basic HTTP endpoints: `/version`, `/health` and `/metrics`.
 
 use std::time::Duration;
 
@@ -19,10 +19,10 @@ use crate::version::{API_VERSION, VERSION, storage_version};
 /// The header that Go's server sends with every error, and etcd with every response of a probe.
 pub(crate) const NOSNIFF: (HeaderName, &str) =
     (HeaderName::from_static("x-content-type-options"), "nosniff");
-/// A member that cannot confirm a read within this time is unhealthy.
+/// The timeout for the read of `/health`. A member that takes longer is reported as unhealthy.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The endpoints.
+/// Builds the routes for `/version`, `/health` and `/metrics`.
 pub(crate) fn router(handle: Handle) -> Router {
     Router::new()
         .route("/version", get(version).head(not_allowed).fallback(not_allowed))
@@ -31,13 +31,14 @@ pub(crate) fn router(handle: Handle) -> Router {
         .with_state(handle)
 }
 
-/// etcd accepts only GET here, not even HEAD.
+/// Responds with 405 to a method other than GET. etcd does not accept even HEAD on these endpoints.
 pub(crate) async fn not_allowed() -> Response {
     let headers = [(header::ALLOW, "GET"), NOSNIFF];
     (StatusCode::METHOD_NOT_ALLOWED, headers, "Method Not Allowed\n").into_response()
 }
 
-/// For an unknown path: gRPC's response to a gRPC client, HTTP's to all others.
+/// Responds to an unknown path: with gRPC's "unknown service" to a gRPC call, and with 404
+/// otherwise.
 pub(crate) async fn not_found(version: Version, uri: Uri, headers: HeaderMap) -> Response {
     if compat::is_call(version, &headers) {
         compat::unknown_service(uri.path()).into_http()
@@ -50,7 +51,7 @@ pub(crate) fn no_page() -> Response {
     (StatusCode::NOT_FOUND, [NOSNIFF], "404 page not found\n").into_response()
 }
 
-/// Whether a path is one of those that `--listen-metrics-urls` serves.
+/// Whether a path is served on `--listen-metrics-urls`.
 pub(crate) fn is_for_probes(path: &str) -> bool {
     ["/metrics", "/health"].contains(&path)
         || ["/livez", "/readyz"].iter().any(|probe| {
@@ -69,8 +70,8 @@ async fn version(State(handle): State<Handle>) -> Response {
     ([(header::CONTENT_TYPE, "application/json")], body.to_string()).into_response()
 }
 
-/// etcd's health: there is a leader, and a read can be served. `serializable=true` checks this
-/// member alone.
+/// Serves `/health`. As in etcd, the member is healthy if it has no alarm, knows a leader and can
+/// serve a read. With `serializable=true` it needs no leader, and only reads locally.
 async fn health(
     State(handle): State<Handle>,
     Query(query): Query<Vec<(String, String)>>,

@@ -1,5 +1,5 @@
-//! `/livez` and `/readyz`, the probes for Kubernetes. Each is a list of checks; each check also has
-//! its own path.
+//! `/livez` and `/readyz`, the probes for Kubernetes. Each probe runs a list of checks, and each
+//! check also has its own path.
 //!
 //! Source: etcd's documentation of its health checks; the format of the responses was observed on
 //! etcd 3.7.3.
@@ -16,16 +16,17 @@ use crate::handle::Handle;
 use crate::http::endpoints::{NOSNIFF, not_allowed};
 use crate::services::alarms;
 
-/// One condition that can fail.
+/// A single health check.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Check {
-    /// No alarm says that the data of a member is in doubt.
+    /// Passes if there is no CORRUPT alarm that blocks the cluster's writes.
     DataCorruption,
-    /// This member's own state can be read.
+    /// Passes if this member's local state can be read.
     SerializableRead,
-    /// There is a leader, and this member has applied the latest writes.
+    /// Passes if a linearizable read succeeds: there is a leader, and this member has applied the
+    /// latest writes.
     LinearizableRead,
-    /// The member has a vote.
+    /// Passes if this member is a voter.
     NonLearner,
 }
 
@@ -33,7 +34,7 @@ const LIVEZ: [Check; 1] = [Check::SerializableRead];
 const READYZ: [Check; 4] =
     [Check::DataCorruption, Check::SerializableRead, Check::LinearizableRead, Check::NonLearner];
 
-/// The endpoints.
+/// Builds the routes for `/livez`, `/readyz` and their individual checks.
 pub(crate) fn router(handle: Handle) -> Router {
     let router = [("/livez", &LIVEZ[..]), ("/readyz", &READYZ)].into_iter().fold(
         Router::new(),
@@ -50,7 +51,8 @@ pub(crate) fn router(handle: Handle) -> Router {
     router.with_state(handle)
 }
 
-/// Runs some checks; a request for a list may exclude some.
+/// Builds a route that runs `checks`. If `is_list` is set, a request may skip checks with
+/// `?exclude=NAME`.
 fn probe_route(checks: &'static [Check], is_list: bool) -> MethodRouter<Handle> {
     let handler = move |State(handle): State<Handle>,
                         Query(query): Query<Vec<(String, String)>>| async move {
@@ -97,7 +99,7 @@ impl Check {
     }
 }
 
-/// One line for each check, and whether all passed.
+/// Runs the checks. Returns a report with one line per check, and whether all checks passed.
 async fn run(handle: &Handle, checks: impl Iterator<Item = &Check>) -> (String, bool) {
     let mut text = String::new();
     let mut is_well = true;

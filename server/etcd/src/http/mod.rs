@@ -1,4 +1,4 @@
-//! What is served over plain HTTP: probes, metrics, debugging and the JSON gateway.
+//! The HTTP endpoints other than gRPC: probes, metrics, debugging and the JSON gateway.
 
 pub(crate) mod cors;
 pub(crate) mod debugging;

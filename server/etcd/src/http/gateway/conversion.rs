@@ -1,4 +1,5 @@
-//! What a conversion needs: counted memory, and for a long one the blocking pool.
+//! Runs conversions between JSON and protobuf: charges their memory to the client, and moves long
+//! ones to the blocking pool.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -11,16 +12,16 @@ use tonic::Status;
 
 use crate::convert::to_status;
 
-/// Up to this length a conversion is done at once.
+/// Maximum input size that is converted inline, rather than on the blocking pool.
 const MAX_SHORT_BYTES: usize = 64 << 10;
 
 /// A conversion in progress.
 pub(super) type Conversion = Pin<Box<dyn Future<Output = Result<Bytes, Status>> + Send>>;
 
-/// Converts the messages of one request, or of one answer.
+/// Runs the conversions for the messages of one request, or of one response.
 pub(super) struct Converter {
     pool: Arc<BlockingPool>,
-    /// For what has arrived and was not converted yet, and for the results.
+    /// The reservation to which unconverted input and conversion results are charged.
     reserved: Arc<Reservation>,
 }
 
@@ -29,12 +30,13 @@ impl Converter {
         Converter { pool: pool.clone(), reserved: reserved.clone() }
     }
 
-    /// Counts bytes that have arrived.
+    /// Charges newly arrived input to the client's memory budget.
     pub(super) fn count(&self, bytes: usize) -> Result<(), Status> {
         self.reserved.take(bytes).map_err(to_status)
     }
 
-    /// Converts something of which `bytes` have arrived. The result is counted until it is dropped.
+    /// Runs the conversion `work`, whose input of `bytes` bytes was charged with `count`. That
+    /// charge is released, and the result is charged instead until it is dropped.
     pub(super) fn convert(
         &self,
         bytes: usize,

@@ -1,4 +1,4 @@
-//! The body of a gRPC call: as it arrives, or converted from JSON.
+//! The request body of a gRPC call: either as it arrives, or converted from JSON.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -16,24 +16,25 @@ use tonic::body::Body;
 use super::conversion::{Conversion, Converter};
 use super::object::{Scan, to_message};
 
-/// How much longer than its message a JSON object may be: base64 takes four bytes for three, and
-/// fields have names.
+/// The factor by which a JSON object may exceed the size limit for a message: base64 takes four
+/// bytes for three, and field names add more.
 pub(super) const MAX_EXPANSION: usize = 2;
 
-/// How long the rest of a request may take to arrive after it is no longer needed.
+/// Maximum time for which the unneeded rest of a request body is read and discarded.
 const LINGER: Duration = Duration::from_millis(500);
 
-/// The body of a gRPC call.
+/// The request body of a gRPC call.
 pub(crate) enum Input {
-    /// Of a client that speaks gRPC.
+    /// The body that a gRPC client has sent.
     Grpc(Incoming),
-    /// Of one that speaks JSON.
+    /// The body of a JSON gateway request, converted to gRPC messages.
     Json(Box<Objects>),
 }
 
 impl Input {
-    /// Converts the JSON in `body` to messages of up to this length. The connection may be shared
-    /// with other requests.
+    /// Creates a body that converts the JSON objects in `body` to request messages of `method`.
+    /// `is_shared` says whether the connection may carry other requests at the same time, as with
+    /// HTTP/2.
     pub(super) fn of_json(
         body: Body,
         is_shared: bool,
@@ -47,7 +48,8 @@ impl Input {
             is_shared,
             input: method.input(),
             is_stream,
-            // A keep-alive is answered and over; a watch lasts until its client is gone.
+            // A keep-alive stream ends once its requests are answered; a watch lasts until the
+            // client disconnects.
             stays_open: is_stream && method.name() == "Watch",
             converter,
             max_bytes: max_message_bytes.saturating_mul(MAX_EXPANSION),
@@ -59,7 +61,7 @@ impl Input {
     }
 }
 
-/// A sequence of JSON objects that becomes a sequence of messages.
+/// A request body of JSON objects, each of which is converted to one gRPC message.
 pub(crate) struct Objects {
     body: Option<Body>,
     is_shared: bool,
@@ -67,7 +69,7 @@ pub(crate) struct Objects {
     is_stream: bool,
     stays_open: bool,
     converter: Converter,
-    /// The limit for an object.
+    /// Maximum size of one JSON object, in bytes.
     max_bytes: usize,
     conversion: Option<Conversion>,
     text: BytesMut,
@@ -78,14 +80,14 @@ pub(crate) struct Objects {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
     Reading,
-    /// The text has ended.
+    /// The request body has ended, and the rest of the buffered text has yet to be converted.
     Ended,
-    /// The last message was given out.
+    /// No further conversion will start.
     Done,
 }
 
 impl Objects {
-    /// The next message; none at the end.
+    /// Polls for the next converted message. Returns `None` at the end of the request.
     fn poll_message(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
         loop {
             if let Some(conversion) = &mut self.conversion {
@@ -100,9 +102,9 @@ impl Objects {
                 let object = self.text.split_to(length);
                 self.scan = Scan::default();
                 if !self.is_stream {
-                    // As in etcd, what follows the object is ignored. The library would keep it as
-                    // long as the call lasts. (A connection with one request at a time would be
-                    // closed if the end of the body was not there yet.)
+                    // As in etcd, anything after the object is ignored. Release the body, or the
+                    // HTTP library would buffer that data as long as the call lasts. (An HTTP/1.1
+                    // body is kept: dropping it before its end would close the connection.)
                     self.state = State::Done;
                     self.release_body();
                 }
@@ -112,7 +114,7 @@ impl Objects {
             if self.state == State::Ended {
                 self.state = State::Done;
                 let rest = self.text.split();
-                // No body is an empty object, unless there may be several.
+                // For a unary call, an empty body counts as an empty object.
                 if !self.is_stream || !rest.trim_ascii().is_empty() {
                     self.convert(rest);
                 }
@@ -132,9 +134,10 @@ impl Objects {
         }
     }
 
-    /// Stops reading a body of HTTP/2. Dropping it before its end would reset the stream, which
-    /// curl takes for an error even after a complete response; so what is still on its way is
-    /// discarded for a moment.
+    /// Stops reading the request body, if the connection is shared (HTTP/2).
+    ///
+    /// Dropping the body before its end would reset the stream, which curl reports as an error even
+    /// after a complete response. So a task discards the remaining data, for at most `LINGER`.
     fn release_body(&mut self) {
         let Some(mut body) =
             self.body.take_if(|_| self.is_shared).filter(|body| !body.is_end_stream())

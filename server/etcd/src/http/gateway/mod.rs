@@ -1,8 +1,8 @@
-//! The JSON gateway: each gRPC call is also a POST with a JSON object, at etcd's paths.
+//! The JSON gateway: serves the gRPC methods as POST requests with a JSON body, at etcd's paths.
 //!
-//! Nothing is implemented twice. The JSON is converted into the message of the gRPC call, the call
-//! is made within the process, with all the steps that surround it, and its response is converted
-//! back. The mapping follows from the .proto files.
+//! The gateway has no handlers of its own. It converts the JSON to the request message, makes the
+//! gRPC call within the process, with the same authentication, limits and metrics, and converts the
+//! response back. The mapping is derived from the .proto files.
 
 mod conversion;
 mod input;
@@ -28,19 +28,20 @@ use tenure_service::admission::memory_budget::Reservation;
 use crate::grpc::compat::{DESCRIPTORS, service_and_method};
 use crate::methods;
 
-/// Whether a request is for the gateway.
+/// Whether a path belongs to the gateway.
 pub(crate) fn is_for(path: &str) -> bool {
     ["/v3/", "/v3beta/"].iter().any(|prefix| path.starts_with(prefix))
 }
 
-/// The call at a path of the gateway.
+/// Returns the gRPC method that a path of the gateway maps to.
 fn find(path: &str) -> Option<MethodDescriptor> {
     let path = path.strip_prefix("/v3beta/").or_else(|| path.strip_prefix("/v3/"))?;
     let (service, method) = service_and_method(methods::Method::at_json(path)?.path)?;
     DESCRIPTORS.get_service_by_name(service)?.methods().find(|it| it.name() == method)
 }
 
-/// Responds to a request; `make_call` makes a gRPC call.
+/// Serves a gateway request: converts it to a gRPC call, passes the call to `make_call`, and
+/// converts the response to JSON.
 pub(crate) async fn serve<F>(
     pool: &Arc<BlockingPool>,
     reserved: &Arc<Reservation>,
@@ -70,7 +71,8 @@ where
     response::convert(make_call(call).await, &method, converter()).await
 }
 
-/// The metadata of the call: the token, the time limit, and what begins with `Grpc-Metadata-`.
+/// Builds the call's metadata from the HTTP headers: `Authorization`, `Grpc-Timeout`, and every
+/// `Grpc-Metadata-*` header without that prefix.
 fn metadata(headers: &HeaderMap) -> HeaderMap {
     const PREFIX: &str = "grpc-metadata-";
     let mut metadata = HeaderMap::new();
@@ -90,7 +92,7 @@ fn metadata(headers: &HeaderMap) -> HeaderMap {
     metadata
 }
 
-/// The response to a call that failed.
+/// Builds the JSON error response for a gRPC status.
 pub(crate) fn failed(status: &Status) -> Response<Body> {
     refused(http_status(status.code()), status.code(), status.message())
 }
@@ -105,7 +107,7 @@ fn refused(status: StatusCode, code: Code, message: &str) -> Response<Body> {
     response
 }
 
-/// The status of HTTP for a code of gRPC.
+/// Maps a gRPC code to an HTTP status.
 fn http_status(code: Code) -> StatusCode {
     match code {
         Code::Ok => StatusCode::OK,
@@ -117,7 +119,7 @@ fn http_status(code: Code) -> StatusCode {
         Code::NotFound => StatusCode::NOT_FOUND,
         Code::AlreadyExists | Code::Aborted => StatusCode::CONFLICT,
         Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
-        // What nginx says when a client has closed its request.
+        // 499 is nginx's status "Client Closed Request".
         Code::Cancelled => StatusCode::from_u16(499).unwrap_or(StatusCode::REQUEST_TIMEOUT),
         Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
         Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,

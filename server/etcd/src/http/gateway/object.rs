@@ -1,12 +1,12 @@
-//! An object of JSON: where it ends, and the message that it stands for. Without anything of the
-//! server, so that `fuzz/` can try it on its own.
+//! Finds the end of a JSON object, and converts the object to a protobuf message. This file does
+//! not depend on the rest of the server, so that `fuzz/` can include it.
 
 use bytes::BufMut;
 use prost::Message;
 use prost_reflect::{DeserializeOptions, DynamicMessage, MessageDescriptor};
 use tonic::Status;
 
-/// An object as a message, with gRPC's prefix. An empty text is an empty object.
+/// Converts a JSON object to an encoded message with gRPC's prefix. Empty input counts as `{}`.
 pub(super) fn to_message(input: MessageDescriptor, object: &[u8]) -> Result<Vec<u8>, Status> {
     let object = if object.trim_ascii().is_empty() { b"{}" } else { object };
     let mut json = serde_json::Deserializer::from_slice(object);
@@ -23,10 +23,10 @@ pub(super) fn to_message(input: MessageDescriptor, object: &[u8]) -> Result<Vec<
     Ok(frame)
 }
 
-/// Looks for the end of an object in a text that is still arriving.
+/// An incremental scanner that finds the end of a JSON object in text that is still arriving.
 #[derive(Default)]
 pub(super) struct Scan {
-    /// How much of the text was looked at.
+    /// The number of bytes scanned so far.
     seen: usize,
     depth: usize,
     is_in_string: bool,
@@ -34,7 +34,8 @@ pub(super) struct Scan {
 }
 
 impl Scan {
-    /// The length of the text up to the end of the first object, once that has arrived.
+    /// Returns the offset just after the first object in `text`, or `None` if the object is still
+    /// incomplete.
     pub(super) fn object_end(&mut self, text: &[u8]) -> Option<usize> {
         while let Some(&byte) = text.get(self.seen) {
             self.seen += 1;

@@ -1,4 +1,4 @@
-//! The response of a gRPC call as JSON.
+//! Converts the response of a gRPC call to JSON.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -17,10 +17,10 @@ use super::conversion::{Conversion, Converter};
 use super::failed;
 use super::splitter::Splitter;
 
-/// etcd's gateway shows the metadata of the call.
+/// The header in which etcd's gateway exposes the content type of the underlying gRPC response.
 const METADATA_CONTENT_TYPE: HeaderName = HeaderName::from_static("grpc-metadata-content-type");
 
-/// Converts a response: an object, or for a stream one line with an object for each message.
+/// Converts a gRPC response to JSON: a single object, or for a stream one line per message.
 pub(super) async fn convert(
     response: Response<Body>,
     method: &MethodDescriptor,
@@ -58,7 +58,7 @@ pub(super) async fn convert(
     response
 }
 
-/// The messages of a response, as JSON.
+/// Reads the messages of a gRPC response body, and yields their JSON text in parts.
 struct Messages {
     body: Body,
     splitter: Splitter,
@@ -129,7 +129,8 @@ impl HttpBody for Chunked {
         let text = ready!(messages.poll_next(cx)).map(|text| {
             text.or_else(|status| {
                 messages.is_over = true;
-                // Within an object, only an aborted response shows that it is incomplete.
+                // Within an object there is no way to report an error, except to abort the
+                // response.
                 if messages.splitter.is_within_message() || !messages.is_stream {
                     return Err(status);
                 }

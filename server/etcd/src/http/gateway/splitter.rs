@@ -1,9 +1,9 @@
-//! Cuts the response messages of a call into parts that are converted to JSON one at a time, so
+//! Splits the response messages of a call into parts that are converted to JSON one at a time, so
 //! that a message of any size takes bounded memory.
 //!
-//! A small message is one part. Of a large one, a part is a field or some elements of a repeated
-//! field; a field that is a large message is cut in the same way. The elements of a repeated field
-//! must be adjacent, as all encoders write them.
+//! A small message is one part. In a large message, each part is one field, or several elements of
+//! a repeated field; a field that is itself a large message is split recursively. The elements of a
+//! repeated field must be adjacent, as all encoders write them.
 
 use std::fmt::Write;
 
@@ -13,15 +13,15 @@ use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, Se
 use tonic::Status;
 
 const PREFIX_BYTES: usize = 5;
-/// The size of a part, unless it is one string of bytes.
+/// Maximum encoded size of a part. Only a part with a single field value may be larger.
 const PART_BYTES: usize = 64 << 10;
 
-/// The position in the messages of a response.
+/// An incremental parser that splits the messages of a response into parts.
 pub(super) struct Splitter {
     output: MessageDescriptor,
-    /// What surrounds the object of each message.
+    /// The text before and after the JSON object of each message.
     wrapper: (&'static str, &'static str),
-    /// The large messages that have begun, the outermost first.
+    /// The stack of large messages that are partly split, with the outermost first.
     open: Vec<Open>,
 }
 
@@ -32,25 +32,26 @@ struct Open {
     last: Option<FieldDescriptor>,
 }
 
-/// A chunk of JSON text, before it is rendered.
+/// A part of a response that is ready to be rendered as JSON.
 #[derive(Default)]
 pub(super) struct Part {
     before: String,
     content: Option<Content>,
     after: &'static str,
-    /// How many bytes of the response it stands for.
+    /// The number of bytes of the encoded response that this part covers.
     pub(super) source_bytes: usize,
 }
 
 struct Content {
     descriptor: MessageDescriptor,
     encoded: Bytes,
-    /// If only this field's value is wanted, and not the whole object.
+    /// The field whose value alone is rendered, or `None` to render the whole message.
     field: Option<FieldDescriptor>,
 }
 
 impl Splitter {
-    /// For a stream, each message becomes a line with an object that has it as its `result`.
+    /// Creates a splitter for messages of the type `output`. In a stream, each message becomes a
+    /// line of the form `{"result":…}`.
     pub(super) fn new(output: MessageDescriptor, is_stream: bool) -> Splitter {
         Splitter {
             output,
@@ -59,12 +60,12 @@ impl Splitter {
         }
     }
 
-    /// Whether some of a message's parts have been taken, and not all.
+    /// Whether a message is partly split: some of its parts have been taken, but not all.
     pub(super) fn is_within_message(&self) -> bool {
         !self.open.is_empty()
     }
 
-    /// Takes the next part from what has arrived, if it is there.
+    /// Removes the next part from the front of `data`. Returns `None` if more data is needed.
     pub(super) fn next(&mut self, data: &mut BytesMut) -> Option<Part> {
         let before_bytes = data.len();
         let part = match self.open.last() {
@@ -128,7 +129,8 @@ impl Splitter {
 }
 
 impl Open {
-    /// The text before the next value, which takes this many bytes.
+    /// Consumes `bytes` bytes of this message for a value of `field`, and returns the JSON text
+    /// that precedes the value: a separator, and the name if a new field begins.
     fn introduce(&mut self, field: &FieldDescriptor, bytes: usize) -> String {
         self.left_bytes -= bytes;
         let mut text = match self.last.replace(field.clone()) {
@@ -141,7 +143,7 @@ impl Open {
     }
 }
 
-/// The size of an encoded field.
+/// The number and the size of an encoded field.
 struct Extent {
     number: u32,
     header_bytes: usize,
@@ -149,7 +151,8 @@ struct Extent {
 }
 
 impl Extent {
-    /// Of the first field; none if too little of it is there.
+    /// Parses the header of the first field in `data`. Returns `None` if `data` is too short to
+    /// determine the field's size.
     fn of(data: &[u8]) -> Option<Extent> {
         let mut rest = data;
         let (number, wire_type) = decode_key(&mut rest).ok()?;
@@ -168,7 +171,7 @@ impl Extent {
 }
 
 impl Part {
-    /// Its JSON text.
+    /// Renders the part as JSON text.
     pub(super) fn render(self) -> Result<Vec<u8>, Status> {
         let mut text = self.before.into_bytes();
         if let Some(Content { descriptor, encoded, field }) = self.content {
@@ -180,8 +183,8 @@ impl Part {
                 .serialize_with_options(&mut serde_json::Serializer::new(&mut text), &options)
                 .map_err(|error| Status::internal(error.to_string()))?;
             if let Some(field) = field {
-                // Of `{"name":value}` or `{"name":[values]}`. A default value is left out of the
-                // object.
+                // Extract the value from `{"name":value}` or `{"name":[values]}`. A field with its
+                // default value is omitted from the object, and becomes `null`.
                 let brackets = usize::from(field.is_list());
                 if text.len() == start + "{}".len() {
                     text.splice(start.., *b"null");

@@ -1,9 +1,9 @@
 //! The JSON gateway over WebSocket (RFC 6455), for browsers and other clients that cannot stream a
 //! request body.
 //!
-//! As in etcd, any path of the gateway can be opened. The client's messages are the body of a POST
-//! to it, and each JSON object of the response is one text message. The token is in
-//! `Authorization`, in the subprotocols (`Bearer, TOKEN`) or in the cookie `token`.
+//! As in etcd, a WebSocket can be opened at any path of the gateway. The client's messages form the
+//! body of a POST to that path, and each JSON object of the response is sent as one text message.
+//! The token is in `Authorization`, in the subprotocols (`Bearer, TOKEN`) or in the cookie `token`.
 
 use std::future::poll_fn;
 use std::io;
@@ -36,22 +36,22 @@ use tonic::{Code, Status};
 use super::input::MAX_EXPANSION;
 use super::refused;
 
-/// The constant of the handshake (RFC 6455 §1.3).
+/// The GUID that the handshake appends to the client's key (RFC 6455 §1.3).
 const KEY_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 const BUFFER_BYTES: usize = 4096;
-/// How long the closing handshake may take.
+/// The timeout for the closing handshake.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Session = Pin<Box<dyn Future<Output = ()> + Send>>;
-/// Serves a POST.
+/// A function that serves the POST request that a WebSocket session is translated to.
 pub(crate) type Post =
     Box<dyn FnOnce(Request<Body>) -> Pin<Box<dyn Future<Output = Response<Body>> + Send>> + Send>;
 
-/// What an HTTP/1.1 connection does after it has switched protocols.
+/// A slot for the WebSocket session that takes over an HTTP/1.1 connection after the upgrade.
 #[derive(Clone, Default)]
 pub(crate) struct Upgrade(Arc<Mutex<Option<Session>>>);
 
-/// Whether a request asks for a WebSocket.
+/// Whether a request is a WebSocket upgrade request.
 pub(crate) fn is_requested<B>(request: &Request<B>) -> bool {
     let lists = |name, token: &str| {
         let values =
@@ -65,7 +65,7 @@ pub(crate) fn is_requested<B>(request: &Request<B>) -> bool {
         && lists(header::CONNECTION, "upgrade")
 }
 
-/// The token in a cookie.
+/// Returns the value of the cookie `token`.
 pub(crate) fn cookie(headers: &HeaderMap) -> Option<&str> {
     let values =
         headers.get_all(header::COOKIE).into_iter().filter_map(|value| value.to_str().ok());
@@ -74,7 +74,7 @@ pub(crate) fn cookie(headers: &HeaderMap) -> Option<&str> {
         .find_map(|cookie| cookie.trim().strip_prefix("token="))
 }
 
-/// The response to a page that may not open a WebSocket.
+/// Builds the 403 response for an origin that may not open a WebSocket.
 pub(crate) fn forbidden() -> Response<Body> {
     refused(
         StatusCode::FORBIDDEN,
@@ -130,7 +130,8 @@ impl Upgrade {
         response.body(Body::empty()).expect("the headers are valid")
     }
 
-    /// Runs the session, if there is one. The HTTP connection must have ended.
+    /// Runs the WebSocket session, if one was accepted. Call this only after the HTTP connection
+    /// has ended.
     pub(crate) async fn run(self) {
         let session = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(session) = session {
@@ -181,7 +182,7 @@ async fn serve<F>(
     let _ = tokio::time::timeout(CLOSE_TIMEOUT, sink.close()).await;
 }
 
-/// Passes the client's messages on until it closes the connection.
+/// Forwards the client's messages to `requests` until the client closes the connection.
 async fn receive(
     mut stream: impl Stream<Item = Result<Message, Error>> + Unpin,
     requests: mpsc::Sender<Result<Bytes, Status>>,
@@ -190,18 +191,19 @@ async fn receive(
     while let Some(Ok(message)) = stream.next().await {
         if message.is_text() || message.is_binary() {
             pending_bytes.store(0, Ordering::Relaxed);
-            // A call with one request ignores further ones.
+            // A unary call ignores all messages after the first.
             let _ = requests.send(Ok(message.into_data())).await;
         } else {
-            // A control frame, perhaps between the fragments of a message. The header of a client's
-            // frame has 6 bytes.
+            // A control frame may arrive between the fragments of a message, so subtract only its
+            // own size. The header of a client's control frame has 6 bytes.
             let pending = pending_bytes.load(Ordering::Relaxed);
             pending_bytes.store(pending.saturating_sub(6 + message.len()), Ordering::Relaxed);
         }
     }
 }
 
-/// Sends each object of a response as a message; a large one in fragments.
+/// Sends each JSON object of a response as one WebSocket message. A large object is sent in
+/// fragments.
 async fn send(
     mut body: Body,
     sink: &mut (impl Sink<Message, Error = Error> + Unpin),
@@ -221,12 +223,12 @@ async fn send(
     Ok(())
 }
 
-/// Counts the library's read buffer, which grows to the size of the largest message, as memory of
-/// the client.
+/// A reader that charges the WebSocket library's read buffer to the client's memory budget. That
+/// buffer grows to the size of the largest message.
 struct Charged<R> {
     reader: R,
     reserved: Reservation,
-    /// What was read since the last complete message.
+    /// The number of bytes read since the last complete message.
     pending_bytes: Arc<AtomicUsize>,
     peak_bytes: usize,
 }
