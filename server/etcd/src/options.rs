@@ -6,34 +6,37 @@ use std::time::Duration;
 use tenure_net::Url;
 use tracing::Level;
 
-/// Makes a level the lowest that is logged.
+/// A callback that sets the minimum level of logged messages.
 pub type OnLogLevel = Arc<dyn Fn(Level) + Send + Sync>;
 
-/// The settings, as etcd's flags give them.
+/// The settings of the etcd front end. Most correspond to flags of etcd.
 pub struct Options {
     /// Called when an operator changes the log level.
     pub on_log_level: OnLogLevel,
-    /// How much the state may take; more puts are refused then. None for no limit.
+    /// The storage quota in bytes, or `None` for no limit. The front end only reports it, in the
+    /// Status response.
     pub quota_bytes: Option<u64>,
-    /// Whether a client that shows no token is the user with its certificate's common name.
+    /// Whether a client without a token is authenticated as the user that its certificate's common
+    /// name names.
     pub is_certificate_a_user: bool,
-    /// The web pages that may read answers over HTTP (`--cors`); all if there are none.
+    /// The origins that may read HTTP responses (`--cors`). An empty list allows all origins.
     pub cors: Vec<Url>,
-    /// The names by which a member without a certificate can be called over HTTP; all if there are
-    /// none.
+    /// The host names that HTTP requests without TLS may use (`--host-whitelist`). An empty list
+    /// allows all names.
     pub host_whitelist: Vec<String>,
-    /// Whether the port for clients also serves calls as JSON over HTTP.
+    /// Whether the client port serves the JSON gateway.
     pub is_json_served: bool,
-    /// How many requests a client may have in flight on one connection.
+    /// Maximum number of concurrent HTTP/2 streams on one connection.
     pub max_concurrent_streams: u32,
-    /// How long a client's connection is idle before the server sends a ping; 0 disables pings.
+    /// The idle time after which the server pings a client's connection; 0 disables pings.
     pub grpc_keepalive_interval: Duration,
-    /// How long the response to a ping may take; 0 disables pings.
+    /// The timeout for the response to a ping; 0 disables pings.
     pub grpc_keepalive_timeout: Duration,
-    /// Whether the metrics have a histogram of the durations of each call.
+    /// Whether the metrics include a latency histogram for each gRPC method.
     pub are_calls_timed: bool,
-    /// A request that takes longer is logged.
+    /// The duration above which a request is logged as slow.
     pub slow_request: Duration,
-    /// How long a follower waits for the leader, in milliseconds.
+    /// The Raft election timeout, in milliseconds. The timeout for a leadership transfer and the
+    /// grace period of streams that require a leader are derived from it.
     pub election_timeout_ms: u64,
 }

@@ -2,18 +2,18 @@
 
 use tenure_store::ApiVersion;
 
-/// Tenure's own.
+/// Tenure's own version.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The version of etcd whose API is served. Clients parse it as three numbers.
 pub const API_VERSION: &str = "3.7.3";
-/// What etcd calls the version of the cluster and of the storage: the API's, without the patch
-/// number.
+/// The version that is reported as etcd's cluster and storage version: the API version with the
+/// patch number 0.
 pub(crate) const STORAGE_VERSION: &str = "3.7.0";
-/// The cluster version as numbers.
+/// The major and minor numbers of the cluster version.
 pub(crate) const CLUSTER_VERSION: ApiVersion = ApiVersion { major: 3, minor: 7 };
 
-/// What is reported as the version of the cluster and the storage: an announced downgrade counts as
-/// done.
+/// Returns the version to report as the cluster and storage version: the target of an enabled
+/// downgrade, or else `STORAGE_VERSION`.
 pub(crate) fn storage_version(downgrade: Option<ApiVersion>) -> String {
     let ApiVersion { major, minor } = downgrade.unwrap_or(CLUSTER_VERSION);
     format!("{major}.{minor}.0")

@@ -1,6 +1,6 @@
-//! The gRPC calls: how many there were, what they carried and how they ended, under the names that
-//! grpc-go's servers use. etcd's alerts rest on them, and its dashboard takes the calls that have
-//! begun and not ended for the open streams.
+//! Metrics of gRPC calls: their number, messages, bytes and status codes, under the names that
+//! grpc-go's servers use. etcd's alerts depend on these metrics, and its dashboard computes the
+//! open streams as the calls started minus the calls handled.
 
 use std::collections::HashMap;
 use std::pin::Pin;
@@ -25,16 +25,17 @@ use crate::grpc::compat::DESCRIPTORS;
 use crate::grpc::framing::Messages;
 use crate::methods::{self, Kind};
 
-/// The usual buckets of Prometheus, in seconds.
+/// Prometheus' default histogram buckets, in seconds.
 const BUCKETS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 
 type Labels = Vec<(&'static str, String)>;
 type Counters = Family<Labels, Counter>;
 
-/// The counters of all calls, by their paths.
+/// The metrics of every gRPC method, keyed by the method's path.
 pub(crate) struct CallMetrics(HashMap<String, Arc<Method>>);
 
-/// Those of one method. The common ones are at hand, since every request counts.
+/// The metrics of one method. The common counters are resolved in advance, so that a successful
+/// call needs no lookup by labels.
 struct Method {
     path: String,
     labels: Labels,
@@ -44,12 +45,12 @@ struct Method {
     received: Traffic,
     sent: Traffic,
     seconds: Option<Histogram>,
-    /// A call that takes longer is logged.
+    /// The duration above which a call is logged as slow.
     slow: Duration,
     slow_calls: Mutex<LogThrottle>,
 }
 
-/// One direction.
+/// The message and byte counters for one direction: received or sent.
 struct Traffic {
     messages: Counter,
     bytes: Counter,
@@ -116,7 +117,8 @@ impl CallMetrics {
         CallMetrics(methods)
     }
 
-    /// Counts a call that begins, if its method exists.
+    /// Counts the start of a call, and returns a guard that counts its end. Returns `None` for an
+    /// unknown method.
     pub(crate) fn begin(&self, path: &str) -> Option<Call> {
         let method = self.0.get(path)?.clone();
         method.started.inc();
@@ -124,8 +126,8 @@ impl CallMetrics {
     }
 }
 
-/// A call in flight. It has ended when this is dropped; if it has no status by then, its client has
-/// given it up.
+/// A guard that records the end of a call when it is dropped. A call that has no status by then
+/// counts as cancelled by its client.
 pub(crate) struct Call {
     method: Arc<Method>,
     began: Instant,
@@ -133,14 +135,15 @@ pub(crate) struct Call {
 }
 
 impl Call {
-    /// Takes the status from the trailers of a response, or from the headers of a refusal.
+    /// Records the gRPC status in `headers`, if there is one. It is in a response's trailers, or in
+    /// its headers if the call fails at once.
     fn look_for_status(&mut self, headers: &HeaderMap) {
         if let Some(code) = headers.get(Status::GRPC_STATUS) {
             self.code = Code::from_bytes(code.as_bytes());
         }
     }
 
-    /// The call lasts as long as its response.
+    /// Moves this guard into the response body, so that the call ends when the body is dropped.
     pub(crate) fn respond(mut self, response: Response<Body>) -> Response<Body> {
         self.look_for_status(response.headers());
         response.map(|body| {
@@ -169,7 +172,7 @@ impl Drop for Call {
     }
 }
 
-/// The body of a request or of a response, whose messages are counted.
+/// A request or response body that counts its messages and bytes.
 pub(crate) struct Metered<B> {
     body: B,
     side: Side,
@@ -177,7 +180,7 @@ pub(crate) struct Metered<B> {
 }
 
 enum Side {
-    /// None if there is no such method.
+    /// A request body, with the metrics of its method; `None` if the method does not exist.
     Request(Option<Arc<Method>>),
     Response(Call),
 }
@@ -239,7 +242,7 @@ fn kind(method: &MethodDescriptor) -> &'static str {
     }
 }
 
-/// The labels with a code, by its name in Go.
+/// Returns `labels` with the label `grpc_code` added. The code is spelled as in Go.
 fn with_code(labels: &Labels, code: Code) -> Labels {
     let name = match code {
         Code::Ok => "OK".to_owned(),

@@ -1,27 +1,27 @@
 //! Metrics in the Prometheus text format 0.0.4, which etcd uses and every scraper reads.
 //!
-//! The library writes OpenMetrics, a similar but different format: it ends with `# EOF`, has types
-//! that the older format does not know (a scraper rejects the whole response for one of them), and
-//! names a counter without the `_total` of its sample. A scraper relies on the content type, so the
-//! two must not be mixed.
+//! `prometheus_client` writes OpenMetrics, a similar but different format: it ends with `# EOF`,
+//! has types that the older format does not know (one of which makes a scraper reject the whole
+//! response), and names a counter without the `_total` of its sample. A scraper relies on the
+//! content type, so the two formats must not be mixed.
 
 use std::fmt::{self, Write};
 
 use prometheus_client::encoding::text::encode_registry;
 use prometheus_client::registry::Registry;
 
-/// The content type of what [`text`] returns, as etcd has it.
+/// The content type of the output of [`text`], exactly as etcd sends it.
 pub(crate) const CONTENT_TYPE: &str =
     "text/plain; version=0.0.4; charset=utf-8; escaping=underscores";
 
-/// All metrics of a registry.
+/// Renders all metrics of a registry in the text format 0.0.4.
 pub(crate) fn text(registry: &Registry) -> String {
     let mut open_metrics = String::new();
     encode_registry(&mut open_metrics, registry).expect("a String takes everything");
     from_open_metrics(&open_metrics)
 }
 
-/// A family's name and type in the older format.
+/// Converts the name and the type of an OpenMetrics family to the text format 0.0.4.
 fn family<'a>(name: &str, kind: &'a str) -> (String, &'a str) {
     match kind {
         "counter" => (format!("{name}_total"), kind),
@@ -38,7 +38,7 @@ fn line_of(text: &mut String, line: fmt::Arguments<'_>) {
 
 fn from_open_metrics(open_metrics: &str) -> String {
     let mut text = String::with_capacity(open_metrics.len() + 256);
-    // It precedes the type, which determines the name.
+    // The HELP line is held back until the TYPE line, since the type determines the name.
     let mut help = None;
     for line in open_metrics.lines() {
         if let Some(of_family) = line.strip_prefix("# HELP ") {
@@ -52,7 +52,7 @@ fn from_open_metrics(open_metrics: &str) -> String {
             }
             line_of(&mut text, format_args!("# TYPE {name} {kind}"));
         } else if !line.starts_with('#') {
-            // An exemplar follows the sample.
+            // Strip an exemplar, which the older format does not have.
             let sample = line.split_once(" # {").map_or(line, |(sample, _)| sample);
             line_of(&mut text, format_args!("{sample}"));
         }
@@ -70,7 +70,7 @@ mod tests {
 
     use super::*;
 
-    /// The types that this format has, and the suffixes that the samples of each may have.
+    /// The metric types of the text format 0.0.4, each with the suffixes that its samples may have.
     const TYPES: [(&str, &[&str]); 5] = [
         ("counter", &[""]),
         ("gauge", &[""]),

@@ -1,4 +1,4 @@
-//! What a member is at the moment when a scraper asks.
+//! Metrics that are computed from the member's status at each scrape.
 
 use std::time::Duration;
 
@@ -14,23 +14,23 @@ use tenure_store::OperationCounts;
 
 use crate::version::{API_VERSION, CLUSTER_VERSION, VERSION};
 
-/// What the gauges are made of.
+/// The member's status at the time of a scrape, from which the gauges are computed.
 pub(crate) struct Moment {
-    /// The size of the cache of values.
+    /// The size of the value cache, in bytes.
     pub(crate) cached_bytes: usize,
     pub(crate) status: tenure_kv::Status,
     pub(crate) auth_revision: u64,
     pub(crate) backup: ArchiveMetrics,
     pub(crate) unix_time: Duration,
-    /// The writes that are in flight.
+    /// The bytes of writes in flight, and their limit.
     pub(crate) writes: Usage,
-    /// What is kept for clients.
+    /// The bytes of memory reserved for all clients, and their limit.
     pub(crate) clients: Usage,
     pub(crate) refusals: Vec<(Limit, u64)>,
 }
 
-/// The gauges of one scrape. Nothing stays of them, so a member that was removed leaves no sample
-/// behind.
+/// The gauges of one scrape. They are rebuilt for every scrape, so a removed member leaves no stale
+/// sample.
 #[derive(Default)]
 struct Gauges(Registry);
 
@@ -52,7 +52,7 @@ impl Gauges {
         self.0.register(name, help, ConstGauge::new(value.try_into().unwrap_or(i64::MAX)));
     }
 
-    /// One sample for each value of a label.
+    /// Registers a gauge with one sample for each value of `label`.
     fn by<T: ToString>(
         &mut self,
         name: &str,
@@ -67,7 +67,7 @@ impl Gauges {
         self.0.register(name, help, family);
     }
 
-    /// A member without a continuous backup has none of these.
+    /// Registers the gauges of the continuous backup, if this member has one.
     fn backup(&mut self, Moment { backup, unix_time, .. }: &Moment) {
         let Some(ages) = backup.ages(*unix_time) else { return };
         if let verified_s @ 1.. = backup.verified_us.get() / 1_000_000 {
@@ -295,7 +295,7 @@ impl Gauges {
     }
 }
 
-/// A member, as etcd writes it.
+/// Formats a member id in hexadecimal, as etcd does.
 fn hex(member: NodeId) -> String {
     format!("{:x}", member.as_u64())
 }

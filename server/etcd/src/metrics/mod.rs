@@ -1,9 +1,9 @@
-//! The metrics: under etcd's names, so that its dashboards and alerts work, and under `tenure_`
-//! what etcd does not have.
+//! Prometheus metrics. Those that etcd has keep etcd's names, so that its dashboards and alerts
+//! work; the rest have the prefix `tenure_`.
 //!
-//! What happens is counted when it happens: here, in [`calls`] and in the runtime. What a member is
-//! at a moment is read when a scraper asks: [`gauges`], [`process`]. docs/reference/metrics.md
-//! lists them all, and a test keeps it true.
+//! Events are counted as they happen, in [`calls`], the service and the runtime. The member's
+//! current state is read at each scrape, in [`gauges`] and [`process`]. docs/reference/metrics.md
+//! lists all metrics, and a test keeps that list up to date.
 
 mod calls;
 mod exposition;
@@ -23,7 +23,7 @@ pub(crate) use self::gauges::Moment;
 use self::process::ProcessMetrics;
 use crate::options::Options;
 
-/// All metrics.
+/// The registry of a member's metrics, as served at `/metrics`.
 pub(crate) struct Metrics {
     registry: Registry,
     pub(crate) calls: CallMetrics,
@@ -200,7 +200,7 @@ impl Metrics {
         network.register("peer_round_trip_time_seconds", help, peers.round_trips);
     }
 
-    /// All metrics as text.
+    /// Renders all metrics in the Prometheus text format, with gauges computed from `moment`.
     pub(crate) fn text(&self, moment: &Moment) -> String {
         exposition::text(&gauges::of(
             moment,

@@ -1,4 +1,5 @@
-//! What the process takes of its machine, under the names that all of Prometheus' libraries use.
+//! Metrics of the process's resource usage, under the standard names of Prometheus' client
+//! libraries.
 
 use std::fmt;
 use std::fs;
@@ -11,14 +12,14 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use rustix::process::{Resource, getrlimit};
 use rustix::time::{ClockId, clock_gettime};
 
-/// Reads the numbers of this process at each scrape.
+/// A collector that reads the process's CPU time, memory and file descriptors at each scrape.
 #[derive(Debug)]
 pub(crate) struct ProcessMetrics {
     started_at_s: f64,
 }
 
 impl ProcessMetrics {
-    /// Of the process that begins now.
+    /// Creates the collector, with the current time as the process's start time.
     pub(crate) fn new() -> ProcessMetrics {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         ProcessMetrics { started_at_s: now.as_secs_f64() }
@@ -56,7 +57,8 @@ impl Collector for ProcessMetrics {
     }
 }
 
-/// From a line like `VmRSS:     5120 kB`.
+/// Parses the resident memory size from `/proc/self/status`, which has a line like
+/// `VmRSS: 5120 kB`.
 fn resident_bytes(status: &str) -> Option<i64> {
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
     let kib: i64 = line.trim().strip_suffix(" kB")?.parse().ok()?;

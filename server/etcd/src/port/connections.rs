@@ -1,7 +1,7 @@
-//! The port for clients: HTTP/1.1 and HTTP/2 on one port.
+//! Accepts and serves client connections: HTTP/1.1 and HTTP/2 on one port.
 //!
-//! A connection is closed if it sends nothing at first, or if it stops in the middle of a request's
-//! headers: otherwise it would hold a descriptor indefinitely.
+//! A connection is closed if its first bytes do not arrive in time, or if it stalls in the middle
+//! of a request's headers: otherwise it would hold a file descriptor indefinitely.
 
 use std::io;
 use std::pin::Pin;
@@ -28,25 +28,26 @@ use crate::metrics::Metrics;
 use crate::options::Options;
 use crate::port::router::{ConnectionServices, Scope, Services};
 
-/// This many bytes show whether it is HTTP/2: its preface.
+/// The length of the HTTP/2 preface, which is enough to identify a connection's protocol.
 const FIRST_BYTES: usize = 24;
-/// How long the headers of an HTTP/1.1 request may take, and how long a connection may be idle
-/// between requests. Scrapers come back within two minutes.
+/// The timeout for the headers of an HTTP/1.1 request, including the idle time before the request.
+/// It exceeds the two minutes within which scrapers send their next request.
 const HEADERS_TIMEOUT: Duration = Duration::from_secs(150);
-/// How many requests may have been cancelled before the server has looked at them. After a pause of
-/// any kind it looks at all of them at once, and must not treat the whole connection as hostile
-/// then.
+/// Maximum number of streams that a client may have reset before the server has accepted them.
+/// After any pause the server sees all such streams at once, and must not close the connection as
+/// if it were an attack.
 const MAX_CANCELLED_UNSEEN: usize = 16 << 10;
-/// How many frames may arrive for requests that are over and forgotten. An upload that is refused
-/// can leave dozens, and they are counted over the whole life of the connection.
+/// Maximum number of frames that may arrive for streams that the server has closed and forgotten.
+/// One rejected upload can cause dozens, and the count covers the whole life of the connection.
 const MAX_LATE_FRAMES: usize = 1 << 20;
-/// How much unread request data a connection may have in flight.
+/// The flow-control window of an HTTP/2 connection: the limit on its unread request data.
 const CONNECTION_WINDOW_BYTES: u32 = 4 * STREAM_WINDOW_BYTES;
-/// How long the headers of an HTTP/1.1 request may be. Nobody counts them before they are complete.
+/// Maximum size of the headers of an HTTP/1.1 request. Incomplete headers are not charged to any
+/// memory budget.
 const MAX_HEADERS_BYTES: usize = 32 << 10;
 
-/// Serves clients at these listeners. The tasks finish their requests and end when the service
-/// [stops](Service::stopping).
+/// Serves clients on `listeners`. The future returns one task per listener; when the service
+/// [stops](Service::stopping), each task finishes its requests in flight and ends.
 pub fn serve(
     service: Service,
     options: Options,
@@ -71,7 +72,7 @@ pub fn serve(
     })
 }
 
-/// What one listener serves.
+/// The services, HTTP settings and scope that all connections of one listener share.
 struct ClientPort {
     services: Arc<Services>,
     http: auto::Builder<TokioExecutor>,
@@ -79,7 +80,7 @@ struct ClientPort {
 }
 
 impl ClientPort {
-    /// Serves clients until told to stop; then finishes the requests in flight.
+    /// Accepts connections until `stopping` is set, and then waits for the requests in flight.
     async fn serve(self: Arc<Self>, mut acceptor: Acceptor, mut stopping: watch::Receiver<bool>) {
         let graceful = GracefulShutdown::new();
         loop {
@@ -108,8 +109,8 @@ impl ClientPort {
         if let Err(error) = graceful.watch(connection).await {
             tracing::debug!(%error, "client connection failed");
         }
-        // Here, so that a WebSocket keeps the connection's descriptor permit and can be evicted
-        // like it.
+        // A WebSocket session runs in this task, so that it keeps the connection's descriptor
+        // permit and can be evicted like any other connection.
         upgrade.run().await;
     }
 }
@@ -124,12 +125,12 @@ fn http(options: &Options) -> auto::Builder<TokioExecutor> {
     http2.timer(TokioTimer::new());
     http2.initial_stream_window_size(STREAM_WINDOW_BYTES).adaptive_window(false);
     http2.initial_connection_window_size(CONNECTION_WINDOW_BYTES);
-    // grpc-go sends none either.
+    // grpc-go sends no `date` header either.
     http2.auto_date_header(false);
     http2.max_concurrent_streams(options.max_concurrent_streams);
     http2.max_pending_accept_reset_streams(MAX_CANCELLED_UNSEEN);
     http2.max_local_error_reset_streams(MAX_LATE_FRAMES);
-    // As in etcd, either of them disables the pings.
+    // As in etcd, setting either duration to zero disables the pings.
     if !options.grpc_keepalive_interval.is_zero() && !options.grpc_keepalive_timeout.is_zero() {
         http2.keep_alive_interval(options.grpc_keepalive_interval);
         http2.keep_alive_timeout(options.grpc_keepalive_timeout);
@@ -137,10 +138,11 @@ fn http(options: &Options) -> auto::Builder<TokioExecutor> {
     http
 }
 
-/// A connection whose client has to send its first bytes in time.
+/// A connection whose reads fail unless the client sends its first bytes within
+/// `FIRST_BYTES_TIMEOUT`.
 struct FirstBytesTimeout<S> {
     stream: S,
-    /// How many of the bytes that identify the protocol are still missing.
+    /// The number of bytes that must still arrive before the timeout is cancelled.
     missing_bytes: usize,
     alarm: Option<Pin<Box<Sleep>>>,
 }

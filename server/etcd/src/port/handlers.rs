@@ -1,9 +1,9 @@
-//! Calls the handlers of the gRPC methods.
+//! Dispatches gRPC calls to their handlers.
 //!
-//! tonic's generated servers compile its codecs, streams and bodies again for the message types of
-//! every method. Here a message is bytes until its handler needs it, so that all of that is
-//! compiled once (ADR 34). The services still implement the generated traits, which keep their
-//! signatures true to the .proto files.
+//! tonic's generated servers instantiate its codecs, streams and bodies for the message types of
+//! every method. Here a message stays in encoded form until its handler needs it, so that this
+//! generic code is compiled only once (ADR 34). The services still implement the generated traits,
+//! which keep their signatures in line with the .proto files.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -38,10 +38,10 @@ use crate::services::lease::LeaseService;
 use crate::services::lock::LockService;
 use crate::services::maintenance::MaintenanceService;
 
-/// The one method of these services whose requests are a stream.
+/// The path of `LeaseKeepAlive`, the only method in `Handlers` that takes a stream of requests.
 pub(crate) const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 
-/// The services, except Watch and Health.
+/// The implementations of all gRPC services except Watch and Health.
 pub(crate) struct Handlers {
     pub(crate) handle: Handle,
     pub(crate) kv: KvService,
@@ -51,12 +51,12 @@ pub(crate) struct Handlers {
     pub(crate) auth: AuthService,
     pub(crate) lock: LockService,
     pub(crate) election: ElectionService,
-    /// The maximum size of a request message.
+    /// Maximum size of a request message, in bytes.
     pub(crate) max_message_bytes: usize,
 }
 
 impl Handlers {
-    /// Whether a service, by its full name, is one of these.
+    /// Whether `name` is the full name of a service that `Handlers` implements.
     pub(crate) fn has_service(name: &str) -> bool {
         let of_etcd = |name| matches!(name, "KV" | "Lease" | "Cluster" | "Maintenance" | "Auth");
         name.strip_prefix("etcdserverpb.").is_some_and(of_etcd)
@@ -73,7 +73,8 @@ impl Handlers {
                 .await;
         }
         match find(request.uri().path()) {
-            // To the library, a unary response is a stream of one message.
+            // On the wire a unary response is a stream of one message, so one code path serves
+            // both.
             Some((path, method)) => {
                 self.grpc(ErasedCodec)
                     .server_streaming(Bound { handlers: self, path, method }, request)
@@ -89,14 +90,16 @@ impl Handlers {
     }
 }
 
-/// What a handler returns.
+/// The future that a handler returns.
 type Reply<'a, T> = Pin<Box<dyn Future<Output = Result<Response<T>, Status>> + Send + 'a>>;
-/// The response messages of a call.
+/// The type-erased stream of a call's response messages.
 type Messages = Pin<Box<dyn Stream<Item = Result<Box<dyn Encode>, Status>> + Send>>;
-/// A method that takes one message: decodes it, and calls the handler.
+/// The entry point of a method with a single request message: it decodes the message, and calls the
+/// handler.
 type Method = for<'a> fn(&'a Handlers, Request<Bytes>) -> Reply<'a, Messages>;
 
-/// Defines `find` from the rows that have a handler.
+/// Defines `find`, which maps a path to its entry point, from the rows of the table of methods that
+/// have a handler.
 macro_rules! handlers {
     ($($path:literal $json:tt $rule:ident $kind:ident $(=> $shape:ident $service:ident.$handler:ident)?;)+) => {
         fn find(path: &str) -> Option<(&'static str, Method)> {
@@ -134,7 +137,7 @@ fn stream<M: Message + 'static>(
     Box::pin(messages.map(|message| Ok(Box::new(message?) as Box<dyn Encode>)))
 }
 
-/// A method with the services that it is called on.
+/// A method bound to the handlers that it is called on, in the form of a tonic service.
 struct Bound<'a> {
     handlers: &'a Handlers,
     path: &'static str,
@@ -146,8 +149,8 @@ impl<'a> ServerStreamingService<Bytes> for Bound<'a> {
     type ResponseStream = Messages;
     type Future = Reply<'a, Messages>;
 
-    /// The request has arrived, perhaps long after its headers: the caller may have lost its
-    /// permissions since.
+    /// Identifies the caller again, and calls the method. The message may have arrived long after
+    /// the headers, and the caller may have lost its permissions since.
     fn call(&mut self, mut request: Request<Bytes>) -> Self::Future {
         let Bound { handlers, path, method } = *self;
         Box::pin(async move {
@@ -183,7 +186,7 @@ impl<M: Message> Encode for M {
     }
 }
 
-/// Leaves requests undecoded, and lets responses encode themselves.
+/// A codec that passes requests on as bytes, and encodes responses through `dyn Encode`.
 struct ErasedCodec;
 
 impl Codec for ErasedCodec {

@@ -1,8 +1,8 @@
-//! Everything that the client port serves: the gRPC services, and the HTTP endpoints.
+//! Routes the requests on the client port to the gRPC services and the HTTP endpoints.
 //!
-//! Each step around a gRPC call, for any service, is one function here. As layers of a router, each
-//! step would cost every call a box and a copy of all inner layers: together a sixth of a small
-//! read.
+//! The middleware around gRPC calls is written as plain functions. As layers of a router, each step
+//! would cost every call a box and a clone of all inner layers, in total a sixth of the cost of a
+//! small read.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -55,7 +55,7 @@ use crate::services::watch::WatchServer;
 
 type CallRequest = Request<Metered<Counted<Input>>>;
 
-/// The services and endpoints.
+/// The gRPC services and HTTP endpoints, which all connections share.
 #[derive(Clone)]
 pub(crate) struct Services {
     handle: Handle,
@@ -66,9 +66,10 @@ pub(crate) struct Services {
     max_message_bytes: usize,
     cors: Arc<Cors>,
     leader_loss: LeaderLoss,
-    /// Whether a client that shows no token is the user with its certificate's common name.
+    /// Whether a client without a token is authenticated as the user that its certificate's common
+    /// name names.
     is_certificate_a_user: bool,
-    /// Whether calls are also served as JSON over HTTP.
+    /// Whether the JSON gateway is enabled.
     is_json_served: bool,
 }
 
@@ -115,8 +116,8 @@ impl Services {
         }
     }
 
-    /// Responds to a request of the JSON gateway. As in etcd, the client's certificate names no
-    /// user there.
+    /// Responds to a request to the JSON gateway. As in etcd, the gateway does not authenticate a
+    /// client by its certificate.
     async fn serve_json(
         self: &Arc<Self>,
         reserved: Arc<Reservation>,
@@ -133,10 +134,12 @@ impl Services {
             .await
     }
 
-    /// The steps around each gRPC call, from the outermost on.
+    /// Serves a gRPC call with all middleware: metrics, cancellation, memory accounting,
+    /// authentication and chunked responses.
     ///
-    /// This is no `async fn`, and the steps do not wrap each other: each such layer would hold
-    /// another copy of the whole request, and that copying took a tenth of a small read.
+    /// This is not an `async fn`, and the steps do not wrap each other: each such layer would hold
+    /// another copy of the whole request, and that copying would take a tenth of the time of a
+    /// small read.
     fn respond(
         self: &Arc<Self>,
         service: Service,
@@ -191,8 +194,8 @@ impl Services {
         self.call(service, request).await
     }
 
-    /// Passes a request to its handler: the most frequent ones directly, the others through the
-    /// library.
+    /// Passes a request to its handler. Uncompressed Range, Put and Txn calls take the unary fast
+    /// path; all other calls go through tonic.
     fn call(&self, service: Service, request: CallRequest) -> Call {
         let handlers = self.handlers.clone();
         let max_bytes = self.max_message_bytes;
@@ -240,7 +243,7 @@ impl Services {
         }
     }
 
-    /// The service in a path, if it exists.
+    /// Returns the gRPC service that a path names, if it exists.
     fn find(&self, path: &str) -> Option<Service> {
         let (service, _) = compat::service_and_method(path)?;
         match service {
@@ -252,8 +255,8 @@ impl Services {
     }
 }
 
-/// Checks the token again if the message has arrived long after the headers: the client decides
-/// when.
+/// Identifies the caller again if the message has arrived long after the headers. The client
+/// controls that delay, and its token may have become invalid in the meantime.
 async fn still_identified<T>(
     handle: &Handle,
     request: &mut tonic::Request<T>,
@@ -261,7 +264,8 @@ async fn still_identified<T>(
 ) -> Result<(), Status> {
     const PROMPTLY: Duration = Duration::from_millis(10);
     if identified_at.is_some_and(|at| at.elapsed() > PROMPTLY) {
-        // All methods of KV have one rule. Boxed, to keep the future of the usual request small.
+        // All KV methods have the same access rule, so any of their paths will do. The future is
+        // boxed to keep that of the usual request small.
         let credentials = Credentials::of(request);
         match Box::pin(async move {
             identify(&handle.service, "/etcdserverpb.KV/Range", &credentials).await
@@ -275,43 +279,44 @@ async fn still_identified<T>(
     Ok(())
 }
 
-/// A service of gRPC.
+/// The gRPC service that a call is routed to.
 enum Service {
-    /// One of those in [`Handlers`].
+    /// Any of the services in [`Handlers`].
     Handlers,
     Watch(WatchServer),
     Health(HealthServer<HealthService>),
 }
 
-/// What a port serves.
+/// The kinds of traffic that a listener serves.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Scope {
-    /// gRPC and HTTP.
+    /// Both gRPC and the HTTP endpoints.
     All,
-    /// gRPC alone.
+    /// Only gRPC.
     Grpc,
-    /// All but gRPC.
+    /// Only the HTTP endpoints, including the JSON gateway.
     Http,
-    /// What scrapers and probes need.
+    /// Only `/metrics`, `/health`, `/livez` and `/readyz`.
     Probes,
 }
 
-/// What serves one connection.
+/// The hyper service of one connection: the shared services, and the state of that connection.
 pub(crate) struct ConnectionServices {
     services: Arc<Services>,
-    /// The common name in the client's certificate, if it is the name of a user.
+    /// The common name in the client's certificate, if the client has a certificate and
+    /// certificates identify users.
     common_name: Option<Arc<str>>,
     is_encrypted: bool,
     has_certificate: bool,
     upgrade: Upgrade,
     scope: Scope,
-    /// Its place among all connections.
+    /// The connection's slot in the connection limiter.
     slot: Arc<ConnectionSlot>,
     client: Arc<Client>,
 }
 
 impl ConnectionServices {
-    /// For a new connection.
+    /// Creates the service for a newly accepted connection.
     pub(crate) fn new(
         services: &Arc<Services>,
         stream: &Stream,
@@ -320,8 +325,8 @@ impl ConnectionServices {
         client: Arc<Client>,
     ) -> ConnectionServices {
         let certificate = services.is_certificate_a_user.then(|| stream.certificate()).flatten();
-        // As in etcd, a certificate without one is a caller without roles, which is more than an
-        // anonymous one.
+        // As in etcd, a certificate without a common name identifies a user without roles, who has
+        // more rights than an anonymous caller.
         let common_name = certificate.as_ref().map(|it| it.common_name().unwrap_or_default());
         ConnectionServices {
             services: services.clone(),
@@ -335,7 +340,8 @@ impl ConnectionServices {
         }
     }
 
-    /// What follows when the HTTP connection has ended.
+    /// Returns the slot for the WebSocket session that may take over when the HTTP connection has
+    /// ended.
     pub(crate) fn upgrade(&self) -> Upgrade {
         self.upgrade.clone()
     }
@@ -358,7 +364,8 @@ impl ConnectionServices {
         self.upgrade.accept(request, reserved, self.services.max_message_bytes, post)
     }
 
-    /// Responds to a request of HTTP, for the JSON gateway or an endpoint.
+    /// Responds to a request that is not a gRPC call: one for the JSON gateway or for an HTTP
+    /// endpoint.
     fn serve_page(&self, reserved: Arc<Reservation>, request: Request<Incoming>) -> Call {
         let services = self.services.clone();
         if services.is_json_served && gateway::is_for(request.uri().path()) {

@@ -1,8 +1,9 @@
-//! Alarms, as clients see them: those in the state, the members that lack space now, and this
-//! member if it has lost values.
+//! The alarms that clients see: those in the replicated state, NOSPACE for each member that is
+//! short of space, and CORRUPT for this member if it has lost values.
 //!
-//! Lack of space refuses puts for as long as it lasts, whatever an operator does. Its alarm still
-//! fits etcd's procedure (compact, defragment, disarm): see [`NoSpaceAlarm`].
+//! Puts are rejected for as long as space is short, whether or not an operator disarms the alarm.
+//! The alarm is still compatible with etcd's procedure (compact, defragment, disarm): see
+//! [`NoSpaceAlarm`].
 
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb as pb;
@@ -14,11 +15,12 @@ use tonic::Status;
 use crate::convert::to_status;
 use crate::handle::Handle;
 
-/// The alarms that a member knows of, without repetitions.
+/// Returns the active alarms that this member knows of, without duplicates.
 pub(crate) fn active(status: &tenure_kv::Status, no_space: &NoSpaceAlarm) -> Vec<pb::AlarmMember> {
     let short = no_space.members(status);
     let short = short.iter().map(|id| Alarm { kind: AlarmKind::NoSpace, member: id.as_u64() });
-    // Unlike one in the state, it refuses no writes: they are the way out.
+    // Unlike a CORRUPT alarm in the state, this one blocks no writes: overwriting or deleting the
+    // keys is the remedy.
     let lost = Alarm { kind: AlarmKind::Corrupt, member: status.replica.raft.id.as_u64() };
     let lost = status.has_lost_values.then_some(lost);
     let mut shown: Vec<pb::AlarmMember> = Vec::new();
@@ -38,18 +40,19 @@ fn show(Alarm { kind, member }: Alarm) -> pb::AlarmMember {
     pb::AlarmMember { member_id: member, alarm: alarm.into() }
 }
 
-/// Whether the data of this member is in doubt. If another member has diverged, that one stops, and
-/// this one serves on.
+/// Whether a CORRUPT alarm marks the whole cluster's data as untrustworthy. The alarm of a single
+/// diverged member does not count: that member stops, and the rest keep serving.
 pub(crate) fn is_corrupt(status: &tenure_kv::Status) -> bool {
     status.alarms.iter().any(|alarm| alarm.kind == AlarmKind::Corrupt)
 }
 
-/// etcd's text for an alarm in a status: the Go text form of a protobuf message.
+/// Formats an alarm for the `errors` of a Status response as etcd does, in Go's text form of a
+/// protobuf message.
 pub(crate) fn text(alarm: &pb::AlarmMember) -> String {
     format!("memberID:{}  alarm:{}", alarm.member_id, alarm.alarm().as_str_name())
 }
 
-/// Lists alarms, raises one, or disarms one.
+/// Serves an Alarm request: lists the alarms, raises an alarm, or disarms an alarm.
 pub(crate) async fn alarm(
     handle: &Handle,
     request: &pb::AlarmRequest,
@@ -68,9 +71,9 @@ pub(crate) async fn alarm(
     let access = if action == AlarmAction::Get { Access::AnyUser } else { Access::Root };
     handle.service.permit_here(access).await.map_err(to_status)?;
     let mut status = handle.status().await?;
-    // This member may not know the latest alarms; in etcd, even a list of them goes through the
-    // log. But a full disk or a lost value can keep a member from catching up, and is then what the
-    // operator has to be told.
+    // This member may lack the latest alarms, so it catches up first; in etcd, even listing them
+    // goes through the log. But a full disk or a lost value can prevent a member from catching up,
+    // and that is exactly the alarm that the operator needs to see.
     let has_to_catch_up = match action {
         AlarmAction::Get => status.replica.short.is_empty() && !status.has_lost_values,
         AlarmAction::Activate => false,
@@ -104,7 +107,7 @@ pub(crate) async fn alarm(
                 |alarm: &pb::AlarmMember| alarm.member_id == member && alarm.alarm() == wanted;
             let was_short = wanted == pb::AlarmType::Nospace
                 && status.replica.short.iter().any(|id| id.as_u64() == member);
-            // That of lost values stays as long as they do.
+            // The alarm for lost values cannot be disarmed, so it must not be reported as disarmed.
             status.has_lost_values = false;
             let was_active = was_short || active(&status, no_space).iter().any(is_meant);
             if was_active && wanted == pb::AlarmType::Nospace {

@@ -16,14 +16,15 @@ use crate::convert::{NO_PASSWORD_USER, permission, to_status};
 use crate::handle::Handle;
 use crate::services::lists;
 
-/// The Auth service.
+/// The handlers of the Auth service.
 #[derive(Clone)]
 pub(crate) struct AuthService {
     pub(crate) handle: Handle,
 }
 
 impl AuthService {
-    /// Has the cluster execute a change of users or roles. Returns the header of the response.
+    /// Executes a change to users or roles through the log, and returns the header for the
+    /// response.
     async fn change<T: Message>(
         &self,
         request: &Request<T>,
@@ -39,7 +40,7 @@ impl AuthService {
         ))
     }
 
-    /// The latest state, and the header of a response from it.
+    /// Makes a linearizable read. Returns the state, and the header for a response from that state.
     async fn read<T>(
         &self,
         request: &Request<T>,
@@ -242,7 +243,7 @@ impl Auth for AuthService {
     ) -> Result<Response<pb::AuthRoleGrantPermissionResponse>, Status> {
         let pb::AuthRoleGrantPermissionRequest { name: role, perm } = request.get_ref().clone();
         let perm = perm.ok_or(ApiError::PermissionNotGiven)?;
-        // An unknown type must not be taken for the default, which is to read.
+        // Reject an unknown type, which prost's getter would turn into the default, `Read`.
         let (reads, writes) =
             match Type::try_from(perm.perm_type).map_err(|_| ApiError::InvalidAuthMgmt)? {
                 Type::Read => (true, false),
@@ -268,8 +269,9 @@ impl Auth for AuthService {
 }
 
 impl AuthService {
-    /// The hash to be stored: that of the password, or else the one that the client has computed,
-    /// in base64. With neither it is empty, and no password matches it.
+    /// Returns the password hash to store: the hash of `password`, or else `hashed_password`, which
+    /// the client has computed and encoded in base64. If both are empty, the hash is empty and
+    /// matches no password.
     async fn hash(&self, password: String, hashed_password: &str) -> Result<Bytes, Status> {
         if !password.is_empty() {
             return self.handle.service.hash_password(password).await.map_err(to_status);
@@ -280,7 +282,8 @@ impl AuthService {
             .map_err(|_| Status::unknown(NO_PASSWORD_USER))
     }
 
-    /// Before a password is hashed, which takes a while: only root may cause that work.
+    /// Checks that the caller has the role `root`. It is called before a password is hashed, so
+    /// that other users cannot cause that expensive work.
     async fn permit_root<T>(&self, request: &Request<T>) -> Result<(), Status> {
         self.handle.admit(request)?;
         let state = self.handle.read().await?.state;

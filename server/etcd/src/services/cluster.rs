@@ -1,6 +1,7 @@
-//! The member list as clients see it, and the requests to change it.
+//! The Cluster service: the member list, and membership changes.
 //!
-//! The configuration contains the members, their votes, and what is known of each.
+//! The member list comes from the Raft configuration, which contains the members, their votes, and
+//! their names and URLs.
 
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb as pb;
@@ -13,7 +14,7 @@ use tonic::{Request, Response, Status};
 use crate::convert::{response, to_status};
 use crate::handle::Handle;
 
-/// All members of a configuration, by id.
+/// Returns all members of a configuration as protobuf messages, ordered by id.
 fn list(configuration: &Configuration) -> Vec<pb::Member> {
     let member = |id: NodeId| {
         response::member(id, MemberInfo::of(configuration, id), !configuration.is_voter(id))
@@ -21,18 +22,18 @@ fn list(configuration: &Configuration) -> Vec<pb::Member> {
     configuration.members().map(member).collect()
 }
 
-/// The Cluster service.
+/// The handlers of the Cluster service.
 #[derive(Clone)]
 pub(crate) struct ClusterService {
     pub(crate) handle: Handle,
 }
 
-/// Options that etcd's requests have no field for, in the metadata of the request.
+// Metadata keys for the options that etcd's requests have no field for.
 const FORCE: &str = "tenure-force";
 const VOTES: &str = "tenure-votes";
 const REPLACES: &str = "tenure-replaces";
 
-/// The options in the metadata of a change.
+/// Tenure's additional options for a membership change, from the request's metadata.
 struct Extras {
     force: bool,
     votes: Option<u32>,
@@ -59,7 +60,7 @@ impl Extras {
     }
 }
 
-/// Checked and sorted, as etcd does.
+/// Validates peer URLs, and returns them sorted, as etcd does. The list must not be empty.
 fn peer_urls(texts: &[String]) -> Result<Vec<String>, ApiError> {
     let urls = texts.iter().map(|text| text.parse::<Url>()).collect::<Result<Vec<_>, _>>();
     let urls = urls.ok().filter(|urls| !urls.is_empty()).ok_or(ApiError::MemberBadUrls)?;
@@ -72,8 +73,8 @@ fn node_id(id: u64) -> Result<NodeId, ApiError> {
     NodeId::new(id).ok_or(ApiError::MemberNotFound)
 }
 
-/// Makes a change in the name of the handle's caller. Returns the header of the response, and the
-/// members.
+/// Makes a membership change on behalf of the handle's caller. Returns the header for the response,
+/// and the new member list.
 async fn make(
     handle: &Handle,
     change: MemberChange,
@@ -114,7 +115,8 @@ impl Cluster for ClusterService {
         let Extras { force, votes, .. } = Extras::of(&request)?;
         let pb::MemberAddRequest { peer_urls: texts, is_learner } = request.get_ref().clone();
         let peer_urls = peer_urls(&texts)?;
-        // Practically unique: etcd hashes the time for it.
+        // A random id is unique in practice. etcd derives its ids from a hash that includes the
+        // time.
         let id = node_id(self.handle.service.host().random())?;
         let learner =
             if is_learner { Learner::Waits } else { Learner::Joins { votes: votes.unwrap_or(1) } };
@@ -146,8 +148,8 @@ impl Cluster for ClusterService {
     ) -> Result<Response<pb::MemberUpdateResponse>, Status> {
         self.handle.admit(&request)?;
         let pb::MemberUpdateRequest { id, peer_urls: texts } = request.get_ref().clone();
-        // etcd accepts any text here; but a member with an invalid address would be lost to the
-        // others.
+        // etcd accepts any text here, but a member with an invalid URL would be unreachable for its
+        // peers.
         let change = MemberChange::Update { id: node_id(id)?, peer_urls: peer_urls(&texts)? };
         let (header, members) = make(&self.handle.of(&request), change, false).await?;
         Ok(Response::new(pb::MemberUpdateResponse { header: Some(header), members }))

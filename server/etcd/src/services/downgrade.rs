@@ -1,6 +1,6 @@
-//! Downgrades of the cluster, as far as clients see them: while one is announced, every member
-//! reports the older version as that of the cluster and its storage. Tenure's own format does not
-//! depend on it, so nothing is converted.
+//! The Downgrade call. While a downgrade is enabled, every member reports the older version as its
+//! cluster and storage version. Tenure's own format does not depend on that version, so no data is
+//! converted.
 
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb as pb;
@@ -15,7 +15,7 @@ use crate::version::CLUSTER_VERSION;
 /// The only version that the cluster can be downgraded to.
 const TARGET: ApiVersion = ApiVersion { minor: CLUSTER_VERSION.minor - 1, ..CLUSTER_VERSION };
 
-/// Checks whether a downgrade is possible, announces it, or takes it back.
+/// Serves a Downgrade request: validates, enables or cancels a downgrade.
 pub(crate) async fn downgrade(
     handle: &Handle,
     request: &pb::DowngradeRequest,
@@ -35,7 +35,7 @@ pub(crate) async fn downgrade(
     if target.is_some() && current.is_some() {
         return Err(ApiError::DowngradeInProcess.into());
     }
-    // As in etcd, there need not be one to take back.
+    // As in etcd, cancelling succeeds even if no downgrade is in progress.
     if action != DowngradeAction::Validate && target != current {
         handle.execute(ClusterCommand::Downgrade(target), 0).await?;
     }
@@ -44,7 +44,7 @@ pub(crate) async fn downgrade(
     Ok(pb::DowngradeResponse { header, version: format!("{major}.{minor}") })
 }
 
-/// `3.6`, or `3.6.1`, of which only the first two numbers count.
+/// Parses a version such as `3.6` or `3.6.1`. The patch number is ignored.
 fn parse(text: &str) -> Result<ApiVersion, ApiError> {
     let wrong = ApiError::WrongDowngradeVersionFormat;
     let numbers = text.split('.').map(|part| {

@@ -16,10 +16,10 @@ use crate::convert::key_value;
 use crate::convert::{lock_status, to_status};
 use crate::handle::Handle;
 
-/// How many leaders may be queued for an observer.
+/// Maximum number of responses that are queued for one Observe stream.
 const MAX_RESPONSES: usize = 16;
 
-/// The Election service.
+/// The handlers of the Election service.
 #[derive(Clone)]
 pub(crate) struct ElectionService {
     pub(crate) handle: Handle,
@@ -92,7 +92,8 @@ impl Election for ElectionService {
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 
-    /// As in etcd, nothing is proclaimed if another client leads by now.
+    /// Deletes the leader key if it still has the given creation revision. As in etcd, the call
+    /// succeeds without effect if the key is already gone.
     async fn resign(
         &self,
         request: Request<pb::ResignRequest>,
@@ -107,7 +108,7 @@ impl Election for ElectionService {
     }
 }
 
-/// The claim of the current leader.
+/// Returns the key-value pair of the current leader of the election `name`, if there is a leader.
 async fn holder(
     handle: &Handle,
     state: &Snapshot,
@@ -120,7 +121,7 @@ fn no_leader_field() -> Status {
     Status::unknown("\"leader\" field must be provided")
 }
 
-/// A client that observes an election.
+/// The task that serves one Observe stream.
 struct Observer {
     handle: Handle,
     name: Bytes,
@@ -152,12 +153,13 @@ impl Observer {
                 }
                 None => self.await_claim(after).await?,
             }
-            // Reported leaders have been applied here.
+            // A local read suffices: this member has applied everything that was reported so far.
             (state, _) = self.handle.state().await?;
         }
     }
 
-    /// Reports the values that a leader proclaims until it no longer leads.
+    /// Reports each value that the leader at `key` proclaims after revision `after`. Returns when
+    /// the key is deleted, or the watch is compacted.
     async fn follow(&self, key: Bytes, after: i64) -> Result<(), Status> {
         let request = WatchRequest { key, start_revision: after + 1, ..WatchRequest::default() };
         let mut responses = self.handle.service.watches().watch(vec![request]);
@@ -177,7 +179,8 @@ impl Observer {
         }
     }
 
-    /// Waits until there is a claim or a new value under the name.
+    /// Waits until any key of the election changes after revision `after`, or the watch is
+    /// compacted.
     async fn await_claim(&self, after: i64) -> Result<(), Status> {
         let (key, range_end) = lock::interval(&self.name);
         let request =

@@ -1,4 +1,5 @@
-//! The KV service. Each call is four steps: check, ask, map the error, fill in the header.
+//! The KV service. Each handler validates the request, passes it to the service, converts any
+//! error, and adds the response header.
 
 use prost::Message;
 use tenure_api::ApiError;
@@ -22,15 +23,15 @@ use crate::handle::{Executed, Handle};
 use crate::services::range_chunks::{ChunkStream, RangeChunks};
 use crate::services::shared_ranges::{MAX_SHARED_BYTES, SharedRanges};
 
-/// The KV service.
+/// The handlers of the KV service.
 #[derive(Clone)]
 pub(crate) struct KvService {
     handle: Handle,
     ranges: SharedRanges,
 }
 
-/// How many keys all comparisons of a transaction that only reads may look at: a few seconds of
-/// work.
+/// Maximum number of keys that the comparisons of a read-only transaction may examine in total: a
+/// few seconds of work.
 const MAX_COMPARED_KEYS: usize = 1 << 26;
 
 impl KvService {
@@ -38,22 +39,24 @@ impl KvService {
         KvService { handle, ranges: SharedRanges::default() }
     }
 
-    /// The service in the name of the caller of a request.
+    /// Returns a copy of this service that acts for the caller of `request`.
     fn of<T>(&self, request: &Request<T>) -> KvService {
         KvService { handle: self.handle.of(request), ranges: self.ranges.clone() }
     }
 
-    /// Loads the values of a small response.
+    /// Loads the on-disk values of a small response into memory.
     async fn load<T: HasValues + Send + 'static>(&self, response: T) -> Result<T, Status> {
         self.handle.service.values().load(response).await.map_err(to_status)
     }
 
-    /// Loads the values of the response to a write.
+    /// Loads the on-disk values of the response to an executed write. An unreadable value is
+    /// reported as `DataLoss`, so that the client does not retry the write.
     async fn load_executed<T: HasValues + Send + 'static>(&self, response: T) -> Result<T, Status> {
         self.handle.service.values().load(response).await.map_err(executed_status)
     }
 
-    /// The error of a read that may have compared values from files.
+    /// Converts the rejection of a read to a status. If the read has failed on an unreadable value,
+    /// that is also reported to the service.
     fn rejected(&self, rejection: Rejection) -> Status {
         match rejection {
             Rejection::Unreadable(error) => {
@@ -70,7 +73,8 @@ impl KvService {
         }
     }
 
-    /// The state that a read may be done on, if the caller may do it.
+    /// Returns the state for a serializable or linearizable read, after checking that the caller
+    /// has the permission for `access`.
     async fn state(
         &self,
         is_serializable: bool,
@@ -111,7 +115,7 @@ impl Kv for KvService {
                 responder.range(service.load(selection.into_response()).await?),
             ));
         }
-        // Boxed: there are many small ones at a time, which should not need space for this.
+        // Boxed, so that the futures of the many small ranges need no space for this path.
         Box::pin(service.range_at_length(request, is_serializable, state, responder)).await
     }
 
@@ -222,7 +226,7 @@ impl Kv for KvService {
 }
 
 impl KvService {
-    /// A transaction that only reads does not go through the log.
+    /// Executes a read-only transaction, which does not go through the log.
     async fn read_txn(&self, request: TxnRequest) -> Result<Response<pb::TxnResponse>, Status> {
         tenure_store::check_txn(&request, self.handle.service.limits()).map_err(rejected)?;
         let is_serializable = request.is_serializable();
@@ -243,7 +247,8 @@ impl KvService {
         Box::pin(self.read_txn_at_length(request, state, responder)).await
     }
 
-    /// A large range.
+    /// Serves a range that is too large to run inline: selects and encodes it on the blocking pool,
+    /// and sends it in chunks. Identical concurrent requests share one encoded response.
     async fn range_at_length(
         &self,
         request: RangeRequest,
@@ -280,7 +285,8 @@ impl KvService {
         Ok(LargeResponse::new(&self.handle.service, chunks, response).respond())
     }
 
-    /// A read-only transaction with large comparisons or results.
+    /// Serves a read-only transaction on the blocking pool, because its comparisons or results are
+    /// large, or it reads from disk.
     async fn read_txn_at_length(
         &self,
         request: TxnRequest,
@@ -304,8 +310,10 @@ impl KvService {
         Ok(LargeResponse::new(&self.handle.service, chunks, permit).respond())
     }
 
-    /// Waits for the permits to read much and to send a large response. A queued request holds no
-    /// state: it takes a new one afterwards.
+    /// Acquires the permits to run a large read and to send a large response.
+    ///
+    /// If the request has to wait, it releases `state` and takes a new one afterwards, so that
+    /// queued requests do not keep old states in memory.
     async fn admit_large_read(
         &self,
         is_serializable: bool,
@@ -348,7 +356,8 @@ impl KvService {
     }
 }
 
-/// The result of a read that is small, and needs no disk to select its pairs.
+/// Selects the pairs of a range inline, if the range is small. Returns `None` if it is large, or is
+/// sorted by value, which may need the disk.
 fn select_at_once(state: &Snapshot, request: &RangeRequest) -> Result<Option<Selection>, Status> {
     if request.sort_target == SortTarget::Value {
         Ok(None)
@@ -357,12 +366,12 @@ fn select_at_once(state: &Snapshot, request: &RangeRequest) -> Result<Option<Sel
     }
 }
 
-/// What a range reads.
+/// Returns the access that a range request needs permission for.
 fn access(request: &RangeRequest) -> Access<'_> {
     Access::Range { key: &request.key, range_end: &request.range_end }
 }
 
-/// What a heavy read needs: its permits, and the state to read.
+/// The permits of an admitted large read, and the state to read from.
 struct Admitted {
     read: Permit,
     response: Permit,
@@ -370,7 +379,8 @@ struct Admitted {
     responder: Responder,
 }
 
-/// gRPC's own error, as in etcd, which does not send longer messages either.
+/// Converts an encoding error to a status. An oversized response gets gRPC's own error, as in etcd,
+/// which has the same size limit.
 pub(crate) fn encode_error(error: EncodeError) -> Status {
     match error {
         EncodeError::Unreadable(error) => rejected(error.into()),

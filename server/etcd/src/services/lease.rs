@@ -21,14 +21,14 @@ use crate::grpc::session;
 use crate::handle::Handle;
 use crate::services::lists;
 
-/// How many renewals of one stream may be in flight. The renewals of a client with many leases
-/// share log entries.
+/// Maximum number of renewals in flight on one stream. The renewals of a client with many leases
+/// can then share log entries.
 const MAX_RENEWALS: usize = 4096;
-/// How many responses of a stream may wait to be sent.
+/// Maximum number of responses that are queued for one keep-alive stream.
 const MAX_RESPONSES: usize = 64;
 const MICROS: u64 = 1_000_000;
 
-/// The Lease service.
+/// The handlers of the Lease service.
 #[derive(Clone)]
 pub(crate) struct LeaseService {
     pub(crate) handle: Handle,
@@ -126,7 +126,7 @@ impl Lease for LeaseService {
     }
 }
 
-/// The renewals of one stream, answered in the order of the requests.
+/// The state of one keep-alive stream. Renewals are answered in the order of their requests.
 struct Renewing {
     handle: Handle,
     credentials: Credentials,
@@ -136,7 +136,8 @@ struct Renewing {
 type Responses = mpsc::Sender<Result<pb::LeaseKeepAliveResponse, Status>>;
 
 impl Renewing {
-    /// Until the client has sent its last request and has the response, or until the first error.
+    /// Serves the stream until the client's last request is answered, an error occurs, or the
+    /// client disconnects.
     async fn run(mut self, requests: Streaming<pb::LeaseKeepAliveRequest>, responses: Responses) {
         let mut stopping = self.handle.service.stopping().clone();
         let end = tokio::select! {
@@ -183,8 +184,8 @@ impl Renewing {
         Ok(())
     }
 
-    /// As in etcd, each renewal is authorized on its own: the token may have expired since the
-    /// stream was opened.
+    /// Checks that the caller may renew `lease`. As in etcd, each renewal is authorized on its own:
+    /// the token may have expired since the stream was opened.
     async fn permit(&self, lease: i64) -> Result<(), Status> {
         if !self.handle.service.is_auth_enabled() {
             return Ok(());
@@ -194,7 +195,8 @@ impl Renewing {
     }
 }
 
-/// Waits until there is space for a response. Meanwhile nobody reads the client's requests.
+/// Queues a response, and waits if the queue is full. While it waits, the client's requests are not
+/// read, so the memory that they may take is charged to the client.
 async fn send(responses: &Responses, response: pb::LeaseKeepAliveResponse) -> Result<(), Status> {
     if let Err(TrySendError::Full(response)) = responses.try_send(Ok(response)) {
         let _unread = memory_budget::unread().map_err(to_status)?;
@@ -204,12 +206,12 @@ async fn send(responses: &Responses, response: pb::LeaseKeepAliveResponse) -> Re
     Ok(())
 }
 
-/// Waits for the first of the renewals, and removes it from the queue.
+/// Waits for the outcome of the oldest renewal in flight, and removes that renewal from the queue.
 async fn next(
     in_flight: &mut VecDeque<(i64, oneshot::Receiver<Result<KeptAlive, Failure>>)>,
 ) -> Option<(i64, Result<KeptAlive, Failure>)> {
     let (id, response) = in_flight.front_mut()?;
-    // A member that stops does not answer: it is unknown whether the lease was renewed.
+    // A member that stops drops the sender. Whether the lease was renewed is then unknown.
     let outcome = (*id, response.await.unwrap_or(Err(Failure::TimedOut)));
     in_flight.pop_front();
     Some(outcome)

@@ -1,9 +1,8 @@
-//! Responses that list things of which there may be any number: leases, the keys of a lease, users,
-//! roles.
+//! Responses with lists of unbounded length: leases, the keys of a lease, users and roles.
 //!
-//! A long one would keep a thread from serving others, and a client may ask for a thousand at a
-//! time. So it is made like the response to a large read: on the blocking pool, and when it is the
-//! client's turn.
+//! Building a long list would block a runtime thread, and a client may request a thousand lists at
+//! a time. So a long list is treated like a large read: it waits for permits in a fair queue, and
+//! is built on the blocking pool.
 
 use prost::Message;
 use tenure_api::ApiError;
@@ -17,10 +16,10 @@ use crate::grpc::chunked_body::LargeResponse;
 use crate::handle::Handle;
 use crate::services::kv::encode_error;
 
-/// The cost of an item in addition to its name.
+/// The estimated size of a list item in addition to its name, in bytes.
 const ITEM_BYTES: usize = 32;
 
-/// Whether items with names of these lengths make a long list.
+/// Whether a list of items with names of these lengths is too long to be built inline.
 pub(crate) fn are_long(names: impl Iterator<Item = usize>) -> bool {
     let mut bytes = 0;
     names.into_iter().any(|length| {
@@ -29,7 +28,9 @@ pub(crate) fn are_long(names: impl Iterator<Item = usize>) -> bool {
     })
 }
 
-/// The response that `list` makes of the latest state, if the caller may have it.
+/// Makes a linearizable read, checks the caller's permission for `access`, and responds with the
+/// message that `list` builds. If `is_long` holds for the state, the message is built on the
+/// blocking pool.
 pub(crate) async fn respond<T: Message + Default>(
     handle: &Handle,
     access: Access<'static>,
@@ -41,7 +42,7 @@ pub(crate) async fn respond<T: Message + Default>(
         handle.permit(&latest.state, access)?;
         return Ok(Response::new(list(latest)));
     }
-    // What waits holds no state.
+    // A queued request must not keep an old state in memory.
     let pool = handle.service.pool();
     pool.discard(latest);
     let permit = pool.response_permit().await.map_err(to_status)?;
@@ -50,7 +51,7 @@ pub(crate) async fn respond<T: Message + Default>(
     let caller = handle.clone();
     let chunks = pool.run(move || {
         let _read = read;
-        // This may take as long as the list.
+        // The permission check may take as long as building the list, so it runs here too.
         caller.permit(&latest.state, access)?;
         Chunks::whole(&list(latest)).map_err(encode_error)
     });

@@ -9,7 +9,7 @@ use tonic::{Request, Response, Status};
 use crate::convert::{as_etcd, lock_status};
 use crate::handle::Handle;
 
-/// The Lock service.
+/// The handlers of the Lock service.
 #[derive(Clone)]
 pub(crate) struct LockService {
     pub(crate) handle: Handle,
@@ -29,7 +29,8 @@ impl Lock for LockService {
         Ok(Response::new(pb::LockResponse { header, key: held.claim.key }))
     }
 
-    /// Deletes the key, whatever it is, as etcd does.
+    /// Deletes the key in the request. As in etcd, there is no check that the key belongs to a
+    /// lock.
     async fn unlock(
         &self,
         request: Request<pb::UnlockRequest>,

@@ -1,4 +1,4 @@
-//! The Maintenance service: status, hashes, moving the leader.
+//! The Maintenance service: status, hashes, leadership transfer, alarms, snapshots and downgrades.
 
 use std::time::Duration;
 
@@ -17,16 +17,16 @@ use crate::services::alarms;
 use crate::services::downgrade::downgrade;
 use crate::version::{API_VERSION, storage_version};
 
-/// etcd's text for a member without a leader.
+/// etcd's text in the `errors` of a Status response, if the member has no leader.
 const NO_LEADER: &str = "etcdserver: no leader";
 
-/// The Maintenance service.
+/// The handlers of the Maintenance service.
 #[derive(Clone)]
 pub(crate) struct MaintenanceService {
     pub(crate) handle: Handle,
-    /// After this time a transfer has failed: the leader has cancelled it.
+    /// The timeout for `MoveLeader`. By then the leader has aborted an unfinished transfer.
     pub(crate) transfer_timeout: Duration,
-    /// How much the state may take, for clients; 0 without a limit.
+    /// The storage quota that Status reports, in bytes; 0 if there is no limit.
     pub(crate) quota_bytes: i64,
 }
 
@@ -39,7 +39,7 @@ impl Maintenance for MaintenanceService {
         self.handle.admit_at_learner(&request)?;
         let status = self.handle.status().await?;
         let raft_term = status.replica.raft.hard_state.current_term.0;
-        // A size of zero never occurs with etcd: its etcdctl divides by it.
+        // etcd never reports a size of zero, and etcdctl divides by the size.
         let size_bytes = status.replica.state_bytes.max(1) as i64;
         let mut errors = if status.replica.raft.leader_id.is_none() {
             vec![NO_LEADER.to_owned()]
@@ -49,7 +49,7 @@ impl Maintenance for MaintenanceService {
         errors.extend(
             alarms::active(&status, self.handle.service.no_space()).iter().map(alarms::text),
         );
-        // Other users must not see the names of all keys.
+        // Only root may see the names of arbitrary keys.
         if status.has_lost_values
             && self.handle.service.knows_users()
             && self.handle.of(&request).service.permit_here(Access::Root).await.is_ok()
@@ -72,8 +72,8 @@ impl Maintenance for MaintenanceService {
             raft_term,
             raft_applied_index: status.replica.raft.last_applied.0,
             errors,
-            // As in the member list. (Whether requests are served depends on the configuration in
-            // force.)
+            // Taken from the same configuration as the member list. (Whether requests are served
+            // depends on Raft's active configuration instead.)
             is_learner: !status
                 .replica
                 .configuration
@@ -95,7 +95,7 @@ impl Maintenance for MaintenanceService {
     ) -> Result<Response<pb::HashKvResponse>, Status> {
         self.handle.admit(&request)?;
         let revision = request.get_ref().revision;
-        // A queued request holds no state.
+        // Take the permit first, so that a queued request keeps no old state in memory.
         let pool = self.handle.service.pool();
         let permit = pool.hash_permit().await.map_err(to_status)?;
         let (state, responder) = self.handle.of(&request).state_for_root().await?;
@@ -112,8 +112,8 @@ impl Maintenance for MaintenanceService {
         Ok(Response::new(responder.hash_kv(store_revision, hash)))
     }
 
-    /// etcd hashes its file, for tests only; here the state is hashed, which is equal on all
-    /// members at equal applied indexes.
+    /// Returns a hash of the state, which is equal on all members at the same applied index. etcd
+    /// hashes its database file instead, and offers the call only for tests.
     async fn hash(
         &self,
         request: Request<pb::HashRequest>,
@@ -124,7 +124,7 @@ impl Maintenance for MaintenanceService {
         Ok(Response::new(pb::HashResponse { header, hash: state.state_hash().0 as u32 }))
     }
 
-    /// There is nothing to defragment.
+    /// Succeeds without effect: Tenure has no database file to defragment.
     async fn defragment(
         &self,
         request: Request<pb::DefragmentRequest>,

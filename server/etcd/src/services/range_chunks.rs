@@ -1,7 +1,7 @@
-//! A range in chunks, for a stream: all chunks are of one revision, and are cut as in etcd.
+//! The response to `RangeStream`: the pairs of one range at one revision, split into chunks as etcd
+//! splits them.
 //!
-//! The selected pairs are divided into chunks, and each is built when the previous one is being
-//! sent.
+//! Each chunk is built while the previous chunk is being sent.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -19,25 +19,26 @@ use tonic::codegen::tokio_stream::Stream;
 
 use crate::convert::{ReadValue, Responder, to_status};
 
-/// As etcd: ten keys first, then as many as make a chunk of about the largest request.
+/// The number of keys in the first chunk. As in etcd, the number then adapts, so that a chunk is
+/// about as large as the request size limit.
 const FIRST_CHUNK_KEYS: usize = 10;
-/// An upper limit, however large requests may be.
+/// The upper bound on the target size of a chunk, however high the request size limit is.
 const MAX_CHUNK_BYTES: usize = 2 << 20;
 
-/// The rest of a range.
+/// The unsent remainder of a range, from which the chunks are built.
 pub(crate) struct RangeChunks {
     left: Selection,
     responder: Responder,
     read: ReadValue,
     chunk_keys: usize,
     max_chunk_bytes: usize,
-    /// The mean size of a pair in the last chunk.
+    /// The mean size of a pair in the previous chunk, in bytes.
     pair_bytes: usize,
     is_over: bool,
 }
 
 impl RangeChunks {
-    /// The selected pairs, in chunks.
+    /// Prepares to send `selection` in chunks of about `max_chunk_bytes`.
     pub(crate) fn new(
         selection: Selection,
         responder: Responder,
@@ -55,13 +56,14 @@ impl RangeChunks {
         }
     }
 
-    /// The next chunk. The last one has the header, the count and `more`.
+    /// Builds the next chunk, or returns `None` at the end. Only the last chunk has the header, the
+    /// count and `more`.
     pub(crate) fn next_chunk(&mut self) -> Result<Option<pb::RangeStreamResponse>, Error> {
         if self.is_over {
             return Ok(None);
         }
-        // After many small pairs the count is high, and large values would be loaded by the
-        // thousand.
+        // Limit the bytes too: after many small pairs `chunk_keys` is high, and thousands of large
+        // values could be loaded at once.
         let mut kvs = Vec::new();
         let mut bytes = 0;
         while kvs.len() < self.chunk_keys
@@ -94,7 +96,8 @@ impl RangeChunks {
         }
     }
 
-    /// Sends them, with the permit of the request.
+    /// Starts a task that builds the chunks, and returns them as a stream. With a `permit` they are
+    /// built on the blocking pool; without one, all values must be in memory.
     pub(crate) fn send(self, pool: &Arc<BlockingPool>, permit: Option<Permit>) -> ChunkStream {
         ChunkStream { chunks: response_stream::send(self, pool, permit, MAX_STALL) }
     }
@@ -107,13 +110,13 @@ impl Source for RangeChunks {
         self.next_chunk()
     }
 
-    /// The rest is taken to be like the last chunk.
+    /// Estimates the size of the remaining pairs from the mean size in the previous chunk.
     fn left_bytes(&self) -> usize {
         self.left.pairs.len().saturating_mul(self.pair_bytes)
     }
 }
 
-/// The chunks, as they are built.
+/// The response stream of a `RangeStream` call.
 pub(crate) struct ChunkStream {
     chunks: ResponseStream<pb::RangeStreamResponse>,
 }
@@ -134,7 +137,7 @@ mod tests {
 
     const RESPONDER: Responder = Responder { cluster_id: 1, member_id: 2, raft_term: 3 };
 
-    /// `keys` keys with values of 100 bytes.
+    /// Returns a state with `keys` keys, each with a value of 100 bytes.
     fn state(keys: u64) -> Snapshot {
         let mut store = Store::new();
         for number in 1..=keys {

@@ -1,9 +1,9 @@
-//! Large ranges that many clients ask for at once, as the agents of a fleet do when they start or
-//! reconnect.
+//! Shares the encoded response among identical large ranges that many clients request at once, as
+//! the agents of a fleet do when they start or reconnect.
 //!
-//! The result of a request at one revision never changes. So the second client that sends the same
-//! request encodes all of it, and the others share those bytes. A range that only one client reads
-//! is not affected: it is still encoded as fast as it is read.
+//! The result of a request at one revision never changes. So when a request arrives for the second
+//! time, its response is encoded in full, and later requests reuse those bytes. A range that is
+//! requested only once is not affected: it is still encoded as fast as its client reads it.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -12,25 +12,31 @@ use std::time::Duration;
 use bytes::Bytes;
 use tenure_store::RangeRequest;
 
-/// The longest response that is shared. With [`MAX_RANGES`] it bounds the memory.
+/// Maximum size of a shared response. Together with [`MAX_RANGES`], it bounds the memory of the
+/// cache.
 pub(crate) const MAX_SHARED_BYTES: usize = 4 << 20;
 const MAX_RANGES: usize = 4;
-/// A request with longer keys is not remembered.
+/// Maximum combined length of `key` and `range_end` in a request that is remembered.
 const MAX_KEY_BYTES: usize = 4 << 10;
-/// How long a request is remembered. A lone client must not leave memory behind.
+/// The time for which a request is remembered. Entries expire so that an idle cache holds no
+/// memory.
 const LIFETIME: Duration = Duration::from_secs(2);
 
-/// A response without its header, once it is encoded; none if it cannot be shared.
+/// A slot for an encoded response without its header. It is set to `None` if the response cannot be
+/// shared.
 pub(crate) type Shared = Arc<OnceLock<Option<Bytes>>>;
 
-/// The latest large ranges, each with the revision that it has read.
+/// A cache of the most recent large range requests, each with its revision resolved, and with a
+/// slot for its response.
 #[derive(Clone, Default)]
 pub(crate) struct SharedRanges(Arc<Mutex<VecDeque<(RangeRequest, Shared)>>>);
 
 impl SharedRanges {
-    /// The place for the response to a request on a state at `revision`, if another client has just
-    /// sent the same one. The caller must have checked the permission for it, and that the state
-    /// has not compacted what it reads.
+    /// Returns the slot for the response to `request`, if an identical request has recently read
+    /// the same revision. Otherwise remembers the request, and returns `None`.
+    ///
+    /// `revision` is the current revision of the state. The caller must have checked the client's
+    /// permission, and that the requested revision is not compacted.
     pub(crate) fn find(&self, request: &RangeRequest, revision: i64) -> Option<Shared> {
         let revision = if request.revision > 0 { request.revision } else { revision };
         let wanted = RangeRequest { revision, ..request.clone() };
@@ -41,7 +47,7 @@ impl SharedRanges {
         if wanted.key.len() + wanted.range_end.len() > MAX_KEY_BYTES {
             return None;
         }
-        // Copies: as parts of the message they would keep all of it in memory.
+        // The keys are copied: as slices they would keep the whole request message in memory.
         let [key, range_end] =
             [&wanted.key, &wanted.range_end].map(|key| Bytes::copy_from_slice(key));
         let this = self.clone();

@@ -1,8 +1,8 @@
-//! The bytes of a watch response.
+//! Encodes watch responses.
 //!
-//! Events are encoded from where they are in memory, and a large response chunk by chunk, so that
-//! it takes little memory however many clients receive it. On the wire nothing differs from a
-//! message that prost has encoded whole.
+//! Events are encoded directly from the store's memory, and a large response is encoded chunk by
+//! chunk, so that it takes little memory however many clients receive it. The bytes on the wire
+//! equal those that prost would produce.
 
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
@@ -14,16 +14,16 @@ use crate::convert::key_value;
 use crate::convert::{Responder, user_error};
 use crate::grpc::unary::put_prefix;
 
-/// The number of the field `events` in a response, and those of the fields of an event.
+// Protobuf field numbers: `events` of `WatchResponse`, and the fields of `Event`.
 const EVENTS: u32 = 11;
 const TYPE: u32 = 1;
 const KV: u32 = 2;
 const PREV_KV: u32 = 3;
-/// The approximate size of a chunk.
+/// The approximate size of a chunk of encoded events.
 pub(super) const CHUNK_BYTES: usize = 64 << 10;
 
-/// Appends gRPC's prefix and a response, except for the events that it returns: they are many, or
-/// their values must be loaded.
+/// Appends gRPC's prefix and a response to `out`. If the events exceed one chunk, or have values on
+/// disk, they are left out and returned, and the caller must append them.
 pub(super) fn begin(
     responder: Responder,
     response: WatchResponse,
@@ -54,7 +54,7 @@ fn event_len(event: EventRef<'_>) -> usize {
         + event.prev_kv.map_or(0, |kv| key_value::encoded_len(PREV_KV, kv))
 }
 
-/// Appends events whose values are loaded.
+/// Appends events to `out`. Their values must be in memory.
 pub(super) fn put_events(events: &Events, out: &mut Vec<u8>) {
     for event in events.iter_borrowed() {
         encode_key(EVENTS, WireType::LengthDelimited, out);
@@ -70,7 +70,7 @@ pub(super) fn put_events(events: &Events, out: &mut Vec<u8>) {
     }
 }
 
-/// The response in etcd's form, without its events.
+/// Converts a response to its protobuf message, without the events.
 fn head(responder: Responder, response: &WatchResponse) -> pb::WatchResponse {
     let WatchResponse { revision, watch_id, body } = response;
     // etcd omits the revision if the requested one was compacted.
@@ -94,7 +94,7 @@ fn head(responder: Responder, response: &WatchResponse) -> pb::WatchResponse {
     }
 }
 
-/// etcd's text, which clients compare.
+/// Returns etcd's `cancel_reason` for a rejected watch. Clients match on the exact text.
 fn reason(why: WatchRefusal) -> String {
     let text = match why {
         WatchRefusal::DuplicateId => "mvcc: duplicate watch ID provided on the WatchStream",

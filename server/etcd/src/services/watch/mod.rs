@@ -26,8 +26,8 @@ use crate::auth::Credentials;
 use crate::grpc::compat;
 use crate::handle::Handle;
 
-/// The Watch service. It encodes its responses itself, since the library would encode each as a
-/// whole.
+/// The server of the Watch service. It encodes its responses itself, since tonic would encode each
+/// response as a whole.
 #[derive(Clone)]
 pub(crate) struct WatchServer {
     handle: Handle,
@@ -68,7 +68,8 @@ impl WatchServer {
         is_compressed: bool,
     ) -> Result<WatchStream, Status> {
         self.handle.admit(&request)?;
-        // A watch from now on would otherwise get old events when this member catches up.
+        // Fail unless this member has caught up since its start. Otherwise a watch from the current
+        // revision would receive old events while the member catches up.
         self.handle.state().await?;
         let (stream, responses) = self.handle.service.watches().open();
         let credentials = Credentials::of(&request);
@@ -78,7 +79,8 @@ impl WatchServer {
     }
 }
 
-/// Forwards a client's requests. The end of the requests does not end the stream.
+/// Reads a client's watch requests, and forwards them to its stream in the watch dispatcher. The
+/// response stream stays open when the requests end.
 async fn read(
     mut requests: Streaming<pb::WatchRequest>,
     mut stream: Requests,
@@ -99,7 +101,7 @@ async fn read(
                 }
                 Some(RequestUnion::CancelRequest(cancel)) => stream.cancel(cancel.watch_id),
                 Some(RequestUnion::ProgressRequest(_)) => stream.request_progress(),
-                // As etcd.
+                // As in etcd, an empty request is ignored.
                 None => {}
             }
         }
@@ -109,8 +111,11 @@ async fn read(
     }
 }
 
-/// Why the client may not have a watch. As in etcd, that is checked when the watch is created, and
-/// an invalid start first.
+/// Returns the reason for which the caller may not create a watch, or `None` if there is no such
+/// reason.
+///
+/// As in etcd, the permission is checked only when the watch is created, and a negative start
+/// revision is reported in preference to a denial.
 async fn denial(
     service: &Service,
     credentials: &Credentials,
@@ -126,7 +131,7 @@ async fn denial(
         service => service?,
     };
     let (state, _) = service.state().await?;
-    // For watches an empty key is the first of all.
+    // In a watch, an empty key stands for the lowest key.
     let key: &[u8] = if request.key.is_empty() { &[0] } else { &request.key };
     match state.permit(service.caller(), Access::Range { key, range_end: &request.range_end }) {
         Err(Rejection::User(why)) => Ok(Some(why)),
@@ -141,7 +146,7 @@ fn parse(request: &pb::WatchCreateRequest) -> WatchRequest {
             no_put: leaves_out(FilterType::Noput),
             no_delete: leaves_out(FilterType::Nodelete),
         },
-        // Copies: as parts of the message they would keep all of it in memory.
+        // The keys are copied: as slices they would keep the whole request message in memory.
         key: Bytes::copy_from_slice(&request.key),
         range_end: Bytes::copy_from_slice(&request.range_end),
         start_revision: request.start_revision,

@@ -1,4 +1,4 @@
-//! One client's watch stream: the body of its response.
+//! The response body of a watch stream.
 
 use std::io::Write;
 use std::pin::Pin;
@@ -22,7 +22,7 @@ use crate::grpc::request_body::PREFIX_BYTES;
 use crate::grpc::unary::put_prefix;
 use crate::handle::Handle;
 
-/// The responses of a client's stream, as they are sent.
+/// The HTTP body of one Watch call, which encodes the responses as the client reads them.
 pub(super) struct WatchStream {
     responses: Responses,
     handle: Handle,
@@ -32,12 +32,13 @@ pub(super) struct WatchStream {
     next: Next,
 }
 
-/// What is sent next.
+/// The state of a watch stream: the item that it sends next.
 enum Next {
     Response,
-    /// The rest of a large response, which counts as memory of the client until then.
+    /// The remaining events of a large response, with the reservation that charges them to the
+    /// client until they are encoded.
     Chunk(Events, Option<Reservation>),
-    /// A chunk whose values are being read, and what follows it.
+    /// A chunk whose values are being read from disk, and the state that follows it.
     Loading(Pin<Box<dyn Future<Output = Result<Events, Error>> + Send>>, Box<Next>),
     Trailers(Status),
     Nothing,
@@ -56,8 +57,8 @@ impl WatchStream {
     fn begin(&self, Outgoing { response, reserved }: Outgoing, out: &mut Vec<u8>) -> Next {
         let start = out.len();
         if let Some(rest) = codec::begin(self.handle.responder_now(), response, out) {
-            // A compressed message would have to be complete before its length is known. The flag
-            // is per message.
+            // A chunked message is sent uncompressed, since its compressed length is not known in
+            // advance. The compression flag is per message, so the client accepts that.
             return Next::Chunk(rest, reserved);
         }
         if self.is_compressed {
@@ -72,7 +73,8 @@ impl WatchStream {
         Next::Response
     }
 
-    /// Appends the first of these events, or begins to load them.
+    /// Appends the first chunk of `events` to `out`, or starts to load its values from disk.
+    /// Returns the next state.
     fn next_chunk(
         &self,
         mut events: Events,
