@@ -1,6 +1,6 @@
 //! A replicated counter. Run `cargo run -p tenure-runtime --example counter a` in one terminal, and
 //! the same with `b` and `c` in two others. Type a number to add it, or an empty line to read the
-//! sum. Kill any of them, and start it again.
+//! sum. Kill any of the processes, and start it again.
 
 use serde::{Deserialize, Serialize};
 use tenure_runtime::{Context, Member, Options, StateMachine};

@@ -1,12 +1,14 @@
 //! Backups: a member's checkpoint as one stream, from which a new cluster can be restored.
 //!
 //! ```text
-//! backup = "TENUREBK" version:4 header-frame data-frame… empty-frame        numbers are little endian
-//! frame  = length:4 checksum:4 payload                                      CRC32C of all lengths and payloads so far
+//! backup = "TENUREBK" version:4 header-frame data-frame… empty-frame
+//! frame  = length:4 checksum:4 payload
 //! header = id:8 index:8 term:8 time:8 name-of-the-state-machine
 //! ```
 //!
-//! The data is the checkpoint as it is sent to a follower that has nothing.
+//! Numbers are little endian. A frame's checksum is the CRC32C of all lengths and payloads up to
+//! and including its own. The data frames contain the checkpoint in the form in which it is sent to
+//! a follower without any state.
 
 use std::io;
 use std::sync::Arc;
@@ -27,50 +29,52 @@ use crate::options::Options;
 
 const PREFIX: &[u8; 12] = b"TENUREBK\x01\0\0\0";
 
-/// What a backup contains.
+/// The metadata of a backup.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct BackupInfo {
-    /// Drawn at random for each backup. Members that were restored from backups with different ids
-    /// refuse each other.
+    /// A random id of the backup. Members that were restored from backups with different ids reject
+    /// each other's connections.
     pub id: u64,
-    /// The last entry that it includes.
+    /// The index of the last entry that the backup includes.
     pub index: Index,
-    /// The term of that entry.
+    /// The term of the last entry that the backup includes.
     pub term: u64,
-    /// The cluster's clock at that entry.
+    /// The cluster time of the last entry that the backup includes.
     pub time: ClusterTime,
     /// The [name](StateMachine::name) of the state machine.
     pub state_machine: String,
 }
 
-/// Why a backup failed. The partial output cannot be restored.
+/// An error from [`Member::backup`]. The partial output of a failed backup cannot be restored.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BackupError {
     /// There is no quorum, or the member has stopped.
     #[error(transparent)]
     Failed(#[from] Failure),
-    /// The member's snapshot cannot be read, or lacks damaged data. The member's log says why.
+    /// The member's snapshot is unreadable, or is incomplete because some of its data is corrupt.
+    /// The member logs the cause.
     #[error("the member's snapshot is damaged or incomplete: try again, or on another member")]
     Unreadable,
-    /// The writer has failed.
+    /// Writing to the output failed.
     #[error(transparent)]
     Write(#[from] io::Error),
 }
 
 impl<M: StateMachine> Member<M> {
-    /// Writes a consistent, checksummed backup to `out`, and flushes it. It contains every command
-    /// whose proposal completed before this call, and the sessions. [`restore`] makes a new cluster
-    /// from it.
+    /// Writes a consistent, checksummed backup to `out`, and flushes `out`. The backup contains the
+    /// sessions, and the effect of every command whose proposal completed before this call.
+    /// [`restore`] creates a new cluster from it.
     ///
-    /// The member takes a snapshot as it regularly does, and streams that from its disk, a mebibyte
-    /// at a time: a slow writer delays nothing else. Backups on one member run one after the other.
-    /// To make a file durable, sync it afterwards.
+    /// The member takes an ordinary snapshot, and streams it from disk one mebibyte at a time, so a
+    /// slow writer does not delay other requests. Concurrent backups on one member run one after
+    /// the other. If `out` is a file, sync it afterwards to make it durable.
     ///
     /// ```
+    /// # use std::error::Error;
     /// # use tenure_runtime::{Member, StateMachine};
-    /// # async fn save(member: Member<impl StateMachine>) -> Result<(), Box<dyn std::error::Error>> {
+    /// # async fn save(member: Member<impl StateMachine>) -> Result<(), Box<dyn Error>> {
     /// let mut file = tokio::fs::File::create("queue.backup").await?;
     /// let info = member.backup(&mut file).await?;
     /// file.sync_all().await?;
@@ -105,8 +109,9 @@ impl<M: StateMachine> Member<M> {
         Ok(info)
     }
 
-    /// Begins to read a checkpoint with every command whose proposal completed before this call.
-    /// There is one reader at a time.
+    /// Returns a reader for a checkpoint that includes every command whose proposal completed
+    /// before this call. Only one reader can exist at a time, so this call waits until the previous
+    /// reader is dropped.
     #[doc(hidden)]
     pub async fn read_checkpoint(&self) -> Result<CheckpointReader<'_, M>, Failure> {
         let turn = self.shared.backup_turn.lock().await;
@@ -114,23 +119,25 @@ impl<M: StateMachine> Member<M> {
         Ok(CheckpointReader { member: self, min_index, offset: 0, hold: Arc::new(()), _turn: turn })
     }
 
-    /// Reads applied entries from `first` on, up to about 1 MiB. The result may be empty. Returns
-    /// `None` if they were compacted.
+    /// Reads applied log entries from `first` up to at most `last`, limited to about 1 MiB. The
+    /// result may be empty. Returns `None` if the entry at `first` has been compacted.
     #[doc(hidden)]
     pub async fn read_log(&self, first: Index, last: Index) -> Result<Option<Vec<Entry>>, Failure> {
         self.request(|reply| Request::Entries(Box::new(EntriesRequest { first, last, reply })))
             .await
     }
 
-    /// See [`Replica::on_archived`](tenure_replica::Replica::on_archived).
+    /// Reports the progress of the continuous backup to the replica: see
+    /// [`Replica::on_archived`](tenure_replica::Replica::on_archived).
     #[doc(hidden)]
     pub async fn report_archived(&self, archived: Archived) {
-        // A member that has stopped keeps nothing.
+        // Sending fails only if the member has stopped, and then the report does not matter.
         let _ = self.shared.requests.send(Request::Archived(archived)).await;
     }
 }
 
-/// Reads a checkpoint in chunks. The checkpoint is retained until the reader is dropped.
+/// A reader that returns a checkpoint in chunks. The checkpoint is retained until the reader is
+/// dropped.
 #[doc(hidden)]
 pub struct CheckpointReader<'a, M: StateMachine> {
     member: &'a Member<M>,
@@ -154,20 +161,23 @@ impl<M: StateMachine> CheckpointReader<'_, M> {
     }
 }
 
-/// Makes the data directory of one member of a new cluster from a [backup](Member::backup). Restore
-/// the same backup on every member in [`Options::initial_cluster`](field@Options::initial_cluster),
-/// and then start them as usual. `machine` is in its initial state.
+/// Creates the data directory of one member of a new cluster from a [backup](Member::backup).
+/// Restore the same backup on every member in
+/// [`Options::initial_cluster`](field@Options::initial_cluster), and then start the members as
+/// usual. `machine` must be in its initial state.
 ///
-/// The cluster's clock continues at the backup's time. Indexes continue at least 2³² above the
-/// backup's, so that the ids that the old cluster issued after the backup are not issued again.
-/// Terms begin at a value that is taken from the wall clock, so fencing tokens also rise when one
-/// backup is restored twice. The cluster has the backup's feature level, which then rises as in an
-/// upgrade.
+/// Cluster time continues from the backup's time. Indexes continue at least 2³² above the backup's,
+/// so that the ids that the old cluster issued after the backup are not issued again. The first
+/// term is derived from the wall clock, so fencing tokens increase even if one backup is restored
+/// twice. The cluster starts at the backup's feature level, which then rises as in an upgrade.
+///
 ///
 /// ```
+/// # use std::error::Error;
 /// # use tenure_runtime::{Member, Options, StateMachine};
-/// # async fn recover<M: StateMachine + Default>(options: Options) -> Result<(), Box<dyn std::error::Error>> {
-/// tenure_runtime::restore(&options, M::default(), tokio::fs::File::open("queue.backup").await?).await?;
+/// # async fn recover<M: StateMachine + Default>(options: Options) -> Result<(), Box<dyn Error>> {
+/// let backup = tokio::fs::File::open("queue.backup").await?;
+/// tenure_runtime::restore(&options, M::default(), backup).await?;
 /// let member = Member::start(options, M::default()).await?;
 /// # Ok(())
 /// # }
@@ -175,9 +185,10 @@ impl<M: StateMachine> CheckpointReader<'_, M> {
 ///
 /// # Errors
 ///
-/// [`StartError::Backup`] if the backup is damaged, incomplete or of another state machine;
-/// [`StartError::NotEmpty`] if a member has its data in the directory; and the errors of a start.
-/// The member cannot be started then, and the restore can be repeated.
+/// Returns [`StartError::Backup`] if the backup is corrupt or incomplete, or belongs to another
+/// state machine, and [`StartError::NotEmpty`] if the directory already holds a member's data. The
+/// errors of [`Member::start`] can occur too. A partly restored member cannot be started, but the
+/// restore can be repeated.
 pub async fn restore<M: StateMachine>(
     options: &Options,
     machine: M,
@@ -199,7 +210,7 @@ pub async fn restore<M: StateMachine>(
         loop {
             let chunk = frames.read(&mut backup).await?;
             let is_last = chunk.is_empty();
-            // If the receiver is gone, it has an error to report.
+            // If the receiver was dropped, `write` has failed, and returns the error.
             if chunks.send(chunk).await.is_err() || is_last {
                 return Ok(());
             }
@@ -212,6 +223,8 @@ pub async fn restore<M: StateMachine>(
     read.map_err(StartError::Backup).and(written).map(|()| info)
 }
 
+/// Writes the restored data directory from the backup's data frames. An empty chunk marks the end
+/// of the backup.
 async fn write<M: StateMachine>(
     options: Options,
     machine: M,
@@ -244,7 +257,7 @@ impl BackupInfo {
 
     fn decode(mut input: &[u8]) -> Option<BackupInfo> {
         let id = input.try_get_u64_le().ok()?;
-        // The new cluster counts on from these.
+        // The new cluster continues from these values, so they must leave room for growth.
         let mut number = || input.try_get_u64_le().ok().filter(|&number| number < 1 << 62);
         let index = Index(number()?);
         let term = number()?;
@@ -259,11 +272,12 @@ impl BackupInfo {
     }
 }
 
-/// The checksum of the frames so far.
+/// A reader or writer of backup frames. The field is the running checksum of the frames so far.
 #[derive(Default)]
 struct Frames(u32);
 
 impl Frames {
+    /// Adds a frame to the running checksum, and returns the frame's length and checksum, encoded.
     fn head(&mut self, payload: &[u8]) -> [u8; 8] {
         let length = payload.len() as u32;
         self.0 =

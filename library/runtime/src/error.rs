@@ -1,4 +1,5 @@
-//! Why a proposal failed, and why a member did not start or had to stop.
+//! The errors of proposals, leadership transfers, options and startup, and the reasons why a
+//! running member stops.
 
 use std::io;
 use std::path::PathBuf;
@@ -10,7 +11,7 @@ use tenure_replica::identity::IdentityFault;
 use tenure_replica::{Failure, IdentityError, RecoveryError};
 use tenure_wal::WalError;
 
-/// Why a proposal failed, or has an unknown outcome.
+/// An error from a proposal. The variant says whether the command may have been applied.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ProposeError {
     /// The command was not applied, and never will be. It is safe to propose it again.
@@ -20,9 +21,9 @@ pub enum ProposeError {
     /// feature level rises.
     #[error("not executed: {failure}: {reason}")]
     Rejected {
-        /// [`Failure::Unsupported`] or [`Failure::Undecodable`].
+        /// The kind of rejection: [`Failure::Unsupported`] or [`Failure::Undecodable`].
         failure: Failure,
-        /// The details, with the path of the field or variant.
+        /// A description of the problem, with the path of the offending field or variant.
         reason: String,
     },
     /// The command may have been applied, or may be applied later. Proposing it again may apply it
@@ -32,7 +33,7 @@ pub enum ProposeError {
 }
 
 impl ProposeError {
-    /// The cause, without its details.
+    /// Returns the underlying [`Failure`], without the `reason` of a rejection.
     pub fn failure(&self) -> Failure {
         match *self {
             Self::NotExecuted(failure)
@@ -52,7 +53,7 @@ impl From<Failure> for ProposeError {
     }
 }
 
-/// Why a transfer of leadership has not begun.
+/// The reason why a leadership transfer did not start.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum TransferFailure {
     /// This member is not the leader, or the target is not a voter.
@@ -63,65 +64,65 @@ pub enum TransferFailure {
     Failed(#[from] Failure),
 }
 
-/// Invalid options.
+/// An error in the [`Options`](crate::Options) of a member.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OptionsError {
-    /// The member is not in the list of members.
+    /// The member's name is not in `Options::initial_cluster`.
     #[error(
         "couldn't find local name {name:?} in the initial cluster configuration ({known}): check Options::name and \
          Options::initial_cluster"
     )]
     NameNotInCluster {
-        /// The name.
+        /// The value of `Options::name`.
         name: String,
-        /// The names in the list.
+        /// The names in `Options::initial_cluster`, separated by commas.
         known: String,
     },
-    /// The other members would look for this one at an address that it does not advertise.
+    /// The member's URLs in `Options::initial_cluster` differ from the URLs that it advertises.
     #[error(
         "Options::initial_cluster has {name}={in_cluster} but missing from Options::initial_advertise_peer_urls={advertised}"
     )]
     PeerUrlsDiffer {
-        /// The name.
+        /// The member's name.
         name: String,
-        /// Its URLs in `Options::initial_cluster`.
+        /// The member's URLs in `Options::initial_cluster`.
         in_cluster: String,
-        /// Its URLs in `Options::initial_advertise_peer_urls`.
+        /// The member's URLs in `Options::initial_advertise_peer_urls`.
         advertised: String,
     },
-    /// Two members have the same address.
+    /// A peer URL appears twice in `Options::initial_cluster`.
     #[error("Options::initial_cluster names {url} twice: every member needs a peer URL of its own")]
     DuplicateUrl {
-        /// The address.
+        /// The duplicate URL.
         url: String,
     },
-    /// The initial cluster cannot be parsed.
+    /// `Options::initial_cluster` cannot be parsed.
     #[error("Options::initial_cluster: {0}")]
     InitialCluster(String),
-    /// A value is out of its range.
+    /// A setting is out of range, or conflicts with another setting. The text states the rule.
     #[error("{0}")]
     Invalid(&'static str),
 }
 
-/// Why a member did not start.
+/// An error that prevents a member from being started or restored.
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// Invalid options.
+    /// The options are invalid.
     #[error(transparent)]
     Options(#[from] OptionsError),
-    /// A certificate or a key cannot be used.
+    /// A TLS certificate or key cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// An address cannot be bound.
+    /// A peer listener cannot be bound.
     #[error(
         "cannot listen for peers at {url}: {source}. Options::listen_peer_urls sets another address"
     )]
     Listen {
-        /// The address.
+        /// The URL that could not be bound.
         url: String,
-        /// The system's error.
+        /// The underlying I/O error.
         r#source: io::Error,
     },
     /// The data directory belongs to another state machine.
@@ -131,18 +132,18 @@ pub enum StartError {
     OtherStateMachine {
         /// The data directory.
         data_dir: PathBuf,
-        /// The name in it.
+        /// The state machine name that is recorded in the data directory.
         found: String,
-        /// [`StateMachine::name`](crate::StateMachine::name).
+        /// The [`StateMachine::name`](crate::StateMachine::name) of this program.
         own: String,
     },
-    /// A backup cannot be read, is damaged, or is of another state machine.
+    /// A backup is unreadable or corrupt, or belongs to another state machine.
     #[error("cannot restore the backup: {0}")]
     Backup(io::Error),
-    /// The directory for a restored member is in use.
+    /// The target directory of a restore already contains a member's data.
     #[error("{data_dir} is not empty: a snapshot is restored into a new directory")]
     NotEmpty {
-        /// The data directory.
+        /// The directory that is not empty: the data directory, or the log directory.
         data_dir: PathBuf,
     },
     /// A restore into the directory was started, but did not finish.
@@ -153,7 +154,7 @@ pub enum StartError {
         /// The data directory.
         data_dir: PathBuf,
     },
-    /// The data directory belongs to another member.
+    /// The member record in the data directory is missing or invalid, or cannot be read or written.
     #[error(transparent)]
     Identity(#[from] IdentityError),
     /// The data directory cannot be opened.
@@ -162,36 +163,37 @@ pub enum StartError {
     /// The log cannot be opened.
     #[error(transparent)]
     Log(#[from] WalError),
-    /// The data cannot be recovered.
+    /// The state cannot be recovered from the checkpoint and the log.
     #[error(transparent)]
     Recovery(#[from] RecoveryError),
     /// A file of the data directory cannot be read or written.
     #[error("cannot {op} {path}: {source}")]
     File {
-        /// The operation.
+        /// The operation that failed.
         op: &'static str,
-        /// The file.
+        /// The path of the file or directory.
         path: PathBuf,
-        /// The system's error.
+        /// The underlying I/O error.
         r#source: io::Error,
     },
     /// An operating system resource, such as a thread, is unavailable.
     #[error("{what}: {source}")]
     Io {
-        /// The operation.
+        /// A description of the failure.
         what: &'static str,
-        /// The system's error.
+        /// The underlying I/O error.
         r#source: io::Error,
     },
-    /// The disk is full, and no reserve is left to release.
+    /// The disk is full, and there is no reserved space left to release.
     #[error(
         "not enough disk space to start ({why}): free a megabyte on the volume of Options::data_dir"
     )]
     DiskFull {
-        /// The operation, and the system's error.
+        /// The message of the error that the full disk caused.
         why: String,
     },
-    /// The cluster that is to be joined does not know this member, or cannot be asked.
+    /// The member cannot join: the cluster is unreachable, does not list the member, or reports
+    /// that it has been started before.
     #[error("{0}")]
     Join(String),
     /// A new cluster cannot be forced, because other members may still be running.
@@ -200,13 +202,13 @@ pub enum StartError {
          A member that is not to be part of the new cluster must be stopped first, and its data directory emptied"
     )]
     OthersRun {
-        /// Their names and addresses.
+        /// The names and addresses of the members that may be running, each with the evidence.
         members: String,
     },
     /// An earlier start found that the data directory is no longer valid for its member.
     #[error("{fault}. (An earlier start on {data_dir} detected this.)")]
     Refused {
-        /// The fault that was found.
+        /// The fault that the earlier start detected.
         fault: IdentityFault,
         /// The data directory.
         data_dir: PathBuf,
@@ -220,14 +222,14 @@ pub enum StartError {
     OtherMember {
         /// The data directory.
         data_dir: PathBuf,
-        /// The name and the id of its member.
+        /// The name and id of the member that owns the data directory.
         owner: String,
         /// The name and the id of the member that the options describe.
         named: String,
     },
 }
 
-/// Why a running member had to stop.
+/// The reason why a running member had to stop.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StopError {
@@ -240,16 +242,18 @@ pub enum StopError {
         /// The data directory.
         data_dir: PathBuf,
     },
-    /// A peer has shown that the data directory is no longer valid for this member. It cannot be
-    /// started again.
+    /// A peer has shown that the data directory is no longer valid for this member. The member
+    /// cannot be restarted on that directory.
     #[error(transparent)]
     Refused(IdentityFault),
-    /// The disk, the state machine or another essential part has failed. The text says what to do.
+    /// The disk, the state machine or another essential component has failed. The message tells the
+    /// operator what to do.
     #[error("{0}")]
     Failed(String),
 }
 
-// A `main` that returns an error prints it with `Debug`, and the messages say what to do.
+// `Debug` prints the message, because a `main` that returns an error prints it with `Debug`, and
+// the message tells the operator what to do.
 impl std::fmt::Debug for StartError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         std::fmt::Display::fmt(self, f)

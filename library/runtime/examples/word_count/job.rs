@@ -1,7 +1,8 @@
 //! The replicated state of the master: the jobs, and the progress of their tasks.
 //!
-//! As in the MapReduce paper (Dean and Ghemawat, 2004), the master knows only where the data is.
-//! Each attempt at a task writes files of its own, and the master chooses the attempt that counts.
+//! As in the MapReduce paper (Dean and Ghemawat, 2004), the master stores only the location of the
+//! data. Each attempt at a task writes its own files, and the master chooses the attempt whose
+//! files are used.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,28 +13,30 @@ use tenure_runtime::{ClusterTime, Context, StateMachine};
 
 /// The number of reduce tasks of a job.
 pub(crate) const PARTITIONS: usize = 4;
-/// A job fails when one of its tasks has failed or timed out this often.
+/// Maximum attempts at one task. The job fails when the last attempt fails or times out.
 const MAX_ATTEMPTS: u32 = 5;
-/// The time for the first attempt. Each further one gets four times more, for long tasks.
+/// The timeout of a task's first attempt. It quadruples with each retry, so that long tasks can
+/// finish.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A job is identified by its directory, which all workers share.
+/// The id of a job: the path of its directory, which all workers share.
 pub(crate) type JobId = PathBuf;
-/// The log index at which a task was assigned.
+/// The id of an attempt: the index of the log entry that assigned the task.
 pub(crate) type AttemptId = u64;
 
-/// Every request may be repeated, so a client that gets no response just asks another master.
+/// A request to the master. Every request is safe to repeat, so a client that gets no response
+/// retries on another master.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Request {
     /// Adds a job with a map task for each input file.
     Submit(JobId, Vec<PathBuf>),
-    /// Asks for a task.
+    /// Requests a task for a worker.
     Assign,
-    /// Reports the end of an attempt.
+    /// Reports that an attempt has succeeded or failed.
     Report(Attempt, Result<(), String>),
-    /// Asks for the result of a job.
+    /// Requests the result of a job.
     Status(JobId),
-    /// Forgets a job.
+    /// Deletes a job.
     Remove(JobId),
 }
 
@@ -41,9 +44,10 @@ pub(crate) enum Request {
 pub(crate) enum Response {
     Ok,
     Task(Attempt, Work),
-    /// No task is free, or the job is still running.
+    /// The client must poll again: no task is available, or the job is still running.
     Wait,
-    /// The reduce attempt that has the output of each partition, or the reason for the failure.
+    /// The result of a job: for each partition, the reduce attempt that wrote its output; or the
+    /// reason why the job failed.
     Finished(Result<Vec<AttemptId>, String>),
 }
 
@@ -51,7 +55,7 @@ pub(crate) enum Response {
 pub(crate) struct Attempt {
     pub(crate) job: JobId,
     pub(crate) id: AttemptId,
-    /// The position in [`Job::tasks`].
+    /// The task's position in [`Job::tasks`].
     task: usize,
 }
 
@@ -69,7 +73,7 @@ pub(crate) struct Master {
 #[derive(Serialize, Deserialize)]
 struct Job {
     inputs: Vec<PathBuf>,
-    /// A map task for each input, and then a reduce task for each partition.
+    /// The job's tasks: a map task for each input, followed by a reduce task for each partition.
     tasks: Vec<Task>,
     failure: Option<String>,
 }
@@ -80,7 +84,7 @@ struct Task {
     latest: Option<AttemptId>,
     /// The time from which the task may be assigned again.
     deadline: ClusterTime,
-    /// The first attempt that has succeeded.
+    /// The first successful attempt, whose files are the task's output.
     output: Option<AttemptId>,
 }
 
@@ -136,7 +140,8 @@ impl Job {
         if self.failure.is_some() {
             return None;
         }
-        // The time of the log entry is the same on all masters. Their own clocks are not.
+        // Deadlines use the time of the log entry, which is the same on all masters, unlike their
+        // local clocks.
         let is_free = |task: &Task| task.output.is_none() && task.deadline <= context.time;
         let position = self.tasks.iter().position(is_free)?;
         let work = match position.checked_sub(self.inputs.len()) {
@@ -157,7 +162,8 @@ impl Job {
         Some(Response::Task(attempt, work))
     }
 
-    /// A task may run twice, and a report may arrive twice. Only the first success counts.
+    /// Records the result of an attempt. A task may run twice, and a report may arrive twice, so
+    /// only the first success counts.
     fn on_report(&mut self, attempt: &Attempt, result: &Result<(), String>, now: ClusterTime) {
         let Some(task @ Task { output: None, .. }) = self.tasks.get_mut(attempt.task) else {
             return;
@@ -171,7 +177,7 @@ impl Job {
     }
 }
 
-/// The successful attempt of each task, once all have one.
+/// Returns the successful attempt of each task, or `None` if a task has not succeeded yet.
 fn outputs(tasks: &[Task]) -> Option<Vec<AttemptId>> {
     tasks.iter().map(|task| task.output).collect()
 }

@@ -1,6 +1,6 @@
 //! MapReduce with a fault-tolerant master: map tasks count the words in files, and reduce tasks add
-//! the counts up. Any worker and any minority of the masters may be killed, and every file still
-//! counts exactly once. An input that cannot be read fails its own job only.
+//! up the counts. Any worker and any minority of the masters may be killed, and every file is still
+//! counted exactly once. An unreadable input fails only its own job.
 //!
 //! The workers need access to the inputs, and to the directory in which `submit` runs.
 //!
@@ -66,15 +66,15 @@ async fn master(name: &str, cluster: &str, address: &str) -> Result<()> {
     }
 }
 
-/// Every master serves every request. After an error it closes the connection, and the client tries
-/// another one.
+/// Serves the one request of a connection. Any master can serve any request. After an error the
+/// connection is closed, and the client tries another master.
 async fn serve(member: Member<Master>, mut stream: TcpStream) -> Result<()> {
     let mut line = String::new();
     BufReader::new((&mut stream).take(MAX_REQUEST_BYTES)).read_line(&mut line).await?;
     let response = match serde_json::from_str(&line)? {
         Request::Status(job) => member.read(move |master| master.status(&job)).await?,
         request => match member.propose(request).await {
-            // No other master would take this job either.
+            // Every master has the same size limit, so the client must not retry.
             Err(ProposeError::NotExecuted(Failure::TooLarge)) => {
                 Response::Finished(Err("too many inputs".to_owned()))
             }
@@ -119,7 +119,7 @@ fn submit(masters: &str, files: &[String]) -> Result<()> {
     Ok(counts.iter().try_for_each(|(word, count)| writeln!(out, "{count} {word}"))?)
 }
 
-/// Asks the masters in turn until one responds.
+/// Sends a request to the masters in turn until one responds, and returns the response.
 fn call(masters: &str, request: &Request) -> Response {
     let attempt = |address| -> Result<Response> {
         let mut stream = std::net::TcpStream::connect(address)?;

@@ -24,7 +24,7 @@ pub(crate) fn run(attempt: &Attempt, work: &Work) -> Result<(), String> {
     }
 }
 
-/// Counts the words of one input, into one file for each partition.
+/// Counts the words of one input, and writes one file of counts for each partition.
 fn map(attempt: &Attempt, input: &Path) -> io::Result<()> {
     let mut partitions = vec![Counts::new(); PARTITIONS];
     for line in BufReader::new(File::open(input)?).split(b'\n') {
@@ -40,7 +40,7 @@ fn map(attempt: &Attempt, input: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Adds up one partition of all map tasks.
+/// Adds up the counts that all map tasks have written for one partition.
 fn reduce(attempt: &Attempt, partition: usize, maps: &[AttemptId]) -> io::Result<()> {
     let mut sums = Counts::new();
     for &map in maps {

@@ -1,4 +1,4 @@
-//! The three directories of a member, while it starts.
+//! Access to a member's three directories during startup.
 
 use std::path::PathBuf;
 
@@ -11,7 +11,7 @@ use crate::error::StartError;
 use crate::host::Host;
 use crate::options::Options;
 
-/// The directories of the record, the log and the checkpoints.
+/// The paths of the directories that hold the member record, the log and the checkpoints.
 pub(crate) struct Directories {
     pub(crate) member: PathBuf,
     pub(crate) log: PathBuf,
@@ -47,9 +47,9 @@ impl Directories {
         self.host.open_disk(&self.checkpoints, false)
     }
 
-    /// Runs one step of a start. If the disk is full, releases a reserve and tries again: first the
-    /// space for a checkpoint, then that for a segment of the log. Neither directory is open in the
-    /// meantime.
+    /// Runs one step of startup. If the step fails because the disk is full, releases reserved
+    /// space and retries: first the space for the next checkpoint, then the log's spare segments.
+    /// The caller must not hold the log or checkpoint directory open.
     pub(crate) fn with_space<T>(
         &self,
         mut step: impl FnMut() -> Result<T, StartError>,
@@ -80,7 +80,7 @@ impl Directories {
     }
 }
 
-/// Whether a start failed only for lack of space.
+/// Whether a startup error was caused by a full disk.
 fn is_for_space(error: &StartError) -> bool {
     let cause = match error {
         StartError::File { source, .. }

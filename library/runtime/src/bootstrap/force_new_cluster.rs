@@ -1,9 +1,9 @@
-//! `Options::forces_new_cluster`: a member that has survived the loss of a majority goes on as the
-//! only one of its cluster.
+//! Implements `Options::forces_new_cluster`: a member that has survived the loss of a majority
+//! continues as the only member of its cluster.
 //!
-//! The flag acts at the first start that has it. The member's record remembers that until a start
-//! without it, so that the flag does nothing when it is left in place: members that were added
-//! since are not thrown out.
+//! The flag takes effect only at the first start that sets it. The member record remembers this
+//! until a start without the flag. So a flag that is left in place does nothing, and does not
+//! remove members that were added in the meantime.
 
 use std::io;
 use std::sync::Arc;
@@ -25,22 +25,25 @@ use crate::options::Options;
 use crate::transport::connection::read_frame;
 use crate::transport::handshake::HANDSHAKE_TIMEOUT;
 
-/// How long a member may take to accept a connection, and then to answer.
+/// The timeout for connecting to another member, and then again for its response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long it listens for members that it does not know. One that runs connects several times a
-/// second. It tries this member's URLs in turn, so each further one, which may be dead, adds the
-/// time of an attempt.
+/// The base time for which this member listens for connections from members that it does not know
+/// about. A running member reconnects several times a second. It tries this member's URLs in turn,
+/// and some may be unreachable, so the time of one connection attempt is added for each URL after
+/// the first.
 const LISTEN_TIME: Duration = Duration::from_secs(1);
-/// How many connections are looked at in that time.
+/// Maximum inbound connections that are examined per listener during the search for running
+/// members.
 const MAX_CONNECTIONS: usize = 64;
 
-/// Where this member listens for peers, and how it connects to them.
+/// This member's peer listeners, and the TLS configuration for its outbound connections.
 pub(crate) struct Endpoint {
     pub(crate) listeners: Vec<Listener>,
     pub(crate) tls: Arc<Tls>,
 }
 
-/// Removes all other members, if none of them runs.
+/// Removes all other members from the configuration, and returns the state after the whole log.
+/// Fails with `StartError::OthersRun` if any other member may still be running.
 pub(super) async fn leave_the_others<M: StateMachine>(
     options: &Options,
     directories: &Directories,
@@ -65,8 +68,8 @@ pub(super) async fn leave_the_others<M: StateMachine>(
             running.extend(why.map(|why| format!("{} at {url} ({why})", member.name)));
         }
     }
-    // Its log may be out of date, or a copy from before the others were added. So it goes on also
-    // if it knows of none.
+    // This member's log may be out of date, or a copy from before the other members were added. So
+    // listen for them even if the log names none.
     let url_count = own_url_count.max(endpoint.listeners.len()).max(1) as u32;
     let listen_time = LISTEN_TIME + (HANDSHAKE_TIMEOUT + LISTEN_TIME) * (url_count - 1);
     running.extend(dialing_members(endpoint, cluster_id, listen_time).await);
@@ -86,9 +89,10 @@ pub(super) async fn leave_the_others<M: StateMachine>(
     Ok(state)
 }
 
-/// Why a member of the cluster may be running at this address; none if it certainly is not. In
-/// doubt the flag must not act: the others would later be told that they were removed, and their
-/// writes would be lost.
+/// Probes `url`, and returns the evidence that a member of the cluster may be running there, or
+/// `None` if there is none. An inconclusive response counts as evidence: if the cluster were forced
+/// while other members run, they would later learn that they were removed, and their writes would
+/// be lost.
 async fn sign_of_life(
     url: &Url,
     cluster_id: u64,
@@ -97,14 +101,14 @@ async fn sign_of_life(
 ) -> Option<String> {
     use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
     let stream = timeout(RESPONSE_TIMEOUT, host.connect(url)).await.ok()?.ok()?;
-    // A survivor may have moved to the address of a lost member.
+    // This member may have moved to the address of a lost member, and so have connected to itself.
     if endpoint.listeners.iter().any(|own| own.socket.is_target_of(url, &stream)) {
         return None;
     }
     let probe = async {
         let stream = match tls::connect(url, stream, &endpoint.tls).await {
             Ok(stream) => stream,
-            // A proxy whose server is gone.
+            // A proxy whose backend is down accepts the connection, and then closes it.
             Err(error)
                 if matches!(
                     error.kind(),
@@ -117,8 +121,9 @@ async fn sign_of_life(
         };
         match ask_on(stream).await {
             Ok(members) => (members.cluster_id == cluster_id).then(|| "it responds".to_owned()),
-            // It has a certificate of the cluster, and may have refused ours. Where proxies
-            // terminate TLS, it may be a proxy.
+            // If the members terminate TLS themselves, the server has a certificate of the cluster,
+            // and may be a member that rejected ours. If proxies terminate TLS, the server may be
+            // just a proxy.
             Err(error) => {
                 let terminates_tls = endpoint.listeners.iter().any(|own| own.tls.is_some());
                 (url.is_encrypted() && terminates_tls).then(|| error.to_string())
@@ -130,7 +135,9 @@ async fn sign_of_life(
         .unwrap_or_else(|_| Some("it accepts connections".to_owned()))
 }
 
-/// The members that connect to this one, or have since it began to listen.
+/// Accepts connections for `listen_time`, and returns a description of each client that may be a
+/// member of the cluster. Connections that have arrived since the listeners were bound are
+/// included.
 async fn dialing_members(
     endpoint: &Endpoint,
     cluster_id: u64,
@@ -139,7 +146,8 @@ async fn dialing_members(
     let mut connections = JoinSet::new();
     let deadline = Instant::now() + listen_time;
     for Listener { socket, tls, .. } in &endpoint.listeners {
-        // After the deadline, those that wait in its backlog are still accepted.
+        // Connections that are already in the listener's backlog are accepted even after the
+        // deadline.
         let max_count = connections.len() + MAX_CONNECTIONS;
         while connections.len() < max_count
             && let Ok(Ok((stream, remote))) = timeout_at(deadline, socket.accept()).await
@@ -154,16 +162,17 @@ async fn dialing_members(
     connections.join_all().await.into_iter().flatten().collect()
 }
 
-/// Describes the other end of a connection, if it may be a member of the cluster.
+/// Returns a description of the client of a connection, if it may be a member of the cluster.
 async fn identify(stream: Socket, tls: Option<Arc<Tls>>, cluster_id: u64) -> Option<String> {
-    // RFC 8446 §5.1.
+    // The content type of a TLS handshake record (RFC 8446 §5.1).
     const TLS_HANDSHAKE: u8 = 22;
     let mut stream = match tls {
         None => Stream::Plain(stream),
         Some(_) if socket::peek(&stream).await.ok()?? != TLS_HANDSHAKE => return None,
         Some(tls) => match tls.accept(stream).await {
             Ok(stream) => stream,
-            // It may have given up while this member was reading its data.
+            // The client may be a member that timed out while this member was reading its data
+            // directory.
             Err(error) => return Some(format!("a peer whose TLS handshake failed: {error}")),
         },
     };

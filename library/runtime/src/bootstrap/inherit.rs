@@ -1,5 +1,5 @@
-//! Makes the data directory of a member that continues the log of another Raft implementation, and
-//! reads that of a stopped member.
+//! Creates the data directory of a member that continues the log of another Raft implementation
+//! (the predecessor), and reads the data directory of a stopped member.
 //!
 //! Until [`claim`] has returned, the directory belongs to no member, and every step may be
 //! repeated.
@@ -20,8 +20,8 @@ use super::open::{log_options, new_record};
 use crate::error::StartError;
 use crate::options::Options;
 
-/// Makes a state the member's only checkpoint. If the member has run, the state must contain all
-/// entries that it has applied.
+/// Writes `state` as the member's only checkpoint. If the member has run before, `state` must
+/// include all entries that the member has applied.
 pub fn write_state<M: StateMachine>(
     options: &Options,
     state: InheritedState<M>,
@@ -30,8 +30,8 @@ pub fn write_state<M: StateMachine>(
     Ok(inherit::write_state(Directories::of(options).checkpoint_disk()?, state)?)
 }
 
-/// Writes the log that follows the entry `start`, which is the last one of the state or an earlier
-/// one.
+/// Writes the inherited log, whose first entry follows `start`. `start` must be the last entry that
+/// the inherited state includes, or an earlier entry.
 pub fn write_log(options: &Options, start: EntryId, log: &InheritedLog) -> Result<(), StartError> {
     assert!(!options.is_bootstrapped(), "the log of a member is never replaced");
     let _lock = Directories::of(options).member_disk()?;
@@ -44,14 +44,15 @@ pub struct InheritedMember {
     pub cluster_id: u64,
     /// The id of the member.
     pub member_id: NodeId,
-    /// The members in the state that was written; empty for a member that joins without one.
+    /// The membership in the state that [`write_state`] has written; empty for a member that joins
+    /// without a state.
     pub configuration: Configuration,
-    /// For a member that joins, the members that it was told of.
+    /// For a member that joins, the member list that the cluster returned.
     pub contacts: BTreeMap<NodeId, MemberInfo>,
 }
 
-/// Writes the data directory's identity. The member is then started as usual, with a
-/// [`Predecessor`](crate::unstable::Predecessor).
+/// Writes the member record, which assigns the data directory to the member. The member is then
+/// started as usual, with a [`Predecessor`](crate::unstable::Predecessor).
 pub fn claim<M: StateMachine>(
     options: &Options,
     inherited: InheritedMember,
@@ -70,20 +71,20 @@ pub fn claim<M: StateMachine>(
 
 /// The data of a stopped member.
 pub struct Stopped<M> {
-    /// Its ids.
+    /// The ids of the member, its cluster and its data directory.
     pub identity: Identity,
-    /// The state after its whole log, whose end may not be committed.
+    /// The state after applying the whole log, including any uncommitted entries at its end.
     pub state: State<M>,
-    /// The members at that point.
+    /// The membership at the end of the log.
     pub configuration: Configuration,
-    /// The last entry.
+    /// The index and term of the last log entry.
     pub last: EntryId,
-    /// Whether the last entry is still the predecessor's, or the inherited state is not yet
-    /// settled.
+    /// Whether the migration is unfinished: the last entry is still from a term of the predecessor,
+    /// or the inherited state is not yet settled.
     pub follows_predecessor: bool,
 }
 
-/// Reads the data directory of a member that does not run. `machine` is in its initial state.
+/// Reads the data directory of a stopped member. `machine` must be in its initial state.
 pub fn read_stopped<M: StateMachine>(
     options: &Options,
     machine: M,

@@ -1,7 +1,8 @@
-//! How a joining server learns which member it is: it asks the members in its flags, as etcd does.
+//! Finds the member id of a joining server. As in etcd, the server requests the member list from
+//! the members in `Options::initial_cluster`.
 //!
-//! Only the cluster knows the id of a member that was added with `member add`. The server finds it
-//! by its own peer URLs in the member list, which also has the cluster's id.
+//! Only the cluster knows the id of a member that was added with `member add`. The server looks up
+//! its own peer URLs in the member list, which also contains the cluster id.
 
 use std::io;
 use std::time::Duration;
@@ -18,16 +19,16 @@ use crate::host::Host;
 use crate::initial_cluster::InitialCluster;
 use crate::transport::connection::{invalid, read_frame};
 
-/// How long the members are asked. One that does not know this server yet soon will, if the server
-/// was added.
+/// The total time for which the member list is polled. If this server was added, a member that does
+/// not list it yet soon will.
 const ASK_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long one of them may take to answer.
+/// The timeout of one request for the member list.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long to wait before they are asked again.
+/// The pause between two rounds of requests for the member list.
 const RETRY: Duration = Duration::from_millis(200);
 
-/// Asks the members in the flags until one knows this server. Returns its id, and the response; an
-/// error says what to do.
+/// Polls the members in `Options::initial_cluster` until one lists this server. Returns this
+/// server's member id and the member list, or an error message for the operator.
 pub(crate) async fn find_assignment(
     founders: &InitialCluster,
     advertised: &[Url],
@@ -50,8 +51,8 @@ pub(crate) async fn find_assignment(
             match tokio::time::timeout(RESPONSE_TIMEOUT, ask(url, host, tls)).await {
                 Ok(Ok(response)) => {
                     match assignment_in(response, founders.own_urls(), advertised) {
-                        // The list may be from before that member was removed, and this server
-                        // added in its place.
+                        // Retry for a short time: the list may be stale, from before that member
+                        // was removed and this server was added in its place.
                         Ok((id, members)) if has_started(&members, id) => {
                             give_up = give_up.min(Instant::now() + RESPONSE_TIMEOUT);
                             objection = Some(format!(
@@ -73,24 +74,26 @@ pub(crate) async fn find_assignment(
     Err(format!("cannot join the cluster: {}", objection.unwrap_or(why)))
 }
 
-/// As in etcd, a member has no name until it has run.
+/// Whether the member `id` has ever been started. As in etcd, a member has no name until its first
+/// start.
 fn has_started(list: &Members, id: NodeId) -> bool {
     list.members.iter().any(|member| member.id == id && !member.name.is_empty())
 }
 
-/// Asks a member for the list of members.
+/// Connects to `url`, and requests the member list.
 async fn ask(url: &Url, host: &Host, tls: &Tls) -> io::Result<Members> {
     let stream = host.connect(url).await?;
     ask_on(tls::connect(url, stream, tls).await?).await
 }
 
-/// Asks for the list of members on a new connection.
+/// Requests the member list on a newly opened connection.
 pub(crate) async fn ask_on(mut stream: tls::Stream) -> io::Result<Members> {
     let mut out = BytesMut::new();
     encode_members_request(VERSIONS, &mut out);
     stream.write_all(&out).await?;
     let mut decoder = FrameDecoder::new();
-    // The operator configured it, and we asked it: so its response may be long.
+    // Allow a large response: this server opened the connection, to an address that the operator
+    // configured.
     decoder.accept_messages();
     match decode_frame(read_frame(&mut stream, &mut decoder).await?).map_err(invalid)? {
         Frame::Members(members) => Ok(members),
@@ -101,8 +104,9 @@ pub(crate) async fn ask_on(mut stream: tls::Stream) -> io::Result<Members> {
     }
 }
 
-/// The member whose peer URLs are those that `Options::initial_cluster` lists for this server, as
-/// in etcd, or those that it advertises.
+/// Finds this server in a member list, and returns its id together with the list. As in etcd, the
+/// server is identified by its peer URLs in `Options::initial_cluster` (`own`). If no member has
+/// those URLs, the advertised URLs are tried.
 fn assignment_in(
     response: Members,
     own: &[Url],

@@ -1,8 +1,9 @@
-//! Ties the log to its data directory. The two may be on different disks, so either can be
-//! replaced, or be an old copy, without the other.
+//! Checks that a log belongs to its data directory. The two may be on different disks, so either
+//! can be replaced or rolled back without the other.
 //!
-//! The directory of the log has an empty file whose name has the directory id and the boot of the
-//! last start. A rename needs no space, so a member still starts on a full disk.
+//! The log directory contains an empty marker file, whose name consists of the directory id and the
+//! boot number of the last start. Renaming the marker needs no space, so a member still starts on a
+//! full disk.
 
 use std::io;
 
@@ -12,7 +13,8 @@ use tenure_replica::{Identity, RecoveryError};
 
 use crate::error::StartError;
 
-/// Fails if the log is not the one that the last start of this member has used.
+/// Fails if the log belongs to another data directory, or is a copy from before this member's last
+/// start.
 pub(super) fn check(log: &impl Disk, identity: Identity) -> Result<(), StartError> {
     let path = log.path_of("").display().to_string();
     let why = match find(log).map_err(failed(log))?.as_deref().and_then(parse) {
@@ -28,7 +30,8 @@ pub(super) fn check(log: &impl Disk, identity: Identity) -> Result<(), StartErro
     Err(RecoveryError::Mismatch(why).into())
 }
 
-/// Records a start, before the member's record does. Durable when it returns.
+/// Durably records a start in the name of the marker file. Must be called before the start is saved
+/// in the member record, or a crash between the two would make the log look like an old copy.
 pub(super) fn record(log: &impl Disk, identity: Identity) -> Result<(), StartError> {
     let Identity { directory_id, boot, .. } = identity;
     let name = format!("{LOG_OWNER_PREFIX}{directory_id:016x}-{boot}");

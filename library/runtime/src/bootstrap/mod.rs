@@ -1,4 +1,4 @@
-//! From options and a data directory to a replica that can run.
+//! Startup: builds a replica that is ready to run from the options and the data directory.
 
 mod directories;
 pub(crate) mod force_new_cluster;

@@ -20,11 +20,11 @@ use crate::options::Options;
 /// A member that is ready to run.
 pub(crate) struct Opened<M: StateMachine> {
     pub(crate) started: Started<M, AnyDisk>,
-    /// Where its record is.
+    /// The directory that holds the member record.
     pub(crate) member_disk: AnyDisk,
 }
 
-/// The record of a member that has never been started.
+/// Returns the record of a member that has never been started.
 pub(super) fn new_record<M: StateMachine>(
     options: &Options,
     cluster_id: u64,
@@ -41,21 +41,22 @@ pub(super) fn new_record<M: StateMachine>(
     record
 }
 
-/// What the record and the handshake name. Groups have the same addresses, so only this keeps their
-/// directories apart.
+/// Returns the state machine name that the member record and the handshake contain. It includes the
+/// group name: all groups in a process have the same addresses, so nothing else distinguishes their
+/// data directories.
 fn state_machine_name<M: StateMachine>(options: &Options) -> String {
     options.host.group().map_or_else(M::name, |group| format!("{} in group {group}", M::name()))
 }
 
-/// The record of one of the first members of a cluster, as its flags say.
+/// Builds the record of a founding member from the options.
 async fn founder_record<M: StateMachine>(options: &Options) -> Result<MemberRecord, StartError> {
     let founders = options.founders()?;
     founders.check_advertised(&options.advertised_urls()?).await?;
     Ok(new_record::<M>(options, founders.cluster_id(), founders.own_id(), founders.configuration()))
 }
 
-/// The record of a member that was added to a cluster, which knows its id. It learns the members
-/// from the log.
+/// Builds the record of a member that was added to an existing cluster, after requesting its id
+/// from the cluster. The record has no founders: the member learns the membership from the log.
 async fn joiner_record<M: StateMachine>(
     options: &Options,
     tls: &Tls,
@@ -79,8 +80,9 @@ async fn joiner_record<M: StateMachine>(
     Ok(record)
 }
 
-/// A new record for a wiped member that was refused when it started under its old identity.
-/// None if the directory has any data, or the cluster has no new member at this address.
+/// Builds a new record for a member that was wiped, and then rejected when it started under its old
+/// identity. Returns `None` if the member was not rejected, if its directory contains a checkpoint,
+/// a vote or an entry, or if the cluster has no new member at this address.
 async fn rejoiner_record<M: StateMachine>(
     options: &Options,
     tls: &Tls,
@@ -92,7 +94,7 @@ async fn rejoiner_record<M: StateMachine>(
     let has_checkpoint = CheckpointWorker::has_checkpoint(&directories.checkpoint_disk()?)
         .map_err(RecoveryError::from)?;
     let has_log = tenure_wal::Wal::exists(&directories.log_disk()?)?;
-    // A log with a vote or an entry cannot be prepared for a new record.
+    // `prepare_log` fails for a new record if the log contains a vote or an entry.
     if has_checkpoint
         || !has_log
         || prepare_log(false, directories.log_disk()?, log_options(options)).is_err()
@@ -112,9 +114,10 @@ fn was_refused(record: &MemberRecord) -> bool {
     record.fault.is_some()
 }
 
-/// Like [`restore`](crate::restore), for a state that was read from another format. It is the
-/// result of entry 1, and the members compare its [hash](StateMachine::state_hash), and the term of
-/// the cluster that it comes from.
+/// Like [`restore`](crate::restore), but for a state that was read from another format. The new
+/// cluster treats the state as the result of entry 1. `term` is the term of the cluster that the
+/// state comes from. Members reject each other unless they were restored with the same `term` and
+/// the same [state hash](StateMachine::state_hash).
 pub async fn restore_state<M: StateMachine>(
     options: &Options,
     machine: M,
@@ -128,14 +131,15 @@ pub async fn restore_state<M: StateMachine>(
     Ok(begin_with(checkpoint_disk, machine, term, founders)?)
 }
 
-/// Creates a restored data directory, except for its checkpoint. Returns the location for the
-/// checkpoint, and the members.
+/// Creates the data directory of a restored member, except for its checkpoint. Returns the
+/// checkpoint directory, and the configuration of the new cluster.
 pub async fn prepare_restore<M: StateMachine>(
     options: &Options,
     initial_state: InitialState,
 ) -> Result<(AnyDisk, Configuration), StartError> {
     let directories = Directories::of(options);
-    // A restore that has failed may be repeated.
+    // A failed restore may be repeated, so a record is no obstacle if the member has never run and
+    // has no checkpoint.
     if options.is_bootstrapped() {
         let has_run =
             MemberRecord::load(&directories.member_disk()?)?.is_none_or(|it| it.identity.boot > 0);
@@ -152,8 +156,7 @@ pub async fn prepare_restore<M: StateMachine>(
     }
     let mut record = founder_record::<M>(options).await?;
     record.initial_state = initial_state;
-    // The record comes first, so that a restore that is interrupted does not look like an empty
-    // directory.
+    // Save the record first, so that an interrupted restore does not look like an empty directory.
     record.save(&directories.member_disk()?)?;
     prepare_log(false, directories.log_disk()?, log_options(options))?;
     log_owner::record(&directories.log_disk()?, record.identity)?;
@@ -173,7 +176,8 @@ pub(super) fn log_options(options: &Options) -> tenure_wal::Options {
     if !options.host.is_simulated() {
         return defaults;
     }
-    // A crash copies the disk, and a short run is to fill several segments.
+    // Simulations use small segments: each crash copies the disk, and a short run should fill
+    // several segments.
     tenure_wal::Options { first_segment_bytes: 32 << 10, segment_bytes: 128 << 10, ..defaults }
 }
 
@@ -212,13 +216,14 @@ pub(crate) async fn open<M: StateMachine>(
              should be removed. If a majority is lost again, start this member without it, and then with it"
         );
     } else if record.was_forced && record.fault.is_some() {
-        // This start is refused below, and counts as one without the flag all the same.
+        // `check` rejects this start below, but it must still count as a start without the flag.
         record.was_forced = false;
         record.save(&member_disk)?;
     }
     check(options, &record, &state_machine_name::<M>(options), is_forcing, has_checkpoint)?;
 
-    // Before it has a record, so that no later start needs more space than there is.
+    // Reserve the space before the record is saved, so that later starts do not need more space
+    // than is available.
     keep_space(&member_disk).map_err(file("reserve space in"))?;
     directories.with_space(|| Ok(prepare_log(!is_new, directories.log_disk()?, log_options)?))?;
     if !is_new {
@@ -238,7 +243,8 @@ pub(crate) async fn open<M: StateMachine>(
     if is_forcing {
         state = force_new_cluster::leave_the_others(options, &directories, &start, state, endpoint)
             .await?;
-        // If the process crashes before this, the next start does it again, which is harmless.
+        // If the process crashes before the record is saved, the next start forces the cluster
+        // again, which is harmless.
         (start.record.was_forced, start.record.fault) = (true, None);
         directories.with_space(|| Ok(start.record.save(&member_disk)?))?;
     }
@@ -261,8 +267,8 @@ pub(crate) async fn open<M: StateMachine>(
     Ok(Opened { started, member_disk })
 }
 
-/// Whether the member of a record may be started. The record takes precedence over the flags;
-/// differences are logged.
+/// Checks that the member that `record` describes may be started. The record takes precedence over
+/// the bootstrap options; differences are only logged.
 fn check(
     options: &Options,
     record: &MemberRecord,
@@ -294,7 +300,7 @@ fn check(
         ("initial_cluster_token", &record.flags.token, &options.initial_cluster_token),
         ("initial_advertise_peer_urls", &record.flags.peer_urls, &peer_urls),
     ] {
-        // A flag that is not given does not count as a difference.
+        // An option that is not set does not count as a difference.
         if let Some(is) = is.as_ref().filter(|is| *is != was) {
             tracing::warn!(
                 now = is,
@@ -307,7 +313,8 @@ fn check(
     Ok(())
 }
 
-/// Fails if the flags are those of another member than the directory's.
+/// Fails if the name and peer URLs in the options belong to a different member than the data
+/// directory does.
 fn check_owner(options: &Options, members: &Configuration, id: NodeId) -> Result<(), StartError> {
     let urls = texts(&options.advertised_urls().unwrap_or_default());
     let Some(other) = owner_named_by(members, id, &options.name, &urls) else { return Ok(()) };

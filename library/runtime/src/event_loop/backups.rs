@@ -1,4 +1,5 @@
-//! Reads a checkpoint or the log for a backup, as if this member were a follower that needs it.
+//! Reads a checkpoint or log entries for a backup. It uses the disk jobs that a leader uses to
+//! serve a follower, with this member as the recipient.
 
 use std::collections::VecDeque;
 use std::sync::Weak;
@@ -7,25 +8,26 @@ use tenure_raft::{Entry, EntryId, Index, NodeId, Snapshot, SnapshotChunk};
 use tenure_replica::{CheckpointDone, CheckpointJob, LogJob, Position, Replica, StateMachine};
 use tokio::sync::oneshot;
 
-/// The size of a chunk.
+/// The maximum size of a checkpoint chunk, and the size limit of one read of log entries.
 pub(crate) const CHUNK_BYTES: usize = 1 << 20;
 
 /// A piece of a checkpoint, with the checkpoint's metadata.
 #[doc(hidden)]
 pub struct CheckpointChunk {
-    /// The last entry and the configuration.
+    /// The checkpoint's metadata, including its last entry and its configuration.
     pub snapshot: Snapshot,
-    /// The position of the state; `None` if the checkpoint was received, or is from an earlier
-    /// start.
+    /// The position of the checkpointed state in the cluster's history; `None` if the checkpoint
+    /// was received from a leader, or was taken before the last restart.
     pub position: Option<Position>,
-    /// The bytes.
+    /// The data of this chunk.
     pub chunk: SnapshotChunk,
 }
 
-/// The reply is `None` if the checkpoint cannot be read, or lacks damaged data.
+/// The reply channel of a [`ChunkRequest`]. The reply is `None` if the checkpoint is unreadable, or
+/// is incomplete because some of its data is corrupt.
 type ChunkReply = oneshot::Sender<Option<CheckpointChunk>>;
 
-/// A checkpoint that this process has taken.
+/// The metadata of a checkpoint that this process has taken.
 #[derive(Clone, Copy)]
 struct Taken {
     last_included: EntryId,
@@ -33,39 +35,42 @@ struct Taken {
     is_complete: bool,
 }
 
-/// A request for the next chunk. Offset 0 begins a backup, with a checkpoint that covers
-/// `min_index`.
+/// A request for the checkpoint chunk at `offset`. Offset 0 begins a backup, and selects a
+/// checkpoint that covers `min_index`.
 pub(crate) struct ChunkRequest {
     pub(crate) min_index: Index,
     pub(crate) offset: u64,
-    /// The checkpoint is kept while this is alive.
+    /// A weak reference to the reader's token. The checkpoint is retained until the reader drops
+    /// the token.
     pub(crate) hold: Weak<()>,
     pub(crate) reply: ChunkReply,
 }
 
-/// A request for applied entries. The reply is none if the first one was compacted, and may have
-/// only some of them.
+/// A request for the applied entries from `first` to `last`. The reply may contain only a prefix of
+/// them, and is `None` if the entry at `first` has been compacted.
 pub(crate) struct EntriesRequest {
     pub(crate) first: Index,
     pub(crate) last: Index,
     pub(crate) reply: oneshot::Sender<Option<Vec<Entry>>>,
 }
 
-/// The one backup that runs.
+/// The event loop's state for backups. Only one checkpoint is read at a time.
 #[derive(Default)]
 pub(super) struct Backup {
     pub(super) request: Option<Box<ChunkRequest>>,
     held: Option<(EntryId, Weak<()>)>,
     held_position: Option<Position>,
     newest: Option<Taken>,
-    /// One for each job of the worker. All but the last are of backups that were cancelled.
+    /// The reply channel of each chunk read in flight, oldest first. All except the last belong to
+    /// cancelled backups.
     replies: VecDeque<ChunkReply>,
-    /// One for each read of the log.
+    /// The reply channel of each log read in flight, oldest first.
     entry_replies: VecDeque<oneshot::Sender<Option<Vec<Entry>>>>,
 }
 
 impl Backup {
-    /// The job that reads entries, unless the reply is known at once.
+    /// Returns the job that reads the requested entries. If none of them is available, replies at
+    /// once and returns `None`.
     pub(super) fn read_log<M: StateMachine>(
         &mut self,
         replica: &Replica<M>,
@@ -73,7 +78,8 @@ impl Backup {
     ) -> Option<LogJob> {
         let EntriesRequest { first, last, reply } = request;
         let log = replica.node().log();
-        // The followers may have committed an entry before this member has written it.
+        // An entry can be committed by the followers, and applied here, before this member has
+        // persisted it.
         let last = last.min(log.last_applied()).min(log.persisted_index());
         if first < log.first_index() || first > last {
             let _ = reply.send((first >= log.first_index()).then(Vec::new));
@@ -87,7 +93,8 @@ impl Backup {
         let _ = self.entry_replies.pop_front().expect("each job has its reply").send(Some(entries));
     }
 
-    /// The job for the request, once there is a checkpoint for it.
+    /// Returns the job that reads the requested chunk, once a suitable checkpoint exists. Also
+    /// releases the checkpoint of a reader that was dropped.
     pub(super) fn poll<M: StateMachine>(
         &mut self,
         replica: &mut Replica<M>,
@@ -118,7 +125,9 @@ impl Backup {
         })
     }
 
-    /// Takes a chunk that was read for this member itself. The replica ignores it.
+    /// Handles a result of the checkpoint worker: notes a new checkpoint, or passes a chunk to the
+    /// backup that requested it. The replica ignores such chunks, which are addressed to this
+    /// member itself.
     pub(super) fn on_done(&mut self, own_id: NodeId, done: &CheckpointDone) {
         let chunk = match done {
             &CheckpointDone::Taken { ref snapshot, position, is_complete, .. } => {

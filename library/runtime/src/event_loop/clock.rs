@@ -1,4 +1,4 @@
-//! The one clock of a member: microseconds since it started, never backwards. And the timer of its
+//! A member's monotonic clock, which counts microseconds since its start, and the timer of its
 //! event loop.
 
 use std::pin::Pin;
@@ -7,7 +7,8 @@ use std::time::Duration;
 use tenure_raft::Time;
 use tokio::time::{Instant, Sleep};
 
-/// Reads the time for all lower layers, which never read a clock.
+/// The source of monotonic time for the replica and all layers below it, which never read a clock
+/// themselves.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     started: Instant,
@@ -22,19 +23,19 @@ impl Clock {
         Time(self.started.elapsed().as_micros() as u64)
     }
 
-    /// The instant of a point on this clock; `None` for [`Time::NEVER`].
+    /// Converts a time on this clock to an `Instant`. Returns `None` for [`Time::NEVER`].
     pub(crate) fn instant(&self, time: Time) -> Option<Instant> {
         let instant = self.started.checked_add(Duration::from_micros(time.0));
         instant.filter(|_| time != Time::NEVER)
     }
 }
 
-/// Fires at the next deadline, or before.
+/// The event loop's timer, which fires at the next deadline or earlier.
 ///
-/// Deadlines nearly always move later: each append postpones the next election. Registering every
-/// one of them would cost the runtime two system calls a turn (it wakes itself up to check its
-/// timers again). So the alarm keeps its time until it has fired or must fire earlier. A task that
-/// is woken too early waits again.
+/// Deadlines nearly always move later: each append postpones the election timeout. Registering
+/// every new deadline would cost two system calls per turn of the event loop, because tokio wakes
+/// itself up to check its timers again. So the alarm is reset only after it has fired, or for an
+/// earlier deadline. A task that is woken too early just waits again.
 pub(crate) struct Alarm {
     sleep: Pin<Box<Sleep>>,
 }
@@ -44,7 +45,7 @@ impl Alarm {
         Alarm { sleep: Box::pin(tokio::time::sleep(Duration::MAX)) }
     }
 
-    /// Resolves at `instant` at the latest, if there is one.
+    /// Waits until `instant` at the latest. Never resolves if `instant` is `None`.
     pub(crate) async fn ring(&mut self, instant: Option<Instant>) {
         let Some(instant) = instant else { return std::future::pending().await };
         if self.sleep.is_elapsed() || instant < self.sleep.deadline() {
@@ -86,7 +87,7 @@ mod tests {
                 tokio::time::timeout(Duration::ZERO, alarm.ring(Some(soon))).await.is_err(),
                 "not yet"
             );
-            // After it was postponed, it still fires at the old time.
+            // The deadline is postponed, but the alarm still fires at the old time.
             alarm.ring(Some(after(60_000))).await;
             assert!(Instant::now() >= soon && start.elapsed() < Duration::from_secs(50));
         });

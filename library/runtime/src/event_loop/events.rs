@@ -1,9 +1,9 @@
-//! Raft events as log lines: a short message, and fields.
+//! Logs Raft events, each as a short message with structured fields.
 
 use tenure_raft::{Event, NodeId, StepDownReason};
 use tracing::{debug, info, trace, warn};
 
-/// A member id, as `member list` prints it.
+/// Formats a member id in hexadecimal, as `member list` does.
 pub(crate) fn hex(member: NodeId) -> String {
     format!("{:x}", member.as_u64())
 }
@@ -12,7 +12,8 @@ fn list(members: impl Iterator<Item = NodeId>) -> String {
     members.map(hex).collect::<Vec<_>>().join(",")
 }
 
-/// Logs the events that matter to an operator at their levels; the rest is for debugging.
+/// Logs a Raft event. Events that matter to an operator are logged at the level `info` or `warn`,
+/// and all others at `debug` or `trace`.
 pub(crate) fn log(member: NodeId, event: &Event) {
     let member = format_args!("{:x}", member.as_u64());
     match event {

@@ -1,5 +1,5 @@
-//! The event loop's part in handshakes: the replica makes the hellos, and judges those of the
-//! peers.
+//! The event loop's part in peer handshakes: the replica creates this member's hellos, and
+//! validates the hellos of peers.
 
 use tenure_peer::HandshakeReply;
 use tenure_raft::NodeId;
@@ -9,12 +9,14 @@ use tokio::sync::oneshot;
 
 use crate::input::HandshakeStep;
 
-/// The connections that wait until their peer is pinned.
+/// The outbound connections that must wait until their peer's pin (its recorded directory id and
+/// boot) is durable.
 #[derive(Default)]
 pub(super) struct Handshakes(Vec<(NodeId, oneshot::Sender<Result<(), String>>)>);
 
 impl Handshakes {
-    /// Does a step. Its task may have timed out, so a response that cannot be sent is dropped.
+    /// Executes one step of a handshake. The requesting task may have timed out, so a response that
+    /// cannot be sent is dropped.
     pub(super) fn on_step<M: StateMachine>(
         &mut self,
         replica: &mut Replica<M>,
@@ -42,7 +44,8 @@ impl Handshakes {
         }
     }
 
-    /// Lets the connections go on whose peers are pinned.
+    /// Resumes the waiting connections whose peers are now pinned, and forgets those that have
+    /// timed out.
     pub(super) fn release<M: StateMachine>(&mut self, replica: &Replica<M>) {
         for (_, done) in
             self.0.extract_if(.., |(peer, done)| done.is_closed() || replica.is_pinned(*peer))
@@ -52,13 +55,15 @@ impl Handshakes {
     }
 }
 
-/// The hello of `peer`, if both sides accept the connection.
+/// Validates the handshake reply of `peer`. Returns the peer's hello if both sides accept the
+/// connection, and otherwise the reason for the rejection.
 fn on_reply<M: StateMachine>(
     replica: &mut Replica<M>,
     peer: NodeId,
     reply: HandshakeReply,
 ) -> Result<Hello, String> {
-    // Also of a peer that refuses: it may know that this member has to stop.
+    // Process the hello even if the peer rejects the connection: it may show that this member has
+    // to stop.
     let own =
         reply.hello.as_ref().and_then(|hello| refusal(replica.on_hello(hello), own_id(replica)));
     match (reply.refusal.or(own), reply.hello) {
@@ -71,12 +76,14 @@ fn own_id<M: StateMachine>(replica: &Replica<M>) -> NodeId {
     replica.identity().member_id
 }
 
-/// Why the connection is closed, for the logs of both sides.
+/// Returns the reason for rejecting a connection, which both sides log, or `None` if the verdict
+/// accepts it.
 fn refusal(verdict: Verdict, own_id: NodeId) -> Option<String> {
     match verdict {
         Verdict::Accept => None,
         Verdict::Refuse(mismatch) => Some(mismatch.to_string()),
-        // Its advice is not for the peer's operator.
+        // The fault's own message has instructions for this member's operator, which do not apply
+        // to the peer.
         Verdict::Stop(_) => {
             Some(format!("member {:x} has an invalid data directory: see its log", own_id.as_u64()))
         }

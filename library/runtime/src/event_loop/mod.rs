@@ -1,14 +1,15 @@
-//! The one task that owns the [`Replica`]: all others send it messages over bounded queues.
+//! The event loop: the task that owns the [`Replica`]. All other tasks send it messages over
+//! bounded queues.
 //!
-//! It takes the messages that have gathered in the queues, feeds them to the replica, and passes on
-//! the resulting jobs: disk work to that disk's thread, messages into the queue of the peer,
-//! responses to the callers. It never waits for any of them. Proposals that arrived together go
-//! into one append.
+//! In each turn, the loop takes a batch of queued messages, feeds them to the replica, and
+//! dispatches the resulting jobs: disk work to the worker threads, messages to the peers' queues,
+//! and responses to the callers. It never waits for a job. Proposals that arrive together go into
+//! one append.
 //!
-//! Messages of peers and disks are handled before requests, and responses of peers first of all:
-//! before a leader concludes that no follower responds, it has processed every response that has
-//! arrived. The event loop shares its thread with the connections to the peers, except for the
-//! senders of entries and snapshots, and with nothing of the application.
+//! Responses from peers are handled first, then other messages from peers and disks, and client
+//! requests last. So a leader has processed every response that has arrived before it concludes
+//! that its followers are unresponsive. The event loop shares its thread with the peer connections,
+//! except for the senders of entries and snapshots. No task of the application runs on that thread.
 
 pub(crate) mod backups;
 mod clock;
@@ -45,17 +46,19 @@ use crate::transport::member_list::{MemberList, REMOVAL_GRACE_PERIOD};
 use crate::transport::peers::Peers;
 use crate::view::{ClusterMember, Leadership};
 
-/// A timer that has been expired for so long is logged.
+/// The delay, in microseconds, after which an overdue timer of the state machine is logged.
 const LATE_TIMER_US: u64 = 5_000_000;
-/// How many inputs one turn takes.
+/// Maximum inputs from peers and workers in one batch.
 const MAX_TURN: usize = 1024;
-/// If the task is woken so much too late, the process was paused or its machine is overloaded:
-/// messages that arrived meanwhile may still be in the sockets.
+/// The wake-up delay, in microseconds, above which the event loop assumes that the process was
+/// paused or the machine is overloaded. Messages that arrived during such a pause may still be in
+/// the sockets.
 const LATE_US: u64 = 50_000;
-/// How long the tasks that read the sockets get to catch up.
+/// The time for which the event loop sleeps after a late wake-up, so that the tasks that read the
+/// sockets can catch up.
 const READERS_TIME: Duration = Duration::from_millis(2);
 
-/// The other parts that the event loop needs.
+/// The channels, workers and hooks that connect the event loop to the rest of the member.
 pub(crate) struct Context<M: StateMachine> {
     pub(crate) inputs: mpsc::Receiver<Input>,
     pub(crate) own_inputs: mpsc::Sender<Input>,
@@ -71,7 +74,7 @@ pub(crate) struct Context<M: StateMachine> {
     pub(crate) metrics: Metrics,
     pub(crate) observer: Box<dyn Observer<M>>,
     pub(crate) predecessor: Option<Box<dyn Predecessor<M>>>,
-    /// After each batch, in a simulation.
+    /// Whether the replica's invariants are checked after each batch. Set in simulations.
     pub(crate) checks_invariants: bool,
 }
 
@@ -83,14 +86,15 @@ struct EventLoop<M: StateMachine> {
     proposals: BTreeMap<RequestId, Proposer<M::Output>>,
     reads: BTreeMap<RequestId, Box<dyn Query<M>>>,
     changes: BTreeMap<RequestId, oneshot::Sender<Result<Changed, ChangeFailure>>>,
-    /// Queries that wait for the end of the batch, or for a state machine that a worker has.
+    /// Local queries that wait for the end of the batch, or for a worker to return the state
+    /// machine.
     inspections: Vec<Box<dyn Query<M>>>,
     elections: Elections,
-    /// The version of the member list that the transport has.
+    /// The version of the membership that was last published to the transport.
     membership_version: Option<u64>,
-    /// It knows that it was removed, and is about to stop.
+    /// Whether this member has learned of its removal, and has scheduled its own stop.
     is_leaving: bool,
-    /// What was last logged about the disk.
+    /// Whether the disk was low on space after the previous batch. Only changes are logged.
     is_low_on_space: bool,
     late_timers: LogThrottle,
     apply_errors: LogThrottle,
@@ -105,8 +109,8 @@ struct Batch<M: StateMachine> {
     requests: Vec<Request<M>>,
 }
 
-/// Runs the member until it is told to stop; an error is the reason why it had to. The replica's
-/// time begins now.
+/// Runs the event loop until it receives `Input::Stop`, or returns the error that forces the member
+/// to stop. The replica's clock starts at zero when this function begins to run.
 pub(crate) async fn run<M: StateMachine>(
     replica: Replica<M>,
     context: Context<M>,
@@ -162,7 +166,7 @@ pub(crate) async fn run<M: StateMachine>(
 }
 
 impl<M: StateMachine> EventLoop<M> {
-    /// Waits for inputs, until `deadline` at the latest, and takes those that are there.
+    /// Waits until input arrives or `deadline` passes, and moves the available inputs into `batch`.
     async fn await_batch(&mut self, deadline: Time, batch: &mut Batch<M>) {
         let Context { inputs, callers, workers, predecessor, .. } = &mut self.context;
         let predecessor = poll_fn(|context| {
@@ -179,7 +183,7 @@ impl<M: StateMachine> EventLoop<M> {
         if self.clock.now().since_us(deadline) > LATE_US {
             tokio::time::sleep(READERS_TIME).await;
         }
-        // Those that arrived during the wait for others.
+        // Add the inputs that arrived while the loop was waiting for something else.
         while batch.inputs.len() < MAX_TURN
             && let Ok(input) = inputs.try_recv()
         {
@@ -236,12 +240,13 @@ impl<M: StateMachine> EventLoop<M> {
                 self.replica.on_apply_done(now, done);
             }
         }
-        // Those that have waited for the state machine: under load it leaves again before the end
-        // of the batch.
+        // Run the queries that were waiting for the state machine now: under load, a worker takes
+        // it again before the end of the batch.
         self.run_inspections();
     }
 
-    /// Does the jobs that the batch has caused, publishes its effects, and then responds.
+    /// Dispatches the jobs that the batch has produced, publishes the new status, and then sends
+    /// the responses. Returns an error if the replica has halted.
     fn finish_batch(&mut self) -> Result<(), Stop> {
         if let Some(job) = self.backup.poll(&mut self.replica) {
             self.context.workers.checkpoints.give(job);
@@ -252,8 +257,9 @@ impl<M: StateMachine> EventLoop<M> {
         if self.context.checks_invariants {
             self.replica.check_invariants();
         }
-        // Before the responses: a client that has its response and then starts a watch must not get
-        // its write as a new event. An observer need not expect a state that has gone back.
+        // Notify the observer before the responses are sent: a client that starts a watch after its
+        // write has returned must not receive that write as a new event. Skip the observer if a
+        // snapshot has replaced the inherited state, because the state may have moved backwards.
         if self.replica.settlement() != Settlement::Replaced {
             self.context.observer.after_batch(&self.replica, &self.context.workers.garbage);
         }
@@ -272,7 +278,8 @@ impl<M: StateMachine> EventLoop<M> {
             None => Ok(()),
             Some(Halt::Identity(IdentityFault::Removed(_))) => Err(Stop::Removed),
             Some(Halt::Identity(fault)) => Err(Stop::Refused(fault)),
-            // The removal of the last member of an old release raises the feature level.
+            // Removing the last member of an old release raises the feature level, which also halts
+            // that member. Report the removal as the cause.
             Some(_) if self.replica.is_removed() => Err(Stop::Removed),
             Some(halt) => Err(Stop::Failed(halt.to_string())),
         }
@@ -309,7 +316,7 @@ impl<M: StateMachine> EventLoop<M> {
             Job::SaveRecord(record) => workers.record.give(RecordJob::Save(record)),
             Job::Discard(garbage) => workers.garbage.drop_in_background(garbage),
             Job::Notice(notice) => {
-                // It fails if there is no subscriber.
+                // Sending fails if there is no subscriber.
                 let _ = notices.send(notice.clone());
                 observer.on_notice(notice, &workers.garbage);
             }
@@ -416,7 +423,8 @@ impl<M: StateMachine> EventLoop<M> {
         }
     }
 
-    /// Processes the replies among a peer's messages.
+    /// Counts the messages of a peer input in the metrics, and passes the responses among them to
+    /// the replica, ahead of the rest of the batch. The other messages stay in `input`.
     fn take_responses(&mut self, now: Time, input: &mut Input) {
         let Input::Peer { from, messages, bytes, .. } = input else { return };
         let from = *from;
@@ -435,8 +443,8 @@ impl<M: StateMachine> EventLoop<M> {
             Input::Advertised { peer, urls } => self.context.peers.on_advertised(peer, &urls),
             Input::Peer { from, urls, messages, .. } => {
                 for message in messages {
-                    // If messages from a process that is not a member here are accepted, it must
-                    // also get answers.
+                    // If the replica accepts a message from a peer that is not a member in its
+                    // configuration, it needs a connection for the responses.
                     let peers = &mut self.context.peers;
                     if !peers.is_known(from) && self.replica.listens_to(now, from, &message) {
                         peers.add_unknown(from, &urls);
@@ -460,8 +468,8 @@ impl<M: StateMachine> EventLoop<M> {
         }
     }
 
-    /// Has the record keep how much of the log the others have. The other jobs are of no use any
-    /// more.
+    /// Saves the member record at shutdown, so that it keeps the latest known log positions of the
+    /// peers. All other pending jobs are discarded.
     fn save_record(&mut self) {
         self.replica.save_record();
         while let Some(job) = self.replica.poll_job() {
@@ -471,7 +479,8 @@ impl<M: StateMachine> EventLoop<M> {
         }
     }
 
-    /// Tells the transport of members that were added, removed, or moved.
+    /// Publishes membership changes to the transport and to the `Member` handles. If this member
+    /// was removed, schedules its stop.
     fn sync_members(&mut self) {
         let version = self.replica.membership_version();
         if self.membership_version == Some(version) {
@@ -487,7 +496,8 @@ impl<M: StateMachine> EventLoop<M> {
             self.is_leaving = true;
             let inputs = own_inputs.clone();
             tokio::spawn(async move {
-                // The member that asked for it must get a response.
+                // Keep running for a moment, so that the member that requested the removal gets its
+                // response.
                 tokio::time::sleep(REMOVAL_GRACE_PERIOD).await;
                 let _ = inputs.send(Input::Fatal(Stop::Removed)).await;
             });
@@ -495,7 +505,7 @@ impl<M: StateMachine> EventLoop<M> {
     }
 }
 
-/// Wakes the receivers only if the value is another one.
+/// Stores `value` in a watch channel, and wakes the receivers only if the value has changed.
 fn publish<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
     sender.send_if_modified(|published| {
         let old = std::mem::replace(published, value);

@@ -1,9 +1,9 @@
-//! Requests to the event loop and its responses, which cross between threads in batches.
+//! Requests to the event loop and its responses, which are passed between threads in batches.
 //!
 //! Waking another thread costs a system call, and an event loop that is woken for each request
-//! sends its peers one message for each. So a task on the callers' runtime collects the requests of
-//! one scheduler turn and passes them on together; the event loop returns the responses of a batch
-//! together, and a second task distributes them.
+//! would send its peers a separate message for each request. So a task on the callers' runtime
+//! collects the requests of one scheduler turn and forwards them together. The event loop returns
+//! the responses of a batch together, and a second task distributes them.
 
 use bytes::Bytes;
 use tenure_raft::{NodeId, TransferError};
@@ -17,20 +17,21 @@ use super::backups::{ChunkRequest, EntriesRequest};
 use crate::error::ProposeError;
 use crate::input::MAX_WAITING;
 
-/// How many requests one batch has at most.
+/// Maximum requests in one batch.
 const MAX_BATCH: usize = 1024;
-/// How many batches may wait for the event loop.
+/// Maximum batches of requests that are queued for the event loop.
 const MAX_BATCHES: usize = 8;
 
 /// A request to the event loop. Inputs from peers and disks are handled first.
 pub(crate) enum Request<M: StateMachine> {
     Propose(M::Command, Proposer<M::Output>),
     ProposeIf(M::Command, Box<Conditions>, oneshot::Sender<Result<M::Output, ProposeError>>),
-    /// Runs after a ReadIndex round.
+    /// A linearizable read. The query runs after a ReadIndex round.
     Read(Box<dyn Query<M>>),
-    /// The query runs when the extension is certain.
+    /// A command that extends timers. The query runs once the extension is guaranteed: see
+    /// `Replica::extend_timers`.
     ExtendTimers(M::Command, Box<dyn Query<M>>),
-    /// Runs at the end of the batch.
+    /// A query of the local replica, which runs at the end of the batch.
     Inspect(Box<dyn Query<M>>),
     Chunk(Box<ChunkRequest>),
     Entries(Box<EntriesRequest>),
@@ -54,13 +55,14 @@ pub(crate) struct Proposer<O> {
 
 /// A response that is ready to be delivered.
 pub(crate) enum Response<O> {
-    /// The most frequent one needs no allocation.
+    /// The outcome of a proposal. This most frequent kind of response has its own variant, to avoid
+    /// an allocation.
     Proposal(Proposer<O>, Result<O, ProposeError>),
     Other(Box<dyn Deliver>),
 }
 
 pub(crate) trait Deliver: Send {
-    /// Wakes the caller, if it still waits.
+    /// Sends the response to the caller, if the caller is still waiting.
     fn deliver(self: Box<Self>);
 }
 
@@ -70,12 +72,12 @@ impl<T: Send> Deliver for (oneshot::Sender<T>, T) {
     }
 }
 
-/// A function of the replica, and the caller that waits for its value.
+/// A function that the event loop runs on the replica, together with the channel for its result.
 pub(crate) trait Query<M: StateMachine>: Deliver {
     fn run(&mut self, replica: Result<&Replica<M>, Failure>);
 }
 
-/// The one kind of [`Query`].
+/// The only implementation of [`Query`]: a closure, its result, and the reply channel.
 pub(crate) struct Closure<F, T> {
     function: Option<F>,
     result: Result<T, Failure>,
@@ -100,7 +102,8 @@ impl<M: StateMachine, F: FnOnce(&Replica<M>) -> T + Send, T: Send> Query<M> for 
     }
 }
 
-/// The event loop's ends of both directions.
+/// The event loop's ends of the request and response channels, and the responses of the current
+/// batch.
 pub(crate) struct Callers<M: StateMachine> {
     pub(super) requests: mpsc::Receiver<Vec<Request<M>>>,
     responses: mpsc::UnboundedSender<Vec<Response<M::Output>>>,
@@ -108,28 +111,32 @@ pub(crate) struct Callers<M: StateMachine> {
 }
 
 impl<M: StateMachine> Callers<M> {
-    /// Starts the two tasks on the current runtime. Returns the end for requests, and the event
-    /// loop's.
+    /// Spawns the tasks that collect requests and distribute responses, on the current runtime.
+    /// Returns the sender for requests, and the event loop's ends of the channels.
     pub(crate) fn start(tasks: &mut JoinSet<()>) -> (mpsc::Sender<Request<M>>, Callers<M>) {
         let (sender, single) = mpsc::channel(MAX_WAITING);
         let (batches, requests) = mpsc::channel(MAX_BATCHES);
         let (responses, ready) = mpsc::unbounded_channel();
         tasks.spawn(collect(single, batches));
-        // It ends by itself, after the responses of the last batch.
+        // This task is not in `tasks`, so that it is not aborted: it ends by itself, after
+        // delivering the last batch.
         tokio::spawn(distribute(ready));
         (sender, Callers { requests, responses, batch: Vec::new() })
     }
 
-    /// Sends the batch. There are never more responses in flight than requests were admitted.
+    /// Sends the responses of the current batch. The channel needs no bound, because there is at
+    /// most one response for each admitted request.
     pub(super) fn flush(&mut self) {
         if !self.batch.is_empty() {
-            // If the task that distributes them has ended, the member is stopping.
+            // Sending fails only if the distributing task has ended, and then the member is
+            // stopping.
             let _ = self.responses.send(std::mem::take(&mut self.batch));
         }
     }
 }
 
-/// Passes requests on, until the event loop or all senders are gone.
+/// Forwards requests to the event loop in batches, until the event loop has ended or all senders
+/// are dropped.
 async fn collect<R>(mut single: mpsc::Receiver<R>, batches: mpsc::Sender<Vec<R>>) {
     loop {
         let mut batch = Vec::new();
@@ -140,7 +147,7 @@ async fn collect<R>(mut single: mpsc::Receiver<R>, batches: mpsc::Sender<Vec<R>>
     }
 }
 
-/// Distributes the responses, until the event loop is gone.
+/// Delivers each response to its caller, until the event loop has ended.
 async fn distribute<O>(mut ready: mpsc::UnboundedReceiver<Vec<Response<O>>>) {
     while let Some(batch) = ready.recv().await {
         for response in batch {

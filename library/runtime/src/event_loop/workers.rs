@@ -1,8 +1,9 @@
-//! The threads that wait for disks: one for the log, one for the checkpoints, one for the record.
-//! Each does its jobs in order.
+//! The worker threads, which do the blocking work of the event loop. There is one each for the log,
+//! checkpoints, the member record, slow commands, and dropping large values. Each thread runs its
+//! jobs in order.
 //!
-//! A failed disk, or a bug, ends its thread. The end is reported separately from the inputs of the
-//! event loop, so that queued inputs cannot delay it.
+//! A disk failure or a panic ends the thread. That is reported on a separate channel, so that the
+//! event loop's queued inputs cannot delay the report.
 
 use std::collections::VecDeque;
 use std::io;
@@ -23,40 +24,47 @@ use crate::input::Input;
 use crate::metrics::Metrics;
 use crate::observer::Dropper;
 
-/// The thread on which all durability depends.
+/// The name of the thread that writes the log, on which all durability depends.
 pub(crate) const LOG_THREAD: &str = "log";
-/// How much of the next segment is prepared at a time while there is no other work.
+/// The number of bytes of the next log segment that the idle log thread prepares in one step.
 const PREPARE_BYTES: u64 = 1 << 20;
 
-/// How often a log without space checks for space: nothing notifies it.
+/// The interval at which the log and record threads retry on a full disk: there is no notification
+/// when space becomes free. The record thread also checks for a second process at this interval.
 const SPACE_RETRY: Duration = Duration::from_secs(1);
 
-/// The queue to a worker's thread. When it is dropped, the thread finishes its jobs and ends.
+/// The job queue of a worker thread. When the queue is dropped, the thread finishes the remaining
+/// jobs and ends.
 pub(crate) struct Worker<J>(UnboundedSender<J>);
 
 impl<J> Worker<J> {
-    /// Gives the thread a job. The replica emits a bounded number of jobs, so the queue is bounded.
+    /// Queues a job for the thread. The queue needs no bound, because the replica limits its jobs
+    /// in flight.
     pub(crate) fn give(&self, job: J) {
-        // A thread that has ended has reported why this member must stop.
+        // Sending fails only if the thread has ended, and then it has already reported why the
+        // member must stop.
         let _ = self.0.send(job);
     }
 }
 
-/// How a thread has ended. An error is the reason why this member cannot continue.
+/// The report that a worker thread has ended. An error in `result` is the reason why the member
+/// cannot continue.
 pub(crate) struct Ended {
     pub(crate) name: &'static str,
     pub(crate) result: Result<(), String>,
 }
 
-/// The result of a job that involves the state machine.
+/// The result of a checkpoint job or an apply job. Both kinds may hand the state machine back to
+/// the event loop.
 pub(crate) enum Returned<M: StateMachine> {
     Checkpoint(CheckpointOutcome<M>),
     Apply(ApplyDone<M>),
 }
 
-/// The threads that the event loop gives its jobs to.
+/// The event loop's handles to its worker threads.
 pub(crate) struct Workers<M: StateMachine> {
-    /// There is at most one for each job that was given.
+    /// The results of checkpoint and apply jobs. The channel holds at most one result for each job
+    /// in flight.
     pub(crate) returned: UnboundedReceiver<Returned<M>>,
     pub(crate) log: Worker<LogJob>,
     pub(crate) checkpoints: Worker<CheckpointJob<M>>,
@@ -65,7 +73,8 @@ pub(crate) struct Workers<M: StateMachine> {
     pub(crate) garbage: Dropper,
 }
 
-/// Where the threads run, and where they report.
+/// The context for starting worker threads: the host that runs them, and the channels and metrics
+/// to which they report.
 pub(crate) struct Threads {
     pub(crate) host: Host,
     pub(crate) inputs: mpsc::Sender<Input>,
@@ -74,8 +83,8 @@ pub(crate) struct Threads {
 }
 
 impl Threads {
-    /// Starts a thread that does the jobs of a new queue. A member cannot continue after it has
-    /// ended.
+    /// Starts a worker thread, and returns its job queue. The member cannot continue after the
+    /// thread has ended.
     fn spawn<J>(
         &self,
         kind: Work,
@@ -84,7 +93,7 @@ impl Threads {
     ) -> io::Result<Worker<J>> {
         let (jobs, queue) = unbounded_channel();
         let ends = self.ends.clone();
-        // A member that has stopped no longer receives reports.
+        // A failure to send the report is ignored: the member has already stopped.
         self.host.spawn_worker(
             kind,
             name,
@@ -140,18 +149,19 @@ impl<M: StateMachine> Workers<M> {
     }
 }
 
-/// The state of the log's thread.
+/// The state of the thread that writes the log.
 struct LogThread {
     worker: LogWorker<AnyDisk>,
     queue: UnboundedReceiver<LogJob>,
-    /// Jobs that were taken from the queue, and wait behind one that waits for space.
+    /// Jobs that were taken from `queue` but have not begun. They accumulate while an earlier job
+    /// waits for disk space.
     given: VecDeque<LogJob>,
     host: Host,
     inputs: mpsc::Sender<Input>,
     metrics: Metrics,
-    /// What was reported to the event loop.
+    /// Whether the log lacks disk space, as last reported to the event loop.
     lacks_space: bool,
-    /// When it last tried to get space.
+    /// The time of the last attempt to allocate space on a full disk.
     tried_at: Instant,
 }
 
@@ -179,8 +189,9 @@ impl LogThread {
         }
     }
 
-    /// Waits for a job. In the meantime, prepares the next segment. Returns false when there will
-    /// be no more jobs.
+    /// Waits for a job, and prepares the next segment in the meantime. On a full disk it also
+    /// returns after `SPACE_RETRY`, so that the caller can retry a blocked job. Returns false once
+    /// the queue is closed.
     async fn await_jobs(&mut self) -> Result<bool, WalError> {
         loop {
             match self.queue.try_recv() {
@@ -218,8 +229,8 @@ impl LogThread {
     }
 
     async fn report(&mut self, done: LogDone) {
-        // When the event loop is gone, its remaining jobs are still done, so that the log is closed
-        // completely.
+        // Ignore a failure: after the event loop has ended, its remaining jobs still run, so that
+        // the log is closed cleanly.
         let _ = self.inputs.send(Input::LogDone(done)).await;
     }
 }
@@ -246,7 +257,7 @@ async fn run_checkpoints<M: StateMachine>(
     Ok(())
 }
 
-/// Failures that do not stop the member are reported to the operator.
+/// Logs a warning if a checkpoint job has failed in a way that does not stop the member.
 fn log_failure(done: &CheckpointDone) {
     match done {
         CheckpointDone::NotTaken { why, .. } => {
@@ -273,10 +284,11 @@ fn log_failure(done: &CheckpointDone) {
     }
 }
 
-/// Work on the member's record.
+/// A job for the thread that maintains the member record.
 pub(crate) enum RecordJob {
     Save(Box<MemberRecord>),
-    /// Make sure now that no other process uses the directory. That is also done every second.
+    /// Checks immediately that no other process uses the data directory. The thread also does so
+    /// every second.
     Check,
 }
 
@@ -298,7 +310,8 @@ async fn run_record(
         }
         match unsaved.as_ref().map_or(Ok(()), |record| record.update(&disk)) {
             Ok(()) => unsaved = None,
-            // Connections do not wait for space: the cluster may need them to free some.
+            // On a full disk, retry later but report the record as saved. Otherwise connections
+            // would wait for space, and the cluster may need them to free some.
             Err(IdentityError::Io { source, .. }) if lacks_space(&source) => {}
             Err(error) => return Err(error.to_string()),
         }
@@ -309,9 +322,11 @@ async fn run_record(
     Ok(())
 }
 
-/// Locks keep out a second process, except one that uses another file system with locks of its own,
-/// such as a FUSE mount of the same directory. But each start counts itself in the record before it
-/// does anything else.
+/// Fails if another process has been started on this data directory.
+///
+/// File locks keep out a second process, unless it goes through another file system with its own
+/// locks, such as a FUSE mount of the same directory. But every start increments the boot number in
+/// the member record before it writes to the log, so a changed record reveals the second process.
 fn check_sole_user(disk: &impl Disk, identity: Identity) -> Result<(), String> {
     match MemberRecord::load(disk) {
         Ok(Some(found)) if found.identity != identity => Err(format!(
@@ -321,12 +336,12 @@ fn check_sole_user(disk: &impl Disk, identity: Identity) -> Result<(), String> {
             found.identity.boot,
             identity.boot
         )),
-        // A failed read does not prove another process.
+        // A failed read is no evidence of another process.
         Ok(_) | Err(_) => Ok(()),
     }
 }
 
-/// Executes long-running entries, and those that need values from the disk.
+/// Runs the apply thread, which executes slow commands and commands that read from disk.
 async fn run_apply<M: StateMachine>(
     mut queue: UnboundedReceiver<ApplyJob<M>>,
     returns: UnboundedSender<Returned<M>>,
@@ -341,7 +356,7 @@ async fn run_apply<M: StateMachine>(
     Ok(())
 }
 
-/// Frees large data.
+/// Runs the garbage thread, which drops large values so that the event loop does not have to.
 async fn drop_all(mut queue: UnboundedReceiver<Garbage>) -> Result<(), String> {
     while queue.recv().await.is_some() {}
     Ok(())
