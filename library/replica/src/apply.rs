@@ -1,8 +1,8 @@
 //! Applies committed entries: fast ones in the event loop, slow ones on a worker.
 //!
-//! One command may delete a million keys, and a member that applies it in its event loop sends no
-//! heartbeats meanwhile. So a slow command goes to a worker, with all entries behind it in its
-//! batch. The result does not depend on where an entry is applied.
+//! One command may delete a million keys, and a member sends no heartbeats while its event loop
+//! applies a command. A slow command is therefore applied on a worker, together with all committed
+//! entries that are queued after it. The result does not depend on where an entry is applied.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -21,35 +21,38 @@ use crate::proposal::command::{self, Body, CommandError, Conditions, ProposalId}
 use crate::request::Failure;
 use crate::state::State;
 
-/// A committed entry, with what the state cannot know by itself.
+/// A committed entry, with the information for applying it that the state does not have.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Committed {
     pub(crate) entry: Entry,
-    /// The members that it removes.
+    /// The members that the entry removes from the cluster.
     pub(crate) removed: Vec<NodeId>,
-    /// See [`Context::is_awaited`].
+    /// Whether a client of this member waits for the output: see [`Context::is_awaited`].
     pub(crate) is_awaited: bool,
-    /// See [`Context::is_replay`].
+    /// Whether the entry may have been applied before the restart: see [`Context::is_replay`].
     pub(crate) is_replay: bool,
 }
 
-/// The command of an entry and its proposal, if it has one.
+/// The proposal id and the decoded command of an entry; `None` for an entry without a command.
 pub(crate) type Decoded<C> = Option<(ProposalId, Body<C>)>;
 
-/// An entry that this version cannot execute. The leader could, or it would not be in the log.
-/// Skipping it would make this member's state differ from the others'.
+/// The error for a log entry that this release cannot execute.
+///
+/// The leader that appended the entry could execute it. Skipping the entry would make this member's
+/// state diverge from that of the other members.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
     "entry {id} of the log was written by a newer version, or by one with other commands: {why}. Start this member with that version"
 )]
 pub struct NotUnderstood {
-    /// The entry.
+    /// The index and term of the entry.
     pub id: EntryId,
-    /// Why it cannot be executed.
+    /// The reason why the entry cannot be executed.
     pub why: CommandError,
 }
 
-/// Decodes an entry, as a member that understands `level`.
+/// Decodes the command of an entry. Fails if the command is malformed, or needs a feature level
+/// above `level`.
 pub(crate) fn decode<M: StateMachine>(
     entry: &Entry,
     level: FeatureLevel,
@@ -58,8 +61,8 @@ pub(crate) fn decode<M: StateMachine>(
     command::decode::<M>(bytes, level).map(Some).map_err(|why| NotUnderstood { id: entry.id, why })
 }
 
-/// Whether only the replica can tell if its state may get this entry: see
-/// [`settlement`](crate::settlement).
+/// Whether the replica must check its state before this entry is applied, so that a worker has to
+/// stop at the entry. See [`settlement`](crate::settlement).
 fn needs_admission(entry: &Entry) -> bool {
     let Payload::Command(bytes) = &entry.payload else { return false };
     matches!(
@@ -68,8 +71,8 @@ fn needs_admission(entry: &Entry) -> bool {
     )
 }
 
-/// The members that a configuration removes, which follows the one `before`. (A joint one removes
-/// only learners.)
+/// Returns the members of `before` that are not in the next `configuration`. Entering a joint
+/// configuration removes only learners.
 pub(crate) fn removed_between(
     before: &Configuration,
     configuration: &Configuration,
@@ -77,22 +80,22 @@ pub(crate) fn removed_between(
     before.members().filter(|&id| !configuration.is_member(id)).collect()
 }
 
-/// The result of an entry.
+/// The result of applying one entry.
 #[derive(Clone, Debug)]
 pub(crate) struct Outcome<O> {
     pub(crate) id: EntryId,
     pub(crate) entry_bytes: usize,
-    /// The size of the state before and after it.
+    /// The size of the state in bytes, before and after the entry.
     pub(crate) state_bytes: (u64, u64),
-    /// The hash of the state after it, if members compare their states there.
+    /// The state hash after the entry, if the members compare their states at this index.
     pub(crate) state_hash: Option<u64>,
-    /// The hash of the log up to it.
+    /// The hash of the log up to and including the entry.
     pub(crate) log_hash: Option<u64>,
     /// The proposal that the entry came from.
     pub(crate) proposal: Option<ProposalId>,
     /// The output, if a client of this member waits for it.
     pub(crate) output: Option<Result<O, Failure>>,
-    /// The members, or what is known of them, may have changed.
+    /// Whether the entry may have changed the configuration or the cluster state.
     pub(crate) changes_cluster: bool,
 }
 
@@ -112,8 +115,10 @@ impl<M: StateMachine> State<M> {
         outcome
     }
 
-    /// The new state is a function of the old one and the entry alone (paper §2). After an error
-    /// nothing has changed.
+    /// Applies the next entry, and calls `apply` if it has a command for the state machine.
+    ///
+    /// The new state depends only on the old state and the entry (paper §2). If `apply` fails, the
+    /// state is unchanged.
     fn apply_with<E>(
         &mut self,
         committed: &Committed,
@@ -162,11 +167,12 @@ impl<M: StateMachine> State<M> {
         {
             *last = id;
         }
-        // More often at the beginning: members may have begun with different states.
+        // States are compared more often at the start of the log, because the members may have
+        // begun with different states.
         let is_due = index.0.is_multiple_of(compare_entries)
             || index.0 < compare_entries && index.0.is_power_of_two();
         // Inherited states are expected to differ until one is chosen, and a newer release may hash
-        // fields that the others lack.
+        // fields that older releases lack.
         let is_compared = is_due && !self.is_unsettled() && !self.may_have_newer_fields();
         Ok(Outcome {
             id,
@@ -182,8 +188,8 @@ impl<M: StateMachine> State<M> {
         })
     }
 
-    /// Applies a command of the machine, if its conditions hold. None if the machine's own storage
-    /// has it already.
+    /// Applies a state machine command if its conditions hold, and returns the output or the
+    /// failure. Returns `None` if the machine's own storage already contains the entry.
     fn execute<E>(
         &mut self,
         context: &mut Context<'_>,
@@ -212,7 +218,8 @@ impl<M: StateMachine> State<M> {
             self.change(context, None, &[]);
             return Ok(earlier);
         }
-        // Every member keeps the output of a session.
+        // Every member stores the last output of a session, so the machine must produce the output
+        // even if no client waits here.
         context.is_awaited |= session.is_some();
         let is_new = !self.has_stored(context.index);
         let output = is_new.then(|| apply(&mut self.machine, context, command)).transpose()?;
@@ -230,7 +237,8 @@ impl<M: StateMachine> State<M> {
         Ok(output.map(Ok))
     }
 
-    /// Applies an entry that has no command for the machine.
+    /// Applies an entry that has no command for the state machine: a cluster command, a
+    /// configuration or a no-op.
     fn change(
         &mut self,
         context: &mut Context<'_>,
@@ -273,7 +281,8 @@ impl<M: StateMachine> State<M> {
                 self.cluster.inheritance = Inheritance::Settled;
                 ClusterEvent::NoOp
             }
-            // A replica does not get here. An operator who forces a new cluster gives up the entry.
+            // A running replica stops before such an entry. This arm is reached when the log is
+            // replayed to force a new cluster, which skips the entry.
             Some(ClusterCommand::Unknown) => ClusterEvent::NoOp,
             None if removed.is_empty() => ClusterEvent::NoOp,
             None => {
@@ -288,11 +297,12 @@ impl<M: StateMachine> State<M> {
         }
     }
 
-    /// Takes the machine from the cluster's level to a higher one.
+    /// Upgrades the state machine from the cluster's feature level to the higher `level`.
     fn upgrade(&mut self, context: &mut Context<'_>, level: u8, schema: &Schema) {
-        // Each member has loaded a snapshot of the older level at another time, so whatever `apply`
-        // has done to new fields differs between them. Loading one now gives all the same. If that
-        // fails the state is unchanged, and stopping would not help: no rollback is left.
+        // Snapshots of the older level omit new fields, and each member has loaded one at a
+        // different time, so the values of those fields differ between members. Saving and loading
+        // the state now resets them on all members. If that fails, the state is unchanged, and
+        // stopping would not help: a rollback is no longer possible.
         let mut bytes = Vec::new();
         if self
             .cluster
@@ -310,8 +320,13 @@ impl<M: StateMachine> State<M> {
         }
     }
 
-    /// Applies the next committed entry without a replica: for tools and checkers. `before` is the
-    /// configuration in force before it.
+    /// Applies the next committed entry without a replica, for tools and checkers, and returns the
+    /// result of its command, if any. `before` is the configuration in force before the entry.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this release cannot execute the entry, or the state machine cannot read data that
+    /// the entry needs.
     pub fn replay(
         &mut self,
         entry: Entry,
@@ -320,7 +335,8 @@ impl<M: StateMachine> State<M> {
         self.replay_if(entry, before, true)
     }
 
-    /// Like [`Self::replay`]. Unless the output `is_awaited`, the machine need not make it.
+    /// Applies an entry like [`Self::replay`]. If `is_awaited` is false, no output is returned, and
+    /// the state machine may skip the work of producing one.
     pub(crate) fn replay_if(
         &mut self,
         entry: Entry,
@@ -337,7 +353,8 @@ impl<M: StateMachine> State<M> {
             .output)
     }
 
-    /// Applies the next entry where it may take long.
+    /// Decodes and applies the next entry outside the event loop, where the state machine may
+    /// block.
     fn apply_slowly(
         &mut self,
         committed: &Committed,
@@ -353,32 +370,32 @@ impl<M: StateMachine> State<M> {
     }
 }
 
-/// Why a worker has not applied an entry.
+/// The reason why a worker could not apply an entry.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ApplyError {
-    /// The member must stop.
+    /// This release cannot execute the entry. The member must stop.
     #[error(transparent)]
     NotUnderstood(#[from] NotUnderstood),
-    /// [`SlowCommands::try_apply`](crate::capability::SlowCommands::try_apply) failed; it is tried
-    /// again.
+    /// [`SlowCommands::try_apply`](crate::capability::SlowCommands::try_apply) failed. The entry is
+    /// retried later.
     #[error("the state machine cannot read what it needs for entry {id}: {why}")]
     Unreadable {
-        /// The entry.
+        /// The index and term of the entry.
         id: EntryId,
-        /// Its error.
+        /// The state machine's error message.
         why: String,
     },
 }
 
-/// Entries to be applied by a worker.
+/// A batch of committed entries for a worker to apply, with the state to apply them to.
 #[derive(Clone, Debug)]
 pub struct ApplyJob<M> {
     pub(crate) state: Box<State<M>>,
     pub(crate) entries: VecDeque<Committed>,
     pub(crate) level: FeatureLevel,
     pub(crate) compare_entries: u64,
-    /// The job ends early at this many [unsaved bytes](crate::capability::Files::unsaved_bytes): a
-    /// small entry may add many.
+    /// The job stops early once the state machine has this many [unsaved
+    /// bytes](crate::capability::Files::unsaved_bytes), because even a small entry may add many.
     pub(crate) max_unsaved_bytes: u64,
 }
 
@@ -390,12 +407,13 @@ pub struct ApplyDone<M: StateMachine> {
     pub(crate) effects: Effects,
     /// The entries that were not applied.
     pub(crate) remaining: VecDeque<Committed>,
-    /// Why some entries were not applied.
+    /// The error that stopped the job before its last entry, if any.
     pub error: Option<ApplyError>,
 }
 
 impl<M: StateMachine> ApplyJob<M> {
-    /// Applies the entries, one after the other.
+    /// Applies the entries in order. Stops early after an error, before an entry that the replica
+    /// must check first, or when the state machine has too many unsaved bytes.
     #[must_use]
     pub fn run(self) -> ApplyDone<M> {
         let ApplyJob { state, entries, level, compare_entries, max_unsaved_bytes } = self;

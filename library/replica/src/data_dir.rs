@@ -1,31 +1,33 @@
 //! The names of all files in a data directory.
 //!
-//! The log defines the names of its own files, and the disk those of the files that it uses itself
-//! (`lock`, `headroom`, `*.new`).
+//! The exceptions are the log's files, which `tenure-wal` names, and the files that `tenure-disk`
+//! uses itself (`lock`, `headroom`, `*.new`).
 
-/// The directory of a member in its data directory. It contains the identity.
+/// The name of the member's directory within the data directory. It contains the identity file.
 pub const MEMBER_DIR: &str = "member";
-/// The directory of the log, in the member's directory.
+/// The name of the log's directory, within the member's directory.
 pub const LOG_DIR: &str = "wal";
-/// The directory of the checkpoints, in the member's directory.
+/// The name of the checkpoint directory, within the member's directory.
 pub const CHECKPOINT_DIR: &str = "snap";
 
-/// The [record](crate::identity::MemberRecord) of the member that the directory belongs to.
+/// The name of the file with the [record](crate::identity::MemberRecord) of the member that owns
+/// the data directory.
 pub const IDENTITY_FILE: &str = "identity";
 
-/// In the directory of the log: the rest of the name has the directory id and the boot of the last
-/// start with this log.
+/// The name prefix of a marker file in the log's directory. The rest of the name has the directory
+/// id and the boot number of the last start that used this log.
 pub const LOG_OWNER_PREFIX: &str = "owner-";
 
-/// The part of a checkpoint that the one before it does not have.
+/// The suffix of a segment file, which holds a checkpoint's state or the changes since an earlier
+/// checkpoint.
 pub(crate) const SEGMENT_SUFFIX: &str = ".segment";
-/// A file of the state machine, which checkpoints share.
+/// The suffix of a data file, which the state machine writes and successive checkpoints share.
 pub(crate) const DATA_SUFFIX: &str = ".data";
-/// Lists the files of a checkpoint.
+/// The suffix of a manifest, which lists the files of a checkpoint.
 pub(crate) const MANIFEST_SUFFIX: &str = ".manifest";
-/// A segment that is being written.
+/// The temporary name of a segment while it is being written.
 pub(crate) const TEMPORARY_SEGMENT: &str = "segment.new";
-/// A checkpoint that another member is sending.
+/// The temporary name of a segment while it is being received from another member.
 pub(crate) const INCOMING_FILE: &str = "incoming.segment";
-/// Reserves space for the next checkpoint, and contains no data.
+/// The name of the placeholder file that reserves disk space for the next checkpoint.
 pub(crate) const RESERVE_FILE: &str = "reserve";

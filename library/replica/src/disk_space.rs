@@ -1,9 +1,10 @@
-//! Whether there is space on the disks of this member and of the others.
+//! Tracks whether this member and its peers have enough disk space.
 //!
-//! A member needs space for the next segment of its log and for its next checkpoint, which may have
-//! to be written completely. Both are reserved in advance. While one of them cannot be reserved,
-//! the member's disk is *short*. The member tells the others repeatedly, so that their information
-//! about a member that is gone expires. The consequences are decided where writes are accepted.
+//! A member needs space for the next segment of its log, and for its next checkpoint, which may
+//! have to contain the whole state. Both are reserved in advance. While either reservation fails,
+//! the member's disk is *short*. A short member reports that to its peers periodically, and the
+//! reports expire, so that a member that has gone down is not considered short forever. The module
+//! `replica::disk_space` decides which writes are rejected as a result.
 
 use std::collections::BTreeMap;
 
@@ -11,43 +12,45 @@ use tenure_raft::{NodeId, Time};
 
 use crate::Options;
 
-/// What a member has said about its disk expires after this many intervals.
+/// The number of `space_retry_us` intervals after which a peer's report of a short disk expires.
 const BELIEVED_REPETITIONS: u64 = 4;
 
-/// What is known of the space on the disks.
+/// The disk space status of this member and its peers.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(crate) struct DiskSpace {
-    /// There was no space for the log's next segment.
+    /// Whether the last attempt to allocate the log's next segment failed for lack of space.
     is_log_full: bool,
-    /// How much space is reserved for the next checkpoint; none if that is not known, or may have
-    /// changed.
+    /// The space reserved for the next checkpoint, in bytes. `None` if the amount is unknown or may
+    /// have changed.
     reserved_bytes: Option<u64>,
-    /// Whether the last reservation was less than requested. (A state that has outgrown the
-    /// reservation does not prove a lack of space: the worker may have been busy.)
+    /// Whether the last reservation was smaller than requested. A state that has merely outgrown
+    /// the reservation does not prove a lack of space, because the worker may have been busy.
     is_refused: bool,
-    /// After a failed attempt the next one waits until then.
+    /// The earliest time to retry a failed reservation.
     retry_at: Option<Time>,
-    /// Before this time no checkpoint is taken only to free space in the log.
+    /// The earliest time for another checkpoint whose only purpose is to free space in the log.
     urgent_from: Time,
     is_short: bool,
-    /// Until this time a short disk refuses no puts, because space is being freed.
+    /// The end of a grace period in which writes are accepted despite a short disk, because space
+    /// is being freed.
     tolerated_until: Option<Time>,
-    /// The state is larger than the operator allows.
+    /// Whether the state is larger than `Options::quota_bytes`.
     is_over_quota: bool,
     in_flight: InFlight,
-    /// When the others were last told that this disk is short.
+    /// The time of the last report to the peers, while this member lacks space.
     told_at: Option<Time>,
-    /// The other members that are short, and until when that is assumed.
+    /// The peers that have reported a lack of space, each with the time at which its report
+    /// expires.
     others: BTreeMap<NodeId, Time>,
 }
 
-/// Requests to the workers that are not answered yet.
+/// The jobs concerning disk space that the workers have not completed yet.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 struct InFlight {
-    /// To the checkpoint worker: reserve this much space.
+    /// The number of bytes that the checkpoint worker has been requested to reserve.
     asked_bytes: Option<u64>,
-    /// To the log worker: give up spare space.
+    /// Whether the log worker has been requested to delete its spare files.
     is_giving_up: bool,
 }
 
@@ -57,38 +60,42 @@ impl DiskSpace {
         self.is_short
     }
 
-    /// Whether this member has space for clients' puts.
+    /// Whether this member has space for commands that need it: the state is within its quota, and
+    /// the disk is not short or the shortage is tolerated.
     pub(crate) fn has_space(&self) -> bool {
         (!self.is_short || self.tolerated_until.is_some()) && !self.is_over_quota
     }
 
-    /// Lets puts go on until the workers have tried again to reserve their space.
+    /// Starts a grace period in which a short disk rejects no writes. It lasts until the workers
+    /// have retried their reservations.
     pub(crate) fn tolerate(&mut self, now: Time, options: &Options) {
         self.tolerated_until = Some(now.after(2 * options.space_retry_us));
     }
 
-    /// Returns whether that time has just ended.
+    /// Ends the grace period if it has expired. Returns whether this call ended it.
     pub(crate) fn end_tolerance(&mut self, now: Time) -> bool {
         self.tolerated_until.take_if(|until| *until <= now).is_some()
     }
 
-    /// Whether a checkpoint should be taken so that the log can free a segment. If that does not
-    /// help, it is repeated only from time to time.
+    /// Whether a checkpoint should be taken now so that the log can free a segment. Such
+    /// checkpoints are rate limited, because they may not help.
     pub(crate) fn is_urgent(&self, now: Time) -> bool {
         self.is_log_full && self.urgent_from <= now
     }
 
-    /// Such a checkpoint was taken.
+    /// Records that a checkpoint was begun to free space in the log, which delays the next such
+    /// checkpoint.
     pub(crate) fn on_urgent(&mut self, now: Time, options: &Options) {
         self.urgent_from = now.after(options.space_retry_us);
     }
 
-    /// Whether the log should give up space now; false while it is doing so.
+    /// Records a request for the log to delete its spare files. Returns false if such a request is
+    /// already in flight.
     pub(crate) fn begin_giving_up(&mut self) -> bool {
         !std::mem::replace(&mut self.in_flight.is_giving_up, true)
     }
 
-    /// The log has given up space.
+    /// Records that the log has deleted its spare files.
     pub(crate) fn on_gave_up(&mut self) {
         self.in_flight.is_giving_up = false;
     }
@@ -98,29 +105,30 @@ impl DiskSpace {
         !self.has_space() || !self.others.is_empty()
     }
 
-    /// Whether another member's disk is short.
+    /// Whether the peer `other` has reported a lack of space.
     pub(crate) fn is_other_short(&self, other: NodeId) -> bool {
         self.others.contains_key(&other)
     }
 
-    /// The other members whose disks are short.
+    /// The peers that have reported a lack of space.
     pub(crate) fn others(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.others.keys().copied()
     }
 
-    /// The log worker has found space for the next segment, or has not.
+    /// Records whether the log worker lacks space for the next segment.
     pub(crate) fn on_log_space(&mut self, is_lacking: bool) {
         self.is_log_full = is_lacking;
     }
 
-    /// A checkpoint was written or has failed: it may have used the reserved space.
+    /// Marks the reservation as unknown after a checkpoint has succeeded or failed, because the
+    /// checkpoint may have used the reserved space.
     pub(crate) fn on_reserve_used(&mut self) {
-        // An unknown reservation can be requested at once.
+        // Clearing `retry_at` allows a new reservation to be requested immediately.
         (self.reserved_bytes, self.retry_at) = (None, None);
     }
 
-    /// The checkpoint worker has reserved this much. Returns whether other files should be given up
-    /// for it.
+    /// Records that the checkpoint worker has reserved `bytes`. Returns whether that is too little,
+    /// so that other files should be deleted to make room.
     pub(crate) fn on_reserved(
         &mut self,
         now: Time,
@@ -137,13 +145,14 @@ impl DiskSpace {
         is_lacking
     }
 
-    /// How much space to reserve now, if that should change. At least `needed_bytes` are needed.
+    /// Returns the number of bytes to request from the checkpoint worker, if the reservation should
+    /// change now, and records the request as in flight. The next checkpoint needs `needed_bytes`.
     pub(crate) fn ask(&mut self, now: Time, needed_bytes: u64, options: &Options) -> Option<u64> {
         if self.in_flight.asked_bytes.is_some() || self.retry_at.is_some_and(|at| now < at) {
             return None;
         }
         self.retry_at = None;
-        // The margin above the needed bytes lets the state grow while more is requested.
+        // The margin lets the state grow while the next, larger reservation is in flight.
         let wanted = needed_bytes + options.reserve_bytes;
         let is_enough = self.reserved_bytes.is_some_and(|reserved| {
             !is_too_little(reserved, needed_bytes, options) && reserved <= 2 * wanted
@@ -155,14 +164,15 @@ impl DiskSpace {
         Some(wanted)
     }
 
-    /// Determines whether the state is larger than allowed. Returns whether that has changed.
+    /// Updates whether a state of `store_bytes` exceeds the quota. Returns whether the result has
+    /// changed.
     pub(crate) fn assess_quota(&mut self, store_bytes: u64, options: &Options) -> bool {
         let is_over_quota = options.quota_bytes.is_some_and(|quota| store_bytes > quota);
         std::mem::replace(&mut self.is_over_quota, is_over_quota) != is_over_quota
     }
 
-    /// Determines whether the disk is short if this much is needed. Returns whether that has
-    /// changed.
+    /// Updates whether the disk is short, given that the next checkpoint needs `needed_bytes`.
+    /// Returns whether the result has changed.
     pub(crate) fn reassess(&mut self, needed_bytes: u64) -> bool {
         let was_short = self.is_short;
         self.is_short = match self.reserved_bytes {
@@ -173,7 +183,9 @@ impl DiskSpace {
         self.is_short != was_short
     }
 
-    /// What to tell the others now, if anything.
+    /// Returns whether this member lacks space, if a report to the peers is due, and `None`
+    /// otherwise. A report is due after a change (`is_news`), and periodically while space is
+    /// lacking.
     pub(crate) fn tell(&mut self, now: Time, is_news: bool, options: &Options) -> Option<bool> {
         let is_due = self.told_at.is_some_and(|at| at.after(options.space_retry_us) <= now);
         let lacks_space = !self.has_space();
@@ -185,7 +197,7 @@ impl DiskSpace {
         }
     }
 
-    /// Another member has said whether it is short.
+    /// Records a peer's report of whether it lacks space.
     pub(crate) fn on_told(&mut self, now: Time, from: NodeId, is_short: bool, options: &Options) {
         if is_short {
             self.others.insert(from, now.after(BELIEVED_REPETITIONS * options.space_retry_us));
@@ -194,12 +206,13 @@ impl DiskSpace {
         }
     }
 
-    /// Time has passed.
+    /// Drops the peers' reports that have expired.
     pub(crate) fn expire(&mut self, now: Time) {
         self.others.retain(|_, until| *until > now);
     }
 
-    /// When there may be something to do.
+    /// The earliest time at which a report or a retry is due, or a report or the grace period
+    /// expires.
     pub(crate) fn next_deadline(&self, options: &Options) -> Time {
         let tell = self.told_at.map_or(Time::NEVER, |at| at.after(options.space_retry_us));
         let ask = self.retry_at.unwrap_or(Time::NEVER);
@@ -213,7 +226,8 @@ impl DiskSpace {
     }
 }
 
-/// Whether more space should be reserved now.
+/// Whether a reservation has less than half of the usual margin above `needed_bytes`, so that it
+/// should be enlarged.
 fn is_too_little(reserved_bytes: u64, needed_bytes: u64, options: &Options) -> bool {
     reserved_bytes < needed_bytes + options.reserve_bytes / 2
 }

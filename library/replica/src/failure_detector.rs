@@ -1,43 +1,48 @@
-//! Notices that the leader has fallen silent, before the election timeout does.
+//! An adaptive failure detector, which suspects a silent leader before the election timeout
+//! expires.
 //!
-//! A leader whose machine has stopped closes no connection. But if it has been punctual, a few
-//! missing heartbeats say nearly as much. The result is the same hint as a broken connection: it
-//! may be wrong, and it leads to an election only if a quorum has come to the same conclusion, each
-//! member by itself.
+//! When a leader's machine fails, its connections are not closed. But if its heartbeats have been
+//! regular, a few missing heartbeats are nearly as strong a signal. A suspicion is treated like a
+//! broken connection: it may be wrong, and it leads to an election only if a quorum of members has
+//! independently reached the same conclusion.
 
 use tenure_raft::{NodeId, Options, Time};
 
-/// A silence is suspicious if it is this many times as long as the longest recent one.
+/// The factor by which a silence must exceed the longest recent silence before the leader is
+/// suspected.
 const MARGIN: u64 = 3;
-/// How long a silence counts as recent.
+/// The time for which a silence counts as recent, in microseconds.
 const MEMORY_US: u64 = 600_000_000;
 
-/// A member that is woken this much too late was paused itself, and suspects nobody.
+/// The tolerated lateness of the detector's own timer, in microseconds. A member that wakes up
+/// later was paused itself, and does not suspect the leader.
 const LATE_US: u64 = 50_000;
 
-/// The silences of this member's leaders.
+/// A failure detector for the leader. Its timeout adapts to the longest recent *silence*, which is
+/// the interval between two messages from the leader.
 #[derive(Clone, Debug)]
 pub(crate) struct FailureDetector {
-    /// No shorter silence is suspicious.
+    /// The minimum silence before the leader is suspected, in microseconds.
     least_us: u64,
-    /// After this time there is an election in any case.
+    /// The longest election timeout, in microseconds. Longer silences cause an election anyway, and
+    /// are not recorded.
     timeout_us: u64,
-    /// The leader, and when it was last heard.
+    /// The monitored leader, and the time of its last message.
     leader: Option<(NodeId, Time)>,
-    /// A leader that was suspected, and when it was last heard. If it is heard again soon, the
-    /// suspicion was false.
+    /// The last suspected leader, and the time of its last message. If another message from it
+    /// arrives soon, the suspicion was false.
     suspect: Option<(NodeId, Time)>,
-    /// The longest recent silence, and until when it is recent.
+    /// The longest recent silence in microseconds, and the time until which it counts as recent.
     longest: (u64, Time),
-    /// When this member first followed a leader.
+    /// The time at which this member first followed a leader.
     started_at: Option<Time>,
 }
 
 impl FailureDetector {
     pub(crate) fn new(options: &Options) -> FailureDetector {
         let timeout_us = options.election_timeout_us + options.election_spread_us;
-        // Three heartbeats must be missing. An operator who has raised the timeout wants more
-        // tolerance here too.
+        // At least three heartbeats must be missed. The minimum also grows with the election
+        // timeout, because an operator who raises that wants more tolerance.
         let least_us = (options.heartbeat_interval_us * 7 / 2).max(timeout_us / 3);
         FailureDetector {
             least_us,
@@ -49,7 +54,7 @@ impl FailureDetector {
         }
     }
 
-    /// Says which other member leads, if one does.
+    /// Sets the leader to monitor: `None` if there is no leader, or this member leads.
     pub(crate) fn follow(&mut self, now: Time, leader: Option<NodeId>) {
         let is_known = self.leader.or(self.suspect).map(|(known, _)| known) == leader;
         if !is_known {
@@ -58,11 +63,12 @@ impl FailureDetector {
         }
     }
 
-    /// Something has arrived from a member.
+    /// Records that a message from the member `from` has arrived.
     pub(crate) fn hear(&mut self, now: Time, from: NodeId) {
         let (heard_at, memory_us) = match &mut self.leader {
-            // Members are late while they replay their logs, which says little about the time
-            // after. So an early silence is soon forgotten, unless it has caused a false suspicion.
+            // Members are slow while they replay their logs, which says little about their later
+            // behaviour. A silence soon after the start is therefore forgotten quickly, unless it
+            // has caused a false suspicion.
             Some((leader, heard_at)) if *leader == from => {
                 let uptime_us = now.since_us(self.started_at.unwrap_or(now));
                 (Some(std::mem::replace(heard_at, now)), MEMORY_US.min(uptime_us))
@@ -78,19 +84,19 @@ impl FailureDetector {
         }
     }
 
-    /// When the leader is suspected, unless it is heard before.
+    /// The time at which the leader becomes suspected, unless a message from it arrives first.
     pub(crate) fn deadline(&self) -> Time {
         let timeout_us = self.least_us.max(MARGIN * self.longest.0);
         self.leader.map_or(Time::NEVER, |(_, heard_at)| heard_at.after(timeout_us))
     }
 
-    /// The leader, if it is suspected from now on.
+    /// Checks the deadline, and returns the leader if it becomes suspected with this call.
     pub(crate) fn suspect(&mut self, now: Time) -> Option<NodeId> {
         if now < self.deadline() {
             return None;
         }
         if now.since_us(self.deadline()) > LATE_US {
-            // What has stopped this member may have stopped the leader, too.
+            // This member was paused, and the same cause may have paused the leader too.
             self.hear(now, self.leader?.0);
             return None;
         }
@@ -111,7 +117,8 @@ mod tests {
         Time(time * 1000)
     }
 
-    /// Member 1 leads, and was heard at these times.
+    /// Returns a detector that follows member 1, and has received messages from it at the given
+    /// times.
     fn after(heard_ms: impl IntoIterator<Item = u64>) -> FailureDetector {
         let mut detector = FailureDetector::new(&Options {
             heartbeat_interval_us: 100_000,

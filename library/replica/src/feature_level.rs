@@ -1,23 +1,25 @@
-//! What a member understands, as one number, and the level that the cluster has agreed to use.
+//! Feature levels: the level that a release supports, and the level that the cluster has agreed on.
 //!
-//! While a cluster is upgraded, one member after the other, members of two versions run side by
-//! side. All of them execute every entry, so none may be written that one of them cannot execute.
-//! Each member publishes the level that it understands. When all of them have published a level,
-//! the leader raises the cluster to it, by an entry; only then are commands of that level proposed.
-//! The cluster's level never falls: a member that does not understand it stops with a message. A
-//! new cluster begins with the level of its first leader, so its founders should have one version.
+//! During a rolling upgrade, members of two releases run side by side. All members execute every
+//! entry, so no entry may be written that one of them cannot execute. Each member publishes the
+//! level that it supports. When all members have published a level, the leader raises the cluster's
+//! level with a log entry. Only then are commands of that level proposed. The cluster's level never
+//! decreases, and a member that does not support it stops with an error. A new cluster begins with
+//! the level of its first leader, so its founders should all run the same release.
 
 use std::fmt;
 
 use crate::machine::schema::Schema;
 use crate::machine::{Codec, StateMachine};
 
-/// A feature level. Each one includes those below it.
+/// A feature level: the version of a state machine's commands and state. Each level includes all
+/// lower levels.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct FeatureLevel(pub u8);
 
 impl FeatureLevel {
-    /// No limit: everything that the state machine implements.
+    /// The highest possible level. As a limit, it allows everything that the state machine
+    /// implements.
     pub const MAX: FeatureLevel = FeatureLevel(u8::MAX);
 }
 
@@ -27,33 +29,35 @@ impl fmt::Display for FeatureLevel {
     }
 }
 
-/// Why a release cannot be a member of a cluster.
+/// The reason why a release cannot run as a member of a cluster.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Incompatible {
-    /// It does not understand the cluster's feature level.
+    /// The release does not support the cluster's feature level.
     #[error(
         "the cluster uses feature level {cluster}, this member understands {own}: start it with a newer version"
     )]
     TooOld {
-        /// The cluster's level.
+        /// The cluster's feature level.
         cluster: FeatureLevel,
-        /// What this member understands.
+        /// The highest feature level that this member supports.
         own: FeatureLevel,
     },
-    /// Its types are not compatible with those of the cluster's feature level.
+    /// The release's command or state types are incompatible with the schema of the cluster's
+    /// feature level.
     #[error(
         "this release is incompatible with the cluster's feature level {cluster}: {why}. Start a release that the other members run"
     )]
     Types {
-        /// The cluster's level.
+        /// The cluster's feature level.
         cluster: FeatureLevel,
-        /// The first difference.
+        /// A description of the first incompatible difference.
         why: String,
     },
 }
 
-/// The paths of the opaque types in a machine's commands and state, such as `Command::Put.link`.
+/// Returns the paths of the opaque types in a state machine's commands and state, such as
+/// `Command::Put.link`.
 ///
 /// A type is opaque if serde does not reveal its fields and variants: tagged and untagged enums,
 /// structs with a flattened field, dynamic values such as JSON, and strings and integers that
@@ -64,10 +68,10 @@ pub fn opaque_paths<M: StateMachine>() -> Vec<String> {
     [M::Command::shape().opaque_paths("Command"), M::state_shape().opaque_paths("Self")].concat()
 }
 
-/// What this program understands.
+/// The feature level and the schema that the running program supports.
 #[derive(Clone, Debug)]
 pub(crate) struct Release {
-    /// The state machine's level, or the lower one that the options set.
+    /// The state machine's feature level, or the limit in the options if that is lower.
     level: FeatureLevel,
     machine_level: u8,
     pub(crate) schema: Schema,
@@ -81,8 +85,8 @@ impl Release {
         Release { level, machine_level: M::FEATURE_LEVEL, schema }
     }
 
-    /// Whether it can be a member of a cluster with this level and schema. Level 0 is that of a
-    /// cluster before its first leader.
+    /// Checks that this release can run in a cluster with the given feature level and schema. A
+    /// cluster has level 0 until its first leader sets the level.
     pub(crate) fn check(&self, level: u8, schema: &Schema) -> Result<(), Incompatible> {
         let cluster = FeatureLevel(level);
         if cluster > self.level {

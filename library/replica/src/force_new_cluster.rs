@@ -1,13 +1,13 @@
-//! A member that survives the loss of a majority, and becomes the only one of its cluster
-//! (`Options::forces_new_cluster`).
+//! Recovery from the loss of a quorum: one surviving member becomes the only member of its cluster
+//! (`Options::forces_new_cluster` in `tenure-runtime`).
 //!
-//! It does what a new leader does, and keeps its whole log: the last entries may have been
-//! committed, and acknowledged to clients, without this member knowing. All of them are applied.
-//! The next place in the log is taken by a configuration with this member alone.
+//! Like a new leader, the survivor keeps its whole log, because the last entries may have been
+//! committed and acknowledged to clients without its knowledge. It applies all entries, followed by
+//! a new configuration entry in which it is the only member.
 //!
-//! The result is stored as a checkpoint that replaces the log, like one that another member has
-//! sent. Until its manifest is durable nothing has changed, and from then on the others are removed
-//! members: there is no moment at which this member would listen to them.
+//! The resulting state is stored as a checkpoint that replaces the log, like a checkpoint received
+//! from another member. The change is atomic: nothing has changed until the manifest is durable,
+//! and from then on the other members are removed, so the survivor never accepts their messages.
 
 use tenure_disk::Disk;
 use tenure_raft::{Configuration, Entry, EntryId, NodeId, Payload, Snapshot, Term};
@@ -19,18 +19,20 @@ use crate::state::State;
 use crate::timeline::first_term;
 use crate::{MemberInfo, RecoveryError, Start};
 
-/// How far the term is raised at least. The lost members may come back and elect leaders among
-/// themselves; none of their entries may have the index and the term of a different entry here. So
-/// it is more than the elections of any outage.
+/// The minimum increase of the term when a new cluster is forced.
+///
+/// The lost members may come back and elect leaders among themselves, and none of their entries may
+/// have the same index and term as a different entry of the new cluster. The jump therefore exceeds
+/// the number of elections in any outage.
 const TERM_JUMP: u64 = 1 << 16;
 
 impl<D: Disk> Recovery<D> {
-    /// The last entry of the log.
+    /// The id of the last entry in the recovered log, or in the checkpoint if no entry follows it.
     pub fn last(&self) -> EntryId {
         self.restored.entries.last().map_or(self.restored.snapshot.last_included, |entry| entry.id)
     }
 
-    /// The members at the end of the log.
+    /// The members in the configuration at the end of the log, each with its [`MemberInfo`].
     pub fn members(&self) -> impl Iterator<Item = (NodeId, MemberInfo)> + '_ {
         let configuration = self.configuration();
         configuration.members().map(|id| (id, MemberInfo::of(configuration, id)))
@@ -45,7 +47,11 @@ impl<D: Disk> Recovery<D> {
         in_log.unwrap_or(&self.restored.snapshot.configuration)
     }
 
-    /// Applies the whole log to `state`, committed or not.
+    /// Applies all entries after the checkpoint to `state`, whether or not they are committed.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`RecoveryError::Apply`] if an entry cannot be applied.
     pub fn apply_log<M: StateMachine>(
         &mut self,
         state: &mut State<M>,
@@ -61,8 +67,13 @@ impl<D: Disk> Recovery<D> {
         Ok(())
     }
 
-    /// Applies the whole log to `state`, and removes all other members. Durable when it returns;
-    /// the member is then recovered again, and started.
+    /// Applies the whole log to `state`, removes all other members, and writes the result as a
+    /// durable checkpoint. The caller then recovers the member again, and starts it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this server is not a member according to its log, an entry cannot be applied, or
+    /// the checkpoint cannot be written.
     pub fn force_new_cluster<M: StateMachine>(
         mut self,
         start: &Start,

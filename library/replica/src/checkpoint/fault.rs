@@ -1,4 +1,4 @@
-//! Why a checkpoint cannot be written or read.
+//! The errors of writing and reading checkpoints.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -7,17 +7,17 @@ use tenure_disk::lacks_space;
 
 use super::part::PartError;
 
-/// Why a checkpoint cannot be written or read.
+/// An error in writing or reading a checkpoint.
 #[derive(Debug, thiserror::Error)]
 pub enum CheckpointFault {
-    /// The disk failed.
+    /// A disk operation failed.
     #[error("a checkpoint failed: cannot {op} {}: {source}", path.display())]
     Io {
-        /// The operation.
+        /// The name of the operation that failed.
         op: &'static str,
-        /// The file.
+        /// The path of the file or directory.
         path: PathBuf,
-        /// The system's error.
+        /// The underlying I/O error.
         r#source: io::Error,
     },
     /// [`StateMachine::save`](crate::StateMachine::save) failed. The checkpoint is discarded.
@@ -25,7 +25,7 @@ pub enum CheckpointFault {
         "the state machine cannot save a snapshot: {why}. The previous checkpoint and the log are unchanged"
     )]
     Save {
-        /// Its error.
+        /// The state machine's error message.
         why: String,
     },
     /// [`StateMachine::load`](crate::StateMachine::load) failed.
@@ -34,26 +34,26 @@ pub enum CheckpointFault {
          can read it", path.display()
     )]
     Load {
-        /// The file.
+        /// The path of the checkpoint's file or directory.
         path: PathBuf,
-        /// Its error.
+        /// The state machine's error message.
         why: String,
     },
-    /// The newest checkpoint is damaged.
+    /// The newest checkpoint is corrupt.
     #[error(
         "checkpoint {} is damaged ({why}): this member cannot start from it. Remove the member from the \
          cluster, empty its data directory and add it again; the others will send it the state", path.display()
     )]
     Damaged {
-        /// The file.
+        /// The path of the corrupt file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// A description of the corruption.
         why: String,
     },
 }
 
 impl CheckpointFault {
-    /// Whether the disk was full, so that a later attempt may succeed.
+    /// Whether the cause is a full disk or another exhausted resource, so that a retry may succeed.
     pub(super) fn lacks_space(&self) -> bool {
         match self {
             Self::Io { source, .. } => lacks_space(source),
@@ -69,7 +69,7 @@ pub(super) fn fault(
     move |source| CheckpointFault::Io { op, path: path.clone(), source }
 }
 
-/// Why the segment in `path` was not loaded.
+/// Converts an error in loading the segment at `path` to a [`CheckpointFault`].
 pub(super) fn not_loaded(error: PartError, path: &Path) -> CheckpointFault {
     let path = path.to_owned();
     match error {

@@ -1,4 +1,4 @@
-//! The names of checkpoint files, and how the files are read.
+//! The names and descriptions of checkpoint files, and a helper for reading them.
 
 use std::io;
 
@@ -8,7 +8,7 @@ use tenure_raft::{EntryId, Index, Term};
 use crate::data_dir::{DATA_SUFFIX, MANIFEST_SUFFIX, SEGMENT_SUFFIX};
 use crate::machine::FileId;
 
-/// A file that a manifest lists.
+/// The name of a file that a manifest lists: a data file or a segment.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum FileName {
     Data(FileId),
@@ -24,7 +24,7 @@ impl FileName {
     }
 }
 
-/// An entry of a manifest: a file, and what it must contain.
+/// A file that a manifest lists, with its expected length and checksum.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Listed {
     pub(crate) name: FileName,
@@ -32,16 +32,17 @@ pub(crate) struct Listed {
     pub(crate) crc: u32,
 }
 
-/// A file of the state machine.
+/// The manifest's description of a data file, which the state machine has written for a checkpoint.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct DataFile {
     pub(crate) id: FileId,
-    /// See [`SnapshotFiles::create`](crate::SnapshotFiles::create).
+    /// The state machine's cursor for the file: see
+    /// [`SnapshotFiles::create`](crate::SnapshotFiles::create).
     pub(crate) cursor: u128,
     pub(crate) len_bytes: u64,
     pub(crate) crc: u32,
-    /// It is damaged beyond repair, and not sent to followers. This is not stored: after a restart
-    /// it is found out again.
+    /// Whether the file is damaged beyond repair, and therefore not sent to followers. The flag is
+    /// not stored: after a restart the damage is detected again.
     pub(crate) is_withheld: bool,
 }
 
@@ -51,13 +52,13 @@ impl DataFile {
     }
 }
 
-/// The id in the name of a data file; none for other names.
+/// Parses the id from the name of a data file. Returns `None` for any other name.
 pub(crate) fn data_id_of(name: &str) -> Option<FileId> {
     let id = FileId(u64::from_str_radix(name.strip_suffix(DATA_SUFFIX)?, 16).ok()?);
     (id.to_string() == name).then_some(id)
 }
 
-/// `index-term`, in hexadecimal digits that sort like the numbers.
+/// Formats an entry id as `index-term` in fixed-width hexadecimal, so that names sort numerically.
 pub(crate) fn name_of(id: EntryId) -> String {
     format!("{:016x}-{:016x}", id.index.0, id.term.0)
 }
@@ -70,7 +71,7 @@ pub(crate) fn manifest_name(id: EntryId) -> String {
     name_of(id) + MANIFEST_SUFFIX
 }
 
-/// The entry that a file name of this kind contains; none for other names.
+/// Parses the entry id from a file name that ends with `suffix`. Returns `None` for any other name.
 pub(crate) fn id_of(name: &str, suffix: &str) -> Option<EntryId> {
     let name = name.strip_suffix(suffix)?;
     let (index, term) = name.split_once('-')?;
@@ -81,6 +82,7 @@ pub(crate) fn id_of(name: &str, suffix: &str) -> Option<EntryId> {
     (name_of(id) == name).then_some(id)
 }
 
+/// Returns the key that sorts checkpoints from oldest to newest by their last entry.
 pub(crate) fn age(id: &EntryId) -> (Index, Term) {
     (id.index, id.term)
 }

@@ -6,179 +6,183 @@ use tenure_raft::{EntryId, Index, NodeId, Snapshot, SnapshotChunk};
 use crate::machine::FileId;
 use crate::state::{Position, State};
 
-/// Work on checkpoints.
+/// A job for the checkpoint worker.
 #[derive(Clone, Debug)]
 pub enum CheckpointJob<M> {
-    /// Write the state to disk.
+    /// Write a checkpoint of the state to disk.
     Take {
-        /// The snapshot's description.
+        /// The checkpoint's metadata: its last entry, time and configuration.
         snapshot: Snapshot,
-        /// The state at that index.
+        /// The state after the checkpoint's last entry.
         state: Box<State<M>>,
-        /// Checkpoints that are being sent to followers, and are to be kept.
+        /// The checkpoints that must be kept because a follower or a backup is reading them.
         sent: Vec<EntryId>,
         /// Data files that the application could not read.
         damaged: Vec<FileId>,
-        /// Whether damaged data files that the state machine keeps are left out when the checkpoint
-        /// is sent.
+        /// Whether damaged data files that the state machine keeps are omitted when the checkpoint
+        /// is sent to a follower.
         withholds_damaged: bool,
     },
     /// Read a chunk of a checkpoint for a follower.
     Load {
-        /// The follower.
+        /// The follower that the chunk is for.
         to: NodeId,
-        /// The checkpoint.
+        /// The last entry of the checkpoint, which identifies it.
         last_included: EntryId,
-        /// Files that hold nothing above this index are left out.
+        /// The index that the follower's own checkpoint covers. Files with no data above this index
+        /// are omitted.
         above: Index,
-        /// Where the chunk begins in the remaining files, in bytes.
+        /// The byte offset of the chunk in the stream of the files that are sent.
         offset: u64,
-        /// The maximum length.
+        /// The maximum length of the chunk, in bytes.
         max_bytes: usize,
     },
-    /// Store a chunk of a checkpoint that arrives.
+    /// Store a chunk of a checkpoint that is being received.
     Store {
-        /// The snapshot's description.
+        /// The checkpoint's metadata: its last entry, time and configuration.
         snapshot: Snapshot,
-        /// The chunk; offset 0 begins a new checkpoint.
+        /// The received chunk. A chunk at offset 0 begins a new checkpoint.
         chunk: SnapshotChunk,
     },
-    /// The checkpoint, or the part that this member lacked, has arrived completely: check it, make
-    /// it durable, read its state.
+    /// Verify a checkpoint whose chunks have all been stored, make it durable, and load its state.
+    /// The chunks may contain only the files that this member lacked.
     Install {
-        /// The snapshot's description.
+        /// The checkpoint's metadata: its last entry, time and configuration.
         snapshot: Snapshot,
-        /// The state that it builds on, unless it is complete by itself.
+        /// The state to load the checkpoint into. An incremental checkpoint builds on this state,
+        /// and a complete checkpoint replaces it.
         state: Box<State<M>>,
     },
-    /// Reserve space for the next checkpoint.
+    /// Reserve disk space for the next checkpoint.
     Reserve {
-        /// The number of bytes.
+        /// The space to reserve, in bytes.
         bytes: u64,
     },
-    /// Verify the next bytes of the newest checkpoint.
+    /// Run one step of the scrub, which verifies the checksums of the newest checkpoint's files.
     Scrub,
-    /// Read what another member needs for a repair.
+    /// Read the data that another member has requested to repair its state.
     ServeRepair {
-        /// That member.
+        /// The member that sent the request.
         to: NodeId,
-        /// Its request.
+        /// The repair request, in the state machine's format.
         request: Bytes,
         /// The state to read from.
         state: Box<State<M>>,
     },
 }
 
-/// The result of a job.
+/// The result of a [`CheckpointJob`], with the state that the worker returns to the replica.
 #[derive(Clone, Debug)]
 pub struct CheckpointOutcome<M> {
-    /// What was done.
+    /// The description of the result.
     pub done: CheckpointDone,
-    /// The state that was saved or installed, or one that the replica has lent.
+    /// The state that was saved or installed, or the original state if the replica lent it to the
+    /// worker. `None` if the job had no state, or only a fork that is no longer needed.
     pub state: Option<Box<State<M>>>,
 }
 
 /// The result of a [`CheckpointJob`].
 #[derive(Clone, Debug)]
 pub enum CheckpointDone {
-    /// The checkpoint is durable.
+    /// A new checkpoint is written and durable.
     Taken {
-        /// The snapshot's description.
+        /// The checkpoint's metadata: its last entry, time and configuration.
         snapshot: Snapshot,
-        /// The cursor at the end of its first file. Later checkpoints contain only changes above
-        /// it, unless they are written completely.
+        /// The state machine's cursor at the end of the checkpoint's first segment. Later
+        /// incremental checkpoints contain only changes after this cursor.
         base_cursor: u128,
-        /// How many files it has; those before the last are shared with earlier checkpoints.
+        /// The number of segments in the checkpoint. All but the last are shared with earlier
+        /// checkpoints.
         segments: usize,
-        /// The length of the files that were written for it.
+        /// The total size of the files that were newly written for the checkpoint, in bytes.
         written_bytes: u64,
-        /// Older checkpoints hold data files that this one has dropped: the next one frees their
-        /// space.
+        /// Whether an older checkpoint still holds data files that this checkpoint has dropped.
+        /// Taking another checkpoint frees their space.
         holds_obsolete_files: bool,
-        /// The position of its state.
+        /// The position of the saved state in the cluster's history, if it has one yet.
         position: Option<Position>,
-        /// Whether it has all data. A follower can repair what is missing, but a backup cannot.
+        /// Whether the checkpoint has all of the state's data, with none lost to damage. A follower
+        /// can repair missing data from other members, but a backup cannot.
         is_complete: bool,
     },
-    /// There was no space for the checkpoint; none of its files is left.
+    /// The checkpoint could not be written for lack of space. Its new files have been removed.
     NotTaken {
-        /// Its last entry.
+        /// The last entry that the checkpoint would have included.
         last_included: EntryId,
-        /// The operation, and the system's error.
+        /// The error message, which names the failed operation and the I/O error.
         why: String,
     },
-    /// A chunk for a follower.
+    /// A chunk of a checkpoint has been read for a follower.
     Loaded {
-        /// The follower.
+        /// The follower that the chunk is for.
         to: NodeId,
-        /// The snapshot's description.
+        /// The checkpoint's metadata: its last entry, time and configuration.
         snapshot: Snapshot,
-        /// The chunk.
+        /// The chunk that was read.
         chunk: SnapshotChunk,
     },
-    /// The requested checkpoint is gone, or cannot be read now.
+    /// The requested checkpoint has been deleted, or cannot be read now.
     Unavailable {
-        /// The follower.
+        /// The follower that the chunk was for.
         to: NodeId,
-        /// The checkpoint.
+        /// The last entry of the requested checkpoint.
         last_included: EntryId,
-        /// Why it can no longer be read, if that is so: the next checkpoint will be written
-        /// completely.
+        /// A description of the damage, if a file of the checkpoint is corrupt or unreadable. The
+        /// replica then takes another checkpoint to replace the file.
         unreadable: Option<String>,
     },
-    /// The checkpoint was not installed, because its log lacks entries that this member has
-    /// applied.
+    /// The received checkpoint was not installed, because it comes from a log that lacks entries
+    /// which this member has applied.
     OtherLog {
-        /// The checkpoint.
+        /// The last entry of the received checkpoint.
         last_included: EntryId,
     },
-    /// A chunk is stored.
+    /// A received chunk has been stored.
     Stored {
-        /// The checkpoint.
+        /// The last entry of the checkpoint that the chunk belongs to.
         last_included: EntryId,
     },
-    /// There was no space for the chunk, or for the checkpoint made of all chunks; none of them is
-    /// left.
+    /// There was no space to store a received chunk, or to install the checkpoint. All chunks
+    /// received so far have been discarded.
     NotKept {
-        /// The checkpoint.
+        /// The last entry of the discarded checkpoint.
         last_included: EntryId,
-        /// The operation, and the system's error.
+        /// The error message, which names the failed operation and the I/O error.
         why: String,
     },
-    /// The checkpoint is durable, and loaded.
+    /// The received checkpoint is durable, and its state is loaded.
     Installed {
-        /// The checkpoint.
+        /// The last entry of the installed checkpoint.
         last_included: EntryId,
     },
-    /// The received checkpoint is damaged.
+    /// The received checkpoint is corrupt or incomplete, and was not installed.
     Damaged {
-        /// The checkpoint.
+        /// The last entry of the received checkpoint.
         last_included: EntryId,
     },
-    /// The received part builds on our own checkpoint, which has too many parts already or cannot
-    /// be read.
+    /// The received checkpoint is incremental, and cannot be appended to this member's own
+    /// checkpoint, which has too many segments, is damaged, or ends too early.
     CannotFollow {
-        /// The checkpoint.
+        /// The last entry of the received checkpoint.
         last_included: EntryId,
     },
-    /// The disk reserves this much space for the next checkpoint; less than requested, if there was
-    /// no more.
+    /// Disk space is reserved for the next checkpoint.
     Reserved {
-        /// The number of bytes.
+        /// The reserved space in bytes. Less than requested if the disk had no more.
         bytes: u64,
     },
-    /// A step of the scrub is done.
+    /// A step of the scrub has finished.
     Scrubbed {
-        /// Whether it was the last of its pass.
+        /// Whether the step ended a pass over all files.
         is_complete: bool,
-        /// The damage that it has found.
+        /// A description of the damage that the step found, if any.
         damage: Option<String>,
     },
     /// A repair request was served.
     RepairServed {
-        /// The member that has sent it.
+        /// The member that sent the request.
         to: NodeId,
-        /// The response, if there is one.
+        /// The state machine's response; `None` if it has none of the requested data.
         response: Option<Bytes>,
     },
 }

@@ -1,23 +1,23 @@
-//! The small file that lists the files of a checkpoint with their checksums, and the last entry
-//! that it includes.
+//! The manifest: a small file that lists the files of a checkpoint with their checksums, and names
+//! the last entry that the checkpoint includes.
 //!
-//! It is a [`SmallFile`]. Its body:
+//! A manifest is a [`SmallFile`] with this body:
 //!
 //! ```text
-//! size  what (integers little endian)
-//!    8  index of the last entry included
-//!    8  its term
-//!    8  its time, by the cluster's clock, in microseconds
-//!    4  number of segments, from 1
-//! 44 n  the segments in the order of their parts, the one that was written for this checkpoint last
+//! size  field (integers are little endian)
+//!    8  index of the last included entry
+//!    8  term of that entry
+//!    8  cluster time of that entry, in microseconds
+//!    4  number of segments, at least 1
+//! 44 n  the segments, oldest first; the last was written for this checkpoint
 //!          8  index, and
-//!          8  term, of the checkpoint that it was written for: its name
-//!         16  the cursor that it ends with
-//!          8  its length in bytes
-//!          4  CRC32C of it
+//!          8  term, of the checkpoint that the segment was written for (its name)
+//!         16  cursor at the end of the segment
+//!          8  length in bytes
+//!          4  CRC32C of the segment
 //!    4  number of data files
-//! 36 n  the data files, ascending by id: its id (8), cursor (16), length in bytes (8) and CRC32C (4)
-//!    …  the configuration in force there
+//! 36 n  the data files, ascending by id: id (8), cursor (16), length in bytes (8), CRC32C (4)
+//!    …  the configuration in force at the last included entry
 //! ```
 
 use bytes::{Buf, BufMut, TryGetError};
@@ -31,36 +31,36 @@ use crate::machine::FileId;
 
 const FORMAT: SmallFile = SmallFile { magic: b"TENUREMF", version: 7 };
 
-/// What a manifest says.
+/// The contents of a manifest: a checkpoint's metadata and the list of its files.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Manifest {
     pub(crate) snapshot: Snapshot,
-    /// Never empty.
+    /// The checkpoint's segments, oldest first. Never empty.
     pub(crate) segments: Vec<Segment>,
     /// The state machine's files, ascending by id.
     pub(crate) files: Vec<DataFile>,
 }
 
-/// Why the bytes are not a manifest.
+/// An error in decoding a manifest.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum ManifestError {
-    /// They are damaged, or were written by another version.
+    /// The file is corrupt, or has another format version.
     #[error(transparent)]
     Frame(#[from] FrameError),
-    /// They contradict each other.
+    /// The checksum is valid, but the body is malformed or inconsistent.
     #[error("the manifest is inconsistent")]
     Invalid,
 }
 
 impl Manifest {
-    /// The segments that a member lacks if it has a checkpoint up to `above`. The last one is
-    /// always included, because it describes the state.
+    /// Returns the segments to send to a member whose own checkpoint ends at index `above`. The
+    /// last segment is always included, because its header describes the state.
     pub(crate) fn segments_above(&self, above: Index) -> &[Segment] {
         let held = self.segments.partition_point(|segment| segment.last_included.index <= above);
         &self.segments[held.min(self.segments.len() - 1)..]
     }
 
-    /// The data files that such a member lacks.
+    /// Returns the data files to send to a member whose own checkpoint ends at index `above`.
     pub(crate) fn files_above(&self, above: Index) -> impl Iterator<Item = &DataFile> + Clone {
         let held = self.segments.len() - self.segments_above(above).len();
         let cursor = held.checked_sub(1).map(|last| self.segments[last].cursor);
@@ -70,7 +70,7 @@ impl Manifest {
             .filter(move |file| cursor.is_none_or(|cursor| file.cursor > cursor))
     }
 
-    /// The data files and the segments, ascending by name.
+    /// Returns all files of the checkpoint in the order of `FileName`: data files, then segments.
     pub(crate) fn listed(&self) -> impl Iterator<Item = Listed> {
         self.files.iter().map(DataFile::listed).chain(self.segments.iter().map(Segment::listed))
     }
@@ -116,12 +116,12 @@ impl Manifest {
     }
 }
 
-/// The entry and its time, and the segments.
+/// Parses the start of a manifest's body: the last included entry, its time, and the segments.
 fn parse(body: &mut &[u8]) -> Result<(EntryId, ClusterTime, Vec<Segment>), TryGetError> {
     let last_included = take_entry_id(body)?;
     let time = ClusterTime(body.try_get_u64_le()?);
     let mut segments = Vec::new();
-    // Memory is allocated only for segments that exist, whatever the count says.
+    // The vector is not preallocated, so a wrong count cannot cause a large allocation.
     for _ in 0..body.try_get_u32_le()? {
         segments.push(Segment {
             last_included: take_entry_id(body)?,

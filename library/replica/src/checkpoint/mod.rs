@@ -1,5 +1,4 @@
-//! Checkpoints: when they are taken, their files, and the worker that writes, sends and installs
-//! them.
+//! Checkpoints: their schedule, their files, and the worker that writes, sends and installs them.
 
 pub(crate) mod fault;
 pub(crate) mod files;

@@ -1,12 +1,15 @@
-//! The container of what a state machine saves. A segment is one or more parts; a part is a whole
-//! state, or the changes since an earlier one.
+//! The file format that wraps a state machine's snapshots. A segment consists of one or more parts.
+//! A part contains either a whole state or the changes since an earlier state.
 //!
 //! ```text
-//! part   = header-block body-block… empty-block                 numbers are little endian
-//! block  = length:4 checksum:4 payload                          CRC32C of the lengths and payloads of the part so far
+//! part   = header-block body-block… empty-block
+//! block  = length:4 checksum:4 payload
 //! header = applied_index:8 cursor:16 is_whole:1 since:16 stored_index:8 cluster-state [1]
-//! body   = [sessions] what-the-machine-writes                   with sessions if the header ends with 1
+//! body   = [sessions] machine-data
 //! ```
+//!
+//! Numbers are little endian. A block's checksum is the CRC32C of the lengths and payloads of the
+//! part so far. The body has sessions if the header ends with the byte 1.
 //!
 //! No byte reaches the state machine before its checksum is verified.
 
@@ -24,30 +27,31 @@ use crate::state::State;
 const HEAD_BYTES: usize = 8;
 const MAX_PAYLOAD_BYTES: usize = 256 << 10;
 
-/// What a part says about itself.
+/// The header of a part.
 pub(crate) struct Header {
     pub(crate) applied_index: Index,
     pub(crate) cursor: u128,
-    /// The cursor that its changes begin after; none if it is a whole state.
+    /// The cursor after which the part's changes begin; `None` if the part contains a whole state.
     pub(crate) since: Option<u128>,
-    /// [`OwnStorage::applied_index`](crate::capability::OwnStorage::applied_index) when it was
-    /// saved.
+    /// The value of [`OwnStorage::applied_index`](crate::capability::OwnStorage::applied_index)
+    /// when the part was saved; equal to `applied_index` for a machine without its own storage.
     stored_index: Index,
     pub(crate) cluster: ClusterState,
     has_sessions: bool,
 }
 
-/// Why a part was not written or read.
+/// An error in writing or reading a part.
 #[derive(Debug)]
 pub(crate) enum PartError {
     Disk(io::Error),
-    /// The bytes are not those that were written.
+    /// The part is corrupt or truncated.
     Damaged(&'static str),
-    /// The state machine has failed.
+    /// The state machine failed to save or load its snapshot.
     Machine(io::Error),
 }
 
-/// Writes a part, and passes its blocks to `sink`.
+/// Encodes `state` as one part, and passes each block to `sink`. With `since`, the part contains
+/// only the changes after that cursor.
 pub(crate) fn save<M: StateMachine>(
     state: &State<M>,
     since: Option<u128>,
@@ -71,7 +75,7 @@ pub(crate) fn save<M: StateMachine>(
         writer.end_block();
     }
     writer.end_block();
-    // The machine may have wrapped or ignored an error of the disk.
+    // A disk error takes precedence, because the state machine may have wrapped or ignored it.
     writer.error.map_or(Ok(()), |error| Err(PartError::Disk(error)))?;
     saved.map_err(PartError::Machine)
 }
@@ -121,13 +125,14 @@ fn checksum(before: u32, payload: &[u8]) -> u32 {
     )
 }
 
-/// Reads the parts of a segment. As a [`Read`], it ends with the body of the current part.
+/// A reader of the parts of a segment. Its [`Read`] implementation yields the body of the current
+/// part.
 pub(crate) struct SegmentReader<'a, F> {
     file: &'a F,
     offset: u64,
     len_bytes: u64,
     payload: Vec<u8>,
-    /// How much of the payload has been read.
+    /// The number of bytes of `payload` that have been consumed.
     taken: usize,
     part_crc: u32,
     /// The checksum of the file up to `offset`.
@@ -149,7 +154,8 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
         }
     }
 
-    /// Verifies all checksums. Returns where the first part begins, and the header of the last one.
+    /// Verifies the checksums of all parts. Returns the cursor after which the first part begins
+    /// (`None` for a whole state), and the header of the last part.
     pub(crate) fn verify(&mut self) -> Result<(Option<u128>, Header), PartError> {
         let mut last = self.begin_part()?;
         let since = last.since;
@@ -161,7 +167,8 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
         Ok((since, last))
     }
 
-    /// Loads all parts. Those from another member may repeat what the state has already.
+    /// Loads all parts into `state`. A segment from another member may have parts that the state
+    /// already contains, which are skipped.
     pub(crate) fn load<M: StateMachine>(&mut self, state: &mut State<M>) -> Result<(), PartError> {
         while self.offset < self.len_bytes {
             let Header { applied_index, since, stored_index, cluster, has_sessions, .. } =
@@ -171,7 +178,7 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
             let sessions =
                 if has_sessions { Sessions::load(self) } else { Ok(Sessions::default()) };
             if is_new {
-                // Also if the machine fails to load: the level may say why.
+                // Set before the machine loads, because the feature level may explain a failure.
                 state.cluster = cluster;
             }
             let mut input = SnapshotReader::new(self, state.feature_level());
@@ -219,7 +226,7 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
         parse().ok_or(PartError::Damaged("a part has no header"))
     }
 
-    /// Skips the rest of the body, and returns its length.
+    /// Skips the rest of the current part's body, and returns the number of bytes skipped.
     fn end_part(&mut self) -> Result<usize, PartError> {
         self.error.take().map_or(Ok(()), Err)?;
         let mut unread_bytes = 0;

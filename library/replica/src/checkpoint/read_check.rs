@@ -1,8 +1,8 @@
-//! Verifies the checksums of files that are read chunk by chunk, in order: for a follower, or by
-//! the scrub.
+//! Verifies the checksums of checkpoint files that are read sequentially in chunks, for a follower
+//! or by the scrub.
 //!
-//! A follower that is sent damaged bytes notices it, but cannot tell whether they were damaged on
-//! the leader's disk.
+//! A follower detects corrupt bytes too, but cannot determine whether the corruption is on the
+//! leader's disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,21 +10,22 @@ use tenure_raft::NodeId;
 
 use crate::checkpoint::files::{FileName, Listed};
 
-/// What a file is read for.
+/// The consumer for which a file is read: a follower or the scrub.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Reader {
     Follower(NodeId),
     Scrub,
 }
 
-/// The files that are being read.
+/// The running checksums of the files that are being read, and the files found to be corrupt.
 #[derive(Clone, Default)]
 pub(crate) struct ReadCheck {
     in_flight: BTreeMap<Reader, Run>,
     corrupt: BTreeSet<FileName>,
 }
 
-/// How much of a file has been read, from its first byte on.
+/// The progress of a sequential read of one file: the length and checksum of the prefix read so
+/// far.
 #[derive(Clone)]
 struct Run {
     name: FileName,
@@ -38,8 +39,8 @@ impl ReadCheck {
         self.corrupt.contains(&name)
     }
 
-    /// A chunk of a file was read. Returns false if the file is damaged: the last chunk completes
-    /// the checksum.
+    /// Adds a chunk at offset `within` to the file's running checksum. Returns false if the file is
+    /// known to be corrupt, which is detected at its last chunk.
     pub(crate) fn on_read(
         &mut self,
         reader: Reader,
@@ -51,7 +52,8 @@ impl ReadCheck {
         if within == 0 {
             self.in_flight.insert(reader, Run { name, read_bytes: 0, crc: 0 });
         }
-        // A follower that continues a transfer of an earlier leader is not sent the beginning.
+        // A follower that resumes a transfer from an earlier leader is not sent the start of the
+        // file, so the checksum cannot be verified.
         let Some(run) = self.in_flight.get_mut(&reader).filter(|run| run.name == name) else {
             return true;
         };
@@ -67,7 +69,7 @@ impl ReadCheck {
         !self.corrupt.contains(&name)
     }
 
-    /// Forgets all other files.
+    /// Drops the state of all files for which `is_left` returns false.
     pub(crate) fn retain(&mut self, is_left: impl Fn(FileName) -> bool) {
         self.in_flight.retain(|_, run| is_left(run.name));
         self.corrupt.retain(|&name| is_left(name));

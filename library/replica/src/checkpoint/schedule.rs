@@ -1,54 +1,59 @@
-//! When the next checkpoint is due.
+//! Decides when the next checkpoint is due.
 //!
-//! Checkpoints are taken after a number of entries or bytes in the log, whatever the size of the
-//! state: a checkpoint costs in proportion to what has changed since the one before (see
-//! [`crate::checkpoint::segments`]).
+//! A checkpoint is taken after a fixed number of entries or bytes in the log, regardless of the
+//! size of the state, because its cost is proportional to the changes since the previous checkpoint
+//! (see [`crate::checkpoint::segments`]).
 
 use tenure_raft::{Index, Time};
 
 use crate::Options;
 
-/// The maximum number of times that the wait after a failure is doubled.
+/// The maximum number of times that the retry delay doubles after failed checkpoints.
 const MOST_DOUBLINGS: u32 = 5;
 
-/// What may bring a checkpoint forward or delay it.
+/// The conditions that can make a checkpoint due earlier or later than usual.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Due {
-    /// A follower needs entries that the checkpoint would let the log discard: the checkpoint waits
-    /// longer.
+    /// Whether a checkpoint is being sent to a follower, which will need the entries after it. The
+    /// next checkpoint is then delayed.
     pub(crate) is_held: bool,
-    /// The log has no space for another segment: a checkpoint is taken as soon as it would free
-    /// some.
+    /// Whether the log has no space for another segment. A checkpoint is then taken as soon as it
+    /// would cover a new entry.
     pub(crate) is_urgent: bool,
-    /// The disk is short of space, and the next checkpoint frees some if the state has shrunk.
+    /// Whether the disk is low on space. A checkpoint is then taken if the state has shrunk,
+    /// because that frees space.
     pub(crate) is_short: bool,
-    /// See [`Files::unsaved_bytes`](crate::capability::Files::unsaved_bytes).
+    /// The memory that a checkpoint would free: see
+    /// [`Files::unsaved_bytes`](crate::capability::Files::unsaved_bytes).
     pub(crate) unsaved_bytes: u64,
     pub(crate) now: Time,
 }
 
-/// The state of checkpointing, and what has been applied since the last checkpoint.
+/// The checkpoint schedule: the amount applied since the last checkpoint, and the retry state.
 #[derive(Clone, Debug)]
 pub(crate) struct CheckpointSchedule {
     is_running: bool,
     /// The index up to which the newest checkpoint, or the one being written, covers the log.
     covered_index: u64,
     bytes_since: u64,
-    /// The size of the state now, and its largest size since that checkpoint.
+    /// The current size of the state in bytes. `peak_bytes` is its maximum since the last
+    /// checkpoint.
     state_bytes: u64,
     peak_bytes: u64,
-    /// `covered_index`, `bytes_since` and `peak_bytes` before the checkpoint that is being written.
+    /// The values of `covered_index`, `bytes_since` and `peak_bytes` when the running checkpoint
+    /// began, to be restored if it fails.
     before: (u64, u64, u64),
-    /// A new checkpoint is written as soon as it would cover anything new.
+    /// Whether a checkpoint has been requested. It is then due as soon as it would cover a new
+    /// entry.
     is_asked_for: bool,
-    /// How many checkpoints in a row failed because the disk was full, and when the next attempt
-    /// may begin.
+    /// The number of consecutive checkpoints that failed for lack of space. `not_before` is the
+    /// earliest time for a retry.
     failures: u32,
     not_before: Time,
 }
 
 impl CheckpointSchedule {
-    /// The whole state is in a checkpoint.
+    /// Creates the schedule for a state that a checkpoint at the given index covers completely.
     pub(crate) fn covered(Index(covered_index): Index, state_bytes: u64) -> CheckpointSchedule {
         CheckpointSchedule {
             is_running: false,
@@ -63,14 +68,14 @@ impl CheckpointSchedule {
         }
     }
 
-    /// An entry has changed the size of the state. It counts with its own size, or with what it has
-    /// added.
+    /// Records an applied entry, with the size of the state before and after it. The entry counts
+    /// with its own size or the growth of the state, whichever is larger.
     pub(crate) fn on_applied(&mut self, entry_bytes: u64, (before_bytes, state_bytes): (u64, u64)) {
         self.bytes_since += entry_bytes.max(state_bytes.saturating_sub(before_bytes));
         (self.state_bytes, self.peak_bytes) = (state_bytes, self.peak_bytes.max(state_bytes));
     }
 
-    /// Whether a checkpoint is to be written now.
+    /// Whether a checkpoint should begin now.
     pub(crate) fn is_due(&self, applied: Index, due: Due, options: &Options) -> bool {
         let entries = applied.0 - self.covered_index;
         let delay = if due.is_held { options.max_checkpoint_delay } else { 1 };
@@ -87,27 +92,28 @@ impl CheckpointSchedule {
         self.is_running
     }
 
-    /// Whether a checkpoint would cover no new entry. It is named after its last entry, so there
-    /// cannot be one then.
+    /// Whether the last checkpoint already covers the index `applied`. No new checkpoint can be
+    /// taken then, because a checkpoint is named after its last entry.
     pub(crate) fn covers(&self, applied: Index) -> bool {
         applied.0 == self.covered_index
     }
 
-    /// A checkpoint of the current state is being written.
+    /// Records that a checkpoint at the index `applied` has begun.
     pub(crate) fn begin(&mut self, applied: Index) {
         self.is_running = true;
         self.before = (self.covered_index, self.bytes_since, self.peak_bytes);
         (self.covered_index, self.bytes_since, self.peak_bytes) = (applied.0, 0, self.state_bytes);
     }
 
-    /// The checkpoint is written.
+    /// Records that the running checkpoint is durable.
     pub(crate) fn finish(&mut self) {
         self.is_running = false;
         self.is_asked_for = false;
         self.on_space();
     }
 
-    /// The disk was full: the checkpoint is still due, but not at once.
+    /// Records that the running checkpoint failed for lack of space. It is retried with exponential
+    /// backoff.
     pub(crate) fn fail(&mut self, now: Time, options: &Options) {
         self.is_running = false;
         let (covered_index, bytes, peak_bytes) = self.before;
@@ -117,17 +123,17 @@ impl CheckpointSchedule {
         self.failures += 1;
     }
 
-    /// There is space for a checkpoint now.
+    /// Resets the backoff, because the disk has space for a checkpoint again.
     pub(crate) fn on_space(&mut self) {
         (self.failures, self.not_before) = (0, Time(0));
     }
 
-    /// One is wanted though it is not due: the newest cannot be read any more, say.
+    /// Requests a checkpoint ahead of schedule, for example because the newest one is unreadable.
     pub(crate) fn ask(&mut self) {
         self.is_asked_for = true;
     }
 
-    /// A checkpoint from another member has replaced the state.
+    /// Resets the schedule after a checkpoint from another member has replaced the state.
     pub(crate) fn install(&mut self, applied: Index, state_bytes: u64) {
         *self = CheckpointSchedule {
             is_running: self.is_running,

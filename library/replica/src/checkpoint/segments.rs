@@ -1,39 +1,41 @@
-//! The files of a checkpoint, and how many of them the next checkpoint keeps.
+//! The segments of a checkpoint, and the policy that decides how many the next checkpoint reuses.
 //!
-//! A segment is a file with one or more parts of a checkpoint; a checkpoint is a list of them. The
-//! next checkpoint keeps the first few segments of the last one and adds one new segment, which
-//! holds all changes since the last segment that is kept. It is written from memory: no old file is
-//! read.
+//! A segment is a file with one or more parts, and a checkpoint is a list of segments. The next
+//! checkpoint keeps the first few segments of the previous checkpoint, and adds one new segment
+//! with all changes since the last kept segment. The new segment is written from memory: no old
+//! file is read.
 //!
-//! If the new segment replaces many old ones, more data is written again. If it replaces few, there
-//! are more files, and more of their data is dead. So it replaces its predecessor while that is no
-//! larger than what is written anyway, like a log-structured merge tree with tiers (O'Neil et al.,
-//! "The Log-Structured Merge-Tree", 1996; Bentley and Saxe's logarithmic method of 1980). There are
-//! about as many files as the number of checkpoints has binary digits, and no record is written
-//! more often than that. Large files wait until there are several of their size. When more data is
-//! dead than alive, everything is written again.
+//! Replacing many old segments rewrites more data. Replacing few leaves more files, and more
+//! obsolete data in them. The new segment therefore replaces its predecessor as long as the
+//! predecessor is no larger than the data that is written anyway, as in a tiered log-structured
+//! merge tree (O'Neil et al., "The Log-Structured Merge-Tree", 1996; Bentley and Saxe's logarithmic
+//! method of 1980). After n checkpoints there are about log₂ n files, and no record has been
+//! written more than about log₂ n times. Large files are merged only when there are several of
+//! similar size. When there is more obsolete data than live data, the whole state is written again.
 
 use tenure_raft::EntryId;
 
 use crate::checkpoint::files::{FileName, Listed};
 use crate::machine::{Capabilities, StateMachine};
 
-/// The maximum number of files of a checkpoint. It is reached only if small files could not be
-/// merged because the deletes between them are forgotten.
+/// The maximum number of segments in a checkpoint. The limit is reached only if small segments
+/// cannot be merged because the state machine has forgotten the deletions between them.
 pub(crate) const MAX_SEGMENTS: usize = 32;
-/// Files of this size are merged [`FAN_OUT`] at a time instead of two: that writes about half as
-/// much in all…
+/// The size from which segments are merged [`FAN_OUT`] at a time instead of two at a time, which
+/// about halves the total bytes written.
 const LARGE_BYTES: u64 = 1 << 20;
 const FAN_OUT: u64 = 8;
-/// …unless there are this many files already.
+/// The number of segments beyond which large segments are merged two at a time, like small ones.
 const MANY_SEGMENTS: usize = 22;
 
-/// A file with parts of a checkpoint.
+/// The manifest's description of a segment: an immutable file with one or more parts of a
+/// checkpoint.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Segment {
-    /// The last entry of the checkpoint that it was written for. It gives the file its name.
+    /// The last entry of the checkpoint that the segment was written for. The file is named after
+    /// it.
     pub(crate) last_included: EntryId,
-    /// The [`Incremental::cursor`](crate::capability::Incremental::cursor) at that entry.
+    /// The state machine's [cursor](crate::capability::Incremental::cursor) at `last_included`.
     pub(crate) cursor: u128,
     pub(crate) len_bytes: u64,
     pub(crate) crc: u32,
@@ -49,8 +51,9 @@ impl Segment {
     }
 }
 
-/// How many of a checkpoint's `segments` the next checkpoint, of `state`, keeps. Zero: it is
-/// written completely. `max_dead_bytes` may be dead whatever the size of the state.
+/// Returns how many of the previous checkpoint's `segments` a new checkpoint of `state` keeps. Zero
+/// means that the whole state is written. `max_dead_bytes` of obsolete data are tolerated
+/// regardless of the size of the state.
 pub(crate) fn kept_segments<M: StateMachine>(
     segments: &[Segment],
     state: &M,

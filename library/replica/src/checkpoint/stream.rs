@@ -1,4 +1,4 @@
-//! A checkpoint as it is sent: one sequence of bytes with the files that the follower lacks.
+//! The transfer format of a checkpoint: one byte stream with the files that the follower lacks.
 //!
 //! ```text
 //! stream = (header data-file)… segment…                              numbers are little endian
@@ -15,7 +15,7 @@ use crate::machine::FileId;
 const MAGIC: &[u8; 8] = b"TENUREDF";
 pub(crate) const HEADER_BYTES: usize = 40;
 
-/// A part of the stream.
+/// A section of the stream: the header of a data file, or the contents of a file.
 #[derive(Clone, Copy)]
 pub(crate) enum Section {
     Header(DataFile),
@@ -31,15 +31,16 @@ impl Section {
     }
 }
 
-/// Some bytes of a section.
+/// A byte range within a section of the stream.
 pub(crate) struct Piece {
     pub(crate) section: Section,
     pub(crate) within: u64,
     pub(crate) len: u64,
 }
 
-/// At most `max_bytes` from `offset` on, for a follower that has a checkpoint up to `above`; and
-/// whether they reach the end.
+/// Returns the pieces that make up at most `max_bytes` of the stream from `offset`, and whether
+/// they reach the end of the stream. The stream is for a follower whose own checkpoint ends at
+/// `above`.
 pub(crate) fn pieces_at(
     manifest: &Manifest,
     above: Index,
@@ -73,7 +74,8 @@ pub(crate) fn encode_header(file: &DataFile) -> Vec<u8> {
     out
 }
 
-/// The file that follows these [`HEADER_BYTES`], without an id; none if they are not a header.
+/// Decodes [`HEADER_BYTES`] bytes as the header of a data file, whose id is left at 0. Returns
+/// `None` if the bytes are not a valid header.
 pub(crate) fn decode_header(bytes: &[u8]) -> Option<DataFile> {
     let mut rest = bytes.strip_prefix(MAGIC)?;
     let file = DataFile {

@@ -1,14 +1,15 @@
-//! Does the checkpoint jobs: writes the state to disk, reads chunks for followers, stores chunks
-//! that arrive, and installs received checkpoints.
+//! The checkpoint worker: writes the state to disk, reads chunks for followers, stores received
+//! chunks, and installs received checkpoints.
 //!
-//! A checkpoint is one or more segments ([`part`]) and a manifest that names them. The manifest is
-//! renamed into place after the segments are durable, so a checkpoint is complete or does not
-//! exist. A new one shares segments with the one before it, as [`crate::checkpoint::segments`]
-//! decides. The manifest also lists the state machine's own files ([`data_files`]). The newest two
-//! checkpoints are kept, and those that are being sent to followers ([`sending`], [`receiving`]).
+//! A checkpoint consists of one or more segments ([`part`]) and a manifest that lists them. The
+//! manifest is renamed into place after the segments are durable, so a checkpoint is either
+//! complete or absent. A new checkpoint shares segments with its predecessor, as
+//! [`crate::checkpoint::segments`] decides. The manifest also lists the state machine's own files
+//! ([`data_files`]). The worker keeps the newest two checkpoints, and any that are being sent to
+//! followers ([`sending`], [`receiving`]).
 //!
-//! Space for the next checkpoint is reserved by a file. That file is removed when a checkpoint is
-//! written and there is no other space. A full disk is no reason to stop: the checkpoint is taken
+//! A placeholder file reserves space for the next checkpoint. It is removed when the disk fills up
+//! while a checkpoint is written. A full disk does not stop the member: the checkpoint is retried
 //! later.
 
 mod data_files;
@@ -43,40 +44,39 @@ use crate::state::State;
 const KEPT_CHECKPOINTS: usize = 2;
 /// The maximum size of a manifest.
 const MAX_MANIFEST_BYTES: u64 = 16 << 20;
-/// A long file is synced after every so many bytes. The log's syncs wait behind whatever the disk
-/// is given at once.
+/// The number of bytes after which a large file is synced while it is written. One large fsync at
+/// the end would delay the fsyncs of the log.
 const SYNC_BYTES: u64 = 4 << 20;
 
-/// The checkpoints of a member, in a directory of their own.
+/// The worker that runs [`CheckpointJob`]s. It owns the directory with a member's checkpoints.
 pub struct CheckpointWorker<D: Disk> {
     disk: D,
     max_dead_bytes: u64,
     incoming: Option<Incoming<D::File>>,
-    /// The data files that have arrived with it.
+    /// The data files that have been created for the incoming checkpoint.
     received: Vec<FileId>,
-    /// Oldest first.
+    /// The manifests of the checkpoints that are kept, oldest first.
     checkpoints: Vec<Manifest>,
-    /// Those that are being sent to followers.
+    /// The last entries of the checkpoints that a follower or a backup is reading.
     sent: Vec<EntryId>,
-    /// The files of the checkpoint that is being written, which must not be removed as old ones
-    /// when space is freed.
+    /// The files of the checkpoint that is being written. No manifest lists them yet, but they must
+    /// not be removed when space is freed.
     unlisted: Vec<FileName>,
     next_file_id: FileId,
     reads: ReadCheck,
-    /// Where the scrub continues.
+    /// The file and byte offset at which the scrub continues.
     scrub_at: Option<(FileName, u64)>,
-    /// The data files that could not be read since the last checkpoint.
+    /// The data files that were found damaged since the last checkpoint.
     damaged: BTreeSet<FileId>,
-    /// How many attempts at a checkpoint have failed in a row.
+    /// The number of consecutive failed attempts to take a checkpoint.
     failed_attempts: u32,
-    /// A part of the newest checkpoint cannot be read any more: the next one shares nothing with
-    /// it.
+    /// Whether a segment was found damaged. If so, the next checkpoint reuses no segments.
     is_suspect: bool,
-    /// How much space the disk reserves.
+    /// The disk space that is reserved for the next checkpoint, in bytes.
     reserved_bytes: u64,
 }
 
-/// A file that is being written from its beginning to its end.
+/// A file that is being written sequentially, with its length and checksum so far.
 struct Output<F> {
     file: F,
     len_bytes: u64,
@@ -90,7 +90,7 @@ impl<F> Output<F> {
 }
 
 impl<D: ForkedDisk> CheckpointWorker<D> {
-    /// A copy of the worker, on a copy of its disk.
+    /// Returns a copy of the worker that uses `disk`, which must be a fork of the worker's disk.
     #[must_use]
     pub fn fork_onto(&self, disk: D) -> Self {
         CheckpointWorker {
@@ -113,9 +113,13 @@ impl<D: ForkedDisk> CheckpointWorker<D> {
 }
 
 impl<D: Disk> CheckpointWorker<D> {
-    /// Opens the directory and loads the newest checkpoint into `state`, if there is one. What an
-    /// interrupted job left behind is removed. For `max_dead_bytes` see
-    /// [`Options::max_dead_checkpoint_bytes`].
+    /// Opens the checkpoint directory, and removes the leftovers of interrupted jobs. If there is a
+    /// checkpoint, loads the newest into `state`, and returns its metadata with the worker. For
+    /// `max_dead_bytes` see [`Options::max_dead_checkpoint_bytes`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if the disk fails, or the newest checkpoint is corrupt or cannot be loaded.
     ///
     /// [`Options::max_dead_checkpoint_bytes`]: crate::Options::max_dead_checkpoint_bytes
     pub fn open<M: StateMachine>(
@@ -164,26 +168,31 @@ impl<D: Disk> CheckpointWorker<D> {
         Ok((worker, newest))
     }
 
-    /// Whether a directory that is not open has a checkpoint.
+    /// Whether the directory contains a checkpoint. No worker needs to be open on it.
     pub fn has_checkpoint(disk: &D) -> Result<bool, CheckpointFault> {
         let names = disk.list().map_err(fault("list", disk.path_of("")))?;
         Ok(names.iter().any(|name| id_of(name, MANIFEST_SUFFIX).is_some()))
     }
 
-    /// Removes what an interrupted job left behind, in a directory that is not open.
+    /// Removes the temporary files of interrupted jobs from a directory that no worker has open.
     pub fn clear_leftovers(disk: &D) -> Result<(), CheckpointFault> {
         remove_if_there(disk, INCOMING_FILE)
             .map_err(fault("remove", disk.path_of(INCOMING_FILE)))?;
         clear_leftovers(disk).map_err(fault("clear", disk.path_of("")))
     }
 
-    /// Gives up the space reserved for the next checkpoint, in a directory that is not open.
-    /// Returns whether there was any.
+    /// Releases the space reserved for the next checkpoint, in a directory that no worker has open.
+    /// Returns whether any space was reserved.
     pub fn remove_reserve(disk: &D) -> Result<bool, CheckpointFault> {
         remove_if_there(disk, RESERVE_FILE).map_err(fault("remove", disk.path_of(RESERVE_FILE)))
     }
 
-    /// Runs a job to completion. An error is fatal: the member must stop.
+    /// Runs a job to completion.
+    ///
+    /// # Errors
+    ///
+    /// Every error is fatal: the member must stop. A lack of disk space is normally no error, and
+    /// is reported in the outcome instead.
     pub fn run<M: StateMachine>(
         &mut self,
         mut job: CheckpointJob<M>,
@@ -322,7 +331,7 @@ impl<D: Disk> CheckpointWorker<D> {
         if output.len_bytes % SYNC_BYTES < data.len() as u64 { output.file.sync() } else { Ok(()) }
     }
 
-    /// Writes to a file of a new checkpoint. If the disk is full, gives up what is not essential.
+    /// Writes to a file of a new checkpoint. If the disk is full, frees space and retries.
     fn write(&mut self, file: &mut D::File, offset: u64, data: &[u8]) -> io::Result<()> {
         loop {
             match file.write_at(offset, data) {
@@ -332,8 +341,8 @@ impl<D: Disk> CheckpointWorker<D> {
         }
     }
 
-    /// Gives up the reserved space, or else all checkpoints but the newest. Returns whether there
-    /// was anything to give up.
+    /// Releases the reserved space or, if there is none, removes all checkpoints but the newest.
+    /// Returns whether anything was freed.
     fn free_space(&mut self) -> io::Result<bool> {
         if self.release_reserve()? {
             return Ok(true);
@@ -357,13 +366,13 @@ impl<D: Disk> CheckpointWorker<D> {
         self.unlisted.clear();
         listed?;
         match self.remove_old(KEPT_CHECKPOINTS) {
-            // The old file stays until the next checkpoint.
+            // The new checkpoint is durable. The next checkpoint removes the old files.
             Err(fault) if fault.lacks_space() => Ok(()),
             removed => removed,
         }
     }
 
-    /// Makes the manifest durable; from then on the checkpoint exists.
+    /// Writes the manifest durably, which is the commit point of the checkpoint.
     fn list_in(&mut self, manifest: Manifest) -> Result<(), CheckpointFault> {
         self.sync_directory()?;
         let name = manifest_name(manifest.snapshot.last_included);
@@ -378,21 +387,23 @@ impl<D: Disk> CheckpointWorker<D> {
         Ok(())
     }
 
-    /// Removes the files of a checkpoint that failed: they would take the space that is missing.
+    /// Removes the files of a failed checkpoint, so that they do not use up scarce disk space.
     fn abandon(&mut self) -> Result<(), CheckpointFault> {
         self.unlisted.clear();
         clear_leftovers(&self.disk).map_err(fault("clear", self.disk.path_of("")))?;
         self.remove_old(KEPT_CHECKPOINTS)
     }
 
-    /// Reserves this much space on the disk. If that fails, the previous reservation stays, or most
-    /// of what is free: a checkpoint may have used the reservation up.
+    /// Reserves `bytes` of disk space for the next checkpoint. If the disk has less, reserves the
+    /// largest multiple of an eighth of `bytes` that fits, but tries to keep at least the previous
+    /// reservation. A partial reservation matters because a checkpoint may have used up the old
+    /// one.
     fn reserve(&mut self, bytes: u64) -> Result<CheckpointDone, CheckpointFault> {
         let mut result = self.try_reserve(bytes);
         let is_refused = matches!(&result, Err(error) if is_full(error));
         if is_refused && self.checkpoints.len() > 1 {
-            // The older checkpoint is kept for a follower that is being sent it. That follower can
-            // be sent the newer one.
+            // An older checkpoint is kept only for a follower that is receiving it, and that
+            // follower can be sent the newest instead.
             match self.remove_old(1) {
                 Err(fault) if !fault.lacks_space() => return Err(fault),
                 Ok(()) | Err(_) => result = self.try_reserve(bytes),
@@ -401,7 +412,7 @@ impl<D: Disk> CheckpointWorker<D> {
         let result = match result {
             Err(error) if is_full(&error) => {
                 let kept_bytes = self.reserved_bytes;
-                // Some file systems have allocated a part of it.
+                // On some file systems the failed attempt has allocated part of the space.
                 self.release_reserve().and_then(|_| {
                     let smaller = (1..8)
                         .rev()
@@ -419,7 +430,8 @@ impl<D: Disk> CheckpointWorker<D> {
             result => result,
         };
         match result {
-            // For example, too many files are open: the previous reservation still exists.
+            // An exhausted resource, such as file descriptors, is not fatal: the previous
+            // reservation still exists.
             Err(error) if !lacks_space(&error) => {
                 Err(fault("reserve space in", self.disk.path_of(RESERVE_FILE))(error))
             }
@@ -432,8 +444,8 @@ impl<D: Disk> CheckpointWorker<D> {
             self.release_reserve()?;
         }
         if bytes > 0 {
-            // A directory that cannot be read now is read again later. Only a failed write stops a
-            // member.
+            // If the directory cannot be read now, the reservation is retried later. Only a failed
+            // write stops a member.
             let Ok(names) = self.disk.list() else { return Ok(()) };
             let mut file = if names.iter().any(|name| name == RESERVE_FILE) {
                 let Ok(file) = self.disk.open(RESERVE_FILE) else { return Ok(()) };
@@ -447,7 +459,7 @@ impl<D: Disk> CheckpointWorker<D> {
         Ok(())
     }
 
-    /// Returns whether there was any reserved space.
+    /// Removes the file that reserves space. Returns whether the file existed.
     fn release_reserve(&mut self) -> io::Result<bool> {
         let was_there = remove_if_there(&self.disk, RESERVE_FILE)?;
         self.reserved_bytes = 0;
@@ -497,8 +509,9 @@ impl<D: Disk> CheckpointWorker<D> {
         }
     }
 
-    /// Removes all but the newest checkpoints and (unless fewer than usual are to be kept) those
-    /// that are being sent: first manifests, then the files that no manifest lists.
+    /// Removes all but the newest `kept_checkpoints` checkpoints: first their manifests, then the
+    /// files that no manifest lists. Checkpoints that are being sent are kept too, unless
+    /// `kept_checkpoints` is lower than usual in order to free space.
     fn remove_old(&mut self, kept_checkpoints: usize) -> Result<(), CheckpointFault> {
         let sent = if kept_checkpoints < KEPT_CHECKPOINTS { &[][..] } else { &self.sent[..] };
         let mut newer = self.checkpoints.len();
@@ -524,7 +537,7 @@ impl<D: Disk> CheckpointWorker<D> {
         self.remove_all(|name| parse(name).is_some_and(|name| !kept.contains(&name))).map(drop)
     }
 
-    /// Removes the obsolete files. Returns whether there were any.
+    /// Removes the files whose names match `is_obsolete`. Returns whether there were any.
     fn remove_all(&self, is_obsolete: impl Fn(&str) -> bool) -> Result<bool, CheckpointFault> {
         let mut obsolete = self.names()?;
         obsolete.retain(|name| is_obsolete(name));

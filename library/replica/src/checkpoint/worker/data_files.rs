@@ -1,7 +1,7 @@
-//! The state machine's own files: the worker's side of [`SnapshotFiles`].
+//! The state machine's data files: the worker's implementation of [`SnapshotFiles`].
 //!
-//! A file has its final name from the beginning. Until a manifest lists it, it is removed at the
-//! next start.
+//! A data file is created under its final name. If no manifest lists the file at the next start, it
+//! is removed.
 
 use std::cell::OnceCell;
 use std::io::{self, BufWriter, Write};
@@ -18,7 +18,8 @@ use crate::machine::{FileId, FileInfo, SnapshotFiles, StateMachine};
 const BUFFER_BYTES: usize = 256 << 10;
 
 impl<D: Disk> CheckpointWorker<D> {
-    /// Lets the machine write and drop files. Returns those of the next checkpoint.
+    /// Lets the state machine create and remove data files. Returns the data files of the new
+    /// checkpoint.
     pub(super) fn save_files<M: StateMachine>(
         &mut self,
         machine: &mut M,
@@ -26,7 +27,7 @@ impl<D: Disk> CheckpointWorker<D> {
         let files = self.checkpoints.last().map(|newest| newest.files.clone()).unwrap_or_default();
         let mut directory = Directory { worker: self, files, fault: OnceCell::new() };
         let saved = (M::CAPABILITIES.save_files)(machine, &mut directory);
-        // The machine may have wrapped or ignored an error of the disk.
+        // A disk error takes precedence, because the state machine may have wrapped or ignored it.
         directory.fault.into_inner().map_or(Ok(()), Err)?;
         saved.map_err(|error| CheckpointFault::Save { why: error.to_string() })?;
         Ok(directory.files)
@@ -46,7 +47,7 @@ impl<D: Disk> CheckpointWorker<D> {
         })
     }
 
-    /// Creates the next data file.
+    /// Creates an empty data file with the next unused id.
     pub(super) fn create_data_file(
         &mut self,
     ) -> Result<(FileId, Output<D::File>), CheckpointFault> {
@@ -61,7 +62,8 @@ impl<D: Disk> CheckpointWorker<D> {
         ))
     }
 
-    /// Whether an older checkpoint that no follower needs has a data file that the newest has not.
+    /// Whether an older checkpoint that is not being sent lists a data file that the newest
+    /// checkpoint has dropped.
     pub(super) fn holds_obsolete_files(&self) -> bool {
         let Some((newest, older)) = self.checkpoints.split_last() else { return false };
         let unused =
@@ -75,7 +77,7 @@ impl<D: Disk> CheckpointWorker<D> {
 struct Directory<'a, D: Disk> {
     worker: &'a mut CheckpointWorker<D>,
     files: Vec<DataFile>,
-    /// The first error of the disk.
+    /// The first disk error, which is reported even if the state machine ignores it.
     fault: OnceCell<CheckpointFault>,
 }
 
@@ -98,8 +100,8 @@ impl<D: Disk> SnapshotFiles for Directory<'_, D> {
 
     fn open(&self, id: FileId) -> io::Result<Arc<dyn SharedFile>> {
         self.worker.disk.share(&id.to_string()).map_err(|error| match error.kind() {
-            // The file is intact, and the operator can grant access. The machine would treat it as
-            // lost.
+            // Stop the member, so that the operator can grant access. The file is intact, but the
+            // state machine would treat it as lost.
             io::ErrorKind::PermissionDenied => self.fail(fault("open", self.path(id))(error)),
             _ => error,
         })

@@ -1,8 +1,9 @@
 //! Stores a checkpoint that another member sends ([`stream`](crate::checkpoint::stream)), and
 //! installs it.
 //!
-//! Each data file is stored as a file of this member. The segments are stored as one: after this
-//! member's own or, if it was sent all segments, in place of them.
+//! Each received data file becomes a data file of this member. All received segments are stored in
+//! one file. That file follows this member's own segments if it is incremental, and replaces them
+//! if it begins with a whole state.
 
 use tenure_disk::{Disk, DiskFile, ForkedDisk, remove_if_there};
 use tenure_raft::{EntryId, Snapshot};
@@ -19,16 +20,17 @@ use crate::data_dir::INCOMING_FILE;
 use crate::machine::StateMachine;
 use crate::state::State;
 
-/// A checkpoint that is arriving.
+/// The state of a checkpoint that is being received.
 pub(super) struct Incoming<F> {
     /// The data files that are complete and durable.
     files: Vec<DataFile>,
     next: Next<F>,
 }
 
-/// What the next bytes belong to.
+/// The section of the stream that the next received bytes belong to.
 enum Next<F> {
-    /// The header of a data file, or else the beginning of the segments.
+    /// The bytes so far of a data file's header, or of the start of the segments if no data file
+    /// follows.
     Header(Vec<u8>),
     Data(DataFile, Output<F>),
     Segments(Output<F>),
@@ -47,14 +49,14 @@ impl<F> Incoming<F> {
 }
 
 impl<D: Disk> CheckpointWorker<D> {
-    /// Stores the next chunk; offset 0 begins a new checkpoint. After damaged bytes the rest is
-    /// ignored, and the installation reports it.
+    /// Stores the next received chunk. Offset 0 begins a new checkpoint. After a corrupt data file
+    /// all further chunks are ignored, and the installation reports the damage.
     pub(crate) fn store(&mut self, offset: u64, mut data: &[u8]) -> Result<(), CheckpointFault> {
         if offset == 0 {
             self.forget_incoming()?;
             self.incoming = Some(Incoming { files: Vec::new(), next: Next::Header(Vec::new()) });
         }
-        // The first chunks may have been lost by a restart.
+        // Nothing is being received if a restart has lost the first chunks, or they were corrupt.
         let Some(Incoming { mut files, mut next }) = self.incoming.take() else { return Ok(()) };
         loop {
             next = match next {
@@ -106,7 +108,7 @@ impl<D: Disk> CheckpointWorker<D> {
         Ok(Next::Segments(output))
     }
 
-    /// Removes what has arrived of a checkpoint.
+    /// Discards the incoming checkpoint, and removes its files.
     fn forget_incoming(&mut self) -> Result<(), CheckpointFault> {
         self.incoming = None;
         remove_if_there(&self.disk, INCOMING_FILE)
@@ -127,8 +129,8 @@ impl<D: Disk> CheckpointWorker<D> {
         Ok(CheckpointDone::NotKept { last_included, why: why.to_string() })
     }
 
-    /// Loads a complete checkpoint that has arrived, without installing it. Its data files become
-    /// those of the next one that is taken.
+    /// Loads a received, non-incremental checkpoint into `state` without installing it. The next
+    /// checkpoint that is taken inherits its data files.
     pub(crate) fn load_incoming<M: StateMachine>(
         &mut self,
         state: &mut State<M>,
@@ -175,7 +177,7 @@ impl<D: Disk> CheckpointWorker<D> {
             }
             Err(error) => return Err(not_loaded(error, &path)),
         };
-        // A checkpoint that builds on our own is stored after it.
+        // An incremental checkpoint is appended to the segments of this member's newest checkpoint.
         let own = self.checkpoints.last().filter(|_| since.is_some());
         let (mut segments, mut files) =
             own.map(|newest| (newest.segments.clone(), newest.files.clone())).unwrap_or_default();
@@ -186,9 +188,10 @@ impl<D: Disk> CheckpointWorker<D> {
         }
         files.extend(received);
         files.sort_unstable_by_key(|file| file.id);
-        // A fork is loaded first, so that a snapshot that fails to load replaces nothing. The
-        // machine itself is loaded last: it cannot be set back if the disk is full, and its own
-        // storage must not be ahead of the checkpoints after a crash.
+        // A fork is loaded before the checkpoint is published, so that a checkpoint that fails to
+        // load replaces nothing. A machine without forks is loaded afterwards: it cannot be rolled
+        // back if the disk is full, and its own storage must not be ahead of the checkpoints after
+        // a crash.
         if state.is_fork {
             self.open_files(&mut state.machine, &files)?;
             SegmentReader::new(&file, len_bytes)
@@ -207,7 +210,7 @@ impl<D: Disk> CheckpointWorker<D> {
             self.open_files(&mut state.machine, &files)?;
             let path = self.disk.path_of(&segment_name(last_included));
             let loaded = SegmentReader::new(&file, len_bytes).load(state);
-            // Never a reason to try again later: the machine may be half loaded.
+            // An I/O error must be fatal here, not retried: the machine may be half loaded.
             loaded.map_err(|error| match not_loaded(error, &path) {
                 CheckpointFault::Io { source, .. } => {
                     CheckpointFault::Load { path, why: source.to_string() }
@@ -219,7 +222,7 @@ impl<D: Disk> CheckpointWorker<D> {
     }
 }
 
-/// Takes at most `max_bytes` from the front.
+/// Removes and returns at most `max_bytes` from the front of `data`.
 fn take<'a>(data: &mut &'a [u8], max_bytes: u64) -> &'a [u8] {
     let taken;
     (taken, *data) = data.split_at(max_bytes.min(data.len() as u64) as usize);

@@ -1,8 +1,8 @@
-//! Reads checkpoints back: for followers, and to find damage before a follower or a restart needs
-//! the file.
+//! Reads checkpoints from disk: to send them to followers, and to scrub them, which finds
+//! corruption before a follower or a restart needs the file.
 //!
-//! A damaged segment is healed from memory: the next checkpoint is written completely. A damaged
-//! data file is reported to the state machine at that checkpoint.
+//! A damaged segment is repaired from memory, because the next checkpoint then writes the whole
+//! state. A damaged data file is reported to the state machine at the next checkpoint.
 
 use tenure_disk::{Disk, lacks_space};
 use tenure_raft::{EntryId, Index, NodeId, SnapshotChunk};
@@ -13,12 +13,14 @@ use crate::checkpoint::job::CheckpointDone;
 use crate::checkpoint::read_check::Reader;
 use crate::checkpoint::stream::{Piece, Section, encode_header, pieces_at};
 
-/// How much one step of the scrub reads.
+/// The maximum number of bytes that one step of the scrub reads.
 const SCRUB_BYTES: u64 = 1 << 20;
 
 impl<D: Disk> CheckpointWorker<D> {
-    /// A chunk may span files, so that small ones do not take a round trip each. A read error
-    /// affects only the follower that needs the chunk.
+    /// Reads a chunk of a checkpoint for the follower `to`.
+    ///
+    /// A chunk may span several files, so that small files do not take a round trip each. A read
+    /// error is not fatal: it only makes the checkpoint unavailable to that follower.
     pub(super) fn load(
         &mut self,
         to: NodeId,
@@ -55,7 +57,7 @@ impl<D: Disk> CheckpointWorker<D> {
         }
     }
 
-    /// Verifies the next bytes of the newest checkpoint.
+    /// Runs one step of the scrub: reads and verifies the next bytes of the newest checkpoint.
     pub(super) fn scrub(&mut self) -> CheckpointDone {
         let at = self.scrub_at.take();
         let is_left = |file: &Listed| {
@@ -74,7 +76,8 @@ impl<D: Disk> CheckpointWorker<D> {
         CheckpointDone::Scrubbed { is_complete: false, damage: read.err().flatten() }
     }
 
-    /// The error says how the file is damaged; none if it only cannot be opened now.
+    /// Reads `len` bytes of a file at offset `within`, and records any damage. The error describes
+    /// the damage, or is `None` if an exhausted resource prevents the read for now.
     fn read(
         &mut self,
         reader: Reader,

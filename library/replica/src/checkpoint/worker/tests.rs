@@ -1,4 +1,4 @@
-//! Checkpoints on a disk that is almost full, and long ones.
+//! Tests of checkpoints on a nearly full disk, of large checkpoints, and of chunking.
 
 use tenure_disk::{Crash, MemoryDisk, Operation};
 use tenure_raft::{ClusterTime, Configuration, Index, Term};
@@ -30,7 +30,7 @@ fn take(worker: &mut CheckpointWorker<MemoryDisk>, state: &State<Text>) -> Check
     worker.run(job).expect("no fault but a full disk").done
 }
 
-/// Whatever is removed to free space, the files that a manifest lists stay.
+/// Freeing space for a checkpoint never removes a file that a manifest lists.
 #[test]
 fn checkpoint_is_atomic_on_a_nearly_full_disk() {
     let mut taken = 0;
