@@ -216,8 +216,8 @@ mod tests {
         }
     }
 
-    /// These refusals and failures of the lower layers each map to a row of etcd's error table,
-    /// with no text appended.
+    /// Each listed refusal or failure of the lower layers maps to a row of etcd's error table, with
+    /// no text appended.
     #[test]
     fn every_refusal_maps_to_an_etcd_error_text_and_code() {
         let refusals = [
