@@ -1,8 +1,8 @@
-//! The files of a member that continues the log of another Raft implementation (see
-//! [`tenure_raft::Options::inherits_log`]).
+//! Writes the files of a member that continues the log of another Raft implementation, its
+//! *predecessor* (see [`tenure_raft::Options::inherits_log`]).
 //!
-//! Each function replaces what an earlier attempt has left, and is not atomic: the caller keeps the
-//! source until it has returned.
+//! Each function that writes replaces the files of an earlier attempt, and is not atomic. The
+//! caller must keep the predecessor's data until the function has returned.
 
 use bytes::Bytes;
 use tenure_disk::Disk;
@@ -19,31 +19,37 @@ use crate::proposal::command::{self, Conditions, ProposalId};
 use crate::recovery::{RecoveryError, take_checkpoint};
 use crate::state::State;
 
-/// How many bytes of entries are written at a time.
+/// The maximum size of the entries in one append to the log, in bytes. A single entry may be
+/// larger.
 const BATCH_BYTES: usize = 256 << 10;
 
-/// The predecessor's state after an entry.
+/// The predecessor's applied state, converted to a state machine.
 pub struct InheritedState<M> {
-    /// The state machine.
+    /// The state machine, which holds the predecessor's data.
     pub machine: M,
-    /// The entry, and the members at that point.
+    /// The last applied entry, and the configuration in force at that entry.
     pub snapshot: Snapshot,
-    /// The members that were removed before.
+    /// The members that had been removed from the cluster by that point.
     pub removed: Vec<NodeId>,
-    /// The member whose database it is: this one, or the leader that has sent it.
+    /// The member whose database the state descends from: this member, or the leader that sent it
+    /// as a snapshot.
     pub origin: NodeId,
 }
 
-/// The end of the predecessor's log. What follows the state may not be committed.
+/// The tail of the predecessor's log. Entries after the inherited state may be uncommitted.
 #[derive(Clone, Debug)]
 pub struct InheritedLog {
-    /// The term and the vote.
+    /// The member's current term and vote.
     pub hard_state: HardState,
-    /// The entries.
+    /// The log entries, in order.
     pub entries: Vec<Entry>,
 }
 
-/// Makes a state the only checkpoint.
+/// Writes an inherited state as the only checkpoint in the directory, and removes all others.
+///
+/// # Errors
+///
+/// Fails if the disk fails or is full, or the state machine cannot save its snapshot.
 pub fn write_state<M: StateMachine, D: Disk>(
     disk: D,
     inherited: InheritedState<M>,
@@ -68,7 +74,11 @@ pub fn write_state<M: StateMachine, D: Disk>(
     take_checkpoint(&mut checkpoints, snapshot, state).map(drop)
 }
 
-/// Makes a log that follows the entry `start`.
+/// Writes a new, durable log whose entries follow the entry `start`, in place of any existing log.
+///
+/// # Errors
+///
+/// Returns [`RecoveryError::Log`] if the log cannot be written.
 pub fn write_log<D: Disk>(
     disk: D,
     options: tenure_wal::Options,
@@ -97,13 +107,14 @@ pub fn write_log<D: Disk>(
     Ok(wal.close()?)
 }
 
-/// The payload of an entry with this command. None if it cannot be decoded again.
+/// Encodes a command as the payload of a log entry. Returns `None` if the command cannot be
+/// encoded, or its encoding cannot be decoded.
 pub fn encode_command<M: StateMachine>(id: ProposalId, command: &M::Command) -> Option<Bytes> {
     command::encode::<M>(id, command, Conditions::default())
 }
 
-/// The payload of an entry that only the predecessor can execute. A member
-/// [rejects](crate::Rejection::UnknownEntry) its state there.
+/// Returns the payload of a placeholder for an entry that only the predecessor can execute. A
+/// member that reaches the placeholder [rejects](crate::Rejection::UnknownEntry) its own state.
 pub fn encode_unknown(id: ProposalId) -> Bytes {
     command::encode_for_cluster(id, ClusterCommand::Unknown)
 }

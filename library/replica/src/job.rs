@@ -1,8 +1,8 @@
-//! What a member asks its environment to do, and the responses.
+//! The jobs that a replica returns to its caller.
 //!
-//! There are two workers with a disk each (see [`LogWorker`](crate::LogWorker) and
-//! [`CheckpointWorker`](crate::CheckpointWorker)); each does its jobs in order and answers each.
-//! This crate does not know whether they run on threads or in simulated time.
+//! Two workers have a directory each: [`LogWorker`](crate::LogWorker) and
+//! [`CheckpointWorker`](crate::CheckpointWorker). Each worker runs its jobs in order, and reports
+//! the result of every job. The workers may run on threads or in simulated time.
 
 use tenure_raft::{Event, Index, NodeId};
 
@@ -14,37 +14,41 @@ use crate::machine::{Garbage, Notice, StateMachine};
 use crate::message::PeerMessage;
 use crate::request::{Reply, RequestId};
 
-/// Work that the replica asks its caller to do.
+/// A unit of work that the replica's caller must carry out.
 #[derive(Clone, Debug)]
 pub enum Job<M: StateMachine> {
-    /// Send a message. It may be lost; it must not block.
+    /// Send a message to a peer. The message may be lost, but sending must not block.
     Send {
         /// The receiving member.
         to: NodeId,
-        /// The message.
+        /// The message to send.
         message: PeerMessage,
     },
-    /// For the worker of the log.
+    /// Run a job on the log worker, and pass the result to
+    /// [`on_log_done`](crate::Replica::on_log_done).
     Log(LogJob),
-    /// For the worker of the checkpoints.
+    /// Run a job on the checkpoint worker, and pass the result to
+    /// [`on_checkpoint_done`](crate::Replica::on_checkpoint_done).
     Checkpoint(CheckpointJob<M>),
-    /// For the worker that executes long commands. There is one such job at a time.
+    /// Apply slow commands on a background thread, and pass the result to
+    /// [`on_apply_done`](crate::Replica::on_apply_done). At most one such job runs at a time.
     Apply(ApplyJob<M>),
     /// [Save](MemberRecord::update) the record, and then call
     /// [`on_record_saved`](crate::Replica::on_record_saved).
     SaveRecord(Box<MemberRecord>),
-    /// A value to drop on a background thread, because that is slow.
+    /// Drop a value on a background thread, because freeing it is slow.
     Discard(Garbage),
-    /// A request is answered.
+    /// Deliver the response to a client's request.
     Reply {
-        /// The request.
+        /// The id that the replica returned for the request.
         request: RequestId,
-        /// The response.
+        /// The result of the request.
         reply: Reply<M::Output>,
-        /// The entry of a successful proposal; otherwise the last one that was applied.
+        /// The index of the proposal's entry, if the response comes from applying it; otherwise the
+        /// last applied index.
         index: Index,
     },
-    /// Something happened that logs and metrics may show.
+    /// A Raft event, for logging and metrics.
     Event(Event),
     /// A value that the state machine has passed to [`Context::notify`](crate::Context::notify).
     Notice(Notice),

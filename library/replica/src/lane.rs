@@ -1,9 +1,9 @@
-//! The queue of messages to one peer in one lane: in order, bounded in bytes and in age.
+//! The FIFO queue of outgoing messages for one lane to one peer, bounded in bytes and in age.
 //!
-//! A bound on the number of messages would not bound memory or time: four thousand appends are four
-//! gigabytes, and take minutes on a slow link. A message that finds no space is returned at once,
-//! so that its sender knows that it was not sent. A message that a later term has made useless is
-//! skipped when its turn comes.
+//! A limit on the number of messages would bound neither memory nor delay: four thousand appends
+//! can be four gigabytes, and take minutes on a slow link. A message that does not fit is returned
+//! immediately, so the caller knows that it was not sent. An append or snapshot chunk that a later
+//! term has made obsolete is dropped when it reaches the front.
 //!
 //! The server's senders and the simulator's network both use this queue.
 
@@ -16,32 +16,35 @@ use crate::message::PeerMessage;
 /// The bounds of a [`Lane`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LaneBounds {
-    /// How many bytes may wait (one more message is accepted).
+    /// The number of queued bytes at which further messages are rejected. The last accepted message
+    /// may exceed the limit.
     pub max_bytes: usize,
-    /// While a message has waited longer than this, no more are accepted. In microseconds.
+    /// The maximum age of the oldest queued message, in microseconds. While it is exceeded, further
+    /// messages are rejected.
     pub max_age_us: u64,
 }
 
 impl LaneBounds {
-    /// For heartbeats, votes, and all replies: they are small, and worthless when they are old.
+    /// The bounds of the urgent lane. It carries heartbeats, votes and replies, which are small,
+    /// and useless once they are old.
     pub const URGENT: LaneBounds = LaneBounds { max_bytes: 4 << 20, max_age_us: 2_000_000 };
-    /// For entries, snapshot chunks and forwarded writes, which can take half a minute on a slow
-    /// link.
+    /// The bounds of the bulk lane. It carries entries, snapshot chunks and forwarded writes, which
+    /// can take half a minute on a slow link.
     pub const BULK: LaneBounds = LaneBounds { max_bytes: 64 << 20, max_age_us: 30_000_000 };
 }
 
-/// A queue of messages.
+/// A bounded FIFO queue of outgoing messages to one peer.
 #[derive(Clone, Debug)]
 pub struct Lane {
     bounds: LaneBounds,
     messages: VecDeque<(Time, PeerMessage)>,
     bytes: usize,
-    /// The latest term of any Raft message in this queue so far.
+    /// The highest term of any Raft message that has been enqueued.
     term: Term,
 }
 
 impl Lane {
-    /// An empty queue.
+    /// Creates an empty queue.
     pub fn new(bounds: LaneBounds) -> Lane {
         Lane { bounds, messages: VecDeque::new(), bytes: 0, term: Term(0) }
     }
@@ -73,7 +76,7 @@ impl Lane {
         None
     }
 
-    /// The next message.
+    /// Removes and returns the next message. Obsolete appends and snapshot chunks are dropped.
     pub fn pop(&mut self) -> Option<PeerMessage> {
         while let Some((_, message)) = self.messages.pop_front() {
             self.bytes -= message.size_bytes();
@@ -84,8 +87,8 @@ impl Lane {
         None
     }
 
-    /// Whether the message is an append or a snapshot of a leader that has been replaced since: no
-    /// member would accept it.
+    /// Whether the message is an append or a snapshot chunk of an earlier term than another
+    /// enqueued message. Its sender no longer leads that term, so it is not worth sending.
     fn is_over(&self, message: &PeerMessage) -> bool {
         let PeerMessage::Raft(envelope) = message else { return false };
         let is_large = matches!(

@@ -1,13 +1,13 @@
-//! Which process may act as which member.
+//! Member identity: decides which process may act as which member.
 //!
 //! Raft assumes that a member never forgets a vote or an entry that it has acknowledged. Operators
-//! break that assumption: they empty a data directory, put back an older copy, or restore a backup
-//! beside a cluster that still runs. The member cannot notice that by itself, but its peers
-//! remember what they have seen of it.
+//! break that assumption when they empty a data directory, put back an older copy, or restore a
+//! backup beside a cluster that still runs. The member cannot detect that by itself, but its peers
+//! record its directory id, its starts and the entries that it has acknowledged.
 //!
 //! Each member has one [`MemberRecord`] on its disk. Both ends of a new connection send a [`Hello`]
-//! that is made from it, and pass the other's to [`judge`]. A member that learns of an
-//! [`IdentityFault`] of its own stores it in its record, and never starts again.
+//! that is derived from their record, and pass the peer's hello to [`judge`]. A member that detects
+//! an [`IdentityFault`] of its own stores the fault in its record, and never starts again.
 
 mod record;
 mod verdict;
@@ -22,40 +22,42 @@ pub use self::verdict::{IdentityFault, Mismatch, OwnData, Verdict, judge, owner_
 /// The ids of a member and of its data directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Identity {
-    /// The cluster it belongs to.
+    /// The id of the member's cluster.
     pub cluster_id: u64,
-    /// The member it belongs to.
+    /// The id of the member.
     pub member_id: NodeId,
-    /// Drawn at random when the directory was made.
+    /// The random id that was drawn when the data directory was created.
     pub directory_id: u64,
-    /// Counts the starts from this directory, so that messages of one start are never taken for
-    /// those of another.
+    /// The boot number, which counts the starts from this directory. It keeps messages of one start
+    /// from being mistaken for messages of another.
     pub boot: u64,
 }
 
-/// One start of a member.
+/// The identity of one start of a member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Incarnation {
-    /// Its number, from 1.
+    /// The boot number of the start, counted from 1.
     pub boot: u64,
-    /// Drawn at random. Two copies of a directory use the same numbers, but never the same ids.
+    /// A random id for the start. Two copies of a data directory use the same boot numbers, but
+    /// different ids.
     pub id: u64,
 }
 
 /// The initial state of a cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum InitialState {
-    /// The state of a new state machine.
+    /// The cluster began with the state of a new state machine.
     #[default]
     Empty,
-    /// A backup, with its id or the [hash](crate::StateMachine::state_hash) of its state.
+    /// The cluster was restored from a backup. The value is the backup's id, or the
+    /// [hash](crate::StateMachine::state_hash) of its state.
     Restored(u64),
-    /// The state of [another Raft implementation](crate::inherit).
+    /// The cluster inherited its state from [another Raft implementation](crate::inherit).
     Inherited,
 }
 
 impl InitialState {
-    /// A kind and a number, for files and messages.
+    /// Converts the value to a tag and a number, for encoding in files and messages.
     pub fn to_parts(self) -> (u8, u64) {
         match self {
             InitialState::Empty => (0, 0),
@@ -64,7 +66,7 @@ impl InitialState {
         }
     }
 
-    /// The inverse of `to_parts`. None for an unknown kind.
+    /// Converts the result of `to_parts` back. Returns `None` for an unknown kind.
     pub fn from_parts(kind: u8, number: u64) -> Option<InitialState> {
         [InitialState::Empty, InitialState::Restored(number), InitialState::Inherited]
             .get(usize::from(kind))
@@ -75,23 +77,24 @@ impl InitialState {
 const INDEX_JUMP: u64 = 1 << 32;
 const TERM_JUMP: u64 = 1 << 16;
 
-/// The entry that stands for a backup up to `last` in the new cluster: at least one jump later, and
-/// the first after a multiple of it.
+/// Returns the entry id with which a restored cluster begins, if its backup ends at `last`. The
+/// index and the term each advance by at least one jump, to a multiple of the jump plus one.
 pub(crate) fn first_after(last: EntryId) -> EntryId {
     let jump = |number: u64, jump: u64| (number / jump + 2) * jump + 1;
     EntryId::new(Index(jump(last.index.0, INDEX_JUMP)), Term(jump(last.term.0, TERM_JUMP)))
 }
 
-/// Whether a cluster may have begun with a checkpoint up to this entry.
+/// Whether `id` has the form that [`first_after`] returns, so that a restored cluster may have
+/// begun with a checkpoint at this entry.
 pub(crate) fn is_first(id: EntryId) -> bool {
     id.index.0 % INDEX_JUMP == 1 && id.term.0 % TERM_JUMP == 1
 }
 
-/// Tells apart clusters that have the same cluster id, and whose entries have the same indexes and
-/// terms.
+/// The id of a cluster's history. It distinguishes clusters that have the same cluster id, and
+/// whose entries may have the same indexes and terms.
 ///
-/// The first leader commits a random *root*. A forced new cluster keeps it, counts a *generation*,
-/// and draws a random *branch*.
+/// The first leader commits a random *root*. A forced new cluster keeps the root, increments the
+/// *generation*, and draws a random *branch*.
 ///
 /// ```text
 /// branch:16 generation:8 root:40      bits
@@ -103,22 +106,23 @@ impl HistoryId {
     const ROOT_BITS: u32 = 40;
     const ROOT: u64 = (1 << Self::ROOT_BITS) - 1;
 
-    /// The id in a file or a message, where 0 is none.
+    /// Converts the bits stored in a file or a message to an id. Returns `None` for 0.
     pub fn new(bits: u64) -> Option<HistoryId> {
         NonZeroU64::new(bits).map(HistoryId)
     }
 
-    /// The inverse of `new`.
+    /// Converts an optional id to the bits stored in a file or a message: 0 for `None`.
     pub fn bits(id: Option<HistoryId>) -> u64 {
         id.map_or(0, |id| id.0.get())
     }
 
-    /// The id of a new history.
+    /// Returns the id of a new history, with a random root and generation 0.
     pub(crate) fn first(random: u64) -> HistoryId {
         HistoryId(NonZeroU64::new(random & Self::ROOT).unwrap_or(NonZeroU64::MIN))
     }
 
-    /// The id with which a survivor continues this history alone.
+    /// Returns the id of a cluster that is forced from this history: the same root, the next
+    /// generation and a random branch.
     pub(crate) fn forced(self, random: u64) -> HistoryId {
         let high = random << 8 | u64::from(self.generation().saturating_add(1));
         HistoryId::new(high << Self::ROOT_BITS | self.root()).expect("the generation is not zero")
@@ -133,39 +137,42 @@ impl HistoryId {
     }
 }
 
-/// What a member has recorded about a peer, to detect a wiped or rolled-back data directory.
+/// A member's record of a peer, used to detect that the peer's data directory was wiped or rolled
+/// back.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Pin {
-    /// The id of its data directory.
+    /// The id of the peer's data directory.
     pub directory_id: u64,
-    /// The latest start that this member has connected to. None if it knows the peer only from the
-    /// log.
+    /// The latest start of the peer that this member has connected to. `None` if the peer is known
+    /// only from the log.
     pub incarnation: Option<Incarnation>,
-    /// The latest term in which it is known to have acknowledged entries, and the last of them.
+    /// The latest term in which the peer is known to have acknowledged entries, and the last index
+    /// that it acknowledged in that term.
     pub acknowledged: EntryId,
 }
 
-/// What each end of a new connection says about itself, and about the other end.
+/// The handshake message that each end of a new connection sends. It describes the sender, and the
+/// sender's record of the receiver.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Hello {
-    /// The sender's cluster.
+    /// The sender's cluster id.
     pub cluster_id: u64,
-    /// The sender.
+    /// The sender's member id.
     pub from: NodeId,
-    /// The id of its data directory.
+    /// The id of the sender's data directory.
     pub directory_id: u64,
-    /// Its current start.
+    /// The sender's current start.
     pub incarnation: Incarnation,
-    /// Its [`StateMachine::name`](crate::StateMachine::name).
+    /// The [name](crate::StateMachine::name) of the sender's state machine.
     pub state_machine: String,
-    /// The initial state of its cluster.
+    /// The initial state of the sender's cluster.
     pub initial_state: InitialState,
-    /// The history of its log, once it knows it.
+    /// The history id of the sender's log; `None` until the sender has learned it.
     pub history_id: Option<HistoryId>,
-    /// The member that the remaining fields are about.
+    /// The member that the sender expects at the other end. `pin` and `is_removed` refer to it.
     pub to: NodeId,
-    /// What the sender has seen of that member.
+    /// The sender's record of the member `to`, if it has one.
     pub pin: Option<Pin>,
-    /// Whether the sender has applied its removal.
+    /// Whether the sender has applied the removal of the member `to`.
     pub is_removed: bool,
 }

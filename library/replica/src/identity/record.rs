@@ -1,12 +1,14 @@
-//! The file `identity`: who a member is, how it began, and what it has seen of its peers.
+//! The file `identity`: a member's ids, its bootstrap settings, and its records of its peers.
 //!
-//! It is a [`SmallFile`], which is replaced as a whole. Numbers are little endian. Texts and lists
-//! begin with their length (4 bytes).
+//! The file is a [`SmallFile`], which is replaced atomically. Numbers are little endian. Strings
+//! and lists begin with their length (4 bytes).
 //!
 //! ```text
-//! body = cluster:8 member:8 directory:8 boot:8 start:8… initial_state:1+8 history:8 forced:1 fault
-//!        state_machine token cluster peer_urls founders contact… pin…
-//! fault = 0 | kind:1 peer:8 [text]      contact = id:8 info      pin = id:8 directory:8 boot:8 start:8 term:8 index:8
+//! body    = cluster:8 member:8 directory:8 boot:8 start:8… initial_state:1+8 history:8 forced:1
+//!           fault state_machine token cluster peer_urls founders contact… pin…
+//! fault   = 0 | kind:1 peer:8 [text text]
+//! contact = id:8 info
+//! pin     = id:8 directory:8 boot:8 start:8 term:8 index:8
 //! ```
 
 use std::collections::BTreeMap;
@@ -26,93 +28,96 @@ use crate::data_dir::IDENTITY_FILE;
 use crate::log::record::{decode_configuration, encode_configuration};
 
 const FORMAT: SmallFile = SmallFile { magic: b"TENUREID", version: 2 };
-/// How many starts are remembered. A peer that has seen none of them cannot recognize an older copy
-/// by its starts.
+/// The maximum number of start ids in a record. A peer whose pin names an older start cannot use it
+/// to detect a rolled-back directory.
 const MAX_STARTS: usize = 1024;
 
-/// Everything in a data directory besides the log and the checkpoints.
+/// A member's persistent metadata: everything in its data directory besides the log and the
+/// checkpoints.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MemberRecord {
-    /// Its ids.
+    /// The ids of the cluster, the member and the data directory, and the boot number.
     pub identity: Identity,
-    /// The random ids of its latest starts. The last one has the number `identity.boot`.
+    /// The random ids of the member's latest starts, oldest first. The last belongs to the boot
+    /// number `identity.boot`.
     pub(crate) starts: Vec<u64>,
-    /// The initial state of its cluster.
+    /// The initial state of the member's cluster.
     pub initial_state: InitialState,
-    /// The history of its log. A member that restarts without a quorum cannot learn that by
-    /// applying the log.
+    /// The history id of the member's log. It is stored here because a member that restarts without
+    /// a quorum cannot learn it by applying the log.
     pub history_id: Option<HistoryId>,
-    /// Whether the latest start was told to force a new cluster.
+    /// Whether the latest start had the option to force a new cluster.
     pub was_forced: bool,
-    /// Why it must not start.
+    /// The fault that permanently prevents the member from starting, if any.
     pub fault: Option<IdentityFault>,
-    /// [`StateMachine::name`](crate::StateMachine::name).
+    /// The [name](crate::StateMachine::name) of the member's state machine.
     pub state_machine: String,
     /// The settings that apply only at the first start.
     pub flags: BootstrapFlags,
     /// The first configuration of the cluster, which is in no log. Empty for a member that has
     /// joined.
     pub founders: Configuration,
-    /// The members that a joining server was told of. Until its log has members it listens only to
-    /// these, or to any server if there are none.
+    /// The members that a joining server was given at its first start. Until its log has a
+    /// configuration, the server accepts messages only from these members, or from any server if
+    /// the map is empty.
     pub contacts: BTreeMap<NodeId, MemberInfo>,
-    /// What it has seen of its peers, also of removed ones.
+    /// The member's records of its peers, including removed peers.
     pub(crate) pins: BTreeMap<NodeId, Pin>,
 }
 
-/// The settings of a member's first start, so that later differences can be logged.
+/// The settings of a member's first start, stored so that a later start can log any differences.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct BootstrapFlags {
-    /// `Options::initial_cluster_token`.
+    /// The runtime's `Options::initial_cluster_token` at the first start.
     pub token: String,
-    /// `Options::initial_cluster`; empty if there was none.
+    /// The runtime's `Options::initial_cluster` at the first start; empty if it was not set.
     pub cluster: String,
-    /// `Options::initial_advertise_peer_urls`.
+    /// The runtime's `Options::initial_advertise_peer_urls` at the first start.
     pub peer_urls: String,
 }
 
-/// Why a data directory cannot be used.
+/// An error in reading or writing the identity file of a data directory.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    /// It was written by another version of the program.
+    /// The identity file has a format version that this program does not support.
     #[error(
         "{path} has format version {found}; this program knows version {}: use the version that wrote it", FORMAT.version
     )]
     Version {
-        /// The file.
+        /// The path of the identity file.
         path: PathBuf,
-        /// The version found.
+        /// The format version of the file.
         found: u32,
     },
-    /// It is damaged.
+    /// The identity file is corrupt.
     #[error(
         "{path} is damaged: the member's identity is lost. Remove it from the cluster, empty its data \
          directory and add it again"
     )]
     Damaged {
-        /// The file.
+        /// The path of the identity file.
         path: PathBuf,
     },
-    /// There is data, but no identity.
+    /// The directory is not empty, but has no identity file.
     #[error(
         "{path} is missing, but the data directory is not empty: it is not a data directory of Tenure"
     )]
     Missing {
-        /// The file.
+        /// The expected path of the identity file.
         path: PathBuf,
     },
-    /// The disk failed.
+    /// A disk operation failed.
     #[error("cannot read or write {path}: {source}")]
     Io {
-        /// The file.
+        /// The path of the identity file.
         path: PathBuf,
-        /// The system's error.
+        /// The underlying I/O error.
         r#source: io::Error,
     },
 }
 
 impl MemberRecord {
-    /// The record of a new member that has not started yet. `directory_id` must be random.
+    /// Creates the record of a new member that has not started yet. `directory_id` must be random.
     pub fn new(
         cluster_id: u64,
         member_id: NodeId,
@@ -134,7 +139,13 @@ impl MemberRecord {
         }
     }
 
-    /// Reads the record. None if the directory is empty.
+    /// Reads the record from the identity file. Returns `None` if the directory is empty, apart
+    /// from temporary files and reserved space.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file is unreadable, corrupt, of an unknown version, or missing from a directory
+    /// that has other files.
     pub fn load<D: Disk>(disk: &D) -> Result<Option<MemberRecord>, IdentityError> {
         let path = disk.path_of(IDENTITY_FILE);
         let is_leftover = |name: &String| name == SPACE_FILE || name.ends_with(TEMPORARY_SUFFIX);
@@ -153,14 +164,18 @@ impl MemberRecord {
         }
     }
 
-    /// The record in the content of its file, for a tool that must not lock the directory. None if
-    /// it is damaged.
+    /// Decodes a record from the contents of an identity file, for tools that must not lock the
+    /// directory. Returns `None` if the contents are corrupt or of an unknown version.
     pub fn parse(bytes: &[u8]) -> Option<MemberRecord> {
         decode(FORMAT.decode(bytes).ok()?)
     }
 
-    /// Replaces the file. Durable when it returns; after a crash there is the old record or the new
-    /// one. On a full disk it uses the space that was [reserved](tenure_disk::keep_space) for it.
+    /// Replaces the identity file atomically and durably. On a full disk, uses the space that was
+    /// [reserved](tenure_disk::keep_space) for this purpose.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`IdentityError::Io`] if the file cannot be written.
     pub fn save<D: Disk>(&self, disk: &D) -> Result<(), IdentityError> {
         match self.replace(disk) {
             Err(IdentityError::Io { source, .. })
@@ -172,8 +187,8 @@ impl MemberRecord {
         }
     }
 
-    /// Like [`save`](Self::save), for a running member. The reserved space is for the next start,
-    /// so it is used only to record a fault.
+    /// Saves the record of a running member. Unlike [`save`](Self::save), it uses the reserved
+    /// space only to record a fault, because the next start needs that space.
     pub fn update<D: Disk>(&self, disk: &D) -> Result<(), IdentityError> {
         if self.fault.is_some() { self.save(disk) } else { self.replace(disk) }
     }
@@ -188,14 +203,15 @@ impl MemberRecord {
         saved.map_err(|source| IdentityError::Io { path: disk.path_of(IDENTITY_FILE), source })
     }
 
-    /// Counts a start with a random id. The record must be saved before the member runs.
+    /// Increments the boot number, and records `id` as the random id of this start. The record must
+    /// be saved before the member runs.
     pub fn count_start(&mut self, id: u64) {
         self.identity.boot += 1;
         self.starts.push(id);
         self.starts.drain(..self.starts.len().saturating_sub(MAX_STARTS));
     }
 
-    /// The latest start.
+    /// The boot number and the random id of the latest start.
     pub fn incarnation(&self) -> Incarnation {
         Incarnation {
             boot: self.identity.boot,
@@ -203,8 +219,9 @@ impl MemberRecord {
         }
     }
 
-    /// Whether the member was started without the data that it had, and has taken its cluster for a
-    /// new one. It can be replaced without an operator's choice between two sets of data.
+    /// Whether the recorded fault shows that the member was started without its former data, and
+    /// mistook its cluster for a new one. Such a member can be replaced without an operator having
+    /// to choose between two sets of data.
     pub fn has_lost_data(&self) -> bool {
         match self.fault {
             Some(IdentityFault::Wiped(_) | IdentityFault::SecondCluster(_)) => true,
@@ -275,7 +292,7 @@ fn put_fault(out: &mut Vec<u8>, fault: Option<&IdentityFault>) {
     }
 }
 
-/// Reads from the front of a body. Each method yields none where it is malformed.
+/// A cursor over the body of an identity file. Each method returns `None` on malformed input.
 struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {

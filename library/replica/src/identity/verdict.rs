@@ -1,43 +1,44 @@
-//! The one decision on whether two processes are members of one cluster, and on which of them is at
-//! fault if they are not.
+//! The handshake decision: whether two processes are members of the same cluster, and which of them
+//! is at fault if they are not.
 //!
-//! A member never stops a peer. It says what it has seen, and the peer compares that with what it
-//! has *now*: so a statement that was true at any earlier time cannot harm a member that has lost
-//! nothing.
+//! A member never orders a peer to stop. It only sends its record of the peer, and the peer
+//! compares that record with its *current* data. A stale record therefore cannot stop a member that
+//! has lost no data.
 
 use tenure_raft::{Configuration, EntryId, NodeId};
 
 use super::{Hello, HistoryId, Incarnation, InitialState, Pin};
 use crate::MemberInfo;
 
-/// What a member knows of its own data, besides what its [`Hello`] says.
+/// The facts about a member's own data that [`judge`] needs in addition to the member's [`Hello`].
 #[derive(Clone, Copy, Debug)]
 pub struct OwnData<'a> {
-    /// The ids of its latest starts. The last one is the current one.
+    /// The random ids of the member's latest starts, ending with the current start.
     pub starts: &'a [u64],
-    /// Its term, and the last index that is durable.
+    /// The member's current term, and the last durable index of its log.
     pub durable: EntryId,
-    /// Whether it has taken no part in Raft yet, so that it has nothing to lose.
+    /// Whether the member has taken no part in Raft yet, so that it has no votes or entries to
+    /// lose.
     pub is_new: bool,
-    /// Whether it has bootstrapped its cluster, rather than joined it.
+    /// Whether the member bootstrapped its cluster, rather than joining an existing cluster.
     pub is_founder: bool,
-    /// Whether its own log has committed its removal. It then sends its last responses, and stops
-    /// by itself.
+    /// Whether the member's removal is committed in its own log. The member then sends its last
+    /// responses, and stops by itself.
     pub is_leaving: bool,
 }
 
-/// What a member does with a connection.
+/// A member's decision on a new connection, after it has received the peer's [`Hello`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Verdict {
-    /// It uses the connection, if the peer accepts it too.
+    /// The member uses the connection, provided that the peer accepts it too.
     Accept,
-    /// It closes the connection, and goes on.
+    /// The member closes the connection, and keeps running.
     Refuse(Mismatch),
-    /// It stops permanently.
+    /// The member stops permanently, because its own data directory is invalid.
     Stop(IdentityFault),
 }
 
-/// Why a member refuses a peer.
+/// The reason why a member rejects a connection with a peer.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Mismatch {
     /// The cluster ids differ.
@@ -54,37 +55,38 @@ pub enum Mismatch {
     /// The peer expects another member at this address, or is this member itself.
     #[error("this is member {:x}, not {:x}", own.as_u64(), expected.as_u64())]
     Member {
-        /// This member.
+        /// This member's id.
         own: NodeId,
-        /// The one that the peer expects.
+        /// The member id that the peer expects at this address.
         expected: NodeId,
     },
     /// The names of the state machines differ.
     #[error("the two members run different state machines: {0:?} and {1:?}")]
     StateMachine(String, String),
-    /// The histories differ, and neither is known to be the wrong one.
+    /// The history ids of the two members differ, and neither history is known to be wrong.
     #[error(
         "the two members have different histories: they belong to two clusters with one cluster ID. Stop all members of the one \
          that is not wanted. If the other one has no quorum, restart one of its members with Options::forces_new_cluster"
     )]
     History,
-    /// The initial states differ.
+    /// The clusters of the two members began with different initial states.
     #[error("the two members were not restored from the same snapshot")]
     InitialState,
-    /// The peer was removed.
+    /// The named member, which is one of the two, was removed from the cluster.
     #[error("member {:x} was removed from the cluster", .0.as_u64())]
     Removed(NodeId),
-    /// One of the two members has recorded a different data directory for the other.
+    /// The named member, which is one of the two, uses another data directory than its peer has
+    /// recorded for it.
     #[error("member {:x} previously used another data directory", .0.as_u64())]
     Directory(NodeId),
 }
 
-/// How to replace a member whose data is of no use.
+/// The advice, shared by several error messages, on replacing a member whose data is unusable.
 const REPLACE: &str = "Otherwise remove this member from the cluster, empty its data directory and add it again. If the cluster has \
     no quorum, stop all members, and restart the one with the latest data with Options::forces_new_cluster";
 
-/// Why a data directory is permanently invalid for its member. Each variant names the peer that
-/// reported it.
+/// The reason why a data directory is permanently invalid for its member. Each variant names the
+/// peer whose message revealed the fault.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum IdentityFault {
@@ -95,7 +97,7 @@ pub enum IdentityFault {
          stop all of its old members first, and restore into new directories", .0.as_u64()
     )]
     Wiped(NodeId),
-    /// The directory is an older copy: it lacks a start, or entries, that a peer has seen.
+    /// The data directory is an older copy: it lacks a start or entries that a peer has recorded.
     #[error(
         "the data directory of this member was rolled back to an older copy: member {:x} has seen it with later data. If that data \
          still exists, and this copy has never joined a quorum, start the member on it. {REPLACE}", .0.as_u64()
@@ -114,31 +116,31 @@ pub enum IdentityFault {
          directory, and start it with Options::joins_existing. If the cluster was forced from another member, this data may have writes that it lacks", .0.as_u64()
     )]
     Removed(NodeId),
-    /// The member was wiped, and has bootstrapped a second cluster with others.
+    /// The member's data was wiped, and it has bootstrapped a second cluster with other members.
     #[error(
         "this member has already been bootstrapped: member {:x} has another history, with other data at this address. One of \
          the two clusters was bootstrapped by members that had lost their data. Keep all data directories, stop all members, restart \
          one that has the right data with Options::forces_new_cluster, and add the others to it with empty directories", .0.as_u64()
     )]
     SecondCluster(NodeId),
-    /// The member is new, and the cluster began with another state.
+    /// The member is new, and the peer's cluster began with a different initial state.
     #[error(
         "member {:x} belongs to a cluster that began with another state. All members of a restored cluster must be restored from the \
          same snapshot, with the same options, after all old members were stopped. Delete this data directory, and restore it again",
         .0.as_u64()
     )]
     OtherInitialState(NodeId),
-    /// The member is new, and the cluster runs the state machine of this name.
+    /// The member is new, and the peer's cluster runs a different state machine.
     #[error(
         "member {:x} runs the state machine {cluster:?}, not {own:?}. Delete this data directory, and start the right program",
         by.as_u64()
     )]
     OtherStateMachine {
-        /// The peer.
+        /// The peer that runs the other state machine.
         by: NodeId,
-        /// The name of its state machine.
+        /// The name of the peer's state machine.
         cluster: String,
-        /// The name of this member's.
+        /// The name of this member's state machine.
         own: String,
     },
 }
@@ -154,16 +156,17 @@ impl IdentityFault {
     }
 }
 
-/// Decides what a member does with a peer. `own` is the member's hello to that peer, as of now.
+/// Decides whether a member accepts a peer, rejects it, or must itself stop. `own` is the hello
+/// that the member would send to that peer now, and `peer` is the hello that it has received.
 pub fn judge(own: &Hello, data: OwnData<'_>, peer: &Hello) -> Verdict {
     let by = peer.from;
     if peer.cluster_id != own.cluster_id {
         return Verdict::Refuse(Mismatch::Cluster { own: own.cluster_id, peers: peer.cluster_id });
     }
     if peer.to != own.from || by == own.from {
-        // A founder's id follows from its address. So if another history has another member there,
-        // this founder was replaced in it, maybe before that peer has joined. Forced histories are
-        // judged by the hello that the peer sends next.
+        // A founder's id is derived from its address. If another history has a different member at
+        // this address, this founder was replaced in that history, possibly before the peer joined.
+        // A forced history is judged on the peer's next hello instead.
         let is_other = |(ours, theirs): (HistoryId, HistoryId)| {
             ours.root() != theirs.root() && theirs.generation() == 0
         };
@@ -176,7 +179,7 @@ pub fn judge(own: &Hello, data: OwnData<'_>, peer: &Hello) -> Verdict {
             Verdict::Refuse(Mismatch::Member { own: own.from, expected: peer.to })
         };
     }
-    // A history shows that a quorum has agreed with the peer.
+    // A peer has a history id only if a quorum has agreed with it.
     let is_outvoted = data.is_new && peer.history_id.is_some();
     if peer.state_machine != own.state_machine {
         let own = own.state_machine.clone();
@@ -199,7 +202,7 @@ pub fn judge(own: &Hello, data: OwnData<'_>, peer: &Hello) -> Verdict {
         Some(_) => peer.history_id.is_some(),
         None => data.is_new || !knows_other_directory(own, peer),
     };
-    // A member that is started without its data forgets the initial state too.
+    // A member that was wiped has lost its initial state too, so an empty one is no mismatch.
     if is_believed && (is_empty || own.initial_state == peer.initial_state) {
         if peer.is_removed && data.is_leaving {
             return Verdict::Refuse(Mismatch::Removed(own.from));
@@ -212,7 +215,7 @@ pub fn judge(own: &Hello, data: OwnData<'_>, peer: &Hello) -> Verdict {
         }
     }
     if own.initial_state != peer.initial_state {
-        // Empty members must not outvote one that has a backup.
+        // Empty members must not stop a member that was restored from a backup.
         let yields = own.history_id.is_none() && (is_outvoted || data.is_new && is_empty);
         return if yields {
             Verdict::Stop(IdentityFault::OtherInitialState(by))
@@ -236,13 +239,14 @@ pub fn judge(own: &Hello, data: OwnData<'_>, peer: &Hello) -> Verdict {
     }
 }
 
-/// The two members belong to two clusters. One of them stops only if an operator has chosen the
-/// other, or if it is an accident.
+/// Returns the verdict for two members with different history ids, which belong to two clusters.
+/// This member stops only if an operator has forced the peer's cluster, or its own cluster was
+/// bootstrapped by accident.
 fn judge_histories(own: &Hello, ours: HistoryId, peer: &Hello, theirs: HistoryId) -> Verdict {
     let may_be_accident = may_be_accident(own, peer);
     let is_related = ours.root() == theirs.root();
-    // Generations count along a branch. If this member has left the peer behind too, the two are on
-    // different ones.
+    // Generations are comparable only along one branch. If this member has removed the peer too,
+    // the two are on different branches.
     let was_left_behind = is_related && !own.is_removed;
     if theirs.generation() > ours.generation()
         && (was_left_behind || may_be_accident && !is_related)
@@ -257,25 +261,27 @@ fn judge_histories(own: &Hello, ours: HistoryId, peer: &Hello, theirs: HistoryId
     }
 }
 
-/// Whether this member's cluster may have been bootstrapped by members that had lost their data.
-/// Restoring and forcing are deliberate. And of two members that have both been replaced, either
-/// may be the original.
+/// Whether this member's cluster may have been bootstrapped by accident, by members that had lost
+/// their data.
+///
+/// A restored or forced cluster is deliberate. The result is also false if this member knows the
+/// peer with another data directory: if both were replaced, either may be the original.
 fn may_be_accident(own: &Hello, peer: &Hello) -> bool {
     own.initial_state == InitialState::Empty
         && own.history_id.is_some_and(|id| id.generation() == 0)
         && !knows_other_directory(own, peer)
 }
 
-/// Whether `witness` has seen the member of `subject` with another data directory.
+/// Whether the sender of `witness` has recorded another data directory for the sender of `subject`.
 fn knows_other_directory(witness: &Hello, subject: &Hello) -> bool {
     witness.pin.is_some_and(|pin| pin.directory_id != subject.directory_id)
 }
 
 impl OwnData<'_> {
-    /// Whether a peer has seen this directory with something that it does not have.
+    /// Whether this data directory lacks a start or entries that a peer has recorded in `pin`.
     fn lacks(&self, current: Incarnation, pin: Pin) -> bool {
-        // Starting a copy again and again raises its number, but never gives it the id that the
-        // peer has seen.
+        // Restarting an old copy repeatedly raises its boot number, but never gives it the start id
+        // that the peer has recorded.
         let has_had = |seen: Incarnation| {
             let age = current
                 .boot
@@ -288,9 +294,11 @@ impl OwnData<'_> {
     }
 }
 
-/// The other member that a process takes itself for, if it is started with this name and these peer
-/// URLs on the directory of `own_id`. Either the name or a URL that is right proves the intent: a
-/// member may be renamed, or may move to the address of another.
+/// Returns the other member that `name` or `urls` identify, if a process with these settings was
+/// started on the data directory of `own_id` by mistake.
+///
+/// Returns `None` if either the name or one peer URL matches `own_id`, because a member may be
+/// renamed, or may move to another member's address.
 pub fn owner_named_by(
     configuration: &Configuration,
     own_id: NodeId,

@@ -2,37 +2,37 @@
 
 use tenure_raft::{Entry, EntryId, HardState, Index, NodeId, WriteToken};
 
-/// Work on the log.
+/// A job for the log worker.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LogJob {
-    /// Write and sync.
+    /// Append entries and the hard state to the log, and sync it.
     Write {
         /// The term and vote, if they changed.
         hard_state: Option<HardState>,
-        /// Consecutive entries.
+        /// The entries to append, with consecutive indexes.
         entries: Vec<Entry>,
         /// The token to report when the write is durable.
         token: WriteToken,
     },
     /// Read entries for a follower that is far behind.
     Read {
-        /// The follower.
+        /// The follower that needs the entries.
         to: NodeId,
-        /// The first index.
+        /// The index of the first entry to read.
         first: Index,
-        /// The last index wanted.
+        /// The index of the last entry to read.
         last: Index,
-        /// Stop after this many bytes, but read one entry at least.
+        /// The limit on the size of the entries read, in bytes. At least one entry is read.
         max_bytes: usize,
     },
-    /// Entries up to here are no longer needed.
+    /// Discard a prefix of the log that is no longer needed.
     Compact {
-        /// The last of them.
+        /// The last entry that may be discarded.
         through: EntryId,
     },
-    /// A snapshot took the place of the whole log.
+    /// Discard the whole log, because an installed snapshot has replaced it.
     Reset {
-        /// Its last entry.
+        /// The snapshot's last entry, after which the log continues.
         start: EntryId,
     },
     /// Delete spare files that are not needed for the next segment, to free disk space.
@@ -42,27 +42,28 @@ pub enum LogJob {
 /// The result of a [`LogJob`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LogDone {
-    /// Everything up to this write is durable.
+    /// The write with this token, and all earlier writes, are durable.
     Written(WriteToken),
-    /// The requested entries; empty if they were compacted or truncated.
+    /// Entries have been read for a follower.
     Read {
-        /// The follower.
+        /// The follower that needs the entries.
         to: NodeId,
-        /// The entries.
+        /// The entries that were read; empty if the requested entries were compacted or truncated.
         entries: Vec<Entry>,
     },
     /// The log was compacted.
     Compacted,
     /// The spare files were deleted.
     GaveUpSpares,
-    /// Sent without a request, when it changes: whether the disk has no space for the next segment.
+    /// The availability of disk space for the log's next segment has changed. The caller reports
+    /// this on its own, not as the result of a job.
     Space {
-        /// Whether space is lacking.
+        /// Whether the disk has no space for the next segment.
         is_lacking: bool,
     },
-    /// The log begins after this entry now.
+    /// The log has been reset, and is empty.
     Reset {
-        /// The entry.
+        /// The entry after which the log continues.
         start: EntryId,
     },
 }

@@ -5,7 +5,7 @@ use tenure_raft::{Entry, Envelope, Write, WriteToken};
 
 use crate::log::job::LogJob;
 
-/// The write that runs, and the ones that wait behind it.
+/// The group commit queue: the log write in flight, and the writes that wait for it to finish.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct LogQueue {
     gathering: Vec<Write>,
@@ -13,17 +13,18 @@ pub(crate) struct LogQueue {
 }
 
 impl LogQueue {
-    /// Takes an [`Effect::Persist`](tenure_raft::Effect::Persist).
+    /// Enqueues the write of an [`Effect::Persist`](tenure_raft::Effect::Persist).
     pub(crate) fn push(&mut self, write: Write) {
         self.gathering.push(write);
     }
 
-    /// Whether nothing runs and nothing waits.
+    /// Whether no write is in flight or queued.
     pub(crate) fn is_idle(&self) -> bool {
         self.running.is_none() && self.gathering.is_empty()
     }
 
-    /// The next write, if none runs: everything that was collected, up to about `max_bytes`.
+    /// Merges the queued writes, up to about `max_bytes`, into one job. Returns `None` if a write
+    /// is in flight, or none is queued.
     pub(crate) fn next_write(&mut self, max_bytes: usize) -> Option<LogJob> {
         if self.running.is_some() || self.gathering.is_empty() {
             return None;
@@ -44,7 +45,8 @@ impl LogQueue {
         Some(LogJob::Write { hard_state, entries, token })
     }
 
-    /// The write is durable: returns the messages that waited for it.
+    /// Completes the write in flight, which is now durable. Returns the messages that waited for
+    /// it.
     pub(crate) fn complete(&mut self, token: WriteToken) -> Vec<Envelope> {
         let (running, then_send) = self.running.take().expect("only the write that runs completes");
         assert_eq!(running, token, "the write that runs completes");

@@ -1,7 +1,7 @@
-//! How Raft's entries and configurations are encoded: in the log, and in messages to peers.
+//! The encoding of Raft's entries and configurations, in the log and in messages to peers.
 //!
-//! A command is stored unchanged: the member that took the request encodes it once, and the same
-//! bytes go to every log and to the state machine.
+//! A command is stored unchanged: the member that received the request encodes it once, and the
+//! same bytes reach every log and the state machine.
 
 use std::collections::BTreeMap;
 
@@ -15,24 +15,25 @@ use tenure_wal::{Position, Record};
 const KIND_EMPTY: u8 = 0;
 const KIND_COMMAND: u8 = 1;
 const KIND_CONFIGURATION: u8 = 2;
-/// More members than a cluster can have.
+/// The maximum length of a list of members in an encoded configuration. No cluster has this many.
 pub(crate) const MAX_MEMBERS: usize = 1024;
-/// More than a leader produces, and less than fits into the manifest of a checkpoint.
+/// The maximum size of an encoded configuration. It is more than a leader produces, and small
+/// enough for the manifest of a checkpoint.
 const MAX_CONFIGURATION_BYTES: usize = 512 << 10;
 
-/// Why a log record cannot be decoded as an entry.
+/// An error in decoding a log record as an entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RecordError {
-    /// A kind that this version does not know.
+    /// The record has a payload kind that this version does not know.
     #[error("unknown entry kind {0}")]
     UnknownKind(u8),
-    /// A configuration that cannot be read.
+    /// The record's configuration is malformed.
     #[error("malformed configuration")]
     Configuration,
-    /// An index or a term that is zero or too large.
+    /// The record's index or term is zero or too large.
     #[error("an entry's index or term is out of range")]
     InvalidId,
-    /// A time that is too large.
+    /// The record's timestamp is too large.
     #[error("an entry's timestamp is out of range")]
     Time,
 }
@@ -48,7 +49,7 @@ pub fn from_record(record: Record) -> Result<Entry, RecordError> {
     from_parts(record.index, record.term, record.time, record.kind, record.data)
 }
 
-/// The kind and the bytes of a payload.
+/// Encodes a payload as a kind tag and its bytes.
 pub fn to_parts(payload: &Payload) -> (u8, Bytes) {
     match payload {
         Payload::Empty => (KIND_EMPTY, Bytes::new()),
@@ -59,7 +60,12 @@ pub fn to_parts(payload: &Payload) -> (u8, Bytes) {
     }
 }
 
-/// The entry from its parts, checked.
+/// Builds an entry from its encoded fields.
+///
+/// # Errors
+///
+/// Fails if the index, term or time is out of range, the kind is unknown, or a configuration is
+/// malformed.
 pub fn from_parts(
     index: u64,
     term: u64,
@@ -93,10 +99,15 @@ pub(crate) fn entry_id(position: Position) -> EntryId {
     EntryId::new(Index(position.index), Term(position.term))
 }
 
-/// Voters, old voters if joint, learners; each list starts with its length, little endian. A voter
-/// is its id and its votes, after the quorums of the whole list if there are any. A learner is its
-/// id and the votes it will have, or zero if it waits to be promoted. Last comes the context: how
-/// many members have one, and for each of them its id, the length, the bytes.
+/// Encodes a configuration.
+///
+/// The encoding has the voters, the old voters if the configuration is joint, the learners, and the
+/// context. Numbers are little endian, and each list starts with its length.
+///
+/// - A list of voters is preceded by its quorums, if they are configured. A voter is its id and its
+///   votes.
+/// - A learner is its id and the votes that it will have, or zero if it waits to be promoted.
+/// - An item of the context is a member's id, a length, and that many bytes.
 pub fn encode_configuration(configuration: &Configuration) -> Vec<u8> {
     let mut out = Vec::new();
     put_voters(&mut out, &configuration.voters);
@@ -121,7 +132,12 @@ pub fn encode_configuration(configuration: &Configuration) -> Vec<u8> {
     out
 }
 
-/// The configuration that [`encode_configuration`] wrote.
+/// Decodes the output of [`encode_configuration`].
+///
+/// # Errors
+///
+/// Returns [`RecordError::Configuration`] if the bytes are malformed or too long, or the quorums do
+/// not intersect.
 pub fn decode_configuration(mut bytes: &[u8]) -> Result<Configuration, RecordError> {
     if bytes.len() > MAX_CONFIGURATION_BYTES {
         return Err(RecordError::Configuration);

@@ -1,34 +1,36 @@
-//! The size of the log up to each index, in bytes, so that a bounded number of bytes can be kept.
+//! Tracks the cumulative size of the log by index, so that compaction can keep a bounded number of
+//! bytes.
 //!
-//! One mark for a certain number of bytes is enough: the kept part of a log is rounded down to
-//! whole marks, so it is never larger than requested.
+//! The size is sampled at *marks*, which are at least a fixed number of bytes apart. The kept part
+//! of the log is rounded down to a mark, so it is never larger than requested.
 
 use std::collections::VecDeque;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Mark {
     index: u64,
-    /// The size of the log from some start up to this index.
+    /// The cumulative size of the log up to `index`, in bytes, counted from an arbitrary start.
     bytes: u64,
 }
 
-/// The size of the applied part of the log.
+/// The cumulative size of the applied part of the log, sampled at marks.
 #[derive(Clone, Debug)]
 pub(crate) struct LogSize {
     marks: VecDeque<Mark>,
-    /// The last entry that was counted, and the size up to there.
+    /// The index of the last entry that was counted, and the cumulative size up to that entry.
     last: Mark,
     mark_bytes: u64,
 }
 
 impl LogSize {
-    /// A log that begins after `start`, with a mark every `mark_bytes`.
+    /// Creates the tracker for an empty log that begins after the index `start`, with a mark every
+    /// `mark_bytes`.
     pub(crate) fn new(start: u64, mark_bytes: u64) -> LogSize {
         let last = Mark { index: start, bytes: 0 };
         LogSize { marks: VecDeque::from([last]), last, mark_bytes }
     }
 
-    /// The log has grown up to `index`, by so many bytes.
+    /// Records that the log has grown by `bytes`, and now ends at `index`.
     pub(crate) fn add(&mut self, index: u64, bytes: u64) {
         self.last = Mark { index, bytes: self.last.bytes + bytes };
         let marked_bytes = self.marks.back().map_or(0, |mark| mark.bytes);
@@ -37,7 +39,8 @@ impl LogSize {
         }
     }
 
-    /// The lowest mark after which the entries up to `covered` certainly fit into `max_bytes`.
+    /// Returns the lowest marked index such that the entries after it, up to `covered`, certainly
+    /// fit into `max_bytes`. Returns `covered` if there is no such mark.
     pub(crate) fn start_of(&self, covered: u64, max_bytes: u64) -> u64 {
         let above = self.marks.partition_point(|mark| mark.index <= covered);
         let Some(below) = above.checked_sub(1).map(|at| self.marks[at]) else { return covered };
@@ -48,7 +51,8 @@ impl LogSize {
         self.marks.get(light).map_or(covered, |mark| mark.index.min(covered))
     }
 
-    /// The size of the entries after `index`. Those between two marks count as equally large.
+    /// Estimates the size of the entries after `index`, in bytes. All entries between two marks are
+    /// assumed to have the same size.
     pub(crate) fn bytes_after(&self, index: u64) -> u64 {
         let at = self.marks.partition_point(|mark| mark.index <= index);
         let above = self.marks.get(at).unwrap_or(&self.last);
@@ -57,7 +61,8 @@ impl LogSize {
         self.last.bytes - above.bytes + above.index.saturating_sub(index) * entry_bytes
     }
 
-    /// The log begins after `start` now.
+    /// Drops the marks that are no longer needed after the log is compacted through the index
+    /// `start`.
     pub(crate) fn forget_through(&mut self, start: u64) {
         while self.marks.len() > 1 && self.marks[1].index <= start {
             self.marks.pop_front();
@@ -69,7 +74,8 @@ impl LogSize {
 mod tests {
     use super::*;
 
-    /// Entries of one byte; every hundredth has a thousand bytes.
+    /// Returns the sizes of a log in which every hundredth entry has 1,000 bytes, and all others
+    /// have one byte.
     fn log(entries: u64) -> LogSize {
         let mut weight = LogSize::new(0, 10);
         (1..=entries).for_each(|index| weight.add(index, bytes_of(index)));

@@ -1,13 +1,13 @@
-//! Does the jobs of the log, one after another.
+//! The log worker, which runs the jobs of the write-ahead log in order.
 //!
-//! [`LogWorker::begin`] does what can be done without waiting for the disk, [`LogWorker::finish`]
-//! waits for it. The server calls both on a thread of its own; the simulator lets time pass between
-//! them, and may simulate a power failure there.
+//! [`LogWorker::begin`] runs a job up to its fsync, and [`LogWorker::finish`] does the fsync. The
+//! server calls both on a dedicated thread. The simulator lets time pass between the two calls, and
+//! may inject a power failure there.
 //!
-//! If the log has no space for its next segment, it does not fail: the job waits for space, and all
-//! jobs behind it wait too, as they would for a slow disk. Only a compaction may overtake it,
-//! because it may be what frees the space. (A compaction affects only entries that are durable and
-//! applied, which no waiting write can remove.)
+//! If the log has no space for its next segment, the job does not fail. It waits for space, and all
+//! later jobs wait too, as they would for a slow disk. Only a compaction may overtake the waiting
+//! job, because it may free the space. That is safe because a compaction affects only entries that
+//! are durable and applied, which no waiting write can truncate.
 
 use std::collections::VecDeque;
 
@@ -18,24 +18,26 @@ use tenure_wal::{MAX_BATCH_BYTES, Position, Wal, WalError};
 use crate::log::job::{LogDone, LogJob};
 use crate::log::record::{from_record, position, to_record};
 
-/// How much is appended at once (one entry may be larger). For a follower that is behind, the log
-/// is read in chunks of about this size, and each record as a whole: if records were much larger,
-/// each would be read many times.
+/// The maximum size of one append to the WAL, in bytes. A single entry may be larger.
+///
+/// A lagging follower's entries are read in chunks of about this size, and the data of each append
+/// is read as a whole. Much larger appends would each be read many times.
 const MAX_APPEND_BYTES: usize = 1 << 20;
-/// The maximum size that the log adds to an entry.
+/// An upper bound on the bytes that the WAL's format adds to each entry.
 const RECORD_OVERHEAD_BYTES: usize = 64;
 const _: () = assert!((MAX_APPEND_BYTES as u64) < MAX_BATCH_BYTES);
 
-/// The log and its worker.
+/// The worker that owns the write-ahead log, and runs [`LogJob`]s on it.
 pub struct LogWorker<D: Disk> {
     wal: Wal<D>,
-    /// The job, or the rest of it, that waits for space.
+    /// The job, or its unwritten remainder, that waits for disk space.
     waiting: Option<LogJob>,
-    /// A compaction for which there was no space. A later one replaces it.
+    /// The last entry to discard in a compaction that was postponed for lack of space. A later
+    /// compaction supersedes it.
     owed_compaction: Option<EntryId>,
 }
 
-/// A job that was begun, and its result once it is finished.
+/// A job that [`LogWorker::begin`] has started. Pass it to [`LogWorker::finish`] to get its result.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Begun {
@@ -44,7 +46,7 @@ pub struct Begun {
 }
 
 impl<D: ForkedDisk> LogWorker<D> {
-    /// A copy of the worker, on a copy of its disk.
+    /// Returns a copy of the worker that uses `disk`, which must be a fork of the worker's disk.
     #[must_use]
     pub fn fork_onto(&self, disk: D) -> LogWorker<D> {
         let LogWorker { wal, waiting, owed_compaction } = self;
@@ -57,14 +59,19 @@ impl<D: ForkedDisk> LogWorker<D> {
 }
 
 impl<D: Disk> LogWorker<D> {
-    /// The worker of a log that has been opened.
+    /// Creates the worker for an open log.
     pub fn new(wal: Wal<D>) -> LogWorker<D> {
         LogWorker { wal, waiting: None, owed_compaction: None }
     }
 
-    /// Does the job up to the point where the disk must be waited for. None if there is no space:
-    /// then the job waits, and until [`retry`](Self::retry) begins it, only a [`LogJob::Compact`]
-    /// may follow. An error is final: the member must stop.
+    /// Runs a job up to its fsync, which is left to [`finish`](Self::finish).
+    ///
+    /// Returns `None` if the disk has no space. The job then waits, and only a [`LogJob::Compact`]
+    /// may be begun until [`retry`](Self::retry) succeeds.
+    ///
+    /// # Errors
+    ///
+    /// Every error is fatal: the member must stop.
     pub fn begin(&mut self, job: LogJob) -> Result<Option<Begun>, WalError> {
         let is_compaction = matches!(job, LogJob::Compact { .. });
         assert!(self.waiting.is_none() || is_compaction, "jobs of the log are done in order");
@@ -78,7 +85,8 @@ impl<D: Disk> LogWorker<D> {
         }
     }
 
-    /// Removes the next job that may begin now from the queue of jobs.
+    /// Removes and returns the next job in `jobs` that may begin now. While a job waits for space,
+    /// only a compaction qualifies.
     pub fn pick(&self, jobs: &mut VecDeque<LogJob>) -> Option<LogJob> {
         if self.waiting.is_none() {
             return jobs.pop_front();
@@ -92,7 +100,8 @@ impl<D: Disk> LogWorker<D> {
         self.waiting.is_some()
     }
 
-    /// Begins the job that waits for space, if there is space now.
+    /// Retries the job that waits for space, like [`begin`](Self::begin). Returns `None` if no job
+    /// waits, or there is still no space.
     pub fn retry(&mut self) -> Result<Option<Begun>, WalError> {
         match self.waiting.take() {
             Some(job) => self.begin(job),
@@ -100,7 +109,7 @@ impl<D: Disk> LogWorker<D> {
         }
     }
 
-    /// The inner error is the part that could not be begun because there was no space.
+    /// Tries to begin a job. If the disk has no space, the inner `Err` is the remainder of the job.
     fn try_begin(&mut self, job: LogJob) -> Result<Result<Begun, LogJob>, WalError> {
         let begun = |done, needs_sync| Ok(Ok(Begun { done, needs_sync }));
         match job {
@@ -109,10 +118,11 @@ impl<D: Disk> LogWorker<D> {
                     current_term: state.current_term.0,
                     voted_for: state.voted_for.map(|id| id.0),
                 });
-                // An empty write only waits for its turn: everything before it is durable already.
+                // An empty write needs no fsync: all earlier writes are already durable.
                 let needs_sync = written.is_some() || !entries.is_empty();
                 if needs_sync && let Some(appended) = self.append(written, &entries)? {
-                    // The term is written with the first chunk.
+                    // The hard state is written with the first chunk, so it is repeated only if no
+                    // chunk was written.
                     let hard_state = hard_state.filter(|_| appended.is_nothing);
                     let entries = entries[appended.entries..].to_vec();
                     return Ok(Err(LogJob::Write { hard_state, entries, token }));
@@ -154,7 +164,8 @@ impl<D: Disk> LogWorker<D> {
         Ok(())
     }
 
-    /// Waits until what was begun is durable.
+    /// Syncs the log if the begun job has written to it, and returns the job's result. An error is
+    /// fatal.
     pub fn finish(&mut self, begun: Begun) -> Result<LogDone, WalError> {
         if begun.needs_sync {
             self.wal.sync()?;
@@ -168,14 +179,14 @@ impl<D: Disk> LogWorker<D> {
         begun.map(|begun| self.finish(begun)).transpose()
     }
 
-    /// To be called when there is nothing else to do: prepares the next segment, a bit at a time.
-    /// Returns whether it is complete.
+    /// Prepares up to `max_bytes` more of the log's next segment. Call it when the worker is idle.
+    /// Returns whether there is nothing more to prepare for now.
     pub fn prepare(&mut self, max_bytes: u64) -> Result<bool, WalError> {
         self.wal.prepare(max_bytes)
     }
 
-    /// Whether there was no space for the next segment at the last attempt: the value for
-    /// [`LogDone::Space`].
+    /// Whether the last attempt to allocate the next segment failed for lack of space. The caller
+    /// reports changes of this value with [`LogDone::Space`].
     pub fn lacks_space(&self) -> bool {
         self.is_waiting() || self.wal.lacks_space()
     }
@@ -190,14 +201,17 @@ impl<D: Disk> LogWorker<D> {
         self.wal.close()
     }
 
-    /// The log itself, for inspection.
+    /// The underlying write-ahead log, for inspection.
     pub fn wal(&self) -> &Wal<D> {
         &self.wal
     }
 
-    /// A leader may have collected more than the log takes at once. The chunks need not be written
-    /// atomically: a prefix of unacknowledged entries is a valid log. Returns what was appended, if
-    /// there was no space for everything.
+    /// Appends the hard state and the entries in chunks, because a batch may be too large for one
+    /// append. Returns `None` if everything was appended, or the progress so far if the disk is
+    /// full.
+    ///
+    /// The chunks need not be written atomically: any prefix of unacknowledged entries is a valid
+    /// log.
     fn append(
         &mut self,
         mut hard_state: Option<tenure_wal::HardState>,
@@ -232,13 +246,14 @@ impl<D: Disk> LogWorker<D> {
     }
 }
 
-/// The part of a write that is in the log.
+/// The progress of a write that ran out of disk space.
 struct Appended {
     is_nothing: bool,
     entries: usize,
 }
 
-/// How many of the entries fit into one append: at least one, if there is one.
+/// Returns the number of leading entries that fit into one append: at least one, unless `entries`
+/// is empty.
 fn fitting(entries: &[Entry]) -> usize {
     let mut bytes = 0;
     let fits = |entry: &&Entry| {

@@ -1,10 +1,11 @@
 //! The optional traits of a state machine.
 //!
-//! Rust cannot ask whether a type implements a trait, so a machine also lists them in
-//! [`StateMachine::CAPABILITIES`], with [`capabilities!`](crate::capabilities):
+//! Rust cannot test whether a type implements a trait, so a state machine also lists its optional
+//! traits in [`StateMachine::CAPABILITIES`], with [`capabilities!`](crate::capabilities):
 //!
 //! ```
-//! # use tenure_replica::{Capabilities, Context, StateMachine, capabilities, capability::Space, serde_snapshots};
+//! # use tenure_replica::{Capabilities, Context, StateMachine, capability::Space};
+//! # use tenure_replica::{capabilities, serde_snapshots};
 //! #[derive(serde::Serialize, serde::Deserialize)]
 //! struct Text(String);
 //!
@@ -41,19 +42,19 @@ use super::files::SnapshotFiles;
 use super::snapshot::{SnapshotReader, SnapshotWriter};
 use super::state_machine::{Capabilities, Digest, StateMachine};
 
-/// For commands that take long, or wait for a disk.
+/// The capability of a state machine whose commands may take long, or wait for a disk.
 pub trait SlowCommands: StateMachine + listed::SlowCommands {
-    /// Whether a command may take more than about a millisecond. It is then applied on a background
-    /// thread, with the commands behind it, so that heartbeats are not delayed.
+    /// Whether a command may take more than about a millisecond. Such a command, and the commands
+    /// queued after it, are applied on a background thread, so that heartbeats are not delayed.
     fn is_slow(&self, command: &Self::Command) -> bool;
 
-    /// Called instead of `apply` on the background thread.
+    /// Applies a command on the background thread, in place of [`StateMachine::apply`].
     ///
     /// # Errors
     ///
-    /// If a read fails, it must return the error and leave the state unchanged. Apply then pauses
-    /// while Raft goes on, until a later attempt succeeds or the leader has sent a snapshot beyond
-    /// the command.
+    /// If a read fails, the method must return the error and leave the state unchanged. Apply then
+    /// pauses while Raft continues, until a retry succeeds or the leader has sent a snapshot that
+    /// covers the command.
     fn try_apply(
         &mut self,
         context: &mut Context<'_>,
@@ -63,30 +64,31 @@ pub trait SlowCommands: StateMachine + listed::SlowCommands {
     }
 }
 
-/// For a machine with its own storage, such as a database.
+/// The capability of a state machine that has its own persistent storage, such as a database.
 ///
-/// It stores [`Context::index`] atomically with the effects of each command and upgrade. It does
-/// not have to sync: what it loses in a crash is applied again. It should have [`SlowCommands`]
-/// too, so that the event loop never waits for its disk.
+/// The machine stores [`Context::index`] atomically with the effects of each command and upgrade.
+/// It does not have to sync, because entries that it loses in a crash are applied again. It should
+/// also implement [`SlowCommands`], so that the event loop never waits for its disk.
 pub trait OwnStorage: StateMachine + listed::OwnStorage {
-    /// The index of the last command that it contains, or 0. Snapshots and commands up to this
-    /// index are skipped.
+    /// The index of the last command that the storage contains, or 0. Snapshots and commands up to
+    /// this index are skipped.
     fn applied_index(&self) -> Index;
 }
 
-/// For a large state that changes little: snapshots that contain only the changes since an earlier
-/// one.
+/// The capability to write incremental snapshots, which contain only the changes since an earlier
+/// snapshot. It suits a large state that changes little.
 pub trait Incremental: StateMachine + listed::Incremental {
-    /// A position in the history of changes, such as a revision or the index of the last command.
-    /// It never decreases, and is the same on all members after the same entry. There is room for
-    /// two counters.
+    /// The current position in the history of changes, such as a revision or the index of the last
+    /// command. The cursor must never decrease, and must be the same on all members after the same
+    /// entry. Its 128 bits have room for two counters.
     fn cursor(&self) -> u128;
 
     /// Writes the changes after the cursor `since`. An error stops the member.
     fn save_changes(&self, since: u128, out: &mut SnapshotWriter<'_>) -> io::Result<()>;
 
-    /// Applies what [`save_changes`](Self::save_changes) wrote. The state is at `since` or later,
-    /// so it may contain some of the changes already. An error stops the member.
+    /// Applies the changes that [`save_changes`](Self::save_changes) wrote. The state is at the
+    /// cursor `since` or later, so it may already contain some of the changes. An error stops the
+    /// member.
     fn load_changes(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()>;
 
     /// Whether the changes after `since` are known, including deletions. If not, the whole state is
@@ -95,41 +97,41 @@ pub trait Incremental: StateMachine + listed::Incremental {
         true
     }
 
-    /// An estimate of what [`save_changes`](Self::save_changes) writes, in bytes. It decides when
-    /// increments are merged.
+    /// Estimates the number of bytes that [`save_changes`](Self::save_changes) would write. The
+    /// estimate determines when incremental snapshots are merged.
     fn changes_bytes(&self, since: u128) -> u64 {
         0
     }
 
-    /// Changes up to this cursor will not be asked for again. This must not affect outputs or the
-    /// hash.
+    /// Lets the machine discard its record of the changes up to the cursor `through`, which will
+    /// not be requested again. This must not affect outputs or the state hash.
     fn forget_changes(&mut self, through: u128) {}
 }
 
-/// For a machine that keeps the bulk of its state in immutable files that are part of its
-/// snapshots, as a log-structured store does.
+/// The capability of a state machine that keeps most of its state in immutable files, as a
+/// log-structured store does. The files are part of its snapshots.
 pub trait Files: StateMachine + listed::Files {
     /// Creates and removes files, on the background thread, before a snapshot is saved. `files` are
     /// those of the previous snapshot. The snapshot may still fail, so the machine must not rely on
     /// a new file before [`open_files`](Self::open_files).
     fn save_files(&mut self, files: &mut dyn SnapshotFiles) -> io::Result<()>;
 
-    /// From now on these are the machine's files. Called on the background thread when a snapshot
-    /// has become durable, and before one is loaded. An error stops the member.
+    /// Switches the machine to the given files. Called on the background thread when a snapshot has
+    /// become durable, and before a snapshot is loaded. An error stops the member.
     fn open_files(&mut self, files: &dyn SnapshotFiles) -> io::Result<()>;
 
-    /// If a fork was saved, takes over the files that it has opened. The machine may have applied
-    /// more commands since the fork.
+    /// Takes over the files that the fork `saved` has opened for a snapshot. This machine may have
+    /// applied more commands since it was forked.
     fn adopt_files(&mut self, saved: &Self) {}
 
-    /// The memory that the next snapshot frees by moving data to files, in bytes. A snapshot is
-    /// taken at the option `max_unsaved_bytes`.
+    /// The memory that the next snapshot would free by moving data to files, in bytes. A snapshot
+    /// is taken when this reaches the option `max_unsaved_bytes`.
     fn unsaved_bytes(&self) -> u64 {
         0
     }
 
-    /// About how much the next [`save_files`](Self::save_files) writes, in bytes. The member
-    /// reserves this much disk space.
+    /// Estimates the number of bytes that the next [`save_files`](Self::save_files) writes. The
+    /// member reserves that much disk space.
     fn new_files_bytes(&self) -> u64 {
         self.unsaved_bytes()
     }
@@ -141,43 +143,46 @@ pub trait Files: StateMachine + listed::Files {
     }
 }
 
-/// For a machine that can repair damaged data from other members. Requests and responses are in its
-/// own format.
+/// The capability of a state machine to repair its damaged data from other members. The machine
+/// defines the format of the requests and responses.
 pub trait Repair: StateMachine + listed::Repair {
-    /// A request for data that is damaged here. It is repeated until there is none. `attempt`
-    /// counts the requests, so that data that no member has need not hold up the rest. Called
-    /// often.
+    /// Returns a request for the data that is damaged on this member, or `None` if nothing is
+    /// damaged. Requests are sent to all other members until this returns `None`. Called often.
+    ///
+    /// `attempt` counts the requests. The machine can use it to vary them, so that data which no
+    /// member has does not block the repair of other data.
     fn repair_request(&self, attempt: u64) -> Option<Bytes>;
 
-    /// The response to another member's request, if this one has any of the data. Called on the
-    /// background thread. Keep both to about a megabyte.
+    /// Returns the response to another member's request, or `None` if this member has none of the
+    /// data. Called on the background thread. Keep requests and responses to about a megabyte.
     fn serve_repair(&self, request: &Bytes) -> Option<Bytes>;
 
-    /// Takes a response, which may be late or repeated, and returns whether it has repaired
-    /// anything. This must not affect outputs or the hash.
+    /// Repairs the state from a response, which may be late or duplicated. Returns whether anything
+    /// was repaired. This must not affect outputs or the state hash.
     fn repair(&mut self, response: &Bytes) -> bool;
 }
 
-/// For a quota, and for disk space that is reserved for the next snapshot.
+/// The capability of a state machine to report its size, which enables the quota and the
+/// reservation of disk space for the next snapshot.
 pub trait Space: StateMachine + listed::Space {
     /// The approximate size of the state in bytes, which is compared with the option `quota_bytes`.
     /// Called often.
     fn size_bytes(&self) -> u64;
 
-    /// An upper estimate of what `save` writes, in bytes. This much disk space is reserved. Called
-    /// often.
+    /// An upper estimate of the size of a whole snapshot, in bytes. The member reserves that much
+    /// disk space. Called often.
     fn snapshot_bytes(&self) -> u64 {
         self.size_bytes()
     }
 
-    /// Whether a command is refused while no quorum has disk space. Commands that free space should
-    /// not be.
+    /// Whether a command is rejected while no quorum has disk space. Return false for commands that
+    /// free space.
     fn needs_space(command: &Self::Command) -> bool {
         true
     }
 
-    /// What is proposed instead of a command that would be refused for lack of space, such as a
-    /// lookup of the result of an earlier attempt.
+    /// Returns a substitute to propose for a command that would be rejected for lack of space, such
+    /// as a lookup of the result of an earlier attempt. With `None`, the command is rejected.
     fn without_space(command: &Self::Command) -> Option<Self::Command> {
         None
     }
@@ -186,27 +191,28 @@ pub trait Space: StateMachine + listed::Space {
 /// Hooks for Tenure's own server. They may change in any release.
 #[doc(hidden)]
 pub trait ClusterHooks: StateMachine + listed::ClusterHooks {
-    /// Applies an entry that has no command. It must be deterministic. With these hooks the members
-    /// do not stop at a
-    /// [`ClusterEvent::Disagreement`]: the machine has to act on it.
+    /// Applies an entry that has no command for the state machine. The method must be
+    /// deterministic.
+    ///
+    /// With these hooks the members do not stop at a [`ClusterEvent::Disagreement`]: the state
+    /// machine has to handle it.
     fn advance(&mut self, context: &mut Context<'_>, event: ClusterEvent<'_>);
 
-    /// This member has become the only one of its cluster, in this term. Writes that the others had
-    /// acknowledged may be lost.
+    /// Called when this member is forced to become the only member of its cluster, in `term`.
+    /// Writes that the other members had acknowledged may be lost.
     fn on_forced(&mut self, term: Term);
 
     /// Whether a leader accepts a command that another member has forwarded.
     fn is_valid(command: &Self::Command) -> bool;
 
-    /// The digest that members compare after inheriting their states from another system.
+    /// Returns the digest that members compare after inheriting their states from another system.
     fn digest(&self) -> Digest;
 
-    /// A command that a leader proposes at most once in its term, to make its quota part of the
-    /// state.
+    /// Returns a command that records the leader's quota in the state, if one is needed. A leader
+    /// proposes at most one such command in its term.
     fn leader_command(&self, quota_bytes: Option<u64>) -> Option<Self::Command>;
 
-    /// Whether the leader carries out a membership change that was requested with these
-    /// credentials.
+    /// Whether the leader permits a membership change that was requested with these credentials.
     fn may_change_members(&self, credentials: Option<&[u8]>) -> bool;
 }
 

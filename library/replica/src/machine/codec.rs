@@ -1,4 +1,4 @@
-//! Commands as bytes.
+//! The trait that converts commands to and from bytes.
 
 use std::io;
 
@@ -8,25 +8,26 @@ use super::schema::Shape;
 
 /// A value that can be stored in the log.
 ///
-/// With the feature `serde`, every type with `Serialize` and `Deserialize` has it, as MessagePack
-/// with the names of fields and variants. For what a later release may change, see
-/// [`StateMachine::FEATURE_LEVEL`](crate::StateMachine::FEATURE_LEVEL).
+/// With the feature `serde`, every type with `Serialize` and `Deserialize` implements this trait,
+/// as MessagePack with the names of fields and variants. For the changes that a later release may
+/// make to such a type, see [`StateMachine::FEATURE_LEVEL`](crate::StateMachine::FEATURE_LEVEL).
 pub trait Codec: Sized {
-    /// Appends the value to `out`.
+    /// Appends the encoding of the value to `out`.
     fn encode(&self, out: &mut Vec<u8>) -> io::Result<()>;
 
-    /// Reads a value that fills all of `bytes`. They may come from the network: this must not
-    /// panic.
+    /// Decodes a value that fills all of `bytes`. The bytes may come from the network, so malformed
+    /// input must cause an error, not a panic.
     fn decode(bytes: &Bytes) -> io::Result<Self>;
 
-    /// Like [`decode`](Self::decode), in a release of this feature level.
+    /// Decodes a value like [`decode`](Self::decode), given the feature level of the release that
+    /// reads it.
     #[doc(hidden)]
     fn decode_in_release(bytes: &Bytes, _release: u8) -> io::Result<Self> {
         Self::decode(bytes)
     }
 
-    /// Reads an output that a session has stored, perhaps in another release. It does not affect
-    /// the state, so it may ignore what it does not know.
+    /// Decodes an output that a session has stored, possibly under another release. An output does
+    /// not affect the state, so unknown fields may be ignored.
     #[doc(hidden)]
     fn decode_output(bytes: &Bytes) -> io::Result<Self> {
         Self::decode(bytes)
@@ -38,10 +39,12 @@ pub trait Codec: Sized {
         Shape::default()
     }
 
-    /// The same encoded value for a release with an older shape. An error names the path.
+    /// Re-encodes a value for an older release, whose type has the given shape. An error names the
+    /// path of the part that the older release cannot read.
     ///
-    /// Values of opaque types pass only with `declared_by`: the feature level of this release, if
-    /// its state machine has declared the level of the command.
+    /// A value of an opaque type is accepted only if `declared_by` is set. That argument is the
+    /// feature level of this release, and is given if the state machine has declared the command's
+    /// level.
     #[doc(hidden)]
     fn restrict(bytes: &Bytes, _older: &Shape, _declared_by: Option<u8>) -> io::Result<Bytes> {
         Ok(bytes.clone())

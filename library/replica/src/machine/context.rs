@@ -1,4 +1,4 @@
-//! What a state machine is told about an entry, and what it can hand to its member.
+//! The context in which a state machine applies an entry, and the notifications that it can emit.
 
 use std::any::Any;
 use std::fmt;
@@ -6,64 +6,65 @@ use std::sync::Arc;
 
 use tenure_raft::{ClusterTime, Index, NodeId, Term};
 
-/// The entry that is being applied.
+/// Information about the entry that is being applied, and the means to emit notifications.
 pub struct Context<'a> {
-    /// Its index in the log. The same on all members.
+    /// The log index of the entry. The same on all members.
     pub index: Index,
-    /// The term of the leader that appended it. The first entry of a term has no command.
+    /// The term of the leader that appended the entry. The first entry of a term has no command.
     pub term: Term,
-    /// When the leader appended it, in microseconds of the cluster's clock. The same on all
-    /// members. That clock starts at 0, never goes back, and stands still while all members are
+    /// The cluster time at which the leader appended the entry, in microseconds. The same on all
+    /// members. Cluster time starts at 0, never decreases, and stands still while all members are
     /// down.
     pub time: ClusterTime,
     /// The cluster's [feature level](crate::StateMachine::FEATURE_LEVEL), from 1. The same on all
     /// members.
     pub feature_level: u8,
-    /// Whether the output is used. It differs between members: it may save the work of making an
-    /// output, and must not affect the state.
+    /// Whether the command's output will be used. If not, the machine may skip the work of
+    /// producing it. The flag differs between members, so it must not affect the state.
     pub is_awaited: bool,
-    /// Whether this member may have applied the entry before its restart. It must not affect the
-    /// state either.
+    /// Whether this member may have applied the entry before its restart. The flag differs between
+    /// members, so it must not affect the state.
     pub is_replay: bool,
     pub(crate) effects: &'a mut Effects,
 }
 
 impl Context<'_> {
     /// Passes an event to this member's subscribers, before the proposer gets its response. Every
-    /// member does that for every entry that it applies, so an event reaches the subscribers of all
+    /// member applies the entry and makes this call, so the event reaches the subscribers of all
     /// members.
     pub fn notify(&mut self, event: impl Any + Send + Sync) {
         self.effects.notices.push(Notice::new(self.index, event));
     }
 
-    /// Drops a value on a background thread, because that takes long.
+    /// Drops a value on a background thread. Use it for values that are slow to free.
     pub fn drop_in_background(&mut self, value: impl Send + 'static) {
         self.effects.garbage.push(Garbage::new(value));
     }
 }
 
-/// The meaning of an entry without a command.
+/// The event that a log entry represents if it has no command for the state machine.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ClusterEvent<'a> {
     /// No change, except that time has passed.
     NoOp,
     /// These members are removed from the cluster.
     Removed(&'a [NodeId]),
-    /// The state hash of the member with this id differs from the one that a quorum agrees on. That
-    /// member stops.
+    /// The state hash of this member differs from the hash that a quorum agrees on. The member
+    /// stops.
     Diverged(NodeId),
-    /// The members' hashes differ, and no quorum agrees on one.
+    /// The members' state hashes differ, and no quorum agrees on a hash.
     Disagreement,
 }
 
-/// What applying entries has left for the member.
+/// The side effects of applying entries: notices to deliver, and values to drop in the background.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Effects {
     pub(crate) notices: Vec<Notice>,
     pub(crate) garbage: Vec<Garbage>,
 }
 
-/// A value from [`Context::notify`].
+/// An event that the state machine has emitted with [`Context::notify`], with the index of its
+/// entry.
 #[derive(Clone, Debug)]
 pub struct Notice {
     index: Index,
@@ -75,23 +76,23 @@ impl Notice {
         Notice { index, value: Arc::new(value) }
     }
 
-    /// The entry that has caused it.
+    /// The index of the entry that caused the notice.
     pub fn index(&self) -> Index {
         self.index
     }
 
-    /// The value, if it has this type.
+    /// Returns the event if it has the type `T`.
     pub fn get<T: Any>(&self) -> Option<&T> {
         self.value.downcast_ref()
     }
 }
 
-/// The [`Notice`] that the state was loaded from a snapshot, so that it has changed without the
-/// notices of its entries.
+/// The event of a [`Notice`] which reports that the state was loaded from a snapshot. The state has
+/// then changed without notices for the individual entries.
 #[derive(Debug)]
 pub struct StateReplaced;
 
-/// A value to be dropped later. A clone is empty.
+/// A value to be dropped later on a background thread. A clone does not contain the value.
 pub struct Garbage {
     _value: Box<dyn Send>,
 }

@@ -9,8 +9,10 @@ use tenure_disk::SharedFile;
 
 use crate::data_dir::DATA_SUFFIX;
 
-/// Identifies a file on this member; later files have higher ids. A copy on another member has
-/// another id, so a snapshot must refer to a file by its content. Displayed as the file's name.
+/// The id of a data file on this member. Later files have higher ids, and an id is displayed as the
+/// file's name.
+///
+/// A copy on another member has a different id, so a snapshot must refer to a file by its content.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct FileId(pub u64);
 
@@ -20,49 +22,58 @@ impl fmt::Display for FileId {
     }
 }
 
-/// What is known of a file without reading it.
+/// The metadata of a data file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FileInfo {
-    /// Its id.
+    /// The file's id on this member.
     pub id: FileId,
-    /// As given to [`SnapshotFiles::create`].
+    /// The cursor that was passed to [`SnapshotFiles::create`] for the file.
     pub cursor: u128,
-    /// Its length.
+    /// The file's length in bytes.
     pub len_bytes: u64,
-    /// A read has failed, or its checksum was wrong. It cannot be sent to other members, and should
-    /// be replaced. If it is kept while no voter can serve the machine's [repair
-    /// request](crate::capability::Repair::repair_request), snapshots are sent without it.
+    /// Whether a read of the file has failed, or its checksum was wrong.
+    ///
+    /// A damaged file cannot be sent to other members, and should be replaced. If the machine keeps
+    /// it while no voter can serve the [repair request](crate::capability::Repair::repair_request),
+    /// snapshots are sent without the file.
     pub is_damaged: bool,
 }
 
-/// The immutable files of a snapshot. Each is written once and shared by the following snapshots;
-/// the member makes it durable, scrubs it, sends it to followers that lack it, and deletes it when
-/// no snapshot lists it.
+/// The set of immutable data files that belong to a snapshot.
+///
+/// Each file is written once, and shared by later snapshots. The member makes the file durable,
+/// scrubs it, sends it to followers that lack it, and deletes it when no snapshot lists it.
 pub trait SnapshotFiles {
-    /// The files, in the order of their ids.
+    /// Returns the metadata of all files, ascending by id.
     fn list(&self) -> Vec<FileInfo>;
 
-    /// Opens a file. The handle stays valid after the file is deleted. Reads are not verified: the
-    /// machine needs checksums of its own. If permission is denied, the member stops, whatever the
-    /// machine does with the error.
+    /// Opens a file for reading. The handle stays valid after the file is deleted. Reads are not
+    /// verified, so the machine needs its own checksums.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file cannot be opened. If permission is denied, the member stops, even if the
+    /// machine ignores the error.
     fn open(&self, id: FileId) -> io::Result<Arc<dyn SharedFile>>;
 
-    /// Its path, for libraries that open files themselves. They must not change it.
+    /// Returns the path of a file, for libraries that open files themselves. The file must not be
+    /// modified.
     fn path(&self, id: FileId) -> PathBuf;
 
-    /// Adds a file with what `write` writes. It must contain nothing that a state at `cursor`
-    /// lacks: a follower whose snapshot has reached that
-    /// [cursor](crate::capability::Incremental::cursor) is not sent it.
+    /// Creates a file with the contents that `write` produces, and returns its id.
+    ///
+    /// The file must contain no data newer than `cursor`, because it is not sent to a follower
+    /// whose snapshot has reached that [cursor](crate::capability::Incremental::cursor).
     fn create(
         &mut self,
         cursor: u128,
         write: &mut dyn FnMut(&mut dyn Write) -> io::Result<()>,
     ) -> io::Result<FileId>;
 
-    /// Leaves a file out of this snapshot.
+    /// Removes a file from this snapshot. The file is deleted once no other snapshot lists it.
     fn remove(&mut self, id: FileId);
 
-    /// How many attempts have failed for lack of disk space since the last snapshot. Each should
-    /// write less than the one before.
+    /// The number of attempts that have failed for lack of disk space since the last snapshot. Each
+    /// retry should write less than the previous attempt.
     fn failed_attempts(&self) -> u32;
 }

@@ -1,11 +1,14 @@
-//! Finds the fields that a type has ignored, by comparing its input with its own encoding.
+//! Finds the fields that a type has ignored while decoding, by comparing the input with the
+//! re-encoded value.
 //!
-//! A deserializer cannot observe that: serde buffers tagged, untagged and flattened types, and
-//! discards their unknown fields later. Hash tables change their order, so the comparison counts
-//! the occurrences of each path. Values are not compared, since a type may normalize them.
+//! A deserializer cannot observe ignored fields: serde buffers tagged, untagged and flattened
+//! types, and discards their unknown fields later. The order of a hash table may change, so the
+//! comparison counts the occurrences of each path. Values are not compared, since a type may
+//! normalize them.
 //!
-//! The comparison cannot tell a lost field from one that is skipped, or from a map key that is
-//! normalized. So it decides only inside opaque values, and the type's shape decides elsewhere.
+//! The comparison cannot distinguish a lost field from a field that is skipped when encoding, or
+//! from a normalized map key. Its result is therefore used only inside opaque values. Elsewhere the
+//! type's shape determines which fields are known.
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -21,23 +24,24 @@ use super::schema::restrict::{Finding, restrict};
 /// The paths of the first fields that a type has ignored.
 #[derive(Default)]
 pub(super) struct LostFields {
-    /// A field that the shape of its struct lacks.
+    /// The path of the first field that is missing from the shape of its struct.
     pub(super) traced: Option<String>,
-    /// A field inside an opaque value.
+    /// The path of the first lost field inside an opaque value.
     pub(super) opaque: Option<String>,
 }
 
 /// An encoded value with its path.
 type Part<'a> = (String, &'a [u8]);
 
-/// Compares a value with the encoding of its decoded form. Paths begin with `root`.
+/// Finds the fields of `original` that are missing from `rewritten`, which is the same value after
+/// decoding and encoding again. Paths begin with `root`.
 pub(super) fn find(
     original: &[u8],
     rewritten: &[u8],
     root: &str,
     shape: fn() -> Shape,
 ) -> io::Result<LostFields> {
-    // Tracing the shape takes much longer than this, and is seldom needed.
+    // Fast path: tracing the shape is much slower than this comparison, and is seldom needed.
     if first_lost(&[(String::new(), original)], &[(String::new(), rewritten)])?.is_none() {
         return Ok(LostFields::default());
     }
@@ -47,7 +51,8 @@ pub(super) fn find(
     Ok(LostFields { traced, opaque: first_lost(&original, &rewritten)? })
 }
 
-/// The opaque values in a value, and the first field that its shape lacks.
+/// Returns the opaque parts of an encoded value, and the path of the first field that `shape`
+/// lacks.
 fn opaque_values<'a>(
     value: &'a [u8],
     shape: &Shape,
@@ -64,7 +69,7 @@ fn opaque_values<'a>(
     Ok((values, unknown))
 }
 
-/// The path of the first field of `original` that `rewritten` lacks.
+/// Returns the path of the first field of `original` that `rewritten` lacks.
 fn first_lost(original: &[Part<'_>], rewritten: &[Part<'_>]) -> io::Result<Option<String>> {
     if original == rewritten {
         return Ok(None);
@@ -88,7 +93,8 @@ fn first_lost(original: &[Part<'_>], rewritten: &[Part<'_>]) -> io::Result<Optio
     Ok(first)
 }
 
-/// A release may begin or cease to skip the usual defaults, which loses nothing.
+/// Whether an encoded value is anything but a usual default: null, false, zero or empty. Omitting
+/// such a default loses nothing, and a release may start or stop doing so.
 fn has_data(value: Marker) -> bool {
     use Marker::{False, FixArray, FixMap, FixPos, FixStr, Null};
     !matches!(value, Null | False | FixPos(0) | FixStr(0) | FixArray(0) | FixMap(0))
@@ -110,7 +116,8 @@ fn walk_all(parts: &[Part<'_>], visit: &mut dyn FnMut(&Path<'_>, Marker)) -> io:
     parts.iter().try_for_each(|(path, value)| walk(&mut &**value, &top.child(Some(path)), visit))
 }
 
-/// Takes one value from the front, and visits every map entry with a string key in that value.
+/// Consumes one value from `input`, and calls `visit` for every map entry with a string key in that
+/// value.
 fn walk(
     input: &mut &[u8],
     path: &Path<'_>,
@@ -145,7 +152,8 @@ fn peek(input: &[u8]) -> io::Result<Marker> {
     Ok(Marker::from_u8(*input.first().ok_or(io::ErrorKind::UnexpectedEof)?))
 }
 
-/// The place of a value. All elements of a collection share one, unless their keys are strings.
+/// The path of a nested value. All elements of a collection share one path, except in a map with
+/// string keys.
 #[derive(Default)]
 struct Path<'a> {
     parent: Option<&'a Path<'a>>,

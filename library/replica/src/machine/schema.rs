@@ -1,11 +1,13 @@
-//! The types of a release, as far as serde reveals them: what its members can decode.
+//! Schemas, which describe the command and state types of a release as far as serde reveals them.
 //!
 //! The entry that raises the cluster's feature level carries the schema of that level. A newer
-//! release compares its own schema with it at the start, and leaves out of commands and snapshots
-//! whatever it lacks (`restrict`). So a release needs no copy of its predecessor's types.
+//! release compares its own schema with the cluster's when it starts, and omits from commands and
+//! snapshots the fields that the cluster's schema lacks (`restrict`). A release therefore needs no
+//! copy of the previous release's types.
 //!
 //! ```text
-//! node = flags:1 length:1 name length:1 kind count:2 node…      little endian; flags: 1 required, 2 has an alias
+//! node  = flags:1 length:1 name length:1 kind count:2 node…      numbers are little endian
+//! flags = 1 required; 2 has an alias
 //! ```
 
 #[cfg(feature = "serde")]
@@ -22,36 +24,39 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut};
 
-/// Types are followed only so deep.
+/// The maximum nesting depth to which types are traced.
 const MAX_DEPTH: usize = 32;
 
-/// The kind of a type that decides by the value what it reads: tagged, untagged or flattened.
+/// The shape kind of a type whose structure depends on the value: a tagged, untagged or flattened
+/// type.
 const DYNAMIC: &str = "dynamic";
-/// The kind of a type that the tracer has not reached.
+/// The shape kind of a type that the tracer could not reach.
 const UNTRACED: &str = "untraced";
-/// The first word of the kind of a string or an integer whose valid values are unknown, such as an
-/// enum that is written as its name or number.
+/// The prefix of the shape kind of a string or integer type whose valid values are unknown, such as
+/// an enum that is written as its name or number.
 const CHECKED: &str = "checked";
 
-/// A type, or a field or variant with its type.
+/// The structure of a serde type, as a tree. Each node is a type, or a field or variant with its
+/// type.
 #[doc(hidden)]
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Shape {
-    /// The name or the position in its parent.
+    /// The name of the field or variant, or the position in the parent tuple.
     name: String,
-    /// A word of serde's data model; `^2` for the type two levels up; [`DYNAMIC`]; [`UNTRACED`];
-    /// or empty for a type that is encoded by hand.
+    /// The kind of type: a term of serde's data model, [`DYNAMIC`] or [`UNTRACED`]. A recursive
+    /// type refers to an ancestor, as in `^2` for the type two levels up. The kind is empty for a
+    /// type that is encoded by hand.
     kind: String,
-    /// A field without a default.
+    /// Whether this is a field without a default.
     is_required: bool,
-    /// A field that has another name too.
+    /// Whether this is a field that is also accepted under another name.
     has_alias: bool,
-    /// Ordered by name, or by position.
+    /// The fields, variants or elements, ordered by name or by position.
     children: Vec<Shape>,
 }
 
-/// What the members of a feature level can decode. Nothing is known of types that are encoded by
-/// hand.
+/// The command and state types that the members of a feature level can decode. The shape of a type
+/// that is encoded by hand is unknown.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Schema {
     pub(crate) command: Arc<Shape>,
@@ -64,15 +69,17 @@ impl Schema {
         !self.command.is_known() && !self.state.is_known() && !self.has_sessions
     }
 
-    /// Tells apart releases of one level. None for an empty schema.
+    /// Returns a checksum of the schema, which distinguishes releases of the same feature level.
+    /// Returns `None` for an empty schema.
     pub(crate) fn hash(&self) -> Option<NonZeroU32> {
         let mut bytes = Vec::new();
         self.encode(&mut bytes);
         (!self.is_empty()).then(|| NonZeroU32::MIN | crc32c::crc32c(&bytes))
     }
 
-    /// Whether a release with this schema can run in a cluster that has `older`. Only one with a
-    /// higher level may add anything.
+    /// Checks that a release with this schema can run in a cluster whose schema is `older`. Only a
+    /// release with a higher feature level may add anything. The error describes the first
+    /// violation.
     pub(crate) fn check_extends(
         &self,
         older: &Schema,
@@ -115,7 +122,7 @@ impl Shape {
         self.kind == DYNAMIC || self.kind == UNTRACED || self.kind.starts_with(CHECKED)
     }
 
-    /// The paths of all opaque types, given the path of this shape.
+    /// Returns the paths of all opaque types within this shape, whose own path is `path`.
     pub(crate) fn opaque_paths(&self, path: &str) -> Vec<String> {
         if self.is_opaque() {
             return vec![path.to_owned()];
@@ -128,7 +135,7 @@ impl Shape {
         self.children.iter().find(|child| child.name == name)
     }
 
-    /// The path of a child, given the path of this shape.
+    /// Returns the path of the child `name` of this shape, whose own path is `path`.
     fn child_path(&self, path: &str, name: &str) -> String {
         match &*self.kind {
             "option" => path.to_owned(),

@@ -1,11 +1,12 @@
-//! Client sessions, which make it safe to repeat a command whose outcome is unknown (thesis §6.3).
+//! Client sessions, which make it safe to retry a command whose outcome is unknown (thesis §6.3).
 //!
-//! A session begins with its first command, without an entry of its own. Its id holds an index that
-//! was committed before that command was proposed, so the table can tell a new session from one
-//! that it has forgotten.
+//! A session begins with its first command, and needs no entry of its own. Its id contains an index
+//! that was committed before that command was proposed, so the table can distinguish a new session
+//! from an expired one.
 //!
 //! ```text
-//! table = expired_below:8 count:8 (id:16 used_at:8 sequence:8 length:8 output)…      little endian; length 2^64 - 1: no output
+//! table = expired_below:8 count:8 (id:16 used_at:8 sequence:8 length:8 output)…
+//!         numbers are little endian; a length of 2^64 - 1 means that there is no output
 //! ```
 
 use std::collections::BTreeMap;
@@ -17,19 +18,19 @@ use std::str::FromStr;
 use bytes::Bytes;
 use tenure_raft::Index;
 
-/// When there are more sessions, the least recently used one expires.
+/// The maximum number of sessions. Beyond it, the least recently used session expires.
 const MAX_SESSIONS: usize = 1 << 16;
 const NO_OUTPUT: u64 = u64::MAX;
 
-/// Identifies a session, on every member. The high 64 bits are the log index at which it was
-/// opened, and the rest is random.
+/// The id of a client session, valid on every member. The high 64 bits are the log index at which
+/// the session was opened, and the low 64 bits are random.
 ///
-/// As text and with serde, an id is 32 hexadecimal digits: JavaScript would round the number.
+/// As text and with serde, an id is 32 hexadecimal digits, because JavaScript would round a number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct SessionId(pub u128);
 
 impl SessionId {
-    /// The id of a session that is opened when `applied` is committed.
+    /// Creates the id of a new session from a committed index and a random number.
     #[doc(hidden)]
     pub fn new(applied: Index, random: u64) -> SessionId {
         SessionId(u128::from(applied.0) << 64 | u128::from(random))
@@ -68,13 +69,15 @@ impl<'de> serde::Deserialize<'de> for SessionId {
     }
 }
 
-/// The last command of each session.
+/// The session table: the sequence number and output of the last command of each session.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Sessions {
     by_id: BTreeMap<SessionId, Session>,
-    /// The ids by [`Session::used_at`].
+    /// The session ids by the index of their last command, for evicting the least recently used
+    /// session.
     by_use: BTreeMap<u64, SessionId>,
-    /// Every session that has expired was opened below this index.
+    /// An index above the opening index of every expired session. An unknown session that was
+    /// opened below it counts as expired.
     expired_below: u64,
 }
 
@@ -85,14 +88,15 @@ struct Session {
     output: Option<Bytes>,
 }
 
-/// What is known of a command of a session.
+/// The result of looking up a command in the session table.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) enum Seen<'a> {
     New,
-    /// It was applied. Its output is missing if it could not be encoded, or a machine with its own
-    /// storage had the command already.
+    /// The command was already applied. The stored output is `None` if it could not be encoded, or
+    /// if a machine with its own storage already contained the command.
     Applied(Option<&'a Bytes>),
-    /// It may have been applied, and must not be now.
+    /// The session has expired, or has moved on to a later command. The command may have been
+    /// applied before, and must not be applied now.
     Expired,
 }
 
@@ -101,19 +105,21 @@ impl Sessions {
         self.by_id.is_empty()
     }
 
-    /// Looks up the command of the entry at `index`.
+    /// Looks up whether the command with this session id and sequence number was already applied.
+    /// `index` is the index of the entry that carries it now.
     pub(crate) fn seen(&self, id: SessionId, sequence: u64, index: Index) -> Seen<'_> {
         match self.by_id.get(&id) {
             Some(last) if last.sequence == sequence => Seen::Applied(last.output.as_ref()),
             Some(last) if last.sequence < sequence => Seen::New,
-            // An id from the future is made up. When it expired, all new sessions would look
-            // expired too.
+            // An id with a future index is forged. If it were accepted, its expiry would make all
+            // new sessions look expired too.
             None if (self.expired_below..index.0).contains(&id.opened_at()) => Seen::New,
             Some(_) | None => Seen::Expired,
         }
     }
 
-    /// The entry at `index` has applied a command.
+    /// Records the command at `index` as the last command of its session. Evicts the least recently
+    /// used session if the table is full.
     pub(crate) fn record(
         &mut self,
         id: SessionId,

@@ -1,26 +1,26 @@
-//! What a state machine writes its snapshots to, and reads them from.
+//! The writer and the reader through which a state machine saves and loads its snapshots.
 
 use std::io::{self, Read, Write};
 
 use super::schema::Shape;
 
-/// Where [`StateMachine::save`](crate::StateMachine::save) writes to. A member's is buffered and
-/// checksummed.
+/// The writer that [`StateMachine::save`](crate::StateMachine::save) writes a snapshot to. In a
+/// running member, the output is buffered and checksummed.
 pub struct SnapshotWriter<'a> {
     out: &'a mut dyn Write,
     feature_level: u8,
-    /// The state of that level, if this release has a higher one.
+    /// The shape of the state at the cluster's feature level, if this release has a higher level.
     pub(crate) older: Option<&'a Shape>,
 }
 
 impl<'a> SnapshotWriter<'a> {
-    /// A writer for a test of your own, as in a cluster at this feature level.
+    /// Creates a writer for testing a state machine, as in a cluster at the given feature level.
     pub fn new(out: &'a mut dyn Write, feature_level: u8) -> Self {
         SnapshotWriter { out, feature_level, older: None }
     }
 
-    /// The cluster's feature level at the last applied entry. Every release that implements it must
-    /// be able to load the snapshot.
+    /// The cluster's feature level at the last applied entry. Every release that supports this
+    /// level must be able to load the snapshot.
     pub fn feature_level(&self) -> u8 {
         self.feature_level
     }
@@ -36,15 +36,16 @@ impl Write for SnapshotWriter<'_> {
     }
 }
 
-/// Where [`StateMachine::load`](crate::StateMachine::load) reads from. A member's is buffered, and
-/// yields only bytes whose checksum is right.
+/// The reader that [`StateMachine::load`](crate::StateMachine::load) reads a snapshot from. In a
+/// running member, the input is buffered, and its checksums are verified before it is returned.
 pub struct SnapshotReader<'a> {
     input: &'a mut dyn Read,
     feature_level: u8,
 }
 
 impl<'a> SnapshotReader<'a> {
-    /// A reader for a test of your own, of a snapshot that was written at this feature level.
+    /// Creates a reader for testing a state machine, over a snapshot that was written at the given
+    /// feature level.
     pub fn new(input: &'a mut dyn Read, feature_level: u8) -> Self {
         SnapshotReader { input, feature_level }
     }

@@ -15,41 +15,42 @@ use super::snapshot::{SnapshotReader, SnapshotWriter};
 /// have the same state.
 ///
 /// Three methods are required: [`apply`](Self::apply), [`save`](Self::save) and
-/// [`load`](Self::load). The macro `serde_snapshots!` writes the last two. The defaults of the
-/// others suit a small state in memory; for more, see [`CAPABILITIES`](Self::CAPABILITIES).
+/// [`load`](Self::load). The macro `serde_snapshots!` generates the last two. The defaults of the
+/// other methods suit a small state in memory. For larger states, see
+/// [`CAPABILITIES`](Self::CAPABILITIES).
 ///
-/// The methods may block, but not by way of tokio: the threads that call them have a runtime, so
-/// `block_on` and `blocking_send` panic there.
+/// The methods may block, but not through tokio: they are called within a runtime, where `block_on`
+/// and `blocking_send` panic.
 #[expect(unused_variables, reason = "the defaults ignore their arguments")]
 pub trait StateMachine: Send + Sized + 'static {
     /// A request to change the state, as stored in the log.
     type Command: Codec + Send;
-    /// The result of a command. It goes to the proposer only. A
-    /// [session](Capabilities::with_sessions) also stores its last one.
+    /// The result of a command, which is returned only to the proposer. A
+    /// [session](Capabilities::with_sessions) also stores the output of its last command.
     type Output: Send;
 
-    /// The newest feature level that this release implements, from 1. Raise it in every release
-    /// that changes the commands, the state or what `apply` does.
+    /// The highest feature level that this release implements, from 1. Raise it in every release
+    /// that changes the commands, the state or the behaviour of `apply`.
     ///
     /// The cluster has a level too, which rises at a log entry once every member runs a release
-    /// with a higher one. Until then any member can be rolled back, so a release has to behave like
-    /// its predecessor while [`Context::feature_level`] is below its own.
+    /// with a higher level. Until then any member can be rolled back, so a release has to behave
+    /// like the previous release while [`Context::feature_level`] is below its own level.
     ///
-    /// With serde, a release may add variants, and fields that have a default. The rest is done for
-    /// it:
+    /// With serde, a release may add variants, and fields that have a default. The replica handles
+    /// the transition:
     ///
-    /// - Until the level rises, new fields are left out of commands and snapshots. A command that
-    ///   gives one of them another value than its default, or has a new variant, fails with
+    /// - Until the level rises, new fields are omitted from commands and snapshots. A command that
+    ///   sets a new field to a value other than its default, or has a new variant, fails with
     ///   [`Failure::Unsupported`](crate::Failure::Unsupported).
-    /// - When it rises, the new fields of the state are set to their defaults on all members, and
-    ///   [`on_upgrade`](Self::on_upgrade) is called.
-    /// - A release that removes, renames or retypes something, or adds something without raising
+    /// - When the level rises, the new fields of the state are reset to their defaults on all
+    ///   members, and [`on_upgrade`](Self::on_upgrade) is called.
+    /// - A release that removes, renames or retypes a field or variant, or adds one without raising
     ///   this constant, does not start.
     ///
-    /// The state needs `serde_snapshots!` for that. In [opaque types](crate::opaque_paths) only the
-    /// values can be checked: a release that would lose a field stops when it reads one, and
-    /// commands need a [`command_level`](Self::command_level). Types that are encoded by hand have
-    /// that method and [`SnapshotWriter::feature_level`].
+    /// For the state, this requires `serde_snapshots!`. In [opaque types](crate::opaque_paths) only
+    /// the values can be checked: a release stops when it reads a field that it would lose, and
+    /// commands need a [`command_level`](Self::command_level). Types that are encoded by hand must
+    /// use `command_level` and [`SnapshotWriter::feature_level`] to stay compatible.
     const FEATURE_LEVEL: u8 = 1;
 
     /// The optional traits that this type implements, and whether it has sessions.
@@ -64,28 +65,30 @@ pub trait StateMachine: Send + Sized + 'static {
     /// output. A panic stops the member; the log is kept, so a corrected program continues from it.
     fn apply(&mut self, context: &mut Context<'_>, command: &Self::Command) -> Self::Output;
 
-    /// Writes a snapshot of the whole state (paper §7). It runs on a background thread. Raft goes
-    /// on meanwhile, but commands and reads wait, unless the machine has a [`fork`](Self::fork).
+    /// Writes a snapshot of the whole state (paper §7). The method runs on a background thread.
+    /// Raft continues meanwhile, but commands and reads wait, unless the machine implements
+    /// [`fork`](Self::fork).
     ///
     /// # Errors
     ///
     /// An error stops the member, unless it comes from `out` and means that the disk is full.
     fn save(&self, out: &mut SnapshotWriter<'_>) -> io::Result<()>;
 
-    /// Replaces the whole state by one that [`save`](Self::save) wrote, perhaps on another member.
-    /// It must read `input` to its end.
+    /// Replaces the whole state with a snapshot that [`save`](Self::save) wrote, possibly on
+    /// another member. The method must read `input` to its end.
     ///
     /// # Errors
     ///
-    /// An error stops the member, or keeps it from starting. Its files are kept.
+    /// An error stops the member, or keeps it from starting. The member's files are kept.
     fn load(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()>;
 
-    /// The lowest feature level whose release decodes this command and gives it the same meaning.
-    /// The command is rejected until the cluster has that level.
+    /// Returns the lowest feature level whose release decodes this command and gives it the same
+    /// meaning. The command is rejected until the cluster has that level.
     ///
-    /// With `None`, the level follows from the serde types. That is impossible for a value of an
-    /// [opaque type](crate::opaque_paths), so a command with one waits for the level of this
-    /// release. A command that is encoded by hand has level 1.
+    /// With `None`, the level is derived from the serde types. That is impossible for a value of an
+    /// [opaque type](crate::opaque_paths), so a command with such a value is rejected until the
+    /// cluster has the level of this release. A command that is encoded by hand defaults to
+    /// level 1.
     ///
     /// Older members trust the level, and ignore new fields in opaque types. Match without `_` and
     /// `..`, so that the compiler points here when a variant or a field is added.
@@ -93,42 +96,53 @@ pub trait StateMachine: Send + Sized + 'static {
         None
     }
 
-    /// The cluster's level has risen to [`Context::feature_level`]. It is called once for each
-    /// level from 2 on, also in a new cluster, at the same entry on all members. It may migrate the
-    /// state, and must be deterministic like [`apply`](Self::apply).
+    /// Migrates the state after the cluster's level has risen to [`Context::feature_level`].
+    ///
+    /// The method is called once for each level from 2 on, even in a new cluster, at the same entry
+    /// on all members. It must be deterministic like [`apply`](Self::apply).
     fn on_upgrade(&mut self, context: &mut Context<'_>) {}
 
-    /// An independent copy, if one takes only microseconds to make, because the state is built from
-    /// `Arc`s or persistent data structures. Snapshots and slow commands then use the copy, and do
-    /// not block reads.
+    /// Returns an independent copy of the state machine, or `None` if copying is not cheap.
+    ///
+    /// Implement it only if a copy takes microseconds, because the state is built from `Arc`s or
+    /// persistent data structures. Snapshots and slow commands then use the copy, and do not block
+    /// reads.
     fn fork(&self) -> Option<Self> {
         None
     }
 
-    /// When the leader should call [`on_timer`](Self::on_timer), by the clock of [`Context::time`].
-    /// While there is a timer, the leader logs the time every second, so that a restart of all
-    /// members does not set the clock back by more.
+    /// Returns the cluster time (see [`Context::time`]) at which the leader should call
+    /// [`on_timer`](Self::on_timer), or `None` if no timer is set.
+    ///
+    /// While a timer is set, the leader appends an entry at least every second, so that a restart
+    /// of all members sets the cluster time back by at most a second.
     fn next_timer(&self) -> Option<ClusterTime> {
         None
     }
 
-    /// The command that the leader proposes when the timer has expired. Applying it must move or
-    /// remove the timer, or it is proposed again and again. Other commands may be applied first, so
-    /// it must check again, by [`Context::time`], that there is still something to do.
+    /// Returns the command that the leader proposes when the timer has expired.
+    ///
+    /// Applying the command must move or remove the timer, or it is proposed again and again. Other
+    /// commands may be applied first, so `apply` must check against [`Context::time`] that the work
+    /// is still due.
     fn on_timer(&self, now: ClusterTime) -> Option<Self::Command> {
         None
     }
 
-    /// A hash of the state. If there is one, members compare it every thousand entries, and a
-    /// member that a quorum contradicts stops. It runs where commands are applied, so for a large
-    /// state it should be maintained incrementally.
+    /// Returns a hash of the state, or `None` to disable the consistency check.
+    ///
+    /// The members compare their hashes every 1,024 entries by default, and a member whose hash
+    /// differs from a quorum's stops. The method runs on the thread that applies commands, so a
+    /// large state should maintain its hash incrementally.
     fn state_hash(&self) -> Option<u64> {
         None
     }
 
-    /// Members with different names refuse each other, and each other's data directories and
-    /// backups. By default the name of the type, without its module and parameters; override it
-    /// before you rename the type.
+    /// Returns the name of the state machine. Members with different names reject each other, and
+    /// each other's data directories and backups.
+    ///
+    /// The default is the name of the type, without its module and parameters. Override it before
+    /// you rename the type.
     fn name() -> String {
         let path = std::any::type_name::<Self>().split('<').next().unwrap_or_default();
         path.rsplit("::").next().unwrap_or(path).to_owned()
@@ -141,10 +155,10 @@ pub trait StateMachine: Send + Sized + 'static {
     }
 }
 
-/// What a state machine can do besides the methods of [`StateMachine`]: see
+/// The optional capabilities that a state machine has in addition to [`StateMachine`]: see
 /// [`capability`](crate::capability).
-// The methods of those traits, or what stands in for them. It is a constant, so the calls are
-// direct.
+// Each function pointer is a method of an optional trait, or a default for a machine without that
+// trait. The struct is used as a constant, so the calls are resolved at compile time.
 pub struct Capabilities<M: StateMachine> {
     pub(crate) outputs: Option<OutputCodec<M::Output>>,
     pub(crate) is_slow: fn(&M, &M::Command) -> bool,
@@ -180,14 +194,14 @@ pub struct Capabilities<M: StateMachine> {
 
 type TryApply<M, C, O> = fn(&mut M, &mut Context<'_>, &C) -> io::Result<O>;
 
-/// How sessions store outputs.
+/// The functions that encode and decode the outputs which sessions store.
 pub(crate) struct OutputCodec<O> {
     pub(crate) encode: fn(&O, &mut Vec<u8>) -> io::Result<()>,
     pub(crate) decode: fn(&Bytes) -> io::Result<O>,
 }
 
 impl<M: StateMachine> Capabilities<M> {
-    /// No optional capabilities.
+    /// Creates a value with no optional capabilities.
     #[expect(clippy::new_without_default, reason = "it is needed in a constant")]
     pub const fn new() -> Self {
         Capabilities {
@@ -229,9 +243,9 @@ impl<M: StateMachine> Capabilities<M> {
         }
     }
 
-    /// Adds client sessions, in which a command can be repeated without being applied twice (thesis
-    /// §6.3). Each session stores its last output, so outputs must be encodable. Other proposals
-    /// are not affected.
+    /// Adds client sessions, in which a command can be retried without being applied twice (thesis
+    /// §6.3). Each session stores its last output, so outputs must be encodable. Proposals outside
+    /// a session are not affected.
     #[must_use]
     pub const fn with_sessions(self) -> Self
     where
@@ -243,22 +257,24 @@ impl<M: StateMachine> Capabilities<M> {
         }
     }
 
-    /// Whether it [has sessions](Self::with_sessions).
+    /// Whether the state machine [has client sessions](Self::with_sessions).
     pub const fn has_sessions(&self) -> bool {
         self.outputs.is_some()
     }
 }
 
-/// A summary of an inherited state. Entries without a command must not change it.
+/// A summary of an inherited state, which members compare to choose one state. Applying an entry
+/// without a command must not change the digest.
 #[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Digest {
     /// The hash of the whole state.
     pub hash: u64,
-    /// The hash of the part that is replaced only if a quorum agrees on another. Members that agree
-    /// on it take the rest from one of them.
+    /// The hash of the state's essential data. A member's data is replaced only if a quorum agrees
+    /// on different data. Members that agree on the data copy the rest of the state from one of
+    /// them.
     pub data_hash: u64,
-    /// Breaks ties: if equally many members have each version of the rest, the one with the higher
-    /// rank is chosen.
+    /// The tie-breaker among states with the same data: if they have equally many witnesses, the
+    /// state with the higher rank is chosen.
     pub rank: u64,
 }

@@ -1,17 +1,19 @@
 //! Commands and snapshots for every type with `Serialize` and `Deserialize`.
 //!
-//! Serde can write values that it cannot read, so every snapshot is loaded before it is written.
+//! Serde can write values that it cannot read, so every snapshot is decoded as a test before it is
+//! written.
 //!
 //! The schema cannot show whether a reader knows the fields of an opaque type, so the reader checks
-//! that it loses none. Only the new fields of a release that is being tried may be ignored: they
-//! cannot be left out, and have their defaults until the level rises. A prefix marks such values:
+//! that it loses no field. The exception is a value that a newer release wrote before the cluster's
+//! level rose: its new fields cannot be omitted, but still have their defaults, so the reader may
+//! ignore them. A prefix marks such values:
 //!
 //! ```text
 //! value = [0xc1 release:1] MessagePack      release: the writer's FEATURE_LEVEL
 //! ```
 //!
-//! During an upgrade, snapshots of a state with opaque types have the prefix, and so do commands
-//! with opaque values.
+//! During an upgrade, the prefix is added to snapshots of a state with opaque types, and to
+//! commands with opaque values.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -29,7 +31,7 @@ use super::schema::trace::shape_of;
 use super::snapshot::SnapshotWriter;
 use super::state_machine::StateMachine;
 
-/// The one byte that begins no MessagePack value.
+/// The marker byte of the release prefix. No MessagePack value begins with this byte.
 const RELEASE_PREFIX: u8 = 0xc1;
 
 impl<T: Serialize + DeserializeOwned> Codec for T {
@@ -56,7 +58,8 @@ impl<T: Serialize + DeserializeOwned> Codec for T {
 
     fn restrict(bytes: &Bytes, older: &Shape, declared_by: Option<u8>) -> io::Result<Bytes> {
         let split = Split::new(bytes, older)?;
-        // Nothing is lost if the dropped fields get the same values back as their defaults.
+        // Nothing is lost if decoding restores the same values for the dropped fields from their
+        // defaults.
         let mut rewritten = Vec::new();
         msgpack::read::<T>(&split.kept, COMMAND_DEPTH)?.encode(&mut rewritten)?;
         let defaults = Split::new(&rewritten, older)?.dropped;
@@ -79,12 +82,13 @@ impl<T: Serialize + DeserializeOwned> Codec for T {
     }
 }
 
-/// A command, divided by the shape of an older release.
+/// An encoded command, split into the part that an older release knows and the fields that are new.
 #[derive(Default)]
 struct Split<'a> {
     /// The command without its new fields.
     kept: Vec<u8>,
-    /// The number of new fields with each path and value. Their order in a hash map varies.
+    /// The number of occurrences of each path and value among the new fields. They are counted
+    /// because their order in a hash map varies.
     dropped: BTreeMap<(String, &'a [u8]), usize>,
     /// The path of the first value of an opaque type.
     opaque: Option<String>,
@@ -145,8 +149,8 @@ fn read_state<M: StateMachine + Serialize + DeserializeOwned>(
     bytes: &[u8],
     is_opaque: bool,
 ) -> io::Result<M> {
-    // The comparison of the schemas covers all traced fields. One that the shape lacks has
-    // `skip_deserializing`.
+    // The comparison of schemas already covers all traced fields. A field that is written but
+    // missing from the shape has `skip_deserializing`, so it is not lost.
     if !is_opaque {
         return msgpack::read(split_prefix(bytes).1, MAX_DEPTH);
     }
@@ -158,7 +162,8 @@ fn has_opaque_types<M: StateMachine>() -> bool {
     !M::state_shape().opaque_paths("").is_empty()
 }
 
-/// Reads a value in the release with this feature level, and finds the fields that it should know.
+/// Decodes a value as a release of the feature level `release`, and returns it with the fields that
+/// decoding has lost. No fields are reported if the prefix names a writer of that level or higher.
 fn read_in_release<T: Serialize + DeserializeOwned>(
     bytes: &[u8],
     release: u8,
@@ -188,14 +193,15 @@ fn split_prefix(bytes: &[u8]) -> (Option<u8>, &[u8]) {
     }
 }
 
-/// Writes a value in the format of [`Codec`], after checking that it loads as a `Loaded`.
+/// Writes a value in the format of [`Codec`], after checking that it can be decoded as a `Loaded`.
 ///
 /// `value` may be a borrowed form of that type. The check keeps the encoded value and one `Loaded`
 /// in memory.
 ///
 /// # Errors
 ///
-/// An error of `out` or of the value's `Serialize`, or the path at which the value does not load.
+/// Fails if `out` or the value's `Serialize` fails, or if the value cannot be decoded. In the last
+/// case the error names the path.
 pub fn save_with_serde<Loaded: DeserializeOwned>(
     value: &impl Serialize,
     out: &mut dyn Write,
@@ -210,7 +216,8 @@ pub fn save_with_serde<Loaded: DeserializeOwned>(
 ///
 /// # Errors
 ///
-/// `InvalidData`, with the path, if the bytes are not a `T` or go on after it.
+/// Fails if `input` fails. Returns `InvalidData`, with the path, if the bytes are not exactly one
+/// `T`.
 pub fn load_with_serde<T: DeserializeOwned>(input: &mut dyn Read) -> io::Result<T> {
     let mut bytes = Vec::new();
     input.read_to_end(&mut bytes)?;
@@ -225,12 +232,12 @@ fn would_not_load(error: &io::Error) -> io::Error {
 /// Implements [`StateMachine::save`] and [`StateMachine::load`] for a machine with `Serialize` and
 /// `Deserialize`. Write it inside the `impl` block.
 ///
-/// During an upgrade, snapshots leave out the fields that are new.
+/// During an upgrade, snapshots omit the fields that are new in this release.
 ///
-/// Each snapshot is loaded before it is written. If that fails, the member stops with the path of
-/// the value, and keeps its log. The check needs memory for a second copy of the state and for the
-/// encoded snapshot; with [opaque types](crate::opaque_paths), also for a second encoding and up to
-/// 16 bytes for each field.
+/// Each snapshot is decoded as a test before it is written. If that fails, the member stops with an
+/// error that names the path of the value, and keeps its log. The check needs memory for a second
+/// copy of the state and for the encoded snapshot. With [opaque types](crate::opaque_paths), it
+/// also needs memory for a second encoding, and up to 16 bytes for each field.
 #[macro_export]
 macro_rules! serde_snapshots {
     () => {

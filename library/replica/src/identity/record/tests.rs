@@ -1,4 +1,4 @@
-//! The record comes back as it was saved, or not at all.
+//! Tests that a record loads exactly as it was saved, or fails to load.
 
 use tenure_disk::{Crash, MemoryDisk};
 

@@ -1,4 +1,4 @@
-//! The rows of the verdict, from the view of member 1. Member 2 is the peer.
+//! Tests of each case of `judge`, from the view of member 1. Member 2 is the peer.
 
 use tenure_raft::{Index, Term};
 
@@ -38,7 +38,7 @@ fn pair(own: Option<HistoryId>, peers: Option<HistoryId>) -> (Hello, Hello) {
     (hello(1, 2, own), hello(2, 1, peers))
 }
 
-/// The hello of a member that knows the other one with another directory.
+/// Returns a copy of `hello` whose sender has recorded another data directory for the receiver.
 fn accusing(hello: &Hello) -> Hello {
     Hello {
         pin: Some(Pin { directory_id: 9, incarnation: None, acknowledged: EntryId::ZERO }),

@@ -1,4 +1,4 @@
-//! Which writes are collected and merged, and which messages are sent when.
+//! Tests of how writes are batched and merged, and when their messages are released.
 
 use bytes::Bytes;
 use tenure_raft::{

@@ -1,5 +1,4 @@
-//! Entries and configurations as bytes: they are read as they were written; anything else is an
-//! error and not a panic.
+//! Tests that entries and configurations round-trip, and that other bytes never cause a panic.
 
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
@@ -80,8 +79,8 @@ proptest! {
         prop_assert_eq!(decode_configuration(cut_off), Err(RecordError::Configuration));
         let at = at.index(bytes.len());
         bytes[at] = byte;
-        // Damage need not be noticed here, because checksums protect these bytes. But decoding must
-        // end, and allocate little.
+        // Corruption need not be detected here, because checksums protect these bytes. But decoding
+        // must terminate, and allocate little.
         let _ = decode_configuration(&bytes);
     }
 }

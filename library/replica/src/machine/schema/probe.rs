@@ -1,5 +1,5 @@
-//! The deserializer with which the tracer follows one path into a type, and asks one question
-//! there.
+//! The tracer's deserializer. It follows one path into a type, and evaluates one [`Question`] about
+//! the type at the end of that path.
 
 use std::any::type_name;
 use std::fmt::Display;
@@ -15,18 +15,19 @@ use super::{DYNAMIC, MAX_DEPTH};
 
 type Names = &'static [&'static str];
 
-/// How a run ends.
+/// The result of one run of a type's `Deserialize`, returned as an error to end the run early.
 #[derive(Debug, thiserror::Error)]
 #[error("this deserializer only looks at the type")]
 pub(super) enum Stop {
-    /// The type at the end of the path. The fields of a variant have no Rust type of their own.
+    /// The description of the type at the end of the path. `rust_type` is `None` for leaves and for
+    /// the fields of a variant, which have no Rust type of their own.
     Found {
         kind: &'static str,
         rust_type: Option<&'static str>,
         children: Vec<String>,
     },
     Missing(&'static str),
-    /// A text that is equal for all names of one field.
+    /// A string that identifies a field, and is equal for all aliases of that field.
     Identity(String),
     /// The type at the end of the path has accepted the value that it was offered.
     Accepted,
@@ -43,7 +44,8 @@ impl de::Error for Stop {
     }
 }
 
-/// The deserializer of one value.
+/// A deserializer for one value, which inspects the type or supplies a sample instead of reading
+/// input.
 #[derive(Clone, Copy)]
 pub(super) struct Probe<'a> {
     goal: Goal<'a>,
@@ -52,20 +54,22 @@ pub(super) struct Probe<'a> {
 
 #[derive(Clone, Copy)]
 enum Goal<'a> {
-    /// Follows a path, and asks a question at its end.
+    /// Follow the remaining path, and evaluate the question at its end.
     Reach(&'a [usize], Question<'a>),
-    /// Makes up a value, at this depth.
+    /// Produce a sample value. The number is the current nesting depth within the sample.
     Sample(usize),
 }
 
-/// A question to the type at the end of a path.
+/// A query about the type at the end of a path.
 #[derive(Clone, Copy)]
 pub(super) enum Question<'a> {
     /// The kind of the type, and its children.
     Kind,
-    /// The first field that a struct misses if it is offered samples of these fields.
+    /// The first field that a struct reports as missing when it is given samples of only the fields
+    /// at these positions.
     Missing(&'a [usize]),
-    /// The field of a struct that the name at this position stands for.
+    /// The identity of the struct field that the name at this position refers to, which reveals
+    /// aliases.
     Identity(usize),
     /// Whether a string type accepts this text.
     Text(&'static str),
@@ -75,8 +79,8 @@ pub(super) enum Question<'a> {
 }
 
 impl<'a> Probe<'a> {
-    /// The deserializer of the outermost value. `path` has the position of each step among its
-    /// siblings.
+    /// Creates the probe for the outermost value. `path` lists the position of the child to enter
+    /// at each level.
     pub(super) fn new(
         path: &'a [usize],
         question: Question<'a>,
@@ -85,15 +89,17 @@ impl<'a> Probe<'a> {
         Probe { goal: Goal::Reach(path, question), samples }
     }
 
-    /// Deserializes an element or a field. On the path that ends the run, so that the checks of the
-    /// containers cannot change the result.
+    /// Deserializes an element or a field with this probe. If the probe is on the path, the run
+    /// ends here even on success, so that validation by the enclosing containers cannot change the
+    /// result.
     fn feed<'de, S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Stop> {
         let value = seed.deserialize(self)?;
         if matches!(self.goal, Goal::Reach(..)) { Err(Stop::Accepted) } else { Ok(value) }
     }
 
-    /// The child to follow, and the probes for all children. At the end of the path it reports the
-    /// container instead.
+    /// Enters a container. Returns the position of the child to follow, if any, and a function that
+    /// creates the probe for each child. At the end of the path, reports the container as
+    /// `Stop::Found` instead.
     fn enter<T: ToString>(
         self,
         kind: &'static str,
@@ -153,7 +159,7 @@ impl<'a> Probe<'a> {
     }
 }
 
-/// The methods for types without parts.
+/// Generates the `Deserializer` methods for types that have no children.
 macro_rules! leaves {
     ($($method:ident $kind:tt $visit:ident($($sample:expr)?);)*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Stop> {
@@ -162,7 +168,7 @@ macro_rules! leaves {
     )*};
 }
 
-/// The methods for integers.
+/// Generates the `Deserializer` methods for integers.
 macro_rules! integers {
     ($($method:ident $kind:tt $visit:ident;)*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Stop> {
@@ -199,7 +205,7 @@ impl<'de> Deserializer<'de> for Probe<'_> {
         deserialize_f32 "f32" visit_f32(1.0);
         deserialize_f64 "f64" visit_f64(1.0);
         deserialize_char "char" visit_char('1');
-        // As long as a UUID, which is a common key.
+        // The sample has the length of a UUID, which is a common key.
         deserialize_bytes "bytes" visit_bytes(&[1; 16]);
         deserialize_byte_buf "bytes" visit_bytes(&[1; 16]);
     }
@@ -286,7 +292,7 @@ impl<'de> Deserializer<'de> for Probe<'_> {
     }
 }
 
-/// The elements of a tuple or a sequence.
+/// The probes for the elements of a tuple or a sequence.
 struct Elements<I>(I);
 
 impl<'de, 'a, I: Iterator<Item = Probe<'a>>> SeqAccess<'de> for Elements<I> {
@@ -300,10 +306,10 @@ impl<'de, 'a, I: Iterator<Item = Probe<'a>>> SeqAccess<'de> for Elements<I> {
     }
 }
 
-/// Some fields of a struct.
+/// The field names and probes that are offered to a struct, which may be only some of its fields.
 struct Fields<'a> {
     entries: std::vec::IntoIter<(&'static str, Probe<'a>)>,
-    /// The value of the field whose name was read last.
+    /// The probe for the value of the field whose name was read last.
     value: Option<Probe<'a>>,
 }
 
@@ -344,7 +350,8 @@ impl<'de> MapAccess<'de> for MapEntry<'_> {
         self.value.feed(seed)
     }
 
-    /// Maps ask for both halves at once, so the value is reached without a sample of the key.
+    /// Deserializes only the half of the entry that is on the path. Maps request key and value in
+    /// this one call, so the value can be reached without a valid sample of the key.
     fn next_entry_seed<K: DeserializeSeed<'de>, V: DeserializeSeed<'de>>(
         &mut self,
         key: K,
@@ -358,7 +365,8 @@ impl<'de> MapAccess<'de> for MapEntry<'_> {
     }
 }
 
-/// A struct that ends after the name of one field.
+/// A `MapAccess` that offers a struct one field name, and ends the run with the identity of that
+/// field.
 struct FieldName(&'static str);
 
 impl<'de> MapAccess<'de> for FieldName {

@@ -11,7 +11,7 @@ use crate::machine::msgpack::skip;
 
 /// A part of a value that the older shape does not describe.
 pub(crate) enum Finding<'a> {
-    /// A new field, which is left out.
+    /// A field that the older shape lacks, and that is omitted from the output.
     Dropped { name: &'a str, value: &'a [u8] },
     /// A value of an opaque type, which is copied unchecked.
     Opaque { value: &'a [u8] },
@@ -19,8 +19,10 @@ pub(crate) enum Finding<'a> {
 
 type OnFinding<'a, 'b> = &'b mut dyn FnMut(&ShapePath<'_>, Finding<'a>);
 
-/// Copies a value without the fields that `older` lacks. Fails at a variant that `older` lacks, and
-/// at a missing field that it requires. Paths begin with `root`.
+/// Copies an encoded value to `out` without the fields that `older` lacks, and reports each dropped
+/// field and opaque value to `on_finding`. Paths begin with `root`.
+///
+/// Fails if the value has a variant that `older` lacks, or omits a field that `older` requires.
 pub(crate) fn restrict<'a>(
     mut value: &'a [u8],
     older: &Shape,
@@ -36,7 +38,7 @@ struct Copier<'a, 'b> {
     on_finding: OnFinding<'a, 'b>,
 }
 
-/// A shape, and those that contain it.
+/// A shape with the chain of its enclosing shapes, which is displayed as a path.
 pub(crate) struct ShapePath<'a> {
     shape: &'a Shape,
     parent: Option<&'a ShapePath<'a>>,

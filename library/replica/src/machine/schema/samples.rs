@@ -1,8 +1,8 @@
-//! Sample strings for the tracer, which has to get past types that check their text.
+//! Sample strings for the tracer, which must get past types that validate their text.
 
 use std::cell::{Cell, RefCell};
 
-/// The name and a sample of each usual format. The names are a part of the schema.
+/// The name and a sample of each common string format. The names become part of the schema.
 pub(super) const TEXTS: [(&str, &str); 12] = [
     ("number", "1"),
     ("word", "a"),
@@ -18,10 +18,12 @@ pub(super) const TEXTS: [(&str, &str); 12] = [
     ("IPv6:port", "[::1]:1"),
 ];
 
-/// The strings of one run, which is repeated with another string in place of a refused one.
+/// The sample strings for one run of the tracer. If a type rejects a sample, the run is repeated
+/// with the next sample in its place.
 #[derive(Default)]
 pub(super) struct Samples {
-    /// A position in [`TEXTS`] for each string, in the order of the requests.
+    /// The position in [`TEXTS`] of the sample for each string, in the order that the strings are
+    /// requested.
     choices: RefCell<Vec<usize>>,
     /// The number of strings that this attempt has requested.
     taken: Cell<usize>,
@@ -38,7 +40,8 @@ impl Samples {
         TEXTS[choices[position]].1
     }
 
-    /// Prepares the next attempt. Returns false if no other text is left for the last string.
+    /// Prepares the next attempt by replacing the last requested string with the next sample.
+    /// Returns false if no sample is left, or no string was requested.
     pub(super) fn replace_last(&self) -> bool {
         let Some(position) = self.taken.take().checked_sub(1) else { return false };
         let choice = &mut self.choices.borrow_mut()[position];

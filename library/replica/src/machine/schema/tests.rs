@@ -1,4 +1,5 @@
-//! Which releases can follow each other, and what a newer one writes for an older one.
+//! Tests of which releases are compatible, and of the values that a newer release writes for an
+//! older one.
 
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::collections::BTreeMap;
@@ -11,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use super::*;
 use crate::machine::Codec;
 
-/// Defines the types of a release, in which `Job` has these fields besides `id`, and `Command`
-/// these variants besides the first ones.
+/// Defines a module with the types of a release. The arguments are the extra fields of `Job` and
+/// the extra variants of `Command`.
 macro_rules! release {
     ($name:ident { $($fields:tt)* } { $($variants:tt)* }) => {
         mod $name {
@@ -238,7 +239,8 @@ fn a_field_that_only_the_parent_requires_is_not_required() {
     );
 }
 
-/// Writes a command for a release of level 1, which must be able to decode the result.
+/// Encodes a command for an older release of level 1, and asserts that the older release can decode
+/// it.
 fn restrict_to<Old: Codec, New: Codec>(
     command: &New,
     declared_by: Option<u8>,
@@ -265,7 +267,8 @@ fn a_field_that_the_older_release_requires_must_not_be_skipped() {
     assert_eq!(error.to_string(), "`Command::Put.tags` is skipped, but required");
 }
 
-/// A string with a check: a date, or else a format for which the tracer has no sample.
+/// A validated string: a timestamp if `IS_DATE`, otherwise a format for which the tracer has no
+/// sample.
 #[derive(Clone, Serialize, Deserialize, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 #[serde(try_from = "String")]
 struct Checked<const IS_DATE: bool>(String);

@@ -1,10 +1,11 @@
-//! Finds the [`Shape`] of a type by running its `Deserialize` against a deserializer that asks
-//! instead of answering.
+//! Finds the [`Shape`] of a type by running its `Deserialize` against a deserializer that records
+//! the type's requests instead of reading input.
 //!
-//! Each run follows one path into the type and stops at its end, so few values have to be made up:
-//! the leading elements of tuples, and the required fields of structs. (`serde-reflection` needs a
-//! valid sample of every type with a check.) Unreachable types are marked as opaque, as are tagged,
-//! untagged and flattened ones, and strings and integers that refuse the samples.
+//! Each run follows one path into the type and stops at its end, so few sample values are needed:
+//! only for the leading elements of tuples, and the required fields of structs. In contrast,
+//! `serde-reflection` needs a valid sample of every type that validates its input. Unreachable
+//! types are marked as opaque, as are tagged, untagged and flattened types, and strings and
+//! integers that reject the samples.
 
 use serde::de::DeserializeOwned;
 
@@ -12,13 +13,13 @@ use super::probe::{Probe, Question, Stop};
 use super::samples::{Samples, TEXTS};
 use super::{CHECKED, DYNAMIC, MAX_DEPTH, Shape, UNTRACED};
 
-/// Beyond about this many bytes of schema, types are opaque. It must fit into the header of a
-/// checkpoint.
+/// The approximate maximum size of a shape, in bytes. Types beyond the limit are opaque. The schema
+/// must fit into the header of a checkpoint.
 const MAX_BYTES: usize = 48 << 10;
 
 const INTEGERS: [&str; 10] = ["i8", "i16", "i32", "i64", "i128", "u8", "u16", "u32", "u64", "u128"];
 
-/// The shape of `T`.
+/// Traces the shape of `T`.
 pub(crate) fn shape_of<T: DeserializeOwned>() -> Shape {
     let run: &dyn Fn(Probe<'_>) -> Option<Stop> = &|probe| T::deserialize(probe).err();
     Tracer { run, path: Vec::new(), types: Vec::new(), bytes_left: MAX_BYTES }.shape()
@@ -26,15 +27,16 @@ pub(crate) fn shape_of<T: DeserializeOwned>() -> Shape {
 
 struct Tracer<'a> {
     run: &'a dyn Fn(Probe<'_>) -> Option<Stop>,
-    /// The position of each step among its siblings.
+    /// The path to the type that is being traced: the position of the child at each level.
     path: Vec<usize>,
-    /// The types along the path.
+    /// The Rust type names along the path, used to detect recursive types.
     types: Vec<Option<&'static str>>,
     bytes_left: usize,
 }
 
 impl Tracer<'_> {
-    /// Runs the type's `Deserialize` along the path, until it accepts the samples or none is left.
+    /// Evaluates a question at the current path. Repeats the run with other sample strings until
+    /// the type accepts them, or no sample is left.
     fn ask(&self, question: Question<'_>) -> Option<Stop> {
         let samples = Samples::default();
         loop {
@@ -81,7 +83,7 @@ impl Tracer<'_> {
             })
             .collect();
         self.types.pop();
-        // A struct with a flattened field asks for a map, and then for identifiers.
+        // A struct with a flattened field requests a map whose keys are identifiers.
         if kind == "map" && children[0].kind == "identifier" {
             return leaf(DYNAMIC);
         }
@@ -98,8 +100,9 @@ impl Tracer<'_> {
         matches!(self.ask(question), None | Some(Stop::Accepted))
     }
 
-    /// Names a string type by the formats that it accepts. An old member with a date or an IPv4
-    /// address here could not read every value of another format.
+    /// Returns the shape kind of a string type, which names the formats that the type accepts. The
+    /// formats matter because an older release that expects, say, an IPv4 address cannot read
+    /// another format.
     fn string_kind(&self) -> String {
         let mut formats = TEXTS.to_vec();
         formats.retain(|&(_, text)| self.accepts(Question::Text(text)));
@@ -111,7 +114,8 @@ impl Tracer<'_> {
         }
     }
 
-    /// Offers a struct some of its fields, and sees what it complains about.
+    /// Determines which fields of a struct are required, by offering subsets of them, and which
+    /// fields have aliases.
     fn examine(&self, fields: &mut [Shape]) {
         let mut required = Vec::new();
         while let Some(Stop::Missing(name)) = self.ask(Question::Missing(&required))
@@ -121,7 +125,7 @@ impl Tracer<'_> {
             fields[at].is_required = true;
             required.push(at);
         }
-        // Serde lists the names of one field side by side.
+        // Serde lists the aliases of a field next to each other.
         let identify = |at| match self.ask(Question::Identity(at)) {
             Some(Stop::Identity(identity)) => Some(identity),
             _ => None,
