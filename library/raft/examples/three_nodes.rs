@@ -1,8 +1,8 @@
 //! A replicated counter: three servers in one process, each a `Node`, an in-memory "disk" and a
 //! number.
 //!
-//! Everything that a caller must do for the core is in `Server::drain`: write, then send; apply,
-//! and report. Here messages arrive at once and a crash is a dropped node; a real caller has
+//! `Server::drain` shows everything that a caller must do for the core: write, then send; apply,
+//! then report. Here messages arrive immediately, and a crash is a dropped node. A real caller uses
 //! sockets and files instead.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -22,7 +22,7 @@ impl Server {
         Server { node: Node::new(id, Options::default(), seed, disk.clone(), now), disk, count: 0 }
     }
 
-    /// Does what the node asks for; messages go into the network.
+    /// Executes all effects of the node. Outgoing messages are appended to `network`.
     fn drain(&mut self, now: Time, network: &mut VecDeque<Envelope>) {
         while let Some(effect) = self.node.poll_effect() {
             match effect {
@@ -74,7 +74,7 @@ fn step(servers: &mut BTreeMap<NodeId, Server>) -> Time {
     now
 }
 
-/// Runs a cluster through the loss of its leader.
+/// Runs a cluster whose leader crashes and later restarts, and checks the counter on each server.
 pub(crate) fn main() {
     let ids = [1, 2, 3].map(|id| NodeId::new(id).expect("not zero"));
     let disk = Restored::bootstrap(Configuration::of_voters(ids));
@@ -82,7 +82,7 @@ pub(crate) fn main() {
     let mut servers: BTreeMap<NodeId, Server> = ids.into_iter().map(start).collect();
     let mut crashed = None;
     for number in 1..=10_u64 {
-        // The leader takes the number; until there is one, time passes.
+        // Only the leader accepts the proposal. Advance the time until one is elected.
         let command = number.to_string();
         while !servers.values_mut().any(|s| s.node.propose(Time(0), command.clone().into()).is_ok())
         {

@@ -1,39 +1,40 @@
-//! The cluster's own clock (thesis §6.3), which the state machine can use for expiry.
+//! The cluster clock (thesis §6.3): a replicated time that the state machine can use for expiry.
 //!
-//! It runs while there is a leader. The leader stamps every entry with it and sends it in every
-//! heartbeat. A new leader continues from the largest value that can be compared with the times in
-//! its log. So the clock never goes back along a log, and between two entries it never advances by
-//! more than the time that has passed by the leaders' clocks. A change of leader delays it by no
-//! more than the time without a leader.
+//! The clock runs while there is a leader. The leader stamps every entry with it and sends it in
+//! every heartbeat. A new leader continues from the largest value that is comparable with the
+//! timestamps in its log. The clock therefore never decreases along a log, and between two entries
+//! it never advances by more than the time that has passed on the leaders' local clocks. A change
+//! of leader delays it by no more than the time without a leader.
 //!
-//! Not every value can be compared. A leader that is partitioned continues by its own clock, while
-//! another one has started later, from the time in the log. So the first leader's values are ahead,
-//! and would expire too early what depends on the second leader's entries. Therefore a value counts
-//! only while the log ends with an entry of the same term as the value: then the server that sent
-//! the value has the whole log (the Log Matching Property, paper §5.3). The transcript
-//! `a_leader_that_was_cut_off_does_not_turn_the_clock_ahead` shows it.
+//! Not every value is comparable. A partitioned leader keeps advancing its clock, while a second
+//! leader starts later, from the last timestamp in the log. The first leader's values are then
+//! ahead, and using them would cause premature expiry of deadlines set by the second leader's
+//! entries. So a value is used only if the log ends with an entry of the term in which the value
+//! was sent: the sender of the value then had this whole log (the Log Matching Property, paper
+//! §5.3). See the transcript `a_leader_that_was_cut_off_does_not_turn_the_clock_ahead`.
 
 use crate::{ClusterTime, Term, Time};
 
-/// One server's copy of the clock.
+/// One server's copy of the cluster clock.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct ClusterClock {
-    /// The term of the leader that sent it…
+    /// The term of the leader from which `latest` comes.
     term: Term,
-    /// …and the largest value: received from that leader, restored from the disk, or reached while
-    /// leading.
+    /// The largest known cluster time of `term`: received from its leader, restored from disk, or
+    /// reached while this server led.
     latest: ClusterTime,
-    /// Since when it runs here, by this server's own clock: only while it leads.
+    /// The local time at which this server became leader. `None` while it is not the leader: the
+    /// clock is then stopped.
     running_since: Option<Time>,
 }
 
 impl ClusterClock {
-    /// A stopped clock, at the last entry of a log with this term and time.
+    /// Creates a stopped clock from the term and the timestamp of the log's last entry.
     pub(crate) fn new(term: Term, latest: ClusterTime) -> ClusterClock {
         ClusterClock { term, latest, running_since: None }
     }
 
-    /// The current value.
+    /// Returns the cluster time at the local time `now`.
     pub(crate) fn at(&self, now: Time) -> ClusterTime {
         match self.running_since {
             Some(since) => self.latest.after(now.since_us(since)),
@@ -41,7 +42,8 @@ impl ClusterClock {
         }
     }
 
-    /// The leader of a term has sent a value. Values that are too large are ignored.
+    /// Records a cluster time received from the leader of `term`. Ignores times from older terms,
+    /// and times above `ClusterTime::LIMIT`.
     pub(crate) fn hear(&mut self, term: Term, time: ClusterTime) {
         if time > ClusterTime::LIMIT || term < self.term {
             return;
@@ -50,15 +52,15 @@ impl ClusterClock {
         self.term = term;
     }
 
-    /// This server leads `term` from now on. Its log ends with an entry of `last_term`, made at
-    /// `last_time`.
+    /// Starts the clock when this server becomes the leader of `term`. `last_term` and `last_time`
+    /// are the term and the timestamp of the log's last entry.
     pub(crate) fn start(&mut self, now: Time, term: Term, last_term: Term, last_time: ClusterTime) {
         self.latest = if self.term == last_term { self.latest.max(last_time) } else { last_time };
         self.term = term;
         self.running_since = Some(now);
     }
 
-    /// This server no longer leads.
+    /// Stops the clock at its current value, when this server steps down.
     pub(crate) fn stop(&mut self, now: Time) {
         self.latest = self.at(now);
         self.running_since = None;

@@ -1,8 +1,9 @@
-//! What serde decodes, before it has been checked (feature `serde`).
+//! Validation of deserialized values (feature `serde`).
 //!
-//! Bytes from a network or a disk can say anything. Most types hold any value of their fields. The
-//! ones here do not: serde reads their plain fields first, and a conversion checks them. Each
-//! struct lists the fields in the order in which they are encoded.
+//! Bytes from a network or a disk are untrusted. Most types are valid for any values of their
+//! fields, but some have invariants. For these, serde first decodes a plain struct from this
+//! module, and a conversion validates or normalizes it. Each struct lists the fields in the order
+//! in which they are encoded.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,7 @@ use crate::{
     SliceError, Voters,
 };
 
-/// The fields of a [`LogSlice`].
+/// The decoded fields of a [`LogSlice`], before validation.
 #[derive(Deserialize)]
 pub(crate) struct DecodedSlice {
     prev: EntryId,
@@ -29,7 +30,7 @@ impl TryFrom<DecodedSlice> for LogSlice {
     }
 }
 
-/// The fields of [`Voters`].
+/// The decoded fields of [`Voters`], before they are sorted and deduplicated.
 #[derive(Deserialize)]
 pub(crate) struct DecodedVoters {
     votes: Vec<(NodeId, u32)>,
@@ -42,7 +43,7 @@ impl From<DecodedVoters> for Voters {
     }
 }
 
-/// The fields of a [`Configuration`].
+/// The decoded fields of a [`Configuration`], before validation.
 #[derive(Deserialize)]
 pub(crate) struct DecodedConfiguration {
     voters: Voters,

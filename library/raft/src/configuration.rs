@@ -1,8 +1,8 @@
 //! The members of a cluster: voters and learners.
 //!
-//! A [`Configuration`] is a value; the log determines which one is in force (the latest one from
-//! the moment it is appended, paper §6). While a change is in progress it is *joint*: decisions
-//! need both the old voters and the new ones.
+//! A [`Configuration`] is a plain value. The active one is the latest in the log, from the moment
+//! it is appended (paper §6). During a change of voters the configuration is *joint*: a decision
+//! needs a quorum of the old voters and a quorum of the new voters.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,59 +11,65 @@ use bytes::Bytes;
 
 use crate::NodeId;
 
-/// The kind of a decision: the two kinds may need different numbers of votes.
+/// The kind of quorum that a decision needs. The two kinds may require different numbers of votes.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Quorum {
-    /// To elect a leader.
+    /// The quorum that elects a leader.
     Election,
-    /// To commit an entry; also to remain leader, and to confirm a read.
+    /// The quorum that commits an entry. A leader also needs it to remain leader and to confirm a
+    /// read.
     Commit,
 }
 
-/// How many votes each kind of decision needs (the numbers of replicas written and read can be
-/// adapted to the workload, trading reliability for speed).
+/// Explicit quorum sizes, in votes, for use instead of majorities.
+///
+/// A smaller commit quorum makes writes faster, but needs a larger election quorum, which tolerates
+/// fewer failures.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Quorums {
-    /// The votes that elect a leader.
+    /// The number of votes needed to elect a leader.
     pub election_votes: u64,
-    /// The votes that commit an entry.
+    /// The number of votes needed to commit an entry.
     pub commit_votes: u64,
 }
 
-/// One set of voters, each with the number of votes it has (after Gifford; one unless configured
-/// otherwise).
+/// A set of voters, each with a number of votes (Gifford's weighted voting). The default is one
+/// vote each.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(from = "crate::codec::DecodedVoters"))]
 pub struct Voters {
-    /// In the order of their ids.
+    /// Each voter with its number of votes, sorted by id.
     votes: Vec<(NodeId, u32)>,
-    /// None: both need a majority.
+    /// The configured quorum sizes. With `None`, elections and commits both need a majority.
     quorums: Option<Quorums>,
 }
 
 impl Voters {
-    /// Voters with one vote each.
+    /// Creates a set of voters with one vote each.
     pub fn of(ids: impl IntoIterator<Item = NodeId>) -> Voters {
         Voters::weighted(ids.into_iter().map(|id| (id, 1)))
     }
 
-    /// Voters with the given numbers of votes; those with none are left out.
+    /// Creates a set of voters with the given numbers of votes. Servers with zero votes are
+    /// omitted.
     pub fn weighted(votes: impl IntoIterator<Item = (NodeId, u32)>) -> Voters {
         let votes: BTreeMap<NodeId, u32> =
             votes.into_iter().filter(|&(_, votes)| votes > 0).collect();
         Voters { votes: votes.into_iter().collect(), quorums: None }
     }
 
-    /// The same voters with the given quorums; with none, a majority decides.
+    /// Returns the same voters with the given quorum sizes. `None` selects majorities.
     #[must_use]
     pub fn with_quorums(self, quorums: Option<Quorums>) -> Voters {
         Voters { quorums, ..self }
     }
 
-    /// These voters and one more. If quorums are configured, its votes are added to the election
-    /// quorum, and the commit quorum stays: so all quorums that had to overlap still do.
+    /// Returns these voters plus `id`, which gets `votes` votes.
+    ///
+    /// If quorum sizes are configured, the election quorum grows by `votes` and the commit quorum
+    /// is unchanged, so all quorums that must intersect still do.
     #[must_use]
     pub fn with_voter(&self, id: NodeId, votes: u32) -> Voters {
         let quorums = self.quorums.map(|quorums| Quorums {
@@ -73,9 +79,11 @@ impl Voters {
         Voters::weighted(self.iter().chain([(id, votes)])).with_quorums(quorums)
     }
 
-    /// These voters without one. If quorums are configured, its votes are subtracted from the
-    /// election quorum, as far as two elections still overlap; the commit quorum becomes no larger
-    /// than the remaining votes.
+    /// Returns these voters without `id`.
+    ///
+    /// If quorum sizes are configured, the election quorum shrinks by the removed votes, but
+    /// remains at least a majority, so that any two election quorums intersect. The commit quorum
+    /// is capped at the total of the remaining votes.
     #[must_use]
     pub fn without_voter(&self, id: NodeId) -> Voters {
         let rest = Voters::weighted(self.iter().filter(|&(voter, _)| voter != id));
@@ -88,17 +96,17 @@ impl Voters {
         rest.with_quorums(quorums)
     }
 
-    /// The configured quorums, if any.
+    /// The configured quorum sizes, or `None` if majorities are used.
     pub fn quorums(&self) -> Option<Quorums> {
         self.quorums
     }
 
-    /// The voters and their votes, in the order of their ids.
+    /// Iterates over the voters and their numbers of votes, sorted by id.
     pub fn iter(&self) -> impl Iterator<Item = (NodeId, u32)> + '_ {
         self.votes.iter().copied()
     }
 
-    /// Whether `id` is one of them.
+    /// Whether `id` is one of the voters.
     pub fn contains(&self, id: NodeId) -> bool {
         self.votes.iter().any(|&(voter, _)| voter == id)
     }
@@ -108,7 +116,7 @@ impl Voters {
         self.votes.len()
     }
 
-    /// Whether there are no voters: then nothing can be decided.
+    /// Whether there are no voters, in which case no quorum can be reached.
     pub fn is_empty(&self) -> bool {
         self.votes.is_empty()
     }
@@ -118,8 +126,10 @@ impl Voters {
         self.votes.iter().map(|&(_, votes)| u64::from(votes)).sum()
     }
 
-    /// How many votes a decision needs: by default more than half of *all* votes, not of those of
-    /// live servers (paper §5.1), so that any two quorums share a voter.
+    /// Returns the number of votes that make up the given kind of quorum.
+    ///
+    /// The default is more than half of *all* votes, including those of failed servers (paper
+    /// §5.1), so that any two quorums share a voter.
     pub fn quorum_votes(&self, quorum: Quorum) -> u64 {
         match (self.quorums, quorum) {
             (None, _) => self.total_votes() / 2 + 1,
@@ -128,7 +138,7 @@ impl Voters {
         }
     }
 
-    /// Checks that these voters can decide, and decide safely.
+    /// Checks that there is a voter, and that the configured quorums are reachable and intersect.
     fn check(&self) -> Result<(), InvalidConfiguration> {
         let total_votes = self.total_votes();
         if total_votes == 0 {
@@ -167,32 +177,33 @@ impl fmt::Display for Voters {
     }
 }
 
-/// Whether a learner is to become a voter.
+/// The promotion policy of a learner.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Learner {
-    /// It stays a learner until a client promotes it.
+    /// The learner remains a learner until a membership change promotes it.
     Waits,
-    /// It is promoted automatically, once it has caught up.
+    /// The leader promotes the learner automatically once it has caught up.
     Joins {
-        /// Its future number of votes.
+        /// The number of votes that the learner gets when it is promoted.
         votes: u32,
     },
 }
 
-/// Why a configuration is invalid.
+/// The reason why a configuration is invalid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum InvalidConfiguration {
-    /// No decision would be possible.
+    /// A set of voters is empty, so no quorum can be reached.
     #[error("there is no voter")]
     NoVoters,
     /// A server is listed as both a voter and a learner.
     #[error("{id} is listed as both a voter and a learner")]
     VoterAndLearner {
-        /// The member.
+        /// The server that is listed twice.
         id: NodeId,
     },
-    /// The quorums cannot be reached, or do not intersect.
+    /// The configured quorums do not intersect, or a quorum size is zero or exceeds the total of
+    /// votes.
     #[error(
         "{} votes to elect and {} to commit of {total_votes} in all: any two election quorums must intersect, and so must an \
          election quorum and a commit quorum",
@@ -213,17 +224,18 @@ pub enum InvalidConfiguration {
 pub struct Configuration {
     /// The voters (C-new, while the configuration is joint).
     pub voters: Voters,
-    /// The voters that must agree as well while a change runs (C-old).
+    /// The old voters (C-old), whose quorum is needed too during a change. `None` unless the
+    /// configuration is joint.
     pub old_voters: Option<Voters>,
     /// Members that receive the log but have no votes.
     pub learners: BTreeMap<NodeId, Learner>,
-    /// Data about each member that all servers should know, such as its address. Raft replicates it
-    /// with the configuration and does not read it.
+    /// Application data for each member, such as its address. Raft replicates the data with the
+    /// configuration and does not interpret it.
     pub context: BTreeMap<NodeId, Bytes>,
 }
 
 impl Configuration {
-    /// A plain configuration of voters with one vote each.
+    /// Creates a non-joint configuration of voters with one vote each, without learners.
     pub fn of_voters(ids: impl IntoIterator<Item = NodeId>) -> Configuration {
         Configuration { voters: Voters::of(ids), ..Configuration::default() }
     }
@@ -238,18 +250,22 @@ impl Configuration {
         self.is_voter(id) || self.learners.contains_key(&id)
     }
 
-    /// Whether it has no members: a joining server has this configuration until it receives another
-    /// one.
+    /// Whether the configuration has no members. A joining server has the empty configuration until
+    /// it receives one from the leader.
     pub fn is_empty(&self) -> bool {
         self.halves().all(Voters::is_empty) && self.learners.is_empty()
     }
 
-    /// Whether a change is in progress.
+    /// Whether the configuration is joint (C-old,new), that is, a change of voters is in progress.
     pub fn is_joint(&self) -> bool {
         self.old_voters.is_some()
     }
 
     /// Checks that the configuration is valid.
+    ///
+    /// # Errors
+    /// If a set of voters is empty, its quorums are unreachable or do not intersect, or a learner
+    /// is also one of the new voters.
     pub fn check(&self) -> Result<(), InvalidConfiguration> {
         self.halves().try_for_each(Voters::check)?;
         // While joint, an old voter may be about to become a learner.
@@ -259,9 +275,11 @@ impl Configuration {
         }
     }
 
-    /// The next configuration towards `target` (paper §6): C-old,new if voters change. Learners
-    /// have no votes, so they are added and removed in one step. A member keeps its context if the
-    /// target has none for it.
+    /// Returns the next configuration on the way to `target` (paper §6): C-old,new if the voters
+    /// change, otherwise the target itself.
+    ///
+    /// Learners have no votes, so they are added and removed in one step. A member keeps its
+    /// context if the target has none for it.
     pub(crate) fn joint_with(&self, target: &Configuration) -> Configuration {
         let old_voters = (self.voters != target.voters).then(|| self.voters.clone());
         let mut context = self.context.clone();
@@ -269,7 +287,7 @@ impl Configuration {
         Configuration { old_voters, context, ..target.clone() }.without_unknown_peers()
     }
 
-    /// What follows a joint configuration: C-new.
+    /// Returns C-new: the configuration that follows this joint one.
     pub(crate) fn without_old_voters(&self) -> Configuration {
         Configuration { old_voters: None, ..self.clone() }.without_unknown_peers()
     }
@@ -281,13 +299,14 @@ impl Configuration {
         Configuration { context, ..self }
     }
 
-    /// Whether the same servers take part with the same votes, ignoring the context.
+    /// Whether both configurations have the same voters, votes, quorums and learners. The context
+    /// is ignored.
     pub fn has_same_members(&self, other: &Configuration) -> bool {
         (&self.voters, &self.old_voters, &self.learners)
             == (&other.voters, &other.old_voters, &other.learners)
     }
 
-    /// All members, each once, in the order of their ids.
+    /// Iterates over all voters and learners, each once, sorted by id.
     pub fn members(&self) -> impl Iterator<Item = NodeId> + '_ {
         let voters = self.halves().flat_map(|voters| voters.iter().map(|(id, _)| id));
         let mut ids: Vec<NodeId> = voters.chain(self.learners.keys().copied()).collect();
@@ -296,14 +315,16 @@ impl Configuration {
         ids.into_iter()
     }
 
-    /// The sets of voters that must each give a quorum: one, or two while joint.
+    /// Iterates over the sets of voters from each of which a decision needs a quorum: one set, or
+    /// two if the configuration is joint.
     pub fn halves(&self) -> impl Iterator<Item = &Voters> + '_ {
         std::iter::once(&self.voters).chain(self.old_voters.as_ref())
     }
 }
 
-/// `{n1 n2×3 & n3 + n4 n5!}`: the voters, the old voters, the learners; `!` marks one that is to
-/// become a voter. The context is not shown.
+/// Formats as `{n1 n2×3 & n3 + n4 n5!}`: the voters, the old voters after `&`, and the learners
+/// after `+`. `×3` is a number of votes, and `!` marks a learner that will be promoted. The context
+/// is not shown.
 impl fmt::Display for Configuration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{{{}", self.voters)?;

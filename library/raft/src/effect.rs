@@ -1,8 +1,8 @@
-//! What the core asks its caller to do, as plain values.
+//! Effects: the outputs of the core, which the caller executes.
 //!
 //! After every input the caller drains [`Node::poll_effect`](crate::Node::poll_effect) and executes
-//! the effects. The required order of disk writes and messages is data: messages that may be sent
-//! only after a write are part of the effect that asks for the write.
+//! the effects. The required order of disk writes and messages is encoded in the effects: a message
+//! that must wait for a write is part of the effect that requests the write.
 
 use std::fmt;
 
@@ -13,147 +13,153 @@ use crate::{
     Write,
 };
 
-/// Something for the caller to do.
+/// An action that the caller must perform for the node, or an event that it may record.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Effect {
-    /// Write durably, then send [`Write::then_send`], then call
+    /// Make the write durable, then send [`Write::then_send`], then call
     /// [`Node::on_persisted`](crate::Node::on_persisted) with [`Write::token`]. Writes must
-    /// complete in order; waiting writes may be [merged](Write::merge).
+    /// complete in order; queued writes may be [merged](Write::merge).
     Persist(Write),
-    /// Send now: the message does not depend on any unfinished write.
+    /// Send the message now. It does not depend on any unfinished write.
     Send(Envelope),
-    /// These entries are committed and durable here: apply them in order, then call
-    /// [`Node::on_applied`](crate::Node::on_applied).
+    /// Apply the entries in order, then call [`Node::on_applied`](crate::Node::on_applied). They
+    /// are committed, and durable on this server.
     Apply(Vec<Entry>),
-    /// The read may be served once `index` is applied.
+    /// A linearizable read is confirmed. Serve it once `index` is applied.
     ReadReady {
         /// The id returned by [`Node::read_index`](crate::Node::read_index).
         read: ReadId,
-        /// The index the state must have reached.
+        /// The read index: the state machine must have applied this index before it serves the
+        /// read.
         index: Index,
     },
-    /// The read was not confirmed; it has no effect, so it can be retried.
+    /// A linearizable read could not be confirmed. It is safe to retry.
     ReadFailed {
         /// The id returned by [`Node::read_index`](crate::Node::read_index).
         read: ReadId,
     },
-    /// Read entries that are no longer in memory, and call
+    /// Read log entries that are no longer in memory from disk, and call
     /// [`Node::on_entries_loaded`](crate::Node::on_entries_loaded).
     LoadEntries {
-        /// The follower they are for.
+        /// The follower that needs the entries.
         to: NodeId,
-        /// The first index.
+        /// The index of the first entry to read.
         first: Index,
-        /// The last index wanted.
+        /// The index of the last entry to read, inclusive.
         last: Index,
-        /// Stop after this many bytes, but load one entry at least.
+        /// The maximum total size of the entries, in bytes. Read at least one entry, even if it is
+        /// larger.
         max_bytes: usize,
     },
     /// Read a chunk of a snapshot and call
     /// [`Node::on_snapshot_chunk_loaded`](crate::Node::on_snapshot_chunk_loaded), or, if the
-    /// snapshot is gone, [`Node::on_snapshot_unavailable`](crate::Node::on_snapshot_unavailable).
-    /// Until then nothing more is requested for this follower.
+    /// snapshot no longer exists,
+    /// [`Node::on_snapshot_unavailable`](crate::Node::on_snapshot_unavailable). Until then the node
+    /// requests no other disk read for this follower.
     LoadSnapshotChunk {
-        /// The follower it is for.
+        /// The follower that needs the chunk.
         to: NodeId,
-        /// The snapshot.
+        /// The snapshot's last entry, which identifies the snapshot.
         last_included: EntryId,
-        /// Send only the changes after this index. A caller that always sends complete snapshots
-        /// can ignore it, both here and at the receiver.
+        /// The base of an incremental snapshot: only the changes after this index need to be sent.
+        /// A caller that always sends full snapshots can ignore it, both here and at the receiver.
         above: Index,
-        /// Where the chunk begins in that part, in bytes.
+        /// The byte offset of the chunk in the data to be sent.
         offset: u64,
-        /// The maximum length.
+        /// The maximum length of the chunk, in bytes.
         max_bytes: usize,
     },
-    /// Store a chunk that arrived, and call
-    /// [`Node::on_snapshot_chunk_stored`](crate::Node::on_snapshot_chunk_stored), for each in
-    /// order. Offset 0 begins a new transfer: chunks of an earlier one can be discarded.
+    /// Store a received snapshot chunk, and call
+    /// [`Node::on_snapshot_chunk_stored`](crate::Node::on_snapshot_chunk_stored), once per chunk
+    /// and in order. Offset 0 begins a new transfer: the chunks of an earlier transfer can then be
+    /// discarded.
     StoreSnapshotChunk {
-        /// The snapshot.
+        /// The metadata of the snapshot to which the chunk belongs.
         snapshot: Box<Snapshot>,
-        /// The chunk.
+        /// The chunk to store.
         chunk: SnapshotChunk,
     },
-    /// The snapshot is complete: make it durable, let it replace the state and the whole log, then
-    /// call [`Node::on_snapshot_installed`](crate::Node::on_snapshot_installed). No entry is
-    /// applied meanwhile.
+    /// Install the snapshot whose chunks are all stored: make it durable, replace the state and the
+    /// whole log with it, then call
+    /// [`Node::on_snapshot_installed`](crate::Node::on_snapshot_installed). The node emits no
+    /// entries to apply in the meantime.
     InstallSnapshot(Box<Snapshot>),
-    /// Something happened that logs, metrics and diagrams may show.
+    /// A notification for logs, metrics and diagrams. The caller may ignore it.
     Event(Event),
 }
 
-/// Why a leader stepped down.
+/// The reason why a leader stepped down.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum StepDownReason {
-    /// A message had a higher term.
+    /// The leader received a message with a higher term.
     HigherTerm,
     /// No quorum has responded for an election timeout.
     LostQuorum,
-    /// The leader's own disk has not finished a write for too long.
+    /// A write, or a read of the log, has been pending on the leader's disk for longer than the
+    /// disk stall timeout.
     DiskStalled,
-    /// It is no longer a voter after a committed membership change.
+    /// The leader is no longer a voter after a committed membership change.
     Removed,
 }
 
-/// A notification for logs and metrics. Not needed to run the protocol.
+/// A notification for logs and metrics. The protocol does not depend on how the caller handles it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Event {
-    /// Follows `leader_id`, or no leader yet, in this term.
+    /// This server became a follower, or learned who its leader is.
     BecameFollower {
-        /// The term.
+        /// The current term.
         term: Term,
-        /// The leader.
+        /// The leader of the term, or `None` if it is not known yet.
         leader_id: Option<NodeId>,
     },
-    /// Started a pre-vote.
+    /// This server started a pre-vote.
     BecamePreCandidate {
-        /// The term it would campaign in.
+        /// The term in which this server will campaign if it wins the pre-vote.
         proposed_term: Term,
     },
-    /// Started an election.
+    /// This server started an election.
     BecameCandidate {
-        /// The term it campaigns in.
+        /// The term of the election.
         term: Term,
     },
-    /// Won the election.
+    /// This server won the election.
     BecameLeader {
-        /// The term.
+        /// The term that this server now leads.
         term: Term,
-        /// The last entry of its log at that moment.
+        /// The last entry of the log at the time of the election.
         last: EntryId,
     },
-    /// No longer leads.
+    /// This server stopped being the leader.
     SteppedDown {
-        /// The term it led.
+        /// The term that this server led.
         term: Term,
-        /// The reason.
+        /// The reason for stepping down.
         reason: StepDownReason,
     },
-    /// Granted its vote of this term.
+    /// This server granted its vote to a candidate.
     VoteGranted {
-        /// The term.
+        /// The term of the vote.
         term: Term,
-        /// The candidate.
+        /// The server that received the vote.
         candidate: NodeId,
     },
-    /// Refused a vote or a pre-vote.
+    /// This server refused a vote or a pre-vote.
     VoteRefused {
-        /// The candidate.
+        /// The server that requested the vote.
         candidate: NodeId,
-        /// The reason.
+        /// The reason for the refusal.
         why: VoteRefusal,
     },
-    /// An append was rejected, because the log does not contain the entry before it.
+    /// This server rejected an append, because its log lacks the entry that precedes the new ones.
     AppendRejected {
         /// The missing entry.
         prev: EntryId,
     },
-    /// Uncommitted entries were replaced by the leader's.
+    /// Uncommitted entries were truncated, because they conflict with the leader's log.
     Truncated {
         /// The first index that was truncated.
         first: Index,
-        /// The last entry before the truncation.
+        /// The last entry that remained after the truncation.
         last: EntryId,
     },
     /// The commit index advanced.
@@ -161,46 +167,48 @@ pub enum Event {
         /// The last committed entry.
         commit: EntryId,
     },
-    /// Another configuration took effect: it was appended, or came with a snapshot, or a later one
-    /// was truncated.
+    /// The active configuration changed: a configuration entry was appended or truncated, or a
+    /// snapshot was installed.
     ConfigurationChanged {
         /// The active configuration.
         configuration: Box<Configuration>,
     },
     /// A snapshot replaced the log.
     SnapshotInstalled {
-        /// The last entry that it replaces.
+        /// The last entry that the snapshot covers.
         last_included: EntryId,
     },
-    /// The received snapshot is corrupt, because of a disk or the network. It will be sent again.
+    /// A received snapshot was corrupt or could not be stored. The leader will send it again.
     SnapshotDamaged {
-        /// The last entry that it should have replaced.
+        /// The last entry that the snapshot covers.
         last_included: EntryId,
-        /// The sender.
+        /// The leader that sent the snapshot.
         leader: NodeId,
     },
     /// A leadership transfer has started.
     TransferStarted {
-        /// The target.
+        /// The server that is to become leader.
         target: NodeId,
     },
-    /// The target did not take over in time.
+    /// A leadership transfer was aborted, because it did not complete within an election timeout.
     TransferAborted {
-        /// The target.
+        /// The server that was to become leader.
         target: NodeId,
     },
 }
 
-/// Why a vote was refused.
+/// The reason why a vote or a pre-vote was refused.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum VoteRefusal {
-    /// A message from a leader arrived less than an election timeout ago (thesis §4.2.3).
+    /// This server is the leader, or received a message from the leader less than an election
+    /// timeout ago (thesis §4.2.3).
     LeaderAlive,
-    /// The vote of this term has already been granted (paper §5.2).
+    /// This server has voted for another candidate in this term (paper §5.2), or already knows the
+    /// term's leader.
     AlreadyVoted,
-    /// The candidate's log is less up to date (paper §5.4.1).
+    /// The candidate's log is less up to date than this server's (paper §5.4.1).
     LogBehind,
-    /// The proposed term is not newer than ours.
+    /// The term proposed in a pre-vote is not higher than this server's term.
     TermBehind,
 }
 

@@ -1,5 +1,5 @@
-//! Elections (paper §5.2, §5.4.1), PreVote and the protection of a live leader (thesis §4.2.3,
-//! §9.6).
+//! Elections (paper §5.2, §5.4.1), PreVote, and the protection of a live leader from disruptive
+//! servers (thesis §4.2.3, §9.6).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,20 +15,23 @@ use crate::{
 impl Node {
     // ---- Timeouts -------------------------------------------------------------------------------
 
-    /// No message from a leader arrived in time, or a campaign failed.
+    /// Handles the expiry of a follower's election timeout or of a campaign's deadline. Starts a
+    /// pre-vote if this server may campaign.
     pub(crate) fn on_election_timeout(&mut self) {
         if self.is_switch_held() {
             self.await_predecessor();
         } else if self.may_campaign() && !self.is_disk_stalled() {
             self.pre_campaign();
         } else {
-            // It could not win: its requests must not be sent before its own vote is durable, and
-            // until then it would only delay the others.
+            // This server must not campaign, or could not win. With a stalled disk, its vote
+            // requests could not be sent until its own vote is durable, and it would only delay
+            // other candidates.
             self.await_election();
         }
     }
 
-    /// Waits for the others to elect a leader, for an election timeout.
+    /// Abandons any campaign, and waits one more election timeout for other servers to elect a
+    /// leader.
     fn await_election(&mut self) {
         if let Role::PreCandidate(_) | Role::Candidate(_) = self.role {
             self.become_follower(self.current_term(), None);
@@ -36,10 +39,12 @@ impl Node {
         self.reset_election_deadline();
     }
 
-    /// The connection to the leader broke. If the leader is dead, there is no use in waiting for
-    /// the whole timeout. If it is alive, the servers that still receive from it will refuse the
-    /// PreVote that follows. The random delay keeps the followers of a dead leader from splitting
-    /// the vote.
+    /// Moves the election deadline forward to a short random delay, after the connection to the
+    /// leader broke.
+    ///
+    /// If the leader is dead, waiting for the full timeout gains nothing. If it is alive, the
+    /// servers that still receive its messages refuse the PreVote. The random delay keeps the
+    /// followers of a dead leader from splitting the vote.
     pub(crate) fn on_leader_unreachable(&mut self) {
         let delay_us = self.random.below(self.options.broken_connection_spread_us);
         let soon = self.now.after(delay_us);
@@ -49,7 +54,8 @@ impl Node {
         }
     }
 
-    /// Draws a new election timeout (paper §5.2: "randomized election timeouts").
+    /// Restarts a follower's election timer with a new random timeout (paper §5.2: "randomized
+    /// election timeouts").
     pub(crate) fn reset_election_deadline(&mut self) {
         let spread_us = self.random.below(self.options.election_spread_us);
         let deadline = self.now.after(self.options.election_timeout_us + spread_us);
@@ -58,7 +64,8 @@ impl Node {
         }
     }
 
-    /// Draws the election timeout of a server that has just started.
+    /// Sets the election deadline of a server that has just started. It is earlier than usual if
+    /// `first_election_timeout_us` is set.
     pub(crate) fn set_first_election_deadline(&mut self) {
         self.reset_election_deadline();
         if let (Some(least_us), Role::Follower(follower)) =
@@ -69,28 +76,31 @@ impl Node {
         }
     }
 
-    /// An undecided campaign is repeated sooner than after an election timeout: a PreVote is
-    /// harmless, and after a split vote there is no leader to wait for. But every failed candidacy
-    /// doubles the time for the next, up to a whole election timeout. Otherwise, with slow messages
-    /// or disks, each election would begin before the last one has ended, forever. The transcript
-    /// `candidates_with_slow_disks_back_off` shows it.
+    /// Draws the timeout of a campaign that follows `failed` failed candidacies, in microseconds.
+    ///
+    /// An undecided campaign is retried sooner than after an election timeout: a PreVote is
+    /// harmless, and after a split vote there is no leader to wait for. Each failed candidacy
+    /// doubles the minimum timeout, up to a full election timeout. Without this backoff, slow
+    /// messages or disks would make each election start before the previous one has ended, forever.
+    /// See the transcript `candidates_with_slow_disks_back_off`.
     fn timeout_us(&mut self, failed: u32) -> u64 {
         const MOST_DOUBLINGS: u32 = 2;
         let least_us = (self.options.election_timeout_us / 4) << failed.min(MOST_DOUBLINGS);
         least_us + self.random.below(least_us)
     }
 
-    /// Only voters campaign, and only while no snapshot is replacing their log. A server that was
-    /// removed by an uncommitted change may still campaign: it can be the only one that has the
-    /// change in its log and can be elected (thesis §4.2.2). It counts only the votes of others.
-    /// After a restart, several changes can be uncommitted.
+    /// Whether this server may campaign: it must be a voter, and must not be installing a snapshot.
+    ///
+    /// A server that was removed by an uncommitted change may still campaign, because it can be the
+    /// only electable server that has the change in its log (thesis §4.2.2). It does not count its
+    /// own vote then. After a restart, several changes can appear uncommitted.
     pub(crate) fn may_campaign(&self) -> bool {
         let has_a_vote = self.log.uncommitted_configurations().any(|known| known.is_voter(self.id));
         has_a_vote && !self.is_installing()
     }
 
-    /// Whether a write has taken so long that this server's own vote is not expected to become
-    /// durable.
+    /// Whether a write has been pending for the disk stall timeout. This server then cannot expect
+    /// its own vote to become durable.
     pub(crate) fn is_disk_stalled(&self) -> bool {
         let stalled_at = |since: Time| since.after(self.options.disk_stall_timeout_us);
         self.outbox.oldest_write_since().is_some_and(|since| stalled_at(since) <= self.now)
@@ -98,8 +108,8 @@ impl Node {
 
     // ---- Campaigns ------------------------------------------------------------------------------
 
-    /// Asks whether an election could be won before it raises the term, so that a server that was
-    /// partitioned does not depose a leader when it comes back (thesis §9.6).
+    /// Starts a pre-vote, which checks that an election could be won before the term is raised.
+    /// This keeps a server that rejoins after a partition from deposing the leader (thesis §9.6).
     fn pre_campaign(&mut self) {
         self.fail_reads();
         let proposed_term = self.next_term();
@@ -119,7 +129,8 @@ impl Node {
         self.count_votes();
     }
 
-    /// Raises the term, votes for itself and asks the others (paper §5.2).
+    /// Starts an election: raises the term, votes for this server and requests the other votes
+    /// (paper §5.2).
     pub(crate) fn campaign(&mut self, leadership_transfer: bool) {
         self.fail_reads();
         let term = self.next_term();
@@ -129,8 +140,8 @@ impl Node {
             Role::Follower(_) | Role::Candidate(_) | Role::Leader(_) => 0,
         };
         let timeout_us = self.timeout_us(failed);
-        // Its own vote is counted once it is durable, like every other vote. Its requests are sent
-        // at the same time. Until then it waits for its own disk, unless that counts as stalled.
+        // The candidate's own vote counts only once it is durable, like every other vote. The vote
+        // requests are sent at that point too. Until then, the deadline is the disk stall timeout.
         let deadline = self.now.after(self.options.disk_stall_timeout_us);
         let votes = BTreeMap::new();
         self.role =
@@ -140,6 +151,7 @@ impl Node {
         self.ask_voters(&Message::RequestVote { last, leadership_transfer });
     }
 
+    /// Sends `request` to every other voter, including the former voters of an inherited log.
     fn ask_voters(&mut self, request: &Message) {
         let electorate = || std::iter::once(self.configuration()).chain(self.former_voters());
         let voters: BTreeSet<NodeId> = electorate()
@@ -152,10 +164,12 @@ impl Node {
         }
     }
 
-    /// Called when a write is durable. If it contained the candidate's own vote, that vote counts
-    /// now, and the time for the other votes begins. If the time began earlier, a slow disk alone
-    /// could end a campaign before any request was sent, and raise the term for nothing. The
-    /// transcript `a_candidate_waits_for_its_own_disk` shows it.
+    /// Counts a candidate's own vote once it is durable, and starts the timeout for the other
+    /// votes. Called after every completed write.
+    ///
+    /// If the timeout started earlier, a slow disk alone could end a campaign before any request
+    /// was sent, and raise the term needlessly. See the transcript
+    /// `a_candidate_waits_for_its_own_disk`.
     pub(crate) fn count_own_vote(&mut self) {
         if let Role::Candidate(campaign) = &mut self.role
             && self.outbox.is_hard_state_durable()
@@ -168,12 +182,14 @@ impl Node {
         }
     }
 
+    /// Checks for a quorum of votes. With one, a pre-candidate becomes a candidate, and a candidate
+    /// becomes the leader.
     fn count_votes(&mut self) {
         let campaign = match &self.role {
             Role::PreCandidate(campaign) => campaign,
-            // Its requests are sent as soon as its own vote is durable. So replies can arrive
-            // before the report that the write is done. They are kept, and counted with its own
-            // vote.
+            // The caller sends the vote requests as soon as the candidate's own vote is durable, so
+            // replies can arrive before `on_persisted`. They are recorded, and counted together
+            // with that vote.
             Role::Candidate(campaign) if self.outbox.is_hard_state_durable() => campaign,
             Role::Candidate(_) | Role::Follower(_) | Role::Leader(_) => return,
         };
@@ -195,8 +211,8 @@ impl Node {
             "a leader has voted for itself"
         );
         assert!(self.outbox.is_hard_state_durable(), "a leader's own vote is durable");
-        // A leader has all committed entries (paper §5.4.3): it does not need the snapshot that was
-        // arriving.
+        // A leader has all committed entries (paper §5.4.3), so it does not need a snapshot that it
+        // was receiving.
         self.incoming = None;
         let last = self.log.last();
         let next_index = last.index.next();
@@ -216,7 +232,7 @@ impl Node {
         self.clock.start(self.now, self.current_term(), last.term, self.log.last_time());
         self.event(Event::BecameLeader { term: self.current_term(), last });
         // The no-op entry commits the entries of earlier terms (paper §5.4.2) and allows reads
-        // (§8). Sent at once, it also makes the leader known.
+        // (§8). It is sent immediately, so it also announces the new leader.
         if let Some(mut leading) = self.leading() {
             leading.append(Payload::Empty);
         }
@@ -224,8 +240,9 @@ impl Node {
 
     // ---- Votes ----------------------------------------------------------------------------------
 
-    /// Whether this server leads with a quorum behind it, or has received from a leader within the
-    /// minimum election timeout.
+    /// Whether this server is the leader, or has received a message from the leader within the
+    /// minimum election timeout. Call `check_leadership` first, so that a leader without a quorum
+    /// has stepped down.
     pub(crate) fn leader_is_alive(&self) -> bool {
         match &self.role {
             Role::Leader(_) => true,
@@ -236,8 +253,11 @@ impl Node {
         }
     }
 
-    /// Refuses a vote while a leader is alive. An election that the leader itself requested is
-    /// allowed; the leader requests one only from members. Returns whether the message was refused.
+    /// Refuses a PreVote or RequestVote that would disrupt a live leader. Returns whether the
+    /// message was refused.
+    ///
+    /// A RequestVote for a leadership transfer is exempt if it comes from a member: the leader
+    /// itself requested that election.
     pub(crate) fn refuse_disturbance(&mut self, envelope: &Envelope) -> bool {
         let candidate = envelope.from;
         let reply = match envelope.message {
@@ -256,8 +276,8 @@ impl Node {
         true
     }
 
-    /// Granting a pre-vote changes neither the vote nor the timer, since the sender may never
-    /// campaign.
+    /// Handles a PreVote request. Granting it changes neither the vote nor the election timer,
+    /// since the sender may never campaign.
     pub(crate) fn on_pre_vote(&mut self, from: NodeId, proposed_term: Term, last: EntryId) {
         let refusal = if proposed_term <= self.current_term() {
             Some(VoteRefusal::TermBehind)
@@ -272,14 +292,16 @@ impl Node {
         self.send(from, Message::PreVoteReply { proposed_term, granted: refusal.is_none() });
     }
 
-    /// A vote is granted regardless of our own configuration: it may be older than the candidate's
+    /// Handles a RequestVote of the current term.
+    ///
+    /// The decision ignores this server's configuration, which may be older than the candidate's
     /// (thesis §4.2.2). The candidate counts only the voters of its own configuration.
     pub(crate) fn on_request_vote(&mut self, from: NodeId, last: EntryId) {
         let voted_for = self.outbox.hard_state().voted_for;
         let refusal = if voted_for.is_some_and(|candidate| candidate != from) {
             Some(VoteRefusal::AlreadyVoted)
         } else if voted_for.is_none() && self.leader_id().is_some() {
-            // The term has its leader already: no vote can be needed.
+            // The term already has a leader, so no other candidate can win it.
             Some(VoteRefusal::AlreadyVoted)
         } else if last < self.log.last() {
             // Up to date: the log with the later last term, then the longer log (paper §5.4.1).
@@ -300,7 +322,7 @@ impl Node {
             self.outbox.vote_for(candidate);
             self.event(Event::VoteGranted { term, candidate });
         }
-        // A voter gives the candidate time, and does not compete with it.
+        // Give the candidate time to win, instead of competing with it.
         if let Role::PreCandidate(_) = self.role {
             self.become_follower(term, None);
         }
@@ -317,17 +339,18 @@ impl Node {
         }
     }
 
-    /// The reply has our term, so it belongs to our only campaign in that term.
+    /// Records a reply to RequestVote. The reply has the current term, so it belongs to the current
+    /// campaign: a server campaigns only once per term.
     pub(crate) fn on_request_vote_reply(&mut self, from: NodeId, granted: bool) {
         let Role::Candidate(campaign) = &mut self.role else { return };
         let is_first_refusal = !granted && campaign.votes.values().all(|&granted| granted);
         *campaign.votes.entry(from).or_default() |= granted;
         if is_first_refusal {
-            // Its PreVote was granted, so the voter has just voted for a rival. If the rival wins,
-            // its messages will arrive at once. After a split vote, waiting for a full timeout
-            // gains nothing. The next attempt comes within ten times the time that this reply took.
-            // That includes our own disk write, because the rival's voters write too. With that
-            // spread a second split vote is rare.
+            // This server won the pre-vote, so the voter has probably just voted for a rival. If
+            // the rival wins, its messages arrive promptly. After a split vote, waiting for the
+            // full timeout gains nothing. So retry within ten times the latency of this reply. The
+            // latency includes our own disk write, because the rival's voters write too. With that
+            // spread, a second split vote is rare.
             let spread_us = 10 * self.now.since_us(campaign.began);
             let spread_us = spread_us.max(self.options.broken_connection_spread_us);
             let soon = self.now.after(1 + self.random.below(spread_us));
@@ -336,10 +359,10 @@ impl Node {
         self.count_votes();
     }
 
-    // ---- The end of a role ----------------------------------------------------------------------
+    // ---- Stepping down --------------------------------------------------------------------------
 
-    /// Becomes a follower of `term`. A newer term has a new vote. Within a term the vote stays:
-    /// forgetting it would allow a second one.
+    /// Becomes a follower in `term`. The vote is cleared only if the term is new: clearing it
+    /// within a term would allow a second vote.
     pub(crate) fn become_follower(&mut self, term: Term, leader_id: Option<NodeId>) {
         assert!(term >= self.current_term(), "terms only grow (paper §5.1)");
         if let Role::Leader(_) = self.role {
@@ -354,14 +377,14 @@ impl Node {
         self.event(Event::BecameFollower { term, leader_id });
     }
 
-    /// A leader steps down within its term.
+    /// Turns the leader into a follower in the same term.
     pub(crate) fn step_down(&mut self, reason: StepDownReason) {
         self.stop_leading(reason);
         self.become_follower(self.current_term(), None);
     }
 
-    /// Clears the leader's state. Proposals stay pending: another leader may still commit their
-    /// entries.
+    /// Discards the leader's state and fails its pending reads. Proposals stay pending, because
+    /// another leader may still commit their entries.
     fn stop_leading(&mut self, reason: StepDownReason) {
         let term = self.current_term();
         self.event(Event::SteppedDown { term, reason });
@@ -371,9 +394,12 @@ impl Node {
         self.role = Role::Follower(Follower::new(self.now, None));
     }
 
-    /// If this server leads, checks that it still may. If a quorum has not responded for an
-    /// election timeout, the leader steps down at the next input of any kind, so that voters are
-    /// free to elect another one (thesis §6.2). It also steps down if its disk has stalled.
+    /// Makes a leader step down if it has lost its quorum or its disk has stalled. Does nothing in
+    /// other roles.
+    ///
+    /// The quorum is lost if it has not responded for an election timeout. Stepping down frees the
+    /// voters to elect another leader (thesis §6.2). The check runs on timers, and also before the
+    /// leader acts on a proposal, a read or a peer's request.
     pub(crate) fn check_leadership(&mut self) {
         let Role::Leader(leader) = &self.role else { return };
         let quorum_until = if self.now < leader.quorum_until {
@@ -395,7 +421,8 @@ impl Node {
         }
     }
 
-    /// The next deadline of a leader.
+    /// Returns the earliest of a leader's deadlines: heartbeat, check-quorum, disk stall,
+    /// leadership transfer and read round.
     pub(crate) fn leader_deadline(&self, leader: &Leader) -> Time {
         let transfer_deadline =
             leader.transfer.as_ref().map_or(Time::NEVER, |transfer| transfer.deadline);
@@ -408,7 +435,8 @@ impl Node {
         deadlines.into_iter().fold(leader.heartbeat_deadline, Time::min)
     }
 
-    /// When a leader will have had no quorum for an election timeout, if it receives nothing more.
+    /// Returns the time at which the leader loses its quorum unless more responses arrive: one
+    /// election timeout after a quorum last responded.
     fn quorum_deadline(&self, leader: &Leader) -> Time {
         let heard_at =
             leader.reached_by_quorum(self.configuration(), self.id, self.now, |follower| {
@@ -417,9 +445,10 @@ impl Node {
         heard_at.after(self.options.election_timeout_us)
     }
 
-    /// When a leader's oldest unfinished write, or its oldest read of the log, counts as stalled. A
-    /// leader that cannot read the log cannot bring its followers up to date, so they cannot
-    /// commit, even if the leader has nothing to write.
+    /// Returns the time at which the leader's oldest pending write or log read counts as stalled.
+    ///
+    /// Reads count because a leader that cannot read its log cannot bring followers up to date,
+    /// which can block commits even if the leader has nothing to write.
     fn disk_deadline(&self, leader: &Leader) -> Time {
         let reading = leader.progress.values().filter_map(Progress::loading_since).min();
         let since = self.outbox.oldest_write_since().into_iter().chain(reading).min();

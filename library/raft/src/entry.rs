@@ -6,11 +6,12 @@ use bytes::Bytes;
 
 use crate::{ClusterTime, Configuration, EntryId};
 
-/// What an entry carries.
+/// The content of a log entry.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Payload {
-    /// The no-op entry at the start of a term (paper §8).
+    /// A no-op entry. A leader appends one at the start of its term (paper §8), and on request to
+    /// record the cluster time.
     Empty,
     /// A command for the state machine, opaque to Raft.
     Command(Bytes),
@@ -22,17 +23,17 @@ pub enum Payload {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Entry {
-    /// Its index and term.
+    /// The entry's index and term.
     pub id: EntryId,
-    /// When its leader created it, by the cluster's clock. Never less than the time of the entry
-    /// before it.
+    /// The cluster time at which the leader created the entry. Never less than the time of the
+    /// previous entry.
     pub time: ClusterTime,
-    /// Its content.
+    /// The entry's content: a command, a configuration, or nothing.
     pub payload: Payload,
 }
 
 impl Entry {
-    /// The size that counts towards byte limits: the payload and a fixed overhead for its frame.
+    /// The entry's size for byte limits: the size of the payload plus a fixed overhead for framing.
     #[inline]
     pub fn size_bytes(&self) -> usize {
         const OVERHEAD_BYTES: usize = 32;
@@ -58,39 +59,40 @@ impl fmt::Display for Entry {
     }
 }
 
-/// Why a list of entries is not a valid [`LogSlice`].
+/// The reason why a list of entries is not a valid [`LogSlice`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum SliceError {
-    /// An index does not follow the one before it.
+    /// An entry's index is not the previous index plus one.
     #[error("entry {found} does not follow {before}")]
     Gap {
-        /// The entry before.
+        /// The entry before the gap.
         before: EntryId,
-        /// The entry that should have followed it.
+        /// The entry with the unexpected index.
         found: EntryId,
     },
-    /// A term is smaller than the one before it: terms in a log never decrease.
+    /// An entry has a lower term than the previous entry. Terms in a log never decrease.
     #[error("entry {found} has an earlier term than {before}")]
     TermRegression {
-        /// The entry before.
+        /// The entry that precedes `found`.
         before: EntryId,
-        /// The entry of the older term.
+        /// The entry with the lower term.
         found: EntryId,
     },
-    /// A time is smaller than the one before it, or too large: times in a log never decrease.
+    /// An entry's timestamp is earlier than the previous entry's, or exceeds
+    /// [`ClusterTime::LIMIT`].
     #[error("the time of entry {found} is before that of {before}, or out of range")]
     TimeRegression {
-        /// The entry before.
+        /// The entry that precedes `found`.
         before: EntryId,
-        /// The entry of the earlier time.
+        /// The entry with the invalid timestamp.
         found: EntryId,
     },
 }
 
-/// A piece of a log and the entry before it: the content of AppendEntries.
+/// Consecutive log entries and the id of the entry before them: the content of AppendEntries.
 ///
-/// The entries are contiguous, with terms and times that never decrease. [`LogSlice::parse`] is the
-/// only way to create one, so everything from the network has been checked before the core sees it.
+/// Terms and timestamps never decrease within a slice. [`LogSlice::parse`] is the only constructor,
+/// so a slice from the network has been validated before the core sees it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(try_from = "crate::codec::DecodedSlice"))]
@@ -100,7 +102,11 @@ pub struct LogSlice {
 }
 
 impl LogSlice {
-    /// Checks that `entries` follow `prev` without a gap.
+    /// Creates a slice of the `entries` that follow `prev`.
+    ///
+    /// # Errors
+    /// If the indexes are not consecutive, a term or a timestamp decreases, or a timestamp is out
+    /// of range.
     pub fn parse(prev: EntryId, entries: Vec<Entry>) -> Result<LogSlice, SliceError> {
         let mut before = prev;
         let mut time = ClusterTime::default();
@@ -120,7 +126,7 @@ impl LogSlice {
         Ok(LogSlice { prev, entries })
     }
 
-    /// The entry before the first of the slice (`prevLogIndex`, `prevLogTerm`).
+    /// The id of the entry that precedes the slice (`prevLogIndex` and `prevLogTerm` in the paper).
     pub fn prev(&self) -> EntryId {
         self.prev
     }
@@ -130,13 +136,13 @@ impl LogSlice {
         &self.entries
     }
 
-    /// The entries, by value.
+    /// Consumes the slice and returns its entries.
     pub fn into_entries(self) -> Vec<Entry> {
         self.entries
     }
 
-    /// The last entry of the slice, or `prev` if it is empty: up to here the receiver's log will
-    /// match.
+    /// The id of the last entry, or `prev` if the slice is empty. A follower that accepts the slice
+    /// matches the leader's log up to this entry.
     pub fn last(&self) -> EntryId {
         self.entries.last().map_or(self.prev, |entry| entry.id)
     }
@@ -146,18 +152,21 @@ impl LogSlice {
         self.entries.last().map_or_else(ClusterTime::default, |entry| entry.time)
     }
 
-    /// Whether it has no entries.
+    /// Whether the slice has no entries.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// The size that counts towards the flow control window.
+    /// The total size of the entries in bytes, as counted for the flow control window.
     pub fn size_bytes(&self) -> usize {
         self.entries.iter().map(Entry::size_bytes).sum()
     }
 
-    /// Drops the entries up to `floor`, which every leader's log must contain. None if the slice
-    /// has a different entry at that index: then no leader created it.
+    /// Returns the part of the slice after `floor`, a committed entry that every leader's log
+    /// contains.
+    ///
+    /// Returns `None` if the slice has a different entry at that index, since no leader can have
+    /// sent such a slice.
     pub(crate) fn above(mut self, floor: EntryId) -> Option<LogSlice> {
         let Some(dropped) = floor.index.0.checked_sub(self.prev.index.0) else { return Some(self) };
         let at_floor = match dropped.checked_sub(1) {

@@ -1,25 +1,28 @@
 //! Taking over a log from another Raft implementation, the *predecessor*, while the cluster runs.
 //!
-//! Both share one sequence of terms. Those below [`Term::FENCE`] are the predecessor's: there a
-//! server follows and votes, but is never a candidate. Its own campaigns are in terms above the
-//! fence. So a server that has voted in one has, in the same write, made every message of the
-//! predecessor stale for good, and a leader above the fence has a majority of such servers behind
-//! it (paper §5.1).
+//! Both implementations share one sequence of terms. The terms below [`Term::FENCE`] belong to the
+//! predecessor: in them, a server of this crate follows and votes, but is never a candidate. It
+//! campaigns only in terms above the fence. The write that records a vote in such a term therefore
+//! also makes every message of the predecessor permanently stale for that server, and a leader
+//! above the fence has been elected by a majority of such servers (paper §5.1).
 //!
-//! The caller translates the predecessor's messages, and decides when it is time to switch.
+//! The caller translates the predecessor's messages, and decides when to *switch*, that is, to
+//! allow an election above the fence.
 
 use crate::role::Role;
 use crate::{Configuration, Envelope, Message, Node, Term, Time};
 
 impl Node {
-    /// Whether this server has [inherited its log](crate::Options::inherits_log), and has not
-    /// passed the fence.
+    /// Whether this server has [inherited its log](crate::Options::inherits_log) from another Raft
+    /// implementation, and its term is still below [`Term::FENCE`].
     pub fn follows_predecessor(&self) -> bool {
         self.options.inherits_log && self.current_term() < Term::FENCE
     }
 
-    /// Whether this server may campaign, and grant pre-votes, for a term above the fence. At first
-    /// it may not. This is only for availability: the switch is safe at any time.
+    /// Sets whether this server may take over from the predecessor of an inherited log, by
+    /// campaigning or granting pre-votes for a term above [`Term::FENCE`]. The default is `false`.
+    ///
+    /// The setting only protects availability: the switch is safe at any time.
     pub fn allow_switch(&mut self, now: Time, is_allowed: bool) {
         self.observe(now);
         let was_allowed = std::mem::replace(&mut self.is_switch_allowed, is_allowed);
@@ -28,11 +31,13 @@ impl Node {
         }
     }
 
+    /// Whether this server follows the predecessor and is not yet allowed to switch.
     pub(crate) fn is_switch_held(&self) -> bool {
         self.follows_predecessor() && !self.is_switch_allowed
     }
 
-    /// Whether a message is ignored, because it would begin the switch.
+    /// Whether a message must be ignored because it would start the switch from the predecessor
+    /// before that is allowed.
     pub(crate) fn holds_back(&self, envelope: &Envelope) -> bool {
         self.is_switch_held()
             && match envelope.message {
@@ -42,7 +47,8 @@ impl Node {
             }
     }
 
-    /// The election timeout of a server that must not campaign: it only forgets its leader.
+    /// Handles an election timeout while the switch from the predecessor is not allowed: forgets
+    /// the leader and restarts the timer, without campaigning.
     pub(crate) fn await_predecessor(&mut self) {
         if self.leader_id().is_some() || !matches!(self.role, Role::Follower(_)) {
             self.become_follower(self.current_term(), None);
@@ -50,19 +56,19 @@ impl Node {
         self.reset_election_deadline();
     }
 
-    /// The term of this server's next campaign.
+    /// Returns the term of this server's next campaign.
     pub(crate) fn next_term(&self) -> Term {
         let next = self.current_term().next().max(self.options.min_term);
         if self.follows_predecessor() { Term(Term::FENCE.0 + next.0) } else { next }
     }
 
-    /// Other voters of which a candidate needs a majority too: those before a change that the
-    /// predecessor may have left pending.
+    /// Returns the configuration before a membership change that the predecessor may have left
+    /// pending, if there is one. A candidate needs a majority of its voters too.
     ///
     /// The predecessor changes one voter at a time, and uses the former voters until it has applied
     /// the change. The change before the pending one is committed, but another leader need not have
-    /// known that: it may have committed entries with voters that are two changes old. Only a
-    /// majority of the voters in between is certain to overlap with theirs.
+    /// known that: it may have committed entries with a configuration that is two changes old. Only
+    /// a majority of the intermediate configuration is certain to intersect that leader's quorum.
     pub(crate) fn former_voters(&self) -> Option<&Configuration> {
         if !self.options.inherits_log || self.log.last().term >= Term::FENCE {
             return None;

@@ -1,4 +1,4 @@
-//! What a caller can learn of a node without changing it.
+//! Read-only accessors of a node.
 
 use crate::replication::progress::{Progress, ProgressState};
 use crate::role::{Leader, Role, RoleKind};
@@ -6,11 +6,11 @@ use crate::{
     ClusterTime, Configuration, EntryId, HardState, Index, Node, NodeId, RaftLog, Term, Time,
 };
 
-/// How much a message from a non-member may raise the term: more than ten elections a second for a
-/// day.
+/// The most by which a message from a non-member may raise the term. This is more than a day of ten
+/// elections per second.
 const MAX_UNKNOWN_PEER_TERM_JUMP: u64 = 1 << 20;
-/// How much a message from a member may raise the term: more than that member can have accepted
-/// from non-members.
+/// The most by which a message from a member may raise the term. This is more than the member can
+/// plausibly have accumulated from non-members.
 const MAX_TERM_JUMP: u64 = 1 << 48;
 
 /// The status of a server, for display.
@@ -18,19 +18,19 @@ const MAX_TERM_JUMP: u64 = 1 << 48;
 pub struct Status {
     /// The id of this server.
     pub id: NodeId,
-    /// Its role.
+    /// The server's current role.
     pub role: RoleKind,
     /// The leader, as far as this server knows.
     pub leader_id: Option<NodeId>,
-    /// Its term and vote.
+    /// The server's current term and vote.
     pub hard_state: HardState,
-    /// The last entry.
+    /// The last entry of the server's log.
     pub last: EntryId,
-    /// The last index that is durable.
+    /// The highest log index that is durable on this server.
     pub persisted_index: Index,
-    /// The last index that is known to be committed.
+    /// The highest log index that is known to be committed.
     pub commit_index: Index,
-    /// The last index that is applied.
+    /// The highest log index that the state machine has applied.
     pub last_applied: Index,
 }
 
@@ -41,12 +41,12 @@ impl Node {
         self.id
     }
 
-    /// Its log.
+    /// This server's log.
     pub fn log(&self) -> &RaftLog {
         &self.log
     }
 
-    /// Its term.
+    /// This server's current term.
     pub fn current_term(&self) -> Term {
         self.outbox.current_term()
     }
@@ -56,7 +56,7 @@ impl Node {
         self.outbox.hard_state().voted_for
     }
 
-    /// Its role.
+    /// This server's current role.
     pub fn role(&self) -> RoleKind {
         match &self.role {
             Role::Follower(_) => RoleKind::Follower,
@@ -66,14 +66,14 @@ impl Node {
         }
     }
 
-    /// The cluster's clock as this server knows it: it advances on the leader; on other servers it
-    /// is the largest value received.
+    /// The cluster time as of the last input. The clock advances only on the leader; other servers
+    /// return the latest value that they received from a leader.
     pub fn cluster_time(&self) -> ClusterTime {
         self.clock.at(self.now)
     }
 
-    /// The [cluster time](Self::cluster_time) at `now`, which must not be before the time of any
-    /// earlier input.
+    /// The [cluster time](Self::cluster_time) at the local time `now`, or at the time of the last
+    /// input if that is later.
     pub fn cluster_time_at(&self, now: Time) -> ClusterTime {
         self.clock.at(self.now.max(now))
     }
@@ -87,26 +87,26 @@ impl Node {
         }
     }
 
-    /// The active configuration.
+    /// The active configuration: the latest one in the log, committed or not.
     pub fn configuration(&self) -> &Configuration {
         self.log.configuration()
     }
 
-    /// Whether `id` is a member in the newest configuration that is known to be committed or in one
-    /// after it, or the leader that this server follows.
+    /// Whether `id` is this server's leader, or a member of the latest committed configuration or
+    /// of a later one.
     pub fn knows(&self, id: NodeId) -> bool {
         self.leader_id() == Some(id)
             || self.log.uncommitted_configurations().any(|known| known.is_member(id))
     }
 
-    /// The term to adopt from a message of `from` with `term`; none if the message is to be
-    /// ignored.
+    /// Returns the term that this server may adopt from a message that `from` sent in `term`, or
+    /// `None` if the term is so implausible that the message must be ignored.
     ///
-    /// Elections raise the term one by one. A server that sends a term far beyond ours is malicious
-    /// or broken, and following it a few times would use up all terms. A member may raise the term
-    /// much more than a non-member: it may have been partitioned together with malicious servers,
-    /// and must be able to rejoin. A non-member may be the leader of members that we do not know
-    /// yet, so its term is followed in steps.
+    /// Elections raise the term by one. A server that sends a term far beyond ours is malicious or
+    /// broken, and adopting such terms a few times would exhaust the term space. A member may raise
+    /// the term much more than a non-member: it may have been partitioned together with malicious
+    /// servers, and must be able to rejoin. A non-member may be the leader of a configuration that
+    /// this server has not received yet, so its term is approached in bounded steps.
     pub fn believed_term(&self, from: NodeId, term: Term) -> Option<Term> {
         let current = self.current_term();
         let jump = term.0.saturating_sub(current.0);
@@ -121,12 +121,13 @@ impl Node {
         Some(term.min(most))
     }
 
-    /// For how long this server has neither been the leader nor heard from one.
+    /// The microseconds since this server last was the leader, received a message from a leader, or
+    /// started. Zero on the leader.
     pub fn leaderless_us(&self, now: Time) -> u64 {
         if let Role::Leader(_) = self.role { 0 } else { now.since_us(self.leader_seen_at) }
     }
 
-    /// The current status.
+    /// Returns a summary of this server's state, for display.
     pub fn status(&self) -> Status {
         Status {
             id: self.id,
@@ -143,9 +144,12 @@ impl Node {
 
 /// Accessors for a leader's replication progress.
 impl Node {
-    /// The lowest index that any follower which still responds needs, so that the caller can keep
-    /// the log that far back for a while. A follower that receives a snapshot needs the first index
-    /// after it. None if this server does not lead, or no follower responds.
+    /// The lowest log index that a responsive follower still needs. The caller can delay compaction
+    /// beyond it for a while.
+    ///
+    /// A follower that is receiving a snapshot needs the first index after that snapshot. Returns
+    /// `None` if this server is not the leader, or no follower has responded within an election
+    /// timeout.
     pub fn oldest_needed_index(&self) -> Option<Index> {
         let needed = self.responsive_followers().map(|progress| match &progress.state {
             ProgressState::Snapshot(stream) => stream.snapshot.last_included.index.next(),
@@ -156,9 +160,11 @@ impl Node {
         needed.min()
     }
 
-    /// The snapshots that are being sent to followers which still respond. The caller should keep
-    /// each until it is installed there: otherwise the transfer starts again, with a newer one.
-    /// Empty on other servers.
+    /// The snapshots that are being sent to responsive followers, each identified by its last
+    /// entry. Empty unless this server is the leader.
+    ///
+    /// The caller should keep each snapshot until the follower has installed it. Otherwise the
+    /// transfer restarts with a newer snapshot.
     pub fn snapshots_sent(&self) -> impl Iterator<Item = EntryId> + '_ {
         self.responsive_followers().filter_map(|progress| match &progress.state {
             ProgressState::Snapshot(stream) => Some(stream.snapshot.last_included),
@@ -166,13 +172,14 @@ impl Node {
         })
     }
 
+    /// The progress of each follower that has responded within the last election timeout.
     fn responsive_followers(&self) -> impl Iterator<Item = &Progress> + '_ {
         let alive_since = Time(self.now.0.saturating_sub(self.options.election_timeout_us));
         let followers = self.followers().map(|(_, progress)| progress);
         followers.filter(move |progress| progress.last_heard >= alive_since)
     }
 
-    /// The match index of each follower of this leader. Empty on other servers.
+    /// The match index of each follower. Empty unless this server is the leader.
     pub fn match_indexes(&self) -> impl Iterator<Item = (NodeId, Index)> + '_ {
         self.followers().map(|(id, progress)| (id, progress.match_index))
     }
@@ -184,14 +191,14 @@ impl Node {
             .map(|(&id, progress)| (id, progress))
     }
 
-    /// Whether a follower of this leader lacks at most the entries that were added during the last
-    /// election timeout (thesis §4.2.1). False on other servers.
+    /// Whether follower `id` has caught up: it lacks at most the entries appended during the last
+    /// election timeout (thesis §4.2.1). `false` unless this server is the leader.
     pub fn is_caught_up(&self, id: NodeId) -> bool {
         self.leader().is_some_and(|leader| leader.is_caught_up(id, self.now, &self.options))
     }
 
-    /// The voter that can take over leadership soonest. None if there is no other voter, or this
-    /// server does not lead.
+    /// The voter that can take over leadership soonest. `None` if there is no other voter, or this
+    /// server is not the leader.
     pub fn best_successor(&self, now: Time) -> Option<NodeId> {
         self.leader()?.best_successor(self.configuration(), now, &self.options)
     }

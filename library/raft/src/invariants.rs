@@ -1,17 +1,17 @@
-//! Conditions that must hold after every input, and between two inputs. Checked by the tests and
-//! the simulator.
+//! Invariants that must hold after every input, and across consecutive inputs. The tests and the
+//! simulator check them.
 //!
-//! The chain of the log's pointers, stated once: `first ≤ snapshot + 1`,
+//! The log's indexes are ordered as follows: `first ≤ snapshot + 1`,
 //! `snapshot ≤ applied ≤ applying ≤ commit ≤ last`, `applying ≤ persisted ≤ last`.
-//! `commit ≤ persisted` is *not* required: a quorum can commit what this server's disk has yet to
-//! finish.
+//! `commit ≤ persisted` is *not* required: a quorum can commit an entry before this server's disk
+//! has finished writing it.
 
 use crate::persistence::outbox::MAX_AFTER_DISK;
 use crate::replication::progress::{Progress, ProgressState};
 use crate::role::Role;
 use crate::{ClusterTime, EntryId, HardState, Index, Node, NodeId};
 
-/// The values that are compared between two moments.
+/// The values of a node before an input, which [`check_step`] compares with those after it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Summary {
     hard_state: HardState,
@@ -43,8 +43,8 @@ fn uncommitted_bytes(node: &Node) -> usize {
     }
 }
 
-/// The followers for which the caller has yet to read something: [`crate::Effect::LoadEntries`] or
-/// [`crate::Effect::LoadSnapshotChunk`]. None on other servers.
+/// The followers for which a [`crate::Effect::LoadEntries`] or [`crate::Effect::LoadSnapshotChunk`]
+/// is outstanding. Empty unless the node is the leader.
 pub fn loading_for(node: &Node) -> impl Iterator<Item = NodeId> + '_ {
     let progress = match &node.role {
         Role::Leader(leader) => Some(&leader.progress),
@@ -98,13 +98,15 @@ pub fn check(node: &Node) {
     }
 }
 
-/// Panics if effects are left after [`Node::poll_effect`] has returned none: then a step would wait
-/// for the next input. Slow: it copies the node.
+/// Panics if the node could still produce effects after [`Node::poll_effect`] has returned `None`.
+/// Such effects would be delayed until the next input. This check is slow, because it clones the
+/// node.
 pub fn check_drained(node: &Node) {
     assert!(node.is_drained(), "one drain yields all effects of the inputs before it");
 }
 
-/// Whatever arrives, and however slow disks and followers are: no queue grows without bound.
+/// Panics if a queue exceeds its limit. The limits must hold for any messages, however slow disks
+/// and followers are.
 fn check_bounds(node: &Node) {
     let options = &node.options;
     assert!(
@@ -137,7 +139,8 @@ fn check_bounds(node: &Node) {
     }
 }
 
-/// Panics if a value decreased that must only grow.
+/// Panics if the node's change since `before` is illegal: for example, the term or the commit index
+/// decreased, the vote changed within a term, or a committed entry was lost.
 pub fn check_step(before: &Summary, node: &Node) {
     let old = before.hard_state;
     let new = node.outbox.hard_state();
@@ -160,8 +163,8 @@ pub fn check_step(before: &Summary, node: &Node) {
     }
 }
 
-/// A leader accepts commands while they fit, one larger command only if nothing else waits, and
-/// always its own entries.
+/// Panics if a leader has accepted too many uncommitted bytes. It may exceed the limit only by one
+/// large command, and by the entries that it creates itself.
 fn check_taken(before: &Summary, node: &Node) {
     const OWN_BYTES: usize = 4 << 10;
     let limit = node.options.max_uncommitted_bytes.max(before.uncommitted_bytes);

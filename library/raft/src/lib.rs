@@ -2,11 +2,11 @@
 //!
 #![doc = include_str!("../README.md")]
 //!
-//! What this crate does not know: how messages travel and (without the feature `serde`) how they
-//! are encoded, what a disk is, what a command means, what a snapshot contains, what time it is.
+//! This crate does not know how messages are transported or (without the feature `serde`) encoded,
+//! how data is stored, what a command means, what a snapshot contains, or what time it is.
 //!
-//! It follows "In Search of an Understandable Consensus Algorithm (Extended Version)" (cited as
-//! *paper*) and Ongaro's dissertation (*thesis*), and uses their terms.
+//! The crate follows "In Search of an Understandable Consensus Algorithm (Extended Version)" (cited
+//! as *paper*) and Ongaro's dissertation (*thesis*), and uses their terms.
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
@@ -26,7 +26,7 @@ mod log;
 mod random;
 mod role;
 
-// The server, with one module for each chapter's rules.
+// The node, with one module for each part of the protocol.
 mod election;
 mod inspect;
 mod membership;

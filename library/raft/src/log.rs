@@ -1,15 +1,15 @@
-//! The log as the core sees it: the position and term of each entry, and how far the log is durable
-//! and committed.
+//! The core's view of the log: the index and term of each entry, and how much of the log is
+//! durable, committed and applied.
 //!
 //! ```text
 //!   start │ first ……… applied ……… commit ……… persisted ……… submitted ……… last
-//!         │ compacted below        (persisted and commit may stand either way round)
+//!         │ compacted below        (persisted and commit may be in either order)
 //! ```
 //!
-//! Old entries are not kept in memory: beyond a size limit they are dropped once applied and
-//! durable, and read back by an effect when a slow follower needs them. The *terms* of the whole
-//! log are kept, as runs: a log has few terms, so the consistency check and fast backup never need
-//! a disk.
+//! Old entries are not kept in memory. Beyond a size limit they are evicted once they are applied
+//! and durable, and an effect reads them back when a slow follower needs them. The *terms* of the
+//! whole log stay in memory, run-length encoded. A log has few terms, and the consistency check and
+//! the search for a common entry then never need the disk.
 //!
 //! The configuration is part of the log's state: appended with its entry, rolled back with it,
 //! carried by the snapshot (paper §6: "a server always uses the latest configuration in its log").
@@ -18,60 +18,65 @@ use std::collections::VecDeque;
 
 use crate::{ClusterTime, Configuration, Entry, EntryId, Index, LogSlice, Payload, Snapshot, Term};
 
-/// Entries that begin at `first` and share a term.
+/// A run of consecutive entries that have the same term, beginning at index `first`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct TermRun {
     first: Index,
     term: Term,
 }
 
-/// The result of appending a slice.
+/// The result of merging a leader's slice into the log.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Splice {
-    /// The entry before the slice is not in this log.
+    /// The slice was rejected: the log lacks the entry that precedes it, or its timestamps would
+    /// make the log's decrease.
     Missing,
-    /// The log now agrees with the slice up to its end.
+    /// The log now matches the slice up to the slice's last entry.
     Done {
         /// The first index whose entry was replaced by the leader's, if any.
         truncated: Option<Index>,
-        /// Whether another configuration is in force now.
+        /// Whether a configuration entry was appended or truncated.
         reconfigured: bool,
     },
 }
 
-/// The log of one server.
+/// The in-memory state of one server's log: the terms of all entries, the most recent entries, and
+/// the persisted, commit and applied indexes.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct RaftLog {
-    /// The entry before the first: the last one compacted away.
+    /// The last compacted entry, which precedes the first entry of the log.
     start: EntryId,
     terms: Vec<TermRun>,
     last_index: Index,
     /// The newest entries, contiguous up to `last_index`.
     recent: VecDeque<Entry>,
     recent_bytes: usize,
-    /// Entries up to here were passed to the caller to be written.
+    /// The highest index that has been passed to the caller for writing.
     submitted_index: Index,
-    /// Entries up to here are durable.
+    /// The highest index that is durable on this server.
     pub(crate) persisted_index: Index,
     pub(crate) commit_index: Index,
-    /// Entries up to here were passed to the caller to be applied.
+    /// The highest index that has been passed to the caller for applying.
     pub(crate) applying_index: Index,
     pub(crate) last_applied: Index,
-    /// The time of the entry at `last_applied`.
+    /// The timestamp of the entry at `last_applied`.
     applied_time: ClusterTime,
-    /// The newest snapshot that the caller holds.
+    /// The metadata of the newest snapshot that the caller holds.
     pub(crate) snapshot: Snapshot,
-    /// Configurations above the snapshot, by the index they were appended at, ascending.
+    /// The configurations appended after the snapshot, each with the index of its entry, in log
+    /// order.
     configurations: Vec<(Index, Configuration)>,
 }
 
 impl RaftLog {
-    /// The log after a restart, with `snapshot` applied. Everything after the entry `start` is
-    /// durable. For the first part, up to the snapshot's last entry at most, `unread` has only the
-    /// first entry of each term; then come `entries`.
+    /// Rebuilds the log after a restart, with `snapshot` applied.
+    ///
+    /// The durable log begins after the entry `start`, and has two parts. The first part ends no
+    /// later than the snapshot and is not loaded: `unread` has only the id of the first entry of
+    /// each of its terms. `entries` is the second part.
     ///
     /// # Panics
-    /// If the parts do not fit together: the caller's recovery has a bug.
+    /// If the arguments are inconsistent, which means that the caller's recovery has a bug.
     pub(crate) fn restore(
         snapshot: Snapshot,
         start: EntryId,
@@ -119,22 +124,23 @@ impl RaftLog {
         log
     }
 
-    /// The first index whose entry has not been compacted away.
+    /// The index of the first entry that has not been compacted.
     pub fn first_index(&self) -> Index {
         self.start.index.next()
     }
 
-    /// The last entry before [`RaftLog::first_index`].
+    /// The id of the entry before [`RaftLog::first_index`]: the last compacted entry, or
+    /// [`EntryId::ZERO`].
     pub fn start(&self) -> EntryId {
         self.start
     }
 
-    /// The last index.
+    /// The index of the last entry, or of [`RaftLog::start`] if the log is empty.
     pub fn last_index(&self) -> Index {
         self.last_index
     }
 
-    /// The last entry, or the one before the first when the log is empty.
+    /// The id of the last entry, or [`RaftLog::start`] if the log is empty.
     pub fn last(&self) -> EntryId {
         EntryId {
             term: self.terms.last().map_or(self.start.term, |run| run.term),
@@ -157,22 +163,23 @@ impl RaftLog {
         self.last_applied
     }
 
-    /// The time of the last applied entry.
+    /// The timestamp of the last applied entry.
     pub fn applied_time(&self) -> ClusterTime {
         self.applied_time
     }
 
-    /// The newest snapshot that the caller reported.
+    /// The metadata of the newest snapshot that the caller has taken, installed or restored.
     pub fn snapshot(&self) -> &Snapshot {
         &self.snapshot
     }
 
-    /// How many bytes of entries are held in memory.
+    /// The total size of the entries held in memory, in bytes.
     pub fn recent_bytes(&self) -> usize {
         self.recent_bytes
     }
 
-    /// The term of the entry at `index`; none below [`RaftLog::start`] and above the end.
+    /// The term of the entry at `index`, or `None` if the index is before [`RaftLog::start`] or
+    /// after the last entry.
     pub fn term_at(&self, index: Index) -> Option<Term> {
         if index == self.start.index {
             return Some(self.start.term);
@@ -187,24 +194,26 @@ impl RaftLog {
         Some(self.terms[following - 1].term)
     }
 
-    /// The entry at `index`; none below [`RaftLog::start`] and above the end.
+    /// The id of the entry at `index`, or `None` if the index is before [`RaftLog::start`] or after
+    /// the last entry.
     pub(crate) fn find(&self, index: Index) -> Option<EntryId> {
         self.term_at(index).map(|term| EntryId { term, index })
     }
 
-    /// The entry at an index that the log must have.
+    /// The id of the entry at `index`. Panics if the index is outside the log.
     pub(crate) fn id_at(&self, index: Index) -> EntryId {
         self.find(index).expect("an index between the log's start and its end")
     }
 
-    /// Whether the entry is in this log, with the same term: then all before it agree as well (the
-    /// Log Matching Property, paper §5.3).
+    /// Whether the log has an entry with the index and term of `id`. If so, all earlier entries
+    /// also match any other log that contains `id` (the Log Matching Property, paper §5.3).
     pub fn matches(&self, id: EntryId) -> bool {
         self.term_at(id.index) == Some(id.term)
     }
 
-    /// The last entry that is not after `id` in index *or* in term: the last one that two logs can
-    /// share if one of them has `id`. None if it would be before the start of the log.
+    /// Returns the last entry whose index and term are both at most those of `id`. No later entry
+    /// can be common to this log and a log that ends with `id`. Returns `None` if that entry would
+    /// be before the start of the log.
     pub(crate) fn last_not_after(&self, id: EntryId) -> Option<EntryId> {
         let index = id.index.min(self.last_index);
         if index < self.start.index {
@@ -213,7 +222,7 @@ impl RaftLog {
         if self.term_at(index).is_some_and(|term| term <= id.term) {
             return Some(self.id_at(index));
         }
-        // The runs from here on have later terms; each is skipped as a whole.
+        // Skip all runs with a later term than `id`, without looking at their entries.
         let later = self.terms.partition_point(|run| run.term <= id.term);
         let before = self.terms.get(later).map_or(self.start.index, |run| run.first.previous());
         (before > self.start.index || self.start.term <= id.term).then(|| self.id_at(before))
@@ -232,7 +241,8 @@ impl RaftLog {
         self.configurations.last().map_or(self.snapshot.last_included.index, |(at, _)| *at)
     }
 
-    /// The configuration that was active at `index`, which must not be below the snapshot.
+    /// The configuration that was active at `index`, which must not be before the snapshot's last
+    /// entry.
     pub fn configuration_at(&self, index: Index) -> &Configuration {
         let following = self.configurations.partition_point(|(at, _)| *at <= index);
         match following.checked_sub(1) {
@@ -241,19 +251,19 @@ impl RaftLog {
         }
     }
 
-    /// The newest configuration that is known to be committed, and all later ones.
+    /// Iterates over the newest configuration that is known to be committed, and all later ones.
     pub(crate) fn uncommitted_configurations(&self) -> impl Iterator<Item = &Configuration> {
         let following = self.configurations.partition_point(|(at, _)| *at <= self.commit_index);
         let later = self.configurations[following..].iter().map(|(_, configuration)| configuration);
         std::iter::once(self.configuration_at(self.commit_index)).chain(later)
     }
 
-    /// Adds an entry at the end.
+    /// Appends an entry, which must directly follow the last one.
     pub(crate) fn append(&mut self, entry: Entry) {
         assert_eq!(entry.id.index, self.last_index.next(), "entries are appended without a hole");
         assert!(entry.id.term >= self.last().term, "terms in a log never decrease");
-        // An entry that a snapshot covers may come back from the disk; its time is before the
-        // snapshot's.
+        // Recovery may append entries that the snapshot covers, whose timestamps are earlier than
+        // the snapshot's.
         let is_covered = entry.id.index <= self.snapshot.last_included.index;
         assert!(is_covered || entry.time >= self.last_time(), "times in a log never decrease");
         if self.terms.last().is_none_or(|run| run.term < entry.id.term) {
@@ -269,13 +279,16 @@ impl RaftLog {
         self.recent.push_back(entry);
     }
 
-    /// The time of the last entry. Entries that are not applied are in memory; applied entries
-    /// cannot be truncated.
+    /// The timestamp of the last entry.
+    ///
+    /// This needs no disk access: an entry that is not in memory has been applied, and applied
+    /// entries are never truncated.
     pub fn last_time(&self) -> ClusterTime {
         self.recent.back().map_or(self.applied_time, |entry| entry.time.max(self.applied_time))
     }
 
-    /// The time of the entry before `index`, which must not be applied.
+    /// The timestamp of the entry that precedes `index`. The entry at `index` must not have been
+    /// applied.
     fn time_before(&self, index: Index) -> ClusterTime {
         let before = self.recent_from(index.previous()).next();
         let known =
@@ -283,9 +296,11 @@ impl RaftLog {
         known.map_or(self.applied_time, |entry| entry.time)
     }
 
-    /// Makes the log agree with a leader's slice. Entries that are already there stay, and so do
-    /// the entries after them: an old or duplicated message must not delete what a later one
-    /// brought (paper figure 2, AppendEntries 3: only a *conflicting* entry deletes).
+    /// Merges a leader's slice into the log, truncating the log at the first conflicting entry.
+    ///
+    /// Matching entries are kept, and so are the entries after them: a stale or duplicated message
+    /// must not delete what a later message appended (paper figure 2, AppendEntries 3: only a
+    /// *conflicting* entry causes truncation).
     pub(crate) fn splice(&mut self, slice: LogSlice) -> Splice {
         if !self.matches(slice.prev()) {
             return Splice::Missing;
@@ -297,8 +312,8 @@ impl RaftLog {
                 continue;
             }
             if entry.time < self.time_before(entry.id.index) {
-                // This slice is not from a leader: a leader's clock continues from the times in its
-                // log.
+                // No leader can have sent this slice: a leader's clock continues from the
+                // timestamps in its log.
                 return Splice::Missing;
             }
             if entry.id.index <= self.last_index {
@@ -325,23 +340,24 @@ impl RaftLog {
         self.persisted_index = self.persisted_index.min(last);
     }
 
-    /// Returns the entries that were appended and not yet passed to the caller to be written.
+    /// Returns the entries that have not yet been passed to the caller for writing, and marks them
+    /// as submitted.
     pub(crate) fn take_unwritten(&mut self) -> Vec<Entry> {
         let entries = self.copy_recent(self.submitted_index.next(), self.last_index, usize::MAX);
         self.submitted_index = self.last_index;
         entries
     }
 
-    /// Whether there is anything for [`RaftLog::take_unwritten`].
+    /// Whether [`RaftLog::take_unwritten`] would return any entries.
     pub(crate) fn has_unwritten(&self) -> bool {
         self.submitted_index < self.last_index
     }
 
-    /// Returns committed and durable entries that were not yet passed to the caller to be applied:
-    /// at most `max_bytes`, but at least one entry.
+    /// Returns the next committed and durable entries to apply, and marks them as passed to the
+    /// caller. The batch is limited to `max_bytes`, except that its first entry may be larger.
     ///
-    /// Applied ≤ persisted is our choice: the state never depends on entries that this server could
-    /// still lose.
+    /// Waiting for local durability is a design choice: the state machine never depends on entries
+    /// that this server could still lose.
     pub(crate) fn take_unapplied(&mut self, max_bytes: usize) -> Vec<Entry> {
         let end = self.commit_index.min(self.persisted_index);
         if self.applying_index >= end {
@@ -354,21 +370,22 @@ impl RaftLog {
         entries
     }
 
-    /// Entries from `first` on that are in memory, at most `max_bytes` (but at least one). None if
-    /// they have been dropped from memory.
+    /// Returns the entries from index `first` on, up to `max_bytes` (the first entry may be
+    /// larger). Returns `None` if the entry at `first` has been evicted from memory.
     pub(crate) fn recent_slice(&self, first: Index, max_bytes: usize) -> Option<Vec<Entry>> {
         (!self.has_dropped(first)).then(|| self.copy_recent(first, self.last_index, max_bytes))
     }
 
-    /// Whether the entry at `index` has been dropped from memory.
+    /// Whether the entry at `index` has been evicted from memory.
     pub(crate) fn has_dropped(&self, index: Index) -> bool {
         index.0 + self.recent.len() as u64 <= self.last_index.0
     }
 
-    /// The entries from `first` to `last`, which are in memory: at most `max_bytes`, but at least
-    /// one.
+    /// Clones the entries from `first` to `last`, up to `max_bytes` (the first entry may be
+    /// larger). The entries must be in memory.
     fn copy_recent(&self, first: Index, last: Index, max_bytes: usize) -> Vec<Entry> {
-        /// Of a long backlog only a few entries may fit.
+        /// Maximum number of entries to preallocate. Of a long backlog, only a few may fit in
+        /// `max_bytes`.
         const USUAL_BATCH: usize = 64;
         let position =
             |index: Index| self.recent.len() - (self.last_index.next().0 - index.0) as usize;
@@ -388,7 +405,7 @@ impl RaftLog {
         entries
     }
 
-    /// The bytes of the entries in memory from `first` to `last`.
+    /// The total size in bytes of the in-memory entries from `first` to `last`, inclusive.
     pub(crate) fn bytes_between(&self, first: Index, last: Index) -> usize {
         self.recent_from(first)
             .take_while(|entry| entry.id.index <= last)
@@ -404,7 +421,7 @@ impl RaftLog {
         self.recent.range(skip.min(self.recent.len())..)
     }
 
-    /// Moves the commit index forward. Returns the last entry that is committed now.
+    /// Advances the commit index to `index`, and returns the id of the entry there.
     pub(crate) fn commit_to(&mut self, index: Index) -> EntryId {
         assert!(index >= self.commit_index, "the commit index never decreases (paper figure 2)");
         assert!(index <= self.last_index, "only entries that exist are committed");
@@ -412,8 +429,8 @@ impl RaftLog {
         self.id_at(index)
     }
 
-    /// Drops applied and durable entries up to `last` from memory, oldest first, down to
-    /// `max_bytes`.
+    /// Evicts entries from memory, oldest first, until at most `max_bytes` remain. Only applied and
+    /// durable entries up to index `last` are evicted.
     pub(crate) fn shrink(&mut self, last: Index, max_bytes: usize) {
         let droppable = last.min(self.last_applied).min(self.persisted_index);
         while self.recent_bytes > max_bytes
@@ -423,7 +440,7 @@ impl RaftLog {
         }
     }
 
-    /// The entries up to `index` have been applied.
+    /// Records that the entries up to `index` have been applied.
     pub(crate) fn applied(&mut self, index: Index) {
         assert!(index <= self.applying_index, "only what was given out is applied");
         assert!(index >= self.last_applied, "the state machine never goes back");
@@ -434,7 +451,7 @@ impl RaftLog {
         }
     }
 
-    /// The metadata for a snapshot taken at the last applied entry.
+    /// Returns the metadata for a snapshot taken at the last applied entry.
     pub fn applied_snapshot(&self) -> Snapshot {
         Snapshot {
             last_included: self.id_at(self.last_applied),
@@ -477,7 +494,8 @@ impl RaftLog {
         self.start = start;
     }
 
-    /// A snapshot replaces the entries that it covers, which are committed and durable.
+    /// Installs a snapshot whose last entry is committed and durable in this log. The entries that
+    /// it covers count as applied and are compacted; later entries are kept.
     pub(crate) fn skip_to(&mut self, snapshot: Snapshot) {
         let last = snapshot.last_included.index;
         assert!(
@@ -490,7 +508,7 @@ impl RaftLog {
         self.compact(last);
     }
 
-    /// A snapshot replaces the whole log.
+    /// Replaces the whole log with a snapshot, which must be ahead of the commit index.
     pub(crate) fn reset_to(&mut self, snapshot: Snapshot) {
         let start = snapshot.last_included;
         assert!(

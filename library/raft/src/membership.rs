@@ -1,18 +1,19 @@
-//! Changes of the members by joint consensus (paper §6).
+//! Membership changes by joint consensus (paper §6).
 //!
 //! ```text
 //!   C-old ────────▶ C-old,new ────────▶ C-new
-//!         asked for           committed        committed: removed members may stop
+//!         requested           committed        committed: removed members may stop
 //! ```
 //!
-//! One change can replace any set of voters and learners by any other. Every configuration is in
-//! force from the moment it is appended, and is removed if its entry is truncated: the log does
-//! that ([`RaftLog::configuration`](crate::RaftLog::configuration)). The leader begins a change,
-//! finishes it whichever leader began it, and steps down if it is not a member afterwards.
+//! One change can replace any set of voters and learners by any other. A configuration takes effect
+//! as soon as it is appended, and is rolled back if its entry is truncated; the log tracks this
+//! ([`RaftLog::configuration`](crate::RaftLog::configuration)). The leader starts changes,
+//! completes those that an earlier leader started, and steps down if it is not a voter afterwards.
 //!
-//! Only one change at a time, and none before the leader has committed an entry of its term.
-//! Otherwise two changes, of this leader and of an earlier one, could lead to majorities that do
-//! not overlap (Ongaro's message to raft-dev of July 2015 shows it for single-server changes).
+//! Only one change may be in progress, and none may start before the leader has committed an entry
+//! of its term. Otherwise a change of this leader and a change of an earlier one could lead to
+//! disjoint majorities (Ongaro's message to raft-dev of July 2015 shows this for single-server
+//! changes).
 
 use crate::replication::leading::Leading;
 use crate::replication::progress::Progress;
@@ -21,53 +22,57 @@ use crate::{
     Payload, Quorum, Time, Voters,
 };
 
-/// Why the members were not changed. No entry was created.
+/// The reason why a membership change was rejected. No entry was appended.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ChangeError {
-    /// This server does not lead.
+    /// This server is not the leader.
     #[error("not the leader")]
     NotLeader {
-        /// The leader, as far as it is known.
+        /// The current leader, if known.
         leader_id: Option<NodeId>,
     },
     /// A leadership transfer is in progress.
     #[error("leadership is being transferred to {target}")]
     TransferInProgress {
-        /// The target.
+        /// The server that is to become leader.
         target: NodeId,
     },
     /// The leader has not committed an entry of its term yet.
     #[error("the leader is new: its first entry is not committed yet")]
     TooEarly,
-    /// Another change is not committed yet.
+    /// Another membership change is not committed yet.
     #[error("another membership change is in progress")]
     InProgress,
-    /// The cluster already has these members.
+    /// The target configuration equals the current one.
     #[error("the configuration is unchanged")]
     Unchanged,
     /// The target configuration is invalid.
     #[error(transparent)]
     Invalid(#[from] InvalidConfiguration),
-    /// The reachable servers would not be a quorum.
+    /// The reachable servers would not form a quorum of the new configuration.
     #[error("would need {needed} of {of} votes, {reachable} are reachable")]
     WouldLoseQuorum {
-        /// How many votes a quorum of the new configuration needs.
+        /// The number of votes that the new configuration needs to elect and to commit.
         needed: u64,
-        /// The total number of votes.
+        /// The total number of votes in the new configuration.
         of: u64,
-        /// The votes of the servers that have responded recently.
+        /// The number of votes of the new voters that are reachable: the leader, and the followers
+        /// that have responded within an election timeout.
         reachable: u64,
     },
 }
 
 impl Node {
-    /// Changes the cluster to the members of `target`: appends C-old,new, or `target` itself if the
-    /// voters stay the same; the rest follows automatically. The change is done when a
-    /// configuration with these voters and without old ones is committed. Until then it may be lost
-    /// if this server loses its leadership.
+    /// Starts a membership change to `target` (paper §6), and returns the id of the appended entry.
     ///
-    /// A change is refused if the servers that respond would not be a quorum afterwards, unless
-    /// `force` is set.
+    /// The entry is C-old,new, or `target` itself if the voters stay the same. The leader takes the
+    /// remaining steps automatically. The change is complete when a non-joint configuration with
+    /// the target's voters is committed. Until then it may be lost if this server loses its
+    /// leadership.
+    ///
+    /// # Errors
+    /// See [`ChangeError`]. In particular, a change is rejected if the responsive servers would not
+    /// form a quorum afterwards, unless `force` is set.
     pub fn change_membership(
         &mut self,
         now: Time,
@@ -105,7 +110,7 @@ impl Leading<'_> {
         if next == *self.configuration() {
             return Err(ChangeError::Unchanged);
         }
-        // A new context does not change the quorums.
+        // A change of context alone does not affect the quorums.
         if !force && !next.has_same_members(self.configuration()) {
             self.check_reachable(&next.voters)?;
         }
@@ -117,7 +122,8 @@ impl Leading<'_> {
         self.log.configuration_index() <= self.log.commit_index
     }
 
-    /// Whether the voters that have responded recently could elect and commit by themselves.
+    /// Checks that those of `voters` that have responded recently form both an election quorum and
+    /// a commit quorum.
     fn check_reachable(&self, voters: &Voters) -> Result<(), ChangeError> {
         let limit_us = self.options.election_timeout_us;
         let responds = |id: NodeId| {
@@ -136,22 +142,25 @@ impl Leading<'_> {
         }
     }
 
-    /// The only place where configurations are made.
+    /// Appends a configuration entry and starts replicating to new members. All configuration
+    /// entries are created here.
     fn append_configuration(&mut self, configuration: Configuration) -> EntryId {
         let id = self.append(Payload::Configuration(Box::new(configuration)));
         self.leader.quorum_until = self.now;
         let configuration = self.configuration().clone();
         for member in configuration.members().filter(|&member| member != self.id) {
-            // Removed members stay until the change is committed: see `finish_change`.
+            // Replication to removed members continues until the change is committed: see
+            // `finish_change`.
             self.leader.progress.entry(member).or_insert_with(|| Progress::new(self.now, id.index));
         }
         self.outbox.event(Event::ConfigurationChanged { configuration: Box::new(configuration) });
         id
     }
 
-    /// The steps of a change that a leader takes by itself. C-new follows when C-old,new is
-    /// committed, whichever leader began the change; and learners that are to be voters become
-    /// voters. Returns whether it took a step.
+    /// Takes the next automatic step of a membership change, and returns whether there was one.
+    ///
+    /// The leader appends C-new once C-old,new is committed, even if an earlier leader started the
+    /// change. It also promotes joining learners that have caught up.
     pub(crate) fn advance_change(&mut self) -> bool {
         if !self.is_configuration_committed() {
             return false;
@@ -166,8 +175,8 @@ impl Leading<'_> {
             && self.promote_learners()
     }
 
-    /// Promotes a learner that is to become a voter once it has caught up: earlier it could only
-    /// delay the others (thesis §4.2.1). Returns whether a change has begun.
+    /// Starts a change that promotes all joining learners that have caught up, and returns whether
+    /// it started one. A learner that was promoted earlier could delay commits (thesis §4.2.1).
     fn promote_learners(&mut self) -> bool {
         let mut target = self.configuration().clone();
         for (&id, &learner) in &self.configuration().learners {
@@ -178,13 +187,14 @@ impl Leading<'_> {
                 target.voters = target.voters.with_voter(id, votes);
             }
         }
-        // If it is refused, it is tried again at the next drain: a quorum may respond later.
+        // A rejected change is retried at the next drain: a quorum may respond later.
         target.voters != self.configuration().voters && self.begin_change(&target, false).is_ok()
     }
 
-    /// Once a change is committed, its removed members are dropped. Returns whether this leader is
-    /// one of them: it has managed a cluster without itself until now. Then it asks the voter that
-    /// can take over soonest to campaign at once, and must step down (paper §6).
+    /// Completes a committed membership change by stopping replication to removed members.
+    ///
+    /// Returns whether the leader itself is no longer a voter, and must step down (paper §6). In
+    /// that case it first sends TimeoutNow to the voter that can take over soonest.
     pub(crate) fn finish_change(&mut self) -> bool {
         let changed_at = Some(self.log.configuration_index());
         let is_finished = self.leader.finished_change == changed_at;
@@ -204,8 +214,12 @@ impl Leading<'_> {
         true
     }
 
-    /// A removed follower may not have acknowledged C-new yet, and its reply will be ignored. One
-    /// append without entries, after those that were sent before, tells it that C-new is committed.
+    /// Discards the progress of followers that are no longer members, and notifies them that C-new
+    /// is committed.
+    ///
+    /// A removed follower may not have acknowledged C-new yet, and its reply will be ignored. The
+    /// notification is therefore an empty append that follows C-new, which the follower can check
+    /// against its log.
     fn drop_removed_followers(&mut self) {
         let c_new = self.log.id_at(self.log.configuration_index());
         let configuration = self.log.configuration();

@@ -1,5 +1,5 @@
-//! What entries cost the cores of three nodes together, with 1, 64 and 1,024 in flight:
-//! `cargo bench -p tenure-raft --bench core`.
+//! Measures the combined cost of committing entries in the Raft cores of three nodes, with 1, 64
+//! and 1,024 entries in flight: `cargo bench -p tenure-raft --bench core`.
 
 mod three_nodes;
 

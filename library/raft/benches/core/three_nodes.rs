@@ -1,12 +1,12 @@
-//! Three nodes of `tenure-raft` in one thread. Messages arrive and writes finish at once.
-//! `bench/cores` uses this file, too.
+//! Three nodes of `tenure-raft` in one thread. Messages are delivered and writes complete
+//! immediately. `bench/cores` uses this file too.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 use tenure_raft::{Configuration, Effect, Envelope, Node, NodeId, Options, Restored, Time};
 
-/// Between two rounds passes this time: a second has 1,000 of them.
+/// Simulated time between two calls of `commit`, in microseconds.
 const ROUND_US: u64 = 1_000;
 
 pub(crate) struct Tenure {

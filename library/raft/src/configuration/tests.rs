@@ -1,4 +1,4 @@
-//! The context of the members when one configuration changes into another.
+//! Tests of how the members' context is carried through a membership change.
 
 use super::*;
 
@@ -21,7 +21,7 @@ fn the_context_of_a_server_lasts_as_long_as_the_server_is_a_member() {
     assert_eq!(joint.context, with_context(&[], &[(1, "a"), (2, "b"), (3, "c")]).context);
     let after = joint.without_old_voters();
     assert_eq!(after, with_context(&[1, 3], &[(1, "a"), (3, "c")]));
-    // A new context alone needs no joint configuration.
+    // A change of context alone needs no joint configuration.
     let moved = after.joint_with(&with_context(&[1, 3], &[(3, "d")]));
     assert_eq!(moved, with_context(&[1, 3], &[(1, "a"), (3, "d")]));
     assert!(moved.has_same_members(&after) && !moved.has_same_members(&before));

@@ -1,4 +1,4 @@
-//! The log against a simple model: a plain list of entries with linear search.
+//! Tests of the log against a reference model: a plain list of entries with linear search.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -9,7 +9,8 @@ use crate::{
     Snapshot, Term,
 };
 
-/// A log as a list. The first entry has index 1, and nothing is ever discarded.
+/// The reference model: a log as a plain list. The first entry has index 1, and nothing is ever
+/// compacted.
 #[derive(Clone, Debug)]
 struct ListLog {
     entries: Vec<Entry>,
@@ -42,13 +43,15 @@ impl ListLog {
         configurations.next().unwrap_or(&self.first_configuration)
     }
 
-    /// The last entry, from `start` on, that is not after `id` in index or in term.
+    /// Returns the last entry, from index `start` on, whose index and term are both at most those
+    /// of `id`.
     fn last_not_after(&self, start: u64, id: EntryId) -> Option<EntryId> {
         let mut candidates = (start..=self.last_index()).rev().map(|index| self.id_at(index));
         candidates.find(|candidate| candidate.index <= id.index && candidate.term <= id.term)
     }
 
-    /// Paper figure 2, AppendEntries 2 to 4, literally.
+    /// Implements steps 2 to 4 of AppendEntries in the paper's figure 2 literally. Returns whether
+    /// the slice was accepted.
     fn splice(&mut self, slice: &LogSlice) -> bool {
         if !self.contains(slice.prev()) {
             return false;
@@ -65,7 +68,7 @@ impl ListLog {
     }
 }
 
-/// Both versions, with the indexes as a node would advance them.
+/// The real log and its reference model, which receive the same operations.
 struct Pair {
     log: RaftLog,
     list: ListLog,
@@ -79,7 +82,7 @@ impl Pair {
         Pair { log, list: ListLog { entries: Vec::new(), first_configuration: configuration } }
     }
 
-    /// Compares the responses of both to every query.
+    /// Asserts that the log and the model return the same result for every query.
     fn compare(&self) {
         let log = &self.log;
         let list = &self.list;
@@ -108,7 +111,8 @@ impl Pair {
         self.compare_recent();
     }
 
-    /// The entries in memory are the end of the log, and their size is counted.
+    /// Asserts that the entries in memory are a suffix of the log, and that their size is counted
+    /// correctly.
     fn compare_recent(&self) {
         let log = &self.log;
         let list = &self.list;
@@ -135,14 +139,14 @@ fn server(id: u64) -> NodeId {
 
 #[derive(Clone, Debug)]
 enum Action {
-    /// A leader's slice after one of our entries, `back` from the end, with these terms or later
-    /// ones.
+    /// Splices a leader's slice after the entry that is `back` entries from the end of the log.
+    /// Each of `steps` adds one entry, and gives the increase of its term.
     Splice {
         back: u64,
         steps: Vec<u64>,
         wrong_prev_term: bool,
     },
-    /// The same slice as part of our own log: an old or duplicated message.
+    /// Splices a slice that the log already contains, like a stale or duplicated message.
     Repeat {
         first: u64,
         count: u64,
@@ -169,12 +173,12 @@ enum Action {
     },
 }
 
-/// Times that never decrease along a log, whatever its terms.
+/// Derives a timestamp from an entry id, so that timestamps never decrease along any log.
 fn time_of(id: EntryId) -> ClusterTime {
     ClusterTime(id.term.0 * 1_000_000 + id.index.0)
 }
 
-/// The description of a snapshot at an applied index.
+/// Returns the metadata of a snapshot at an applied index.
 fn snapshot_at(log: &RaftLog, index: Index) -> Snapshot {
     let last_included = log.id_at(index);
     let time = if last_included == EntryId::ZERO { ClusterTime(0) } else { time_of(last_included) };
@@ -210,7 +214,8 @@ fn payload(code: u8) -> Payload {
 
 impl Pair {
     fn splice(&mut self, back: u64, steps: &[u64], wrong_prev_term: bool) {
-        // Up to the commit index every leader agrees with us: the node makes sure of that.
+        // Every leader's log matches ours up to the commit index. The node checks this before it
+        // splices.
         let prev_index = self.list.last_index().saturating_sub(back).max(self.log.commit_index.0);
         let mut prev = self.list.id_at(prev_index);
         if wrong_prev_term {
@@ -223,7 +228,7 @@ impl Pair {
             if before.term < prev.term {
                 return;
             }
-            // One id names one entry (Log Matching): the payload follows from it.
+            // The id determines the entry (Log Matching), so derive the payload from it.
             let code = (before.index.0 * 31 + before.term.0 * 7) as u8;
             entries.push(Entry { id: before, time: time_of(before), payload: payload(code) });
         }
@@ -272,8 +277,8 @@ impl Pair {
         assert_eq!(self.log.applied_snapshot(), snapshot_at(&self.log, applied));
     }
 
-    /// The result of a restart: everything durable, and the snapshot. This many of the entries in
-    /// the snapshot are not read.
+    /// Simulates a restart: rebuilds the log from the snapshot and the durable or committed
+    /// entries. Up to `unread` of the entries that the snapshot covers are not loaded.
     fn restart(&mut self, unread: u64) {
         let keep = self.log.persisted_index.max(self.log.commit_index).0 as usize;
         self.list.entries.truncate(keep);
@@ -326,7 +331,8 @@ impl Pair {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 2_000, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Splices, truncations, compactions and restarts in any order leave both versions alike.
+    /// The log matches the model after any sequence of splices, truncations, compactions and
+    /// restarts.
     #[test]
     fn log_matches_the_reference_model(actions in proptest::collection::vec(action(), 1..40)) {
         let mut pair = Pair::new();
@@ -337,8 +343,8 @@ proptest! {
     }
 }
 
-/// Every log of up to five entries with terms up to three, queried with every entry id, compacted
-/// at every index.
+/// Compares `last_not_after` with the model for every log of up to five entries and three terms,
+/// every point of compaction, and every entry id.
 #[test]
 fn last_not_after_is_right_for_every_small_log() {
     for code in 0..4_u64.pow(5) {
@@ -367,7 +373,7 @@ fn last_not_after_is_right_for_every_small_log() {
     }
 }
 
-/// A snapshot replaces the whole log.
+/// `reset_to` discards all entries, and adopts the snapshot's last entry and configuration.
 #[test]
 fn snapshot_replaces_the_whole_log() {
     let mut pair = Pair::new();
@@ -385,7 +391,7 @@ fn snapshot_replaces_the_whole_log() {
     assert!(!pair.log.has_unwritten());
 }
 
-/// A slice with times before those of the log is not from a leader.
+/// A slice whose timestamps are earlier than the log's is rejected: no leader can have sent it.
 #[test]
 fn entry_with_an_earlier_timestamp_is_rejected() {
     let mut pair = Pair::new();
@@ -402,8 +408,8 @@ fn entry_with_an_earlier_timestamp_is_rejected() {
     assert_eq!(pair.log.last_time(), last);
 }
 
-/// Only conflicting entries are truncated. Truncating committed entries is a bug, and stops the
-/// server.
+/// A conflict with a committed entry means that there is a bug, so `splice` panics instead of
+/// truncating.
 #[test]
 #[should_panic(expected = "a committed entry is never deleted")]
 fn truncating_committed_entries_panics() {
