@@ -39,8 +39,8 @@ impl Node {
         self.reset_election_deadline();
     }
 
-    /// Moves the election deadline forward to a short random delay, after the connection to the
-    /// leader broke.
+    /// Shortens the election timeout to a brief random delay, after the connection to the leader
+    /// broke.
     ///
     /// If the leader is dead, waiting for the full timeout gains nothing. If it is alive, the
     /// servers that still receive its messages refuse the PreVote. The random delay keeps the

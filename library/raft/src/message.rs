@@ -1,8 +1,8 @@
-//! The messages between servers: one variant for each kind, with only its own fields.
+//! The messages that servers exchange.
 //!
-//! Every message is sent in an [`Envelope`] that names the sender's current term (paper §5.1).
-//! Unlike in the paper, Heartbeat is a message of its own, replies are enums, PreVote, ReadIndex
-//! and TimeoutNow come from the dissertation.
+//! Every message is sent in an [`Envelope`] that carries the sender's current term (paper §5.1).
+//! Unlike in the paper, Heartbeat is a separate message, and replies are enums. PreVote, ReadIndex
+//! and TimeoutNow come from the thesis.
 
 use std::fmt;
 
@@ -13,52 +13,56 @@ use crate::{ClusterTime, EntryId, Index, LogSlice, NodeId, Snapshot, SnapshotChu
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Envelope {
-    /// The sender.
+    /// The server that sent the message.
     pub from: NodeId,
-    /// The receiver.
+    /// The server to which the message is addressed.
     pub to: NodeId,
-    /// The sender's current term. In a PreVote too: the proposed term is in the body.
+    /// The sender's current term. This also holds for a PreVote, whose proposed term is in the
+    /// message body.
     pub term: Term,
-    /// The content.
+    /// The message body.
     pub message: Message,
 }
 
-/// Numbers a leader's rounds of heartbeats within its term. A response to round `r` proves that the
-/// sender still followed this leader after round `r` began.
+/// The sequence number of a leader's heartbeat round within its term, used to confirm reads. A
+/// response to round `r` proves that the responder still followed this leader after round `r`
+/// began.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Round(pub u64);
 
-/// Identifies a linearizable read. Never reused by a server, not even after a restart.
+/// The id of a linearizable read. Ids count up from a random value chosen at startup, so in
+/// practice a server never reuses one, even after a restart.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct ReadId(pub u64);
 
-/// The kinds of messages.
+/// A Raft message: a request, a reply or a notification.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Message {
-    /// "Would you vote for me?", before the term is raised (thesis §9.6).
+    /// A request for a pre-vote: asks whether the receiver would grant its vote, before the sender
+    /// raises its term (thesis §9.6).
     PreVote {
-        /// The term the sender would campaign in.
+        /// The term in which the sender would campaign.
         proposed_term: Term,
-        /// Its last entry.
+        /// The last entry of the sender's log.
         last: EntryId,
     },
-    /// The reply to PreVote. Its envelope contains the voter's term, so a refusal also tells the
-    /// sender about a newer term.
+    /// The response to PreVote. Its envelope carries the voter's term, so the pre-candidate can
+    /// learn of a newer term from a refusal.
     PreVoteReply {
-        /// The term that was proposed.
+        /// The term that the PreVote proposed.
         proposed_term: Term,
-        /// Whether the voter would vote for the sender.
+        /// Whether the voter would vote for the pre-candidate.
         granted: bool,
     },
-    /// RequestVote (paper §5.2).
+    /// A candidate's request for a vote (paper §5.2).
     RequestVote {
-        /// The candidate's last entry.
+        /// The last entry of the candidate's log.
         last: EntryId,
-        /// Set when the leader itself asked for this election (thesis §3.10): voters then ignore
-        /// that they heard from a leader recently.
+        /// Whether the leader requested this election to transfer its leadership (thesis §3.10). If
+        /// so, voters do not refuse it because of recent messages from the leader.
         leadership_transfer: bool,
     },
     /// The response to RequestVote.
@@ -66,23 +70,23 @@ pub enum Message {
         /// Whether the vote was granted.
         granted: bool,
     },
-    /// AppendEntries (paper §5.3).
+    /// A leader's request to append entries to a follower's log (paper §5.3).
     AppendEntries {
-        /// The entries and the one before them.
+        /// The entries to append, and the id of the entry that precedes them.
         slice: LogSlice,
         /// The leader's commit index.
         leader_commit: Index,
     },
     /// The response to AppendEntries.
     AppendEntriesReply(AppendReply),
-    /// "I am the leader", sent in a lane that large appends do not delay.
+    /// A leader's heartbeat. It maintains leadership and confirms reads, and is not
+    /// [bulk](Message::is_bulk), so large appends do not delay it.
     Heartbeat {
-        /// The highest committed index up to which the receiver is known to agree with the leader's
-        /// log.
+        /// The leader's commit index, capped at the receiver's match index.
         commit_index: Index,
-        /// The leader's latest round.
+        /// The leader's latest heartbeat round, which the response echoes.
         round: Round,
-        /// The cluster's clock at the leader.
+        /// The leader's current cluster time.
         time: ClusterTime,
     },
     /// The response to a heartbeat.
@@ -90,48 +94,52 @@ pub enum Message {
         /// The round of the heartbeat.
         round: Round,
     },
-    /// Carries the commit index when there are no entries to send it with. Never acknowledged: it
-    /// may be lost, because the next append or heartbeat contains the same.
+    /// A notification of the commit index, sent when there are no entries to carry it. It is never
+    /// acknowledged: if it is lost, the next append or heartbeat carries the index.
     CommitNotice {
-        /// As in a heartbeat: no further than the receiver is known to agree with the leader's log.
+        /// The leader's commit index, capped at the receiver's match index.
         commit_index: Index,
     },
-    /// A chunk of a snapshot (paper §7).
+    /// A chunk of a snapshot that the leader sends to a follower (paper §7).
     InstallSnapshot {
-        /// Describes the snapshot.
+        /// The snapshot's metadata.
         snapshot: Box<Snapshot>,
-        /// The chunk. Without any data (and not the last) it is a probe for the receiver's offset.
+        /// The chunk. An empty chunk that is not the last one is a probe, which requests the
+        /// receiver's offset.
         chunk: SnapshotChunk,
     },
     /// The response to InstallSnapshot.
     InstallSnapshotReply {
-        /// The snapshot.
+        /// The snapshot's last entry, which identifies the snapshot.
         last_included: EntryId,
         /// The progress of the transfer.
         reply: SnapshotReply,
     },
-    /// The reply to a vote request, an append, a heartbeat or a snapshot of an older term: the
-    /// paper's "reply false if term < currentTerm". Only the term of its envelope has an effect.
-    /// Its receiver may be campaigning in that term by now, or leading it, and would count any
-    /// other reply as one to a current request.
+    /// The reply to a vote request, append, heartbeat or snapshot from an older term: the paper's
+    /// "reply false if term < currentTerm". Only the term in its envelope has an effect.
+    ///
+    /// This is a separate message because its receiver may by now be a candidate or the leader in
+    /// the newer term, and would mistake an ordinary reply for one to a current request.
     NewerTerm,
-    /// "Campaign now": leadership is being transferred (thesis §3.10).
+    /// A leader's request that the receiver start an election immediately, to transfer leadership
+    /// (thesis §3.10).
     TimeoutNow,
-    /// A follower asks for the read index (thesis §6.4).
+    /// A follower's request for a read index from the leader (thesis §6.4).
     ReadIndex {
-        /// The follower's read.
+        /// The follower's id for the read, which the response echoes.
         read: ReadId,
     },
     /// The response to ReadIndex.
     ReadIndexReply {
-        /// The follower's read.
+        /// The id from the ReadIndex request.
         read: ReadId,
-        /// The index, or none when the receiver does not lead.
+        /// The read index, or `None` if the read was not confirmed: the responder is not the
+        /// leader, or has too many pending reads.
         index: Option<Index>,
     },
 }
 
-/// The two replies to AppendEntries.
+/// A follower's response to AppendEntries.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum AppendReply {
@@ -140,12 +148,13 @@ pub enum AppendReply {
         /// The last index that this append verified (not the follower's last index).
         match_index: Index,
     },
-    /// The follower lacks `prev`.
+    /// The follower rejected the append, because its log lacks the preceding entry.
     Rejected {
-        /// The entry that it lacks.
+        /// The `prev` of the rejected append: the entry that the follower lacks.
         prev: EntryId,
-        /// The last entry of the follower that could agree with the leader's log: at or before
-        /// `prev`, in index and in term. One reply skips a whole term (paper §5.3).
+        /// The follower's last entry that could match the leader's log: its index and term are both
+        /// at most those of `prev`. The hint lets the leader skip a whole term per reply (paper
+        /// §5.3).
         hint: EntryId,
     },
 }
@@ -154,30 +163,34 @@ pub enum AppendReply {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum SnapshotReply {
-    /// All data before `next_offset` is stored.
+    /// The receiver has stored all data before `next_offset`.
     Received {
-        /// In bytes.
+        /// The number of bytes stored, which is the offset of the next chunk to store.
         next_offset: u64,
-        /// The transfer contains only the changes after this index.
+        /// The base that the receiver expects: the transfer contains only the changes after this
+        /// index.
         above: Index,
     },
-    /// A chunk does not follow the previous ones: the next one should begin at `next_offset`.
+    /// The receiver got a chunk out of sequence or for a different base. The leader should resume
+    /// at `next_offset`.
     Missing {
-        /// In bytes.
+        /// The byte offset of the first missing chunk.
         next_offset: u64,
-        /// The transfer contains only the changes after this index.
+        /// The base that the receiver expects: the transfer contains only the changes after this
+        /// index.
         above: Index,
     },
-    /// The receiver's log durably matches the leader's up to `match_index`.
+    /// The receiver has installed the snapshot, or does not need it. Its log durably matches the
+    /// leader's up to `match_index`.
     Installed {
-        /// At least the snapshot's last index.
+        /// The receiver's new match index: at least the snapshot's last index.
         match_index: Index,
     },
 }
 
 impl Message {
-    /// Whether a server may reply to this. Replies and notices never get a reply, so two servers
-    /// cannot exchange messages endlessly.
+    /// Whether the receiver may respond to this message. Replies and notices never get a response,
+    /// so two servers cannot exchange messages endlessly.
     pub fn is_request(&self) -> bool {
         match self {
             Message::PreVote { .. }
@@ -198,8 +211,8 @@ impl Message {
         }
     }
 
-    /// Whether a follower sends this to its leader as a reply, which shows that the follower is
-    /// alive.
+    /// Whether this message is a follower's response to its leader, which shows the leader that the
+    /// follower is alive.
     pub fn is_response_to_leader(&self) -> bool {
         matches!(
             self,
@@ -209,7 +222,7 @@ impl Message {
         )
     }
 
-    /// Whether only the leader of the envelope's term can have sent this.
+    /// Whether only the leader of the envelope's term can have sent this message.
     pub fn is_from_leader(&self) -> bool {
         matches!(
             self,
@@ -221,8 +234,9 @@ impl Message {
         )
     }
 
-    /// Whether it may wait behind large appends and snapshots; all other messages have a lane of
-    /// their own.
+    /// Whether this message belongs in the transport's bulk queue, in order with large appends and
+    /// snapshot chunks. All other messages should use a separate queue, so that bulk data does not
+    /// delay them.
     pub fn is_bulk(&self) -> bool {
         matches!(
             self,

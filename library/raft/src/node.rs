@@ -1,12 +1,13 @@
-//! One server of a Raft cluster: its state, its inputs, and the drain that turns both into effects.
+//! One server of a Raft cluster: its state, its inputs, and the generation of its effects.
 //!
-//! Inputs change the state and put messages into the outbox; [`Node::poll_effect`] returns what is
-//! to be sent, written and applied as effects. So entries proposed together go into one write and
-//! one append for each follower, without a timer: one drain is one batch.
+//! Inputs change the state and put messages into the outbox. The caller then *drains* the node:
+//! [`Node::poll_effect`] returns the messages to send and the entries to write and to apply. Each
+//! drain is one batch, so entries that are proposed together share one write, and one append per
+//! follower, without a timer.
 //!
-//! The rules of each chapter of the paper are in separate modules. Most of them hold only a view of
-//! the node: [`Leading`], [`Following`], or the replication to one follower. Only an election
-//! changes the role, so [`election`](crate::election) holds the whole node.
+//! Each part of the protocol has its own module. Most modules borrow only a view of the node:
+//! [`Leading`], [`Following`], or the replication to one follower. Only elections change the role,
+//! so [`election`](crate::election) works on the whole node.
 
 use bytes::Bytes;
 
@@ -25,31 +26,33 @@ use crate::{
 
 /// The persistent state that a server loads at startup.
 ///
-/// A new cluster begins with [`Restored::bootstrap`] on each of its servers. The default is an
-/// empty disk: a server that joins a cluster begins with it, and knows no members until a leader
+/// Each server of a new cluster starts from [`Restored::bootstrap`]. The default value stands for
+/// an empty disk: a server that joins a cluster starts from it, and knows no members until a leader
 /// sends it the log.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub struct Restored {
-    /// The term and vote.
+    /// The persisted term and vote.
     pub hard_state: HardState,
-    /// The newest snapshot, whose state the caller has loaded.
+    /// The metadata of the newest snapshot, whose state the caller has loaded.
     pub snapshot: Snapshot,
-    /// The entry that the durable log follows: at or below the snapshot's last.
+    /// The entry that precedes the first entry of the durable log. It must not be after the
+    /// snapshot's last entry.
     pub log_start: EntryId,
-    /// The first entry of each term in the part of the log that is not in `entries`. That part ends
-    /// at the snapshot's last entry at the latest. It is read from the disk if a follower needs it.
+    /// An outline of the log's prefix that the caller has not loaded into `entries`: the id of the
+    /// first entry of each term. The prefix must not extend beyond the snapshot's last entry. It is
+    /// read from disk if a follower needs it.
     pub unread: Vec<EntryId>,
-    /// The rest of the durable log.
+    /// The entries of the durable log, apart from the prefix that `unread` describes.
     pub entries: Vec<Entry>,
 }
 
 impl Restored {
-    /// The initial state of every server of a new cluster: no entries, and the cluster's first
-    /// configuration.
+    /// Creates the initial state for a server of a new cluster: an empty log, and the cluster's
+    /// first configuration.
     ///
-    /// All servers must be given the same configuration, and each only once: a server that has lost
-    /// its disk could vote twice in a term. Such a server must be removed, and must join again
-    /// under a new id.
+    /// All servers must be given the same configuration. Bootstrap each server only once: a server
+    /// that has lost its disk could vote twice in a term. Such a server must be removed, and must
+    /// join again under a new id.
     ///
     /// # Panics
     /// If `configuration` does not pass [`Configuration::check`].
@@ -62,60 +65,64 @@ impl Restored {
     }
 }
 
-/// Why a command was not accepted. It is in no log, so it is certainly not executed.
+/// The reason why a proposal was rejected. The command is in no log, so it will never be executed
+/// and is safe to retry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ProposeError {
-    /// This server does not lead.
+    /// This server is not the leader.
     #[error("not the leader")]
     NotLeader {
-        /// The leader, as far as it is known.
+        /// The current leader, if known.
         leader_id: Option<NodeId>,
     },
     /// A leadership transfer is in progress.
     #[error("leadership is being transferred to {target}")]
     TransferInProgress {
-        /// The target.
+        /// The server that is to become leader.
         target: NodeId,
     },
-    /// There are too many uncommitted entries.
+    /// The command would take the size of the uncommitted entries over the limit.
     #[error("more than {limit_bytes} bytes wait to be committed")]
     TooManyUncommitted {
-        /// The bound.
+        /// The limit, [`Options::max_uncommitted_bytes`].
         limit_bytes: usize,
     },
-    /// The command is too large.
+    /// The command exceeds the maximum command size.
     #[error("the command is larger than {limit_bytes} bytes")]
     TooLarge {
-        /// The bound.
+        /// The limit, [`Options::max_command_bytes`].
         limit_bytes: usize,
     },
 }
 
-/// One server. See the [crate](crate) for how to drive it.
+/// The Raft state of one server, without any I/O. See the [crate documentation](crate) for how to
+/// drive it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "independent settings of the caller")]
 pub struct Node {
     pub(crate) id: NodeId,
     pub(crate) options: Options,
     pub(crate) random: Random,
-    /// The latest time of any input.
+    /// The latest local time that the caller has passed with an input.
     pub(crate) now: Time,
     /// Whether there was an input since the effects were last gathered.
     has_input: bool,
-    /// The clock that provides the time of new entries.
+    /// The cluster clock, which provides the timestamps of new entries.
     pub(crate) clock: ClusterClock,
     pub(crate) log: RaftLog,
     /// The term and the vote, and all outgoing messages and effects.
     pub(crate) outbox: Outbox,
     pub(crate) role: Role,
     pub(crate) incoming: Option<IncomingSnapshot>,
-    /// See [`Node::pause_apply`].
+    /// Whether applying entries is paused. See [`Node::pause_apply`].
     pub(crate) is_apply_paused: bool,
-    /// See [`Node::require_whole_snapshots`].
+    /// Whether this server accepts only full snapshots. See [`Node::require_whole_snapshots`].
     pub(crate) requires_whole_snapshots: bool,
-    /// See [`Node::allow_switch`].
+    /// Whether this server may take over from the predecessor of an inherited log. See
+    /// [`Node::allow_switch`].
     pub(crate) is_switch_allowed: bool,
-    /// When this server last received from a leader or last led; initially, when it started.
+    /// The last time at which this server received a message from a leader or was the leader.
+    /// Initially its start time.
     pub(crate) leader_seen_at: Time,
     pub(crate) next_read: u64,
 }
@@ -123,8 +130,8 @@ pub struct Node {
 impl Node {
     /// Creates a node, for a first start or a restart. It begins as a follower (paper §5.2).
     ///
-    /// `seed` must differ between servers and between starts of the same server: election timeouts
-    /// and read ids come from it.
+    /// `seed` must differ between servers and between starts of the same server, because election
+    /// timeouts and read ids are derived from it.
     ///
     /// # Panics
     /// If `options` do not pass [`Options::check`], or `restored` is inconsistent.
@@ -198,13 +205,14 @@ impl Node {
             return;
         }
         let Some(believed_term) = self.believed_term(envelope.from, envelope.term) else { return };
-        // A leader transfers leadership only to a member that has the whole log, and such a member
-        // knows its leader.
+        // A leader transfers leadership only to a member that has its whole log, so a legitimate
+        // sender of TimeoutNow is always known here.
         if envelope.message == Message::TimeoutNow && !self.knows(envelope.from) {
             return;
         }
-        // A leader that was paused must notice that its lease is over before it acts on a message.
-        // But a follower's reply counts from its arrival, even if it was read late.
+        // A leader whose process was paused must notice that it has lost its quorum before it acts
+        // on a message. Followers' responses are exempt: they count towards the quorum even if they
+        // are read late.
         if !envelope.message.is_response_to_leader() {
             self.check_leadership();
         }
@@ -225,15 +233,21 @@ impl Node {
         }
     }
 
-    /// Appends a command to the leader's log and returns its entry. The entry may still be lost if
-    /// this server loses its leadership. [`Pending`](crate::Pending) reports the outcome.
+    /// Appends a command to the leader's log, and returns the id of its entry. The entry may still
+    /// be lost if this server loses its leadership. Use [`Pending`](crate::Pending) to track the
+    /// outcome.
+    ///
+    /// # Errors
+    /// If this server is not the leader or is transferring its leadership, or the command exceeds a
+    /// size limit.
     pub fn propose(&mut self, now: Time, command: Bytes) -> Result<EntryId, ProposeError> {
         let mut leading = self.take_proposal(now)?;
         let Options { max_command_bytes, max_uncommitted_bytes, .. } = *leading.options;
         if command.len() > max_command_bytes {
             return Err(ProposeError::TooLarge { limit_bytes: max_command_bytes });
         }
-        // One entry is always accepted, however large, so that the bound cannot block forever.
+        // With nothing uncommitted, one command is always accepted, so that the limit cannot block
+        // a large command forever.
         let uncommitted_bytes = leading.leader.uncommitted_bytes;
         if uncommitted_bytes > 0 && uncommitted_bytes + command.len() > max_uncommitted_bytes {
             return Err(ProposeError::TooManyUncommitted { limit_bytes: max_uncommitted_bytes });
@@ -242,11 +256,15 @@ impl Node {
     }
 
     /// Appends an entry without a command to the leader's log, to record the current cluster time.
+    ///
+    /// # Errors
+    /// If this server is not the leader, or is transferring its leadership.
     pub fn propose_nothing(&mut self, now: Time) -> Result<EntryId, ProposeError> {
         self.take_proposal(now).map(|mut leading| leading.append(Payload::Empty))
     }
 
-    /// The leader's view, if this server leads and is not transferring its leadership.
+    /// Returns the leader's view of the node if this server can accept a proposal: it is the
+    /// leader, and is not transferring its leadership.
     fn take_proposal(&mut self, now: Time) -> Result<Leading<'_>, ProposeError> {
         self.observe(now);
         self.check_leadership();
@@ -271,7 +289,8 @@ impl Node {
     /// Reports that the entries up to `index` have been applied.
     pub fn on_applied(&mut self, now: Time, index: Index) {
         self.now = self.now.max(now);
-        // Only further entries and a snapshot wait for this.
+        // Skip the next gathering of effects unless more entries or a snapshot are waiting for this
+        // batch.
         self.has_input |= index < self.log.commit_index || self.incoming.is_some();
         self.log.applied(index);
         if self.log.recent_bytes() > self.options.spare_recent_bytes() {
@@ -279,28 +298,32 @@ impl Node {
         }
     }
 
-    /// Pauses apply, for example because the caller's state is corrupt. The caller drops all
-    /// entries that it has not applied. None are emitted until [`Node::resume_apply`], or until a
-    /// snapshot is installed: meanwhile one is accepted even if the log has its entries (see
-    /// [`Node::send_snapshot`]).
+    /// Pauses the application of entries, for example because the caller's state is corrupt.
+    ///
+    /// The caller must drop all entries that it has received but not applied. The node emits no
+    /// more entries until [`Node::resume_apply`] is called or a snapshot is installed. While
+    /// paused, it accepts a snapshot even if its log already has the entries that the snapshot
+    /// covers (see [`Node::send_snapshot`]).
     pub fn pause_apply(&mut self, now: Time) {
         self.observe(now);
         (self.is_apply_paused, self.log.applying_index) = (true, self.log.last_applied);
     }
 
-    /// Whether apply is [paused](Node::pause_apply).
+    /// Whether the application of entries is [paused](Node::pause_apply).
     pub fn is_apply_paused(&self) -> bool {
         self.is_apply_paused
     }
 
-    /// Resumes apply: unapplied entries are emitted again.
+    /// Resumes the application of entries after a pause. The node emits the unapplied entries
+    /// again.
     pub fn resume_apply(&mut self, now: Time) {
         self.observe(now);
         self.is_apply_paused = false;
     }
 
-    /// Drops applied entries from memory, unless a follower is known to lack them. That saves a
-    /// busy member 12 MiB.
+    /// Evicts applied entries from memory. Entries that a follower is known to lack are kept up to
+    /// `max_recent_bytes`, others only up to the much smaller `spare_recent_bytes`. The distinction
+    /// saves a busy member 12 MiB.
     fn shrink_log(&mut self) {
         let lacked_after = match &self.role {
             Role::Leader(leader) => {
@@ -329,8 +352,9 @@ impl Node {
         }
     }
 
-    /// Reports that a message was not sent, because the caller's queue to its receiver is full. Its
-    /// content is sent again once the receiver has replied to any message.
+    /// Reports that a message was dropped, because the caller's queue to its receiver is full. The
+    /// entries or the snapshot chunk in it are sent again once the receiver has responded to
+    /// another message.
     pub fn on_not_sent(&mut self, now: Time, envelope: &Envelope) {
         self.observe(now);
         if envelope.term == self.current_term()
@@ -340,7 +364,8 @@ impl Node {
         }
     }
 
-    /// Supplies the entries that [`Effect::LoadEntries`] requested; empty if they no longer exist.
+    /// Supplies the entries that [`Effect::LoadEntries`] requested for follower `to`. Pass an empty
+    /// list if they no longer exist.
     pub fn on_entries_loaded(&mut self, now: Time, to: NodeId, entries: Vec<Entry>) {
         self.observe(now);
         if let Some(mut replication) = self.replication_to(to) {
@@ -350,7 +375,7 @@ impl Node {
 
     // ---- Outputs --------------------------------------------------------------------------------
 
-    /// The next effect. Call this until it returns none, after one or more inputs.
+    /// Returns the next effect. After one or more inputs, call this until it returns `None`.
     #[must_use]
     #[inline]
     pub fn poll_effect(&mut self) -> Option<Effect> {
@@ -361,15 +386,15 @@ impl Node {
         self.outbox.pop()
     }
 
-    /// Whether the effects gathered last were all: without another input there is nothing more to
-    /// do.
+    /// Whether the node would produce no more effects without a new input. Clones the node to find
+    /// out.
     pub(crate) fn is_drained(&self) -> bool {
         let mut node = self.clone();
         node.gather();
         node.outbox.is_empty()
     }
 
-    /// The latest time for the next call of [`Node::on_time`].
+    /// The time by which [`Node::on_time`] must be called next. Any input can change it.
     #[must_use]
     pub fn next_deadline(&self) -> Time {
         match &self.role {
@@ -382,6 +407,7 @@ impl Node {
 
     // ---- Internal -------------------------------------------------------------------------------
 
+    /// Records that an input arrived at `now`. The node's time never goes back.
     pub(crate) fn observe(&mut self, now: Time) {
         self.has_input = true;
         self.now = self.now.max(now);
@@ -395,7 +421,7 @@ impl Node {
         self.outbox.event(event);
     }
 
-    /// The leader's view, if this server leads.
+    /// Returns the leader's view of the node, or `None` if this server is not the leader.
     pub(crate) fn leading(&mut self) -> Option<Leading<'_>> {
         let time = self.cluster_time();
         let Role::Leader(leader) = &mut self.role else { return None };
@@ -413,13 +439,15 @@ impl Node {
         })
     }
 
-    /// The replication to a server, if this one leads and `id` is a follower.
+    /// Returns the view for replication to follower `id`, or `None` if this server is not the
+    /// leader or has no such follower.
     pub(crate) fn replication_to(&mut self, id: NodeId) -> Option<Replication<'_>> {
         self.leading()?.follower(id)
     }
 
-    /// A message from the leader of our term makes this server its follower. None if the sender
-    /// cannot be that leader.
+    /// Accepts `leader_id` as the leader of the current term, resets the election timer, and
+    /// returns the follower's view of the node. Returns `None` if the term already has another
+    /// leader.
     fn follow(&mut self, leader_id: NodeId) -> Option<Following<'_>> {
         match &mut self.role {
             Role::Follower(Follower { leader_id: Some(known), heard_at, .. })
@@ -447,8 +475,8 @@ impl Node {
         Some(Following { leader_id, options, clock, log, outbox, follower, is_installing })
     }
 
-    /// Handles a message of our term. Returns none if it is not meant for this role, and has no
-    /// effect.
+    /// Dispatches a message of the current term. Returns `None` if the message was ignored because
+    /// it does not apply to this server's role.
     fn handle(&mut self, envelope: Envelope) -> Option<()> {
         let Envelope { from, message, .. } = envelope;
         match message {
@@ -487,10 +515,11 @@ impl Node {
         Some(())
     }
 
-    /// A message of an old term has no effect; the reply tells its sender our term (paper §5.1).
+    /// Replies to a request from an older term, so that its sender learns the current term (paper
+    /// §5.1). The request has no other effect.
     ///
-    /// The sender may lead our term by now, and then takes the reply for a current one. So nothing
-    /// in it may count.
+    /// The sender may have reached the current term by now, and could mistake the reply for one to
+    /// a current request. So the reply never grants or acknowledges anything.
     fn reply_to_stale(&mut self, envelope: &Envelope) {
         let reply = match &envelope.message {
             Message::PreVote { proposed_term, .. } => {
@@ -518,7 +547,8 @@ impl Node {
     fn gather(&mut self) {
         if let Some(mut leading) = self.leading() {
             leading.advance_commit_index();
-            // With the next configuration, more may be committed at once.
+            // The next configuration has different quorums, which may commit more entries
+            // immediately.
             while leading.advance_change() {
                 leading.advance_commit_index();
             }
@@ -536,7 +566,8 @@ impl Node {
         }
     }
 
-    /// One batch at a time: the next is returned when this one is applied.
+    /// Emits the next batch of committed entries to apply, unless the previous batch is still being
+    /// applied or a snapshot is being installed.
     fn apply(&mut self) {
         let RaftLog { last_applied, applying_index, commit_index, .. } = self.log;
         if applying_index > last_applied || applying_index == commit_index || self.is_installing() {

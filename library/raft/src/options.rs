@@ -1,72 +1,77 @@
-//! The settings, including the bounds of all queues.
+//! The settings of a node, including the limits of all its queues.
 
 /// Settings of a [`Node`](crate::Node). Durations are in microseconds, sizes in bytes.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Options {
-    /// The minimum time that a follower waits for a leader. Also how long a leader continues
-    /// without replies from a quorum, and how long a voter refuses other candidates after it heard
-    /// from a leader.
+    /// The minimum election timeout: how long a follower waits for a message from the leader. This
+    /// is also how long a leader continues without responses from a quorum, and how long a voter
+    /// refuses candidates after a message from the leader.
     pub election_timeout_us: u64,
-    /// The maximum additional wait. Each wait is randomized, so that split votes are rare (paper
-    /// §5.2). It must be much longer than an election takes; otherwise a second election begins
-    /// before the first has ended.
+    /// The maximum random time that is added to each election timeout, so that split votes are rare
+    /// (paper §5.2). It must be much longer than an election takes; otherwise a second election
+    /// begins before the first has ended.
     pub election_spread_us: u64,
-    /// If set, a server that has just started waits only between this and twice this for a leader,
-    /// so that a new or restarted cluster is available sooner. This does not disrupt a healthy
-    /// leader, because the server begins with a pre-vote (thesis §9.6).
+    /// An optional shorter election timeout for a server that has just started, so that a new or
+    /// restarted cluster is available sooner. The server waits between this time and twice this
+    /// time. This does not disrupt a healthy leader, because the server begins with a pre-vote
+    /// (thesis §9.6).
     pub first_election_timeout_us: Option<u64>,
-    /// How often a leader sends heartbeats. Much less than the election timeout.
+    /// The interval between a leader's heartbeats. It should be much less than the election
+    /// timeout, and must be at most half of it.
     pub heartbeat_interval_us: u64,
-    /// After its connection to the leader broke, a follower starts a pre-vote within this time.
+    /// The maximum random delay before a follower starts a pre-vote after its connection to the
+    /// leader broke.
     pub broken_connection_spread_us: u64,
-    /// A leader whose own disk has not finished a write for this long steps down.
+    /// The time after which a pending disk write counts as stalled. A leader with a stalled write
+    /// or log read steps down, and a server with a stalled write does not campaign.
     pub disk_stall_timeout_us: u64,
-    /// Reads share a round of heartbeats. When the latest round has been in flight for this long,
-    /// the next one begins without waiting for it. A lower value shortens reads over slow links,
-    /// and costs more messages.
+    /// The time for which new reads wait for the heartbeat round in flight, before they start an
+    /// overlapping round of their own. A lower value reduces read latency over slow links, and
+    /// costs more messages.
     pub read_overlap_us: u64,
-    /// The maximum size of the entries in one AppendEntries (one entry may be larger).
+    /// The maximum total size of the entries in one AppendEntries. A single entry may exceed it.
     pub max_append_bytes: usize,
-    /// How many appends may be in flight to one follower.
+    /// The maximum number of appends or snapshot chunks in flight to one follower.
     pub max_inflight_messages: usize,
-    /// The maximum number of bytes of appends in flight to one follower. The actual limit is
-    /// measured: what the link to it carries in two round trips.
+    /// The upper limit on the bytes in flight to one follower. The actual window is measured: about
+    /// what the link to the follower carries in two round trips, or in 100 ms if that is longer.
     pub max_inflight_bytes: usize,
-    /// How many bytes of uncommitted entries a leader may have before it refuses more.
+    /// The maximum total size of a leader's uncommitted entries. Proposals beyond it are rejected.
     pub max_uncommitted_bytes: usize,
     /// The maximum size of a command.
     pub max_command_bytes: usize,
-    /// How many bytes of entries are applied in one batch.
+    /// The maximum total size of the entries in one `Effect::Apply`. A single entry may exceed it.
     pub max_apply_bytes: usize,
-    /// How many bytes of applied entries stay in memory for followers that are a little behind. For
-    /// each that is further behind, up to about as much is read ahead from the disk. Entries that
-    /// no follower is known to need are limited to 1/32 of this.
+    /// The maximum size of the log's in-memory cache, which keeps applied entries for followers
+    /// that lag slightly. Entries that no follower is known to need are limited to 1/32 of this.
+    /// For each follower that lags further, up to about this many bytes are read ahead from disk.
     pub max_recent_bytes: usize,
-    /// A follower with more bytes of entries in memory takes no further ones while it has committed
-    /// entries to apply: backpressure from a slow state machine.
+    /// The size of the entries in memory above which a follower drops appends while it has
+    /// committed entries to apply. This provides backpressure from a slow state machine.
     pub max_backlog_bytes: usize,
-    /// How many bytes of out-of-order appends a follower keeps.
+    /// The maximum total size of the out-of-order appends that a follower buffers.
     pub max_out_of_order_bytes: usize,
-    /// The size of a snapshot's chunks.
+    /// The maximum size of a snapshot chunk.
     pub snapshot_chunk_bytes: usize,
-    /// How many reads may wait for confirmation.
+    /// The maximum number of reads that wait for confirmation.
     pub max_waiting_reads: usize,
     /// Whether the cluster was created by another Raft implementation, which leads the terms below
     /// [`Term::FENCE`](crate::Term::FENCE). It must be the same on all servers. See
     /// [`Node::allow_switch`](crate::Node::allow_switch).
     pub inherits_log: bool,
-    /// The lowest term to campaign in. A cluster that was restored from a backup uses it to
-    /// continue above the terms of the lost one. It may differ between servers. At most
-    /// [`Term::MAX_START`](crate::Term::MAX_START).
+    /// The lowest term in which this server campaigns. A cluster that was restored from a backup
+    /// sets it to continue above the terms of the lost cluster. It may differ between servers, and
+    /// must be at most [`Term::MAX_START`](crate::Term::MAX_START).
     pub min_term: crate::Term,
-    /// Terms up to this one are adopted at once even from an unknown leader: see
-    /// [`Node::believed_term`](crate::Node::believed_term). A server that joins a cluster with a
-    /// `min_term` needs it.
+    /// A term up to which this server adopts terms immediately, even from an unknown leader: see
+    /// [`Node::believed_term`](crate::Node::believed_term). Set it on a server that joins a cluster
+    /// which uses `min_term`.
     pub plausible_term: crate::Term,
 }
 
 impl Default for Options {
-    /// etcd's timeouts (1 s and 100 ms), and bounds for a server that shares its machine.
+    /// Returns etcd's default timing (an election timeout of 1 s, heartbeats every 100 ms), and
+    /// limits that suit a server on a shared machine.
     fn default() -> Options {
         Options {
             election_timeout_us: 1_000_000,
@@ -96,6 +101,10 @@ impl Default for Options {
 
 impl Options {
     /// Validates the options.
+    ///
+    /// # Errors
+    /// If the heartbeat interval is zero or more than half of the election timeout, or a limit that
+    /// must be positive is zero.
     pub fn check(&self) -> Result<(), OptionsError> {
         if self.heartbeat_interval_us == 0
             || self.heartbeat_interval_us * 2 > self.election_timeout_us
@@ -115,26 +124,27 @@ impl Options {
         if bounds.contains(&0) { Err(OptionsError::ZeroBound) } else { Ok(()) }
     }
 
-    /// How many bytes of applied entries stay in memory though no follower is known to lack them: a
-    /// server may become the leader of others that are a moment behind it.
+    /// The bytes of applied entries that stay in memory even if no follower is known to lack them.
+    /// This server may become the leader of followers that lag slightly behind it.
     pub(crate) fn spare_recent_bytes(&self) -> usize {
         self.max_recent_bytes / 32
     }
 
-    /// How long a follower may leave everything unacknowledged before it is probed for its
-    /// progress.
+    /// The time without any acknowledgement after which the leader probes a follower's progress, in
+    /// microseconds.
     pub(crate) fn retransmit_after_us(&self) -> u64 {
         (3 * self.heartbeat_interval_us).max(self.election_timeout_us / 2)
     }
 }
 
-/// Why the options are invalid.
+/// The reason why the options are invalid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum OptionsError {
-    /// Followers would campaign between two heartbeats.
+    /// The heartbeat interval is zero, or so long that followers could time out between two
+    /// heartbeats.
     #[error("the heartbeat interval must not be zero, nor more than half of the election timeout")]
     HeartbeatTooSlow,
-    /// A bound of zero would block forever.
+    /// A limit is zero, which would block progress forever.
     #[error("limits must not be zero")]
     ZeroBound,
 }

@@ -10,8 +10,9 @@ use std::collections::BTreeMap;
 
 use crate::{Configuration, NodeId, Quorum, Voters};
 
-/// The largest value that a quorum of every set of voters has reached: voters with a quorum of the
-/// votes have at least this value. Without voters it is the smallest value.
+/// Returns the largest value that a quorum has reached: the voters whose `value_of` is at least
+/// that value form a quorum, in both halves if the configuration is joint. Returns `T::default()`
+/// if there are no voters.
 pub fn quorum_value<T: Ord + Copy + Default>(
     configuration: &Configuration,
     quorum: Quorum,
@@ -24,6 +25,7 @@ pub fn quorum_value<T: Ord + Copy + Default>(
         .unwrap_or_default()
 }
 
+/// Returns the largest value that a quorum of one set of voters has reached.
 fn half_value<T: Ord + Copy + Default>(
     voters: &Voters,
     quorum: Quorum,
@@ -54,14 +56,14 @@ fn half_value<T: Ord + Copy + Default>(
 pub enum VoteResult {
     /// A quorum of every set of voters has granted its votes.
     Won,
-    /// Too many have refused: it can no longer be won.
+    /// So many voters have refused that the election can no longer be won.
     Lost,
-    /// Still undecided.
+    /// The result depends on voters that have not responded yet.
     Pending,
 }
 
-/// Counts votes. Servers that are not voters or have not responded do not count; each voter counts
-/// once, however often its reply arrived.
+/// Returns the state of an election, given whether each server that has responded granted its vote.
+/// Responses from non-voters are ignored.
 pub fn vote_result(configuration: &Configuration, votes: &BTreeMap<NodeId, bool>) -> VoteResult {
     let granted = quorum_value(configuration, Quorum::Election, |id| votes.get(&id) == Some(&true));
     let still_possible =

@@ -1,9 +1,10 @@
-//! The core's own randomness: a small generator that is a value, seeded in the constructor.
+//! The core's pseudorandom number generator: a plain value that is seeded in the constructor.
 //!
-//! SplitMix64 (Steele, Lea, Flood 2014). Only election timeouts and the first read id come from it,
-//! so its quality matters little; but it must be the same on every machine.
+//! The algorithm is SplitMix64 (Steele, Lea, Flood 2014). It provides only election timeouts and
+//! the first read id, so its quality matters little, but it must give the same sequence on every
+//! machine.
 
-/// A seeded generator.
+/// A SplitMix64 pseudorandom number generator.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Random(u64);
 
@@ -20,7 +21,7 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below `bound`; zero when `bound` is zero.
+    /// Returns a random number below `bound`, or zero if `bound` is zero.
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
         if bound == 0 { 0 } else { self.next_u64() % bound }
     }

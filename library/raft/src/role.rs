@@ -1,4 +1,4 @@
-//! The four roles, each with the data that only it has (paper figure 4, with the pre-candidate of
+//! The four roles and the state that is specific to each (paper figure 4, with the pre-candidate of
 //! thesis §9.6).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,7 +9,7 @@ use crate::replication::out_of_order::OutOfOrderAppends;
 use crate::replication::progress::{Progress, ProgressState};
 use crate::{Configuration, Index, NodeId, Options, Quorum, ReadId, Time};
 
-/// The current role of a server.
+/// The current role of a server, with the state of that role.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Role {
     Follower(Follower),
@@ -18,16 +18,16 @@ pub(crate) enum Role {
     Leader(Leader),
 }
 
-/// The roles without their data, for display.
+/// The role of a server, without the role's state.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum RoleKind {
-    /// Takes entries from a leader.
+    /// The server accepts entries from a leader, or waits for one to be elected.
     Follower,
-    /// Asks for pre-votes.
+    /// The server is requesting pre-votes, and has not raised its term yet.
     PreCandidate,
-    /// Asks for votes.
+    /// The server is requesting votes for its current term.
     Candidate,
-    /// Won its term.
+    /// The server has won the election for its current term.
     Leader,
 }
 
@@ -42,26 +42,27 @@ impl std::fmt::Display for RoleKind {
     }
 }
 
-/// A follower's data.
+/// The state that only a follower has.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Follower {
     /// The leader of this term, once a message from it has arrived.
     pub(crate) leader_id: Option<NodeId>,
-    /// When the last message from the leader arrived; none after the connection to it broke.
+    /// The arrival time of the last message from the leader. `None` if no leader is known, or the
+    /// connection to it has broken since.
     pub(crate) heard_at: Option<Time>,
     pub(crate) election_deadline: Time,
-    /// The highest commit index that the leader of this term has sent. It may come from an
-    /// out-of-order append; it is also valid for the entries that fill the gap.
+    /// The highest commit index in any append from the leader of this term. An index from an
+    /// out-of-order append also applies to the entries that later fill the gap.
     pub(crate) leader_commit: Index,
-    /// Appends that arrived before their predecessors.
+    /// Buffered appends that arrived before the entries that precede them.
     pub(crate) out_of_order: OutOfOrderAppends,
     /// Reads for which a read index has been requested from the leader.
     pub(crate) reads: BTreeSet<ReadId>,
 }
 
 impl Follower {
-    /// A follower without a leader, or one that has just received from `leader_id`. Its election
-    /// deadline is not set yet.
+    /// Creates the state of a follower that knows no leader, or has just received a message from
+    /// `leader_id`. The caller must then set the election deadline.
     pub(crate) fn new(now: Time, leader_id: Option<NodeId>) -> Follower {
         Follower {
             leader_id,
@@ -74,31 +75,31 @@ impl Follower {
     }
 }
 
-/// A candidate's or pre-candidate's data.
+/// The state of a candidate's election or a pre-candidate's pre-vote.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Campaign {
-    /// The replies so far, one for each server.
+    /// The responses so far: for each server, whether it granted its vote.
     pub(crate) votes: BTreeMap<NodeId, bool>,
     pub(crate) began: Time,
-    /// How long to wait for the replies.
+    /// The time to wait for the responses, in microseconds.
     pub(crate) timeout_us: u64,
     pub(crate) deadline: Time,
-    /// How many candidacies in a row have failed.
+    /// The number of consecutive failed candidacies, for the backoff.
     pub(crate) failed: u32,
 }
 
-/// A leader's data.
+/// The state that only a leader has.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Leader {
-    /// The state of every other member.
+    /// The replication state of every other member.
     pub(crate) progress: BTreeMap<NodeId, Progress>,
     pub(crate) heartbeat_deadline: Time,
-    /// A quorum has responded recently enough to lead until then at least: every reply postpones
-    /// the deadline. A change of the voters resets it.
+    /// A cached lower bound of the time at which the leader loses its quorum: responses can only
+    /// postpone that time. A new configuration resets the cache.
     pub(crate) quorum_until: Time,
     /// The index of the no-op entry that began the term: reads wait until it is committed.
     pub(crate) first_index_of_term: Index,
-    /// The configuration whose change this leader has finished, by the index of its entry.
+    /// The index of the configuration entry that `finish_change` last processed.
     pub(crate) finished_change: Option<Index>,
     pub(crate) uncommitted_bytes: usize,
     pub(crate) reads: LeaderReads,
@@ -106,8 +107,8 @@ pub(crate) struct Leader {
 }
 
 impl Leader {
-    /// The value that a commit quorum has reached: `own` is this server's, `of` returns that of a
-    /// follower.
+    /// Returns the largest value that a commit quorum has reached. `own` is the value of the leader
+    /// `id`, and `of` returns the value of a follower.
     pub(crate) fn reached_by_quorum<T: Ord + Copy + Default>(
         &self,
         configuration: &Configuration,
@@ -120,9 +121,11 @@ impl Leader {
         })
     }
 
-    /// The voter that can take over soonest, if there is another one. A follower that has been
-    /// silent for two heartbeats may be dead, and a broken connection turns a stream into a probe.
-    /// Among the others, the one with the longest log is chosen.
+    /// Returns the other voter that can take over leadership soonest, if there is one.
+    ///
+    /// It prefers voters that have responded within two heartbeat intervals, since a silent one may
+    /// be dead. Next it prefers the `Replicate` state, which a broken connection ends, and then the
+    /// highest match index.
     pub(crate) fn best_successor(
         &self,
         configuration: &Configuration,
@@ -153,6 +156,6 @@ impl Leader {
 pub(crate) struct Transfer {
     pub(crate) target: NodeId,
     pub(crate) deadline: Time,
-    /// TimeoutNow has been sent.
+    /// Whether TimeoutNow has been sent to the target.
     pub(crate) sent: bool,
 }

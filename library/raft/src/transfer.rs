@@ -4,27 +4,32 @@ use crate::replication::leading::Leading;
 use crate::role::{Role, Transfer};
 use crate::{Event, Message, Node, NodeId, Time};
 
-/// Why leadership is not transferred.
+/// The reason why a leadership transfer was rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum TransferError {
     /// This server is not the leader.
     #[error("not the leader")]
     NotLeader {
-        /// The leader, as far as it is known.
+        /// The current leader, if known.
         leader_id: Option<NodeId>,
     },
-    /// The target has no vote, so it could not win.
+    /// The target is not a voter, so it could not win an election.
     #[error("{target} is not a voter")]
     NotAVoter {
-        /// The target.
+        /// The server that was to become leader.
         target: NodeId,
     },
 }
 
 impl Node {
-    /// Transfers leadership to `target`: no more proposals are accepted, the target is brought up
-    /// to date, then told to campaign at once. A transfer that takes longer than an election
-    /// timeout is aborted.
+    /// Starts a leadership transfer to `target` (thesis §3.10).
+    ///
+    /// The leader stops accepting proposals, brings the target up to date, and sends it TimeoutNow.
+    /// A transfer that takes longer than an election timeout is aborted. A transfer to the leader
+    /// itself does nothing.
+    ///
+    /// # Errors
+    /// If this server is not the leader, or `target` is not a voter.
     pub fn transfer_leadership(&mut self, now: Time, target: NodeId) -> Result<(), TransferError> {
         self.observe(now);
         let leader_id = self.leader_id();
@@ -34,7 +39,8 @@ impl Node {
         }
     }
 
-    /// The leader of our term asks us to take over.
+    /// Handles TimeoutNow from the leader: starts an election immediately, without a pre-vote, if
+    /// this server may campaign.
     pub(crate) fn on_timeout_now(&mut self) {
         let is_follower = matches!(self.role, Role::Follower(_));
         if is_follower && self.may_campaign() && !self.is_disk_stalled() {
@@ -56,7 +62,8 @@ impl Leading<'_> {
         Ok(())
     }
 
-    /// Tells the target to campaign once its log is as long as ours. Earlier it could not win.
+    /// Sends TimeoutNow to the target of a leadership transfer once it has the leader's whole log.
+    /// Before that, it might lose the election.
     pub(crate) fn advance_transfer(&mut self) {
         let Some(transfer) = &mut self.leader.transfer else { return };
         let target = transfer.target;
@@ -67,6 +74,8 @@ impl Leading<'_> {
         }
     }
 
+    /// Aborts a leadership transfer whose deadline has passed.
+    ///
     /// Thesis §3.10: "If leadership transfer does not complete after about an election timeout, the
     /// prior leader aborts the transfer and resumes accepting client requests."
     pub(crate) fn abort_late_transfer(&mut self) {
@@ -77,9 +86,11 @@ impl Leading<'_> {
         }
     }
 
-    /// A leader steps down although its followers are healthy. The follower with the longest log
-    /// campaigns at once, so that the others need not wait for an election timeout. If that
-    /// follower lacks entries, it is not elected, and the timeout applies as usual.
+    /// Sends TimeoutNow to the voter with the highest match index, before a leader with a stalled
+    /// disk steps down.
+    ///
+    /// The cluster then need not wait for an election timeout. If that voter lacks entries and is
+    /// not elected, the timeout applies as usual.
     pub(crate) fn name_successor(&mut self) {
         let configuration = self.log.configuration();
         let voters = self.leader.progress.iter().filter(|&(&id, _)| configuration.is_voter(id));

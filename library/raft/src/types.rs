@@ -1,36 +1,37 @@
-//! The terms of the paper as types: times, terms, indexes, servers, and the ids of entries.
+//! The basic types of Raft: times, terms, indexes, server ids and entry ids.
 //!
-//! There is no logic here. Newtypes prevent using a term as an index, and `Option` is used where
-//! the paper uses zero for "none", except for [`EntryId::ZERO`], the position before the first
-//! entry (the paper's `prevLogIndex = 0`).
+//! Newtypes prevent mistakes such as using a term as an index. `Option` is used where the paper
+//! uses zero for "none", except for [`EntryId::ZERO`], the position before the first entry (the
+//! paper's `prevLogIndex = 0`).
 
 use std::fmt;
 use std::num::NonZeroU64;
 use std::ops::Add;
 use std::time::Duration;
 
-/// A point on the caller's clock, in microseconds. Any monotonic scale will do: only differences
-/// matter.
+/// A point on the caller's monotonic clock, in microseconds. The origin is arbitrary: only
+/// differences matter.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct Time(pub u64);
 
 impl Time {
-    /// A deadline that never comes.
+    /// A deadline that never expires.
     pub const NEVER: Time = Time(u64::MAX);
 
-    /// The point `duration_us` later.
+    /// Returns the time `duration_us` microseconds later, saturating on overflow.
     #[must_use]
     pub fn after(self, duration_us: u64) -> Time {
         Time(self.0.saturating_add(duration_us))
     }
 
-    /// Microseconds since `earlier`, zero if that lies in the future.
+    /// Returns the microseconds since `earlier`, or zero if `earlier` is later than `self`.
     pub fn since_us(self, earlier: Time) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
 }
 
-/// A point on the cluster's clock, in microseconds since the cluster was created.
+/// A point on the cluster clock, in microseconds. The clock starts when the cluster is created, and
+/// runs only while there is a leader.
 ///
 /// ```
 /// # use {std::time::Duration, tenure_raft::ClusterTime};
@@ -43,28 +44,29 @@ impl Time {
 pub struct ClusterTime(pub u64);
 
 impl ClusterTime {
-    /// The largest valid time (more than a hundred thousand years). Messages with later times are
-    /// ignored, so that a later time always exists.
+    /// The largest valid time (more than a hundred thousand years). Later times in messages are
+    /// ignored or rejected, so that the clock cannot overflow.
     pub const LIMIT: ClusterTime = ClusterTime(1 << 62);
 
-    /// The point `duration_us` later.
+    /// Returns the time `duration_us` microseconds later, saturating on overflow.
     #[must_use]
     pub fn after(self, duration_us: u64) -> ClusterTime {
         ClusterTime(self.0.saturating_add(duration_us))
     }
 
-    /// Microseconds since `earlier`, zero if that lies in the future.
+    /// Returns the microseconds since `earlier`, or zero if `earlier` is later than `self`.
     pub fn since_us(self, earlier: ClusterTime) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
 
-    /// The time since `earlier`, zero if that lies in the future.
+    /// Returns the duration since `earlier`, or zero if `earlier` is later than `self`.
     pub fn duration_since(self, earlier: ClusterTime) -> Duration {
         Duration::from_micros(self.since_us(earlier))
     }
 }
 
-/// The sum is in whole microseconds. It saturates, since a duration may come from a client.
+/// Adds the duration, truncated to whole microseconds. The sum saturates, since a duration may come
+/// from a client.
 impl Add<Duration> for ClusterTime {
     type Output = ClusterTime;
 
@@ -90,15 +92,15 @@ impl Term {
     /// exists.
     pub const LIMIT: Term = Term(1 << 62);
 
-    /// The highest term in which a cluster may [begin](crate::Options::min_term).
+    /// The highest allowed value of [`Options::min_term`](crate::Options::min_term).
     pub const MAX_START: Term = Term(1 << 47);
 
-    /// In an [inherited log](crate::Options::inherits_log), the predecessor leads the terms below
-    /// this one. A power of ten, so that its last term is still recognizable in the digits of later
-    /// terms.
+    /// The boundary of terms in an [inherited log](crate::Options::inherits_log): the previous Raft
+    /// implementation leads the terms below it, and this crate those above. It is a power of ten,
+    /// so that the predecessor's last term is still recognizable in the digits of later terms.
     pub const FENCE: Term = Term(1_000_000_000);
 
-    /// The term after this one.
+    /// Returns the following term.
     #[must_use]
     pub fn next(self) -> Term {
         Term(self.0 + 1)
@@ -121,13 +123,13 @@ impl Index {
     /// always exists.
     pub const LIMIT: Index = Index(1 << 62);
 
-    /// The position after this one.
+    /// Returns the following index.
     #[must_use]
     pub fn next(self) -> Index {
         Index(self.0 + 1)
     }
 
-    /// The position before this one; zero if there is none.
+    /// Returns the preceding index, saturating at zero.
     #[must_use]
     pub fn previous(self) -> Index {
         Index(self.0.saturating_sub(1))
@@ -140,24 +142,24 @@ impl fmt::Display for Index {
     }
 }
 
-/// The identity of a server. Never zero, so that `Option<NodeId>` costs nothing.
+/// The id of a server. It is never zero, so that `Option<NodeId>` needs no extra space.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct NodeId(pub NonZeroU64);
 
 impl NodeId {
-    /// A node id, or none for zero.
+    /// Creates a node id. Returns `None` if `id` is zero.
     pub fn new(id: u64) -> Option<NodeId> {
         NonZeroU64::new(id).map(NodeId)
     }
 
-    /// The plain number.
+    /// Returns the id as a plain integer.
     pub fn as_u64(self) -> u64 {
         self.0.get()
     }
 }
 
-/// In hexadecimal, as etcd and its tools show members.
+/// Formats as `n` and the id in hexadecimal, the base in which etcd and its tools show member ids.
 impl fmt::Display for NodeId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "n{:x}", self.0)
@@ -172,7 +174,7 @@ impl fmt::Display for NodeId {
 pub struct EntryId {
     /// The term of the leader that created the entry.
     pub term: Term,
-    /// Its position.
+    /// The entry's position in the log.
     pub index: Index,
 }
 
@@ -180,7 +182,7 @@ impl EntryId {
     /// The position before the first entry of every log.
     pub const ZERO: EntryId = EntryId { term: Term(0), index: Index(0) };
 
-    /// The entry at `index` made in `term`.
+    /// Creates the id of the entry at `index` from `term`.
     pub fn new(index: Index, term: Term) -> EntryId {
         EntryId { term, index }
     }
@@ -192,13 +194,13 @@ impl fmt::Display for EntryId {
     }
 }
 
-/// What must survive a crash besides the log (paper figure 2, persistent state).
+/// The state that must survive a crash, apart from the log (paper figure 2, persistent state).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct HardState {
     /// The latest term this server has seen.
     pub current_term: Term,
-    /// The server that it voted for in that term.
+    /// The candidate for which this server voted in `current_term`, if any.
     pub voted_for: Option<NodeId>,
 }
 

@@ -1,8 +1,8 @@
-//! The unfinished writes, and what each of them proves once it is done.
+//! Tracking of the writes in flight, and of the log prefix that each one makes durable.
 //!
-//! A completed write means "everything up to this index is durable". That was true for the log at
-//! the time of the request. If the log was truncated since, the same indexes may have other entries
-//! whose writes are still in progress (the append ABA race):
+//! A completed write means "everything up to this index is durable", but only for the log as it was
+//! when the write was requested. If the log has been truncated since, the same indexes may hold
+//! other entries whose writes are still in flight (the append ABA race; 5@2 is index 5 of term 2):
 //!
 //! 1. B appends 5@2 (write a).
 //! 2. Leader C replaces it by 5@3 (write b).
@@ -11,8 +11,8 @@
 //!    now acknowledged 5 to D and lost power after b, the entry would be lost although it was
 //!    counted.
 //!
-//! So a truncation limits what every earlier write proves. The transcript
-//! `an_old_write_cannot_vouch_for_a_rewritten_index` shows it.
+//! A truncation therefore lowers the index that every earlier write vouches for. See the transcript
+//! `an_old_write_cannot_vouch_for_a_rewritten_index`.
 
 use std::collections::VecDeque;
 
@@ -22,19 +22,19 @@ use crate::{EntryId, HardState, Index, Time, WriteToken};
 struct PendingWrite {
     token: WriteToken,
     hard_state: HardState,
-    /// The last index that is durable once this write is.
+    /// The highest log index that is durable once this write completes. A truncation lowers it.
     claim: Index,
     since: Time,
 }
 
-/// What a completed write made durable.
+/// The hard state and the log prefix that a completed write made durable.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Durable {
     pub(crate) hard_state: HardState,
     pub(crate) last_index: Index,
 }
 
-/// The unfinished writes, in the order of the requests.
+/// The writes in flight, in the order in which they were requested.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub(crate) struct Writes {
     attempts: u64,
@@ -42,7 +42,7 @@ pub(crate) struct Writes {
 }
 
 impl Writes {
-    /// Registers a new write of the hard state and of the log up to `last`.
+    /// Registers a new write of the hard state and of the log up to `last`, and returns its token.
     pub(crate) fn begin(&mut self, now: Time, hard_state: HardState, last: EntryId) -> WriteToken {
         self.attempts += 1;
         let token = WriteToken { attempt: self.attempts, last };
@@ -50,7 +50,8 @@ impl Writes {
         token
     }
 
-    /// The write `token` and all before it are durable. None if it was reported already.
+    /// Completes the write `token` and all earlier writes, and returns the state that is now
+    /// durable. Returns `None` if that write was already reported.
     pub(crate) fn complete(&mut self, token: WriteToken) -> Option<Durable> {
         assert!(token.attempt <= self.attempts, "only writes that were asked for complete");
         let mut durable = None;
@@ -60,14 +61,15 @@ impl Writes {
         durable
     }
 
-    /// The log was truncated: unfinished writes no longer prove anything above `last_index`.
+    /// Records a truncation of the log after `last_index`. The writes in flight no longer vouch for
+    /// any higher index.
     pub(crate) fn cut_back(&mut self, last_index: Index) {
         for write in &mut self.pending {
             write.claim = write.claim.min(last_index);
         }
     }
 
-    /// When the oldest unfinished write began.
+    /// The time at which the oldest write in flight was requested.
     pub(crate) fn oldest_since(&self) -> Option<Time> {
         self.pending.front().map(|write| write.since)
     }

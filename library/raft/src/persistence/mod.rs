@@ -1,4 +1,4 @@
-//! What must be durable before what (paper figure 2): writes, and the messages that wait for them.
+//! Durability (paper figure 2): disk writes, and the messages that must wait for them.
 
 pub(crate) mod inflight_writes;
 pub(crate) mod outbox;

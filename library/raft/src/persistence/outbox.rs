@@ -1,9 +1,9 @@
 //! The output of a server: its effects, and the messages that wait for its disk.
 //!
-//! Every message contains the term of its sender. That is a promise: this server will never again
+//! Every message contains the sender's term, and thereby promises that the sender will never again
 //! act in an older term, nor vote twice in this one. So no message is sent before the term and the
-//! vote are durable, and no acknowledgement before the acknowledged entries are (paper figure 2:
-//! "updated on stable storage before responding to RPCs").
+//! vote are durable, and no acknowledgement before the acknowledged entries are durable (paper
+//! figure 2: "updated on stable storage before responding to RPCs").
 
 use std::collections::VecDeque;
 
@@ -13,29 +13,30 @@ use crate::{
     SnapshotReply, Term, Time, Write, WriteToken,
 };
 
-/// How many messages may wait for the disk.
+/// The maximum number of messages that the outbox holds back until a write completes.
 pub(crate) const MAX_AFTER_DISK: usize = 1_024;
 
-/// The term and the vote of a server, and all its effects.
+/// The queue of a server's effects. It also owns the term and the vote, so that it can hold
+/// messages back until those are durable.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Outbox {
     id: NodeId,
     /// The current term and vote.
     hard_state: HardState,
-    /// Those that were last passed to the caller to be written.
+    /// The term and vote that were last passed to the caller for writing.
     submitted_hard_state: HardState,
-    /// Those that are known to be durable.
+    /// The term and vote that are known to be durable.
     durable_hard_state: HardState,
     writes: Writes,
-    /// Messages that must not be sent before the current writes are durable. While the disk is
-    /// stalled they would accumulate without bound, so messages beyond [`MAX_AFTER_DISK`] are
-    /// dropped, which is allowed for any message.
+    /// Messages that must not be sent before the current writes are durable. With a stalled disk
+    /// they would accumulate without bound, so messages beyond [`MAX_AFTER_DISK`] are dropped. Raft
+    /// tolerates the loss of any message.
     after_disk: Vec<Envelope>,
     effects: VecDeque<Effect>,
 }
 
 impl Outbox {
-    /// The outbox of a server that has found `hard_state` on its disk.
+    /// Creates an empty outbox. `hard_state` is the term and vote restored from disk.
     pub(crate) fn new(id: NodeId, hard_state: HardState) -> Outbox {
         Outbox {
             id,
@@ -67,17 +68,18 @@ impl Outbox {
         self.durable_hard_state == self.hard_state
     }
 
-    /// Begins a new term, with a vote if this server campaigns in it.
+    /// Enters a higher term. `voted_for` is this server's own id if it campaigns in that term.
     pub(crate) fn begin_term(&mut self, term: Term, voted_for: Option<NodeId>) {
         assert!(term > self.current_term(), "terms only grow (paper §5.1)");
         self.hard_state = HardState { current_term: term, voted_for };
-        // These messages belong to a term that is over, and may acknowledge entries that the next
-        // leader is about to replace. `Write::merge` has the same rule for messages that were
-        // passed to the caller already.
+        // These messages belong to an older term, and may acknowledge entries that the next leader
+        // is about to replace. `Write::merge` applies the same rule to messages that were already
+        // passed to the caller.
         self.after_disk.clear();
     }
 
-    /// Grants the vote of this term (paper §5.2: at most one).
+    /// Records the vote for the current term. Panics if this server has already voted in it (paper
+    /// §5.2).
     pub(crate) fn vote_for(&mut self, candidate: NodeId) {
         assert!(self.hard_state.voted_for.is_none(), "one vote a term (paper §5.2)");
         self.hard_state.voted_for = Some(candidate);
@@ -102,7 +104,8 @@ impl Outbox {
         self.effects.is_empty()
     }
 
-    /// Sends a message as soon as everything that it promises is durable.
+    /// Sends a message, or holds it back until the term, the vote and any entries that it
+    /// acknowledges are durable.
     pub(crate) fn send(&mut self, log: &RaftLog, to: NodeId, message: Message) {
         let envelope = Envelope { from: self.id, to, term: self.current_term(), message };
         if self.may_leave(log, &envelope.message) {
@@ -112,8 +115,8 @@ impl Outbox {
         }
     }
 
-    /// Sends the messages that waited for a write that is now done. Most messages are part of the
-    /// write itself; these were added while it was in progress.
+    /// Sends the held-back messages whose state has become durable. Most such messages are attached
+    /// to a `Write`; these were queued while the write was already in flight.
     pub(crate) fn send_what_waited(&mut self, log: &RaftLog) {
         if self.after_disk.is_empty() {
             return;
@@ -127,6 +130,7 @@ impl Outbox {
         }
     }
 
+    /// Whether the term, the vote and any entries that `message` acknowledges are durable.
     fn may_leave(&self, log: &RaftLog, message: &Message) -> bool {
         let is_log_durable = match message {
             Message::AppendEntriesReply(AppendReply::Accepted { match_index })
@@ -145,7 +149,8 @@ impl Outbox {
 
     // ---- The disk -------------------------------------------------------------------------------
 
-    /// Requests a write, if there is anything to write.
+    /// Emits `Effect::Persist` if the hard state has changed or the log has unwritten entries. The
+    /// held-back messages are attached to the write.
     #[inline]
     pub(crate) fn persist(&mut self, now: Time, log: &mut RaftLog) {
         let hard_state = (self.submitted_hard_state != self.hard_state).then_some(self.hard_state);
@@ -159,20 +164,21 @@ impl Outbox {
         self.push(Effect::Persist(Write { hard_state, entries, token, then_send }));
     }
 
-    /// The write `token`, and every write before it, is durable. Returns the last index that is
-    /// durable because of it; none if it was reported already.
+    /// Records that the write `token` and all earlier writes are durable. Returns the highest log
+    /// index that they make durable, or `None` if that write was already reported.
     pub(crate) fn on_persisted(&mut self, token: WriteToken) -> Option<Index> {
         let durable = self.writes.complete(token)?;
         self.durable_hard_state = durable.hard_state;
         Some(durable.last_index)
     }
 
-    /// The log was truncated to `last_index`: unfinished writes no longer prove anything above it.
+    /// Records a truncation of the log after `last_index`. The writes in flight no longer vouch for
+    /// any higher index.
     pub(crate) fn cut_back(&mut self, last_index: Index) {
         self.writes.cut_back(last_index);
     }
 
-    /// When the oldest unfinished write began.
+    /// The time at which the oldest write in flight was requested.
     pub(crate) fn oldest_write_since(&self) -> Option<Time> {
         self.writes.oldest_since()
     }

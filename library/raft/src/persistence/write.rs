@@ -1,14 +1,15 @@
-//! What the caller must write, and how it may merge two writes into one.
+//! The disk writes that the caller must perform, and the merging of two writes into one.
 
 use std::fmt;
 
 use crate::{Entry, EntryId, Envelope, HardState};
 
-/// Identifies one write, so that its completion does not count for a later write at the same
-/// indexes. Tokens increase; writes complete in the order of the requests.
+/// The identifier of one write, which keeps its completion from being mistaken for that of a later
+/// write to the same indexes. Tokens increase, and writes complete in the order in which they were
+/// requested.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct WriteToken {
-    /// Counts the attempts of this node since it started.
+    /// The sequence number of the write, counted from 1 since the node started.
     pub attempt: u64,
     /// The last entry of the log when the write was requested.
     pub last: EntryId,
@@ -22,28 +23,28 @@ impl fmt::Display for WriteToken {
 
 /// A write to the disk, and the messages that wait for it.
 ///
-/// Writes are executed in the order of the requests. If the disk is slower than the node, the
-/// caller may [merge](Write::merge) waiting writes: one sync then serves them all.
+/// Writes must be executed in the order in which they were requested. If the disk is slower than
+/// the node, the caller may [merge](Write::merge) queued writes, so that one fsync covers them all.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[must_use]
 pub struct Write {
     /// The term and the vote, if they changed.
     pub hard_state: Option<HardState>,
-    /// Entries that follow each other. The first replaces the entry at its index, if the log has
-    /// one, and all entries after that.
+    /// Consecutive entries to append. If the log already has an entry at the first one's index, the
+    /// log must first be truncated from that index on.
     pub entries: Vec<Entry>,
-    /// What to report to [`Node::on_persisted`](crate::Node::on_persisted) once all of this is
+    /// The token to pass to [`Node::on_persisted`](crate::Node::on_persisted) once the write is
     /// durable.
     pub token: WriteToken,
-    /// Messages to send once all of this is durable, and not earlier: they acknowledge this write
-    /// or an earlier one (paper figure 2: "updated on stable storage before responding to RPCs").
+    /// Messages to send once the write is durable, and not earlier: they depend on this write or an
+    /// earlier one (paper figure 2: "updated on stable storage before responding to RPCs").
     pub then_send: Vec<Envelope>,
 }
 
 impl Write {
-    /// Merges this write with `next`, which must be the next request after it. The result on the
-    /// disk is the same as that of the two writes in order. Only the merged write's own token is
-    /// reported.
+    /// Merges this write with `next`, which must be the write that was requested directly after it.
+    /// The result on disk is the same as that of both writes in order. Report only the token of the
+    /// merged write.
     ///
     /// If `next` begins a new term, the messages of earlier terms are dropped. They may acknowledge
     /// entries that `next` replaces. After the merge those entries never reach the disk, and a
@@ -82,7 +83,8 @@ impl fmt::Display for Write {
     }
 }
 
-/// ` [2@1=a 3@1]`; nothing if there are no entries.
+/// Formats entries as ` [2@1=a 3@1]`, with the leading space. Writes nothing if there are no
+/// entries.
 pub(crate) fn write_entries(f: &mut fmt::Formatter<'_>, entries: &[Entry]) -> fmt::Result {
     for (position, entry) in entries.iter().enumerate() {
         let separator = if position == 0 { " [" } else { " " };

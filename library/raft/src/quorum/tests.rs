@@ -1,4 +1,5 @@
-//! The calculations against a simple model that uses only sets: all subsets are tried.
+//! Tests of the quorum calculations against a set-based reference model, for all subsets of a few
+//! servers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,13 +12,14 @@ fn n(id: u64) -> NodeId {
     NodeId::new(id).expect("not zero")
 }
 
-/// All sets of the servers 1 to `count`.
+/// Iterates over all subsets of the servers 1 to `count`.
 fn subsets(count: u64) -> impl Iterator<Item = BTreeSet<NodeId>> {
     (0..1_u64 << count)
         .map(move |bits| (1..=count).filter(|id| bits >> (id - 1) & 1 == 1).map(n).collect())
 }
 
-/// The model: more than half of the votes of each set of voters, counted directly.
+/// Whether `set` has more than half of the votes of each set of voters. This is the reference model
+/// of a quorum.
 fn is_quorum(configuration: &Configuration, set: &BTreeSet<NodeId>) -> bool {
     configuration.halves().all(|half| {
         let all: u64 = half.iter().map(|(_, votes)| u64::from(votes)).sum();
@@ -27,7 +29,8 @@ fn is_quorum(configuration: &Configuration, set: &BTreeSet<NodeId>) -> bool {
     })
 }
 
-/// The model: the largest value for which the servers with at least that value are a quorum.
+/// Returns the largest value for which the servers with at least that value form a quorum. This is
+/// the reference model of `quorum_value`.
 fn slow_quorum_value(configuration: &Configuration, values: &BTreeMap<NodeId, u64>) -> u64 {
     let reached = |bar: u64| {
         let set = values.iter().filter(|&(_, &value)| value >= bar).map(|(&id, _)| id).collect();
@@ -43,7 +46,8 @@ fn voters(count: u64) -> Vec<Voters> {
     plain.chain(weighted).collect()
 }
 
-/// Every plain and every joint configuration of up to four servers, and some with weights.
+/// Returns every non-joint and every joint configuration of up to four servers, and some with
+/// weighted votes.
 fn configurations() -> Vec<Configuration> {
     let halves = voters(4);
     let plain = halves
@@ -99,7 +103,8 @@ fn wins(configuration: &Configuration, set: &BTreeSet<NodeId>) -> bool {
     vote_result(configuration, &votes) == VoteResult::Won
 }
 
-/// Every combination of granted, refused and silent for every small configuration.
+/// `vote_result` matches the model for every combination of granted, refused and missing votes in
+/// every small configuration.
 #[test]
 fn vote_result_matches_the_reference() {
     for configuration in configurations() {
@@ -129,8 +134,9 @@ fn vote_result_matches_the_reference() {
     }
 }
 
-/// The entries up to the commit index are on a set of servers that could win an election: so the
-/// winner of any later election has the vote of one of them (paper §5.4.3).
+/// `quorum_value` matches the model for every small configuration. The entries up to the commit
+/// index are therefore on a majority, and the winner of any later election has the vote of one of
+/// those servers (paper §5.4.3).
 #[test]
 fn quorum_value_matches_the_reference() {
     for configuration in configurations() {
@@ -150,7 +156,7 @@ fn quorum_value_matches_the_reference() {
     }
 }
 
-/// Without voters nothing is decided, and no election is won.
+/// Without voters, nothing is committed and no election is won.
 #[test]
 fn without_voters_nothing_is_decided() {
     let nobody = Configuration::default();
@@ -165,7 +171,7 @@ fn without_voters_nothing_is_decided() {
 }
 
 proptest! {
-    /// Larger configurations, any weights, any values.
+    /// `quorum_value` matches the model for larger configurations with random weights and values.
     #[test]
     fn quorum_value_matches_the_reference_for_any_weights(
         new in proptest::collection::btree_map(1_u64..10, 0_u32..=u32::MAX, 0..8),

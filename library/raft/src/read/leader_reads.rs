@@ -1,14 +1,15 @@
-//! The reads that a leader has yet to confirm: those of the rounds in flight, and those that wait
-//! for the next one.
+//! The reads that a leader has yet to confirm: the reads of the heartbeat rounds in flight, and the
+//! reads that wait for the next round.
 
 use std::collections::VecDeque;
 
 use crate::{Index, NodeId, ReadId, Round, Time};
 
-/// Bounds the heartbeats that reads cause while the followers do not respond.
+/// The maximum number of heartbeat rounds in flight for reads. It limits the heartbeats that reads
+/// cause while followers do not respond.
 const MAX_ROUNDS_IN_FLIGHT: usize = 8;
 
-/// The server that requested a read index.
+/// A pending read, and the server that requested it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Reader {
     /// The requesting follower, or none for this server.
@@ -16,36 +17,36 @@ pub(crate) struct Reader {
     pub(crate) read: ReadId,
 }
 
-/// Reads that share a round.
+/// The reads that one heartbeat round confirms.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Batch {
     pub(crate) round: Round,
-    /// The commit index when the round began.
+    /// The read index of these reads: the commit index when the round began.
     pub(crate) index: Index,
     pub(crate) readers: Vec<Reader>,
-    /// When the next round may begin without waiting for this one.
+    /// The time from which the next round may begin even if this one is still in flight.
     overlap_at: Time,
 }
 
-/// A leader's reads.
+/// A leader's unconfirmed reads, batched by heartbeat round.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub(crate) struct LeaderReads {
-    /// The latest round begun. Never goes back within a term, so that a response to an old round
-    /// cannot confirm a new batch.
+    /// The most recently started round. It never decreases within a term, so that a response to an
+    /// old round cannot confirm a new batch.
     round: Round,
-    /// The rounds in flight, the oldest first.
+    /// The batches whose rounds are in flight, oldest first.
     confirming: VecDeque<Batch>,
     /// Reads that arrived after the latest round began.
     waiting: Vec<Reader>,
 }
 
 impl LeaderReads {
-    /// The round that heartbeats carry.
+    /// The most recently started round, which heartbeats carry.
     pub(crate) fn round(&self) -> Round {
         self.round
     }
 
-    /// How many reads wait.
+    /// The number of unconfirmed reads, including those whose round is in flight.
     pub(crate) fn len(&self) -> usize {
         self.waiting.len() + self.confirming.iter().map(|batch| batch.readers.len()).sum::<usize>()
     }
@@ -55,14 +56,16 @@ impl LeaderReads {
         self.waiting.push(reader);
     }
 
-    /// When the reads that wait get a round, though earlier ones are still in flight.
+    /// The time at which a round begins for the waiting reads although earlier rounds are still in
+    /// flight. `Time::NEVER` if no read waits, or if no round or the maximum number of rounds is in
+    /// flight.
     pub(crate) fn overlap_deadline(&self) -> Time {
         let may_overlap = !self.waiting.is_empty() && self.confirming.len() < MAX_ROUNDS_IN_FLIGHT;
         self.confirming.back().filter(|_| may_overlap).map_or(Time::NEVER, |batch| batch.overlap_at)
     }
 
-    /// Begins a round for the reads that wait, if one is due. `index` is the current commit index.
-    /// Returns whether it began one.
+    /// Begins a round for the waiting reads if one is due, and returns whether it did. `index` is
+    /// the current commit index.
     pub(crate) fn begin_round(&mut self, now: Time, index: Index, overlap_us: u64) -> bool {
         if self.waiting.is_empty() || !self.confirming.is_empty() && now < self.overlap_deadline() {
             return false;
@@ -83,12 +86,13 @@ impl LeaderReads {
         self.confirming.front().map(|batch| batch.round)
     }
 
-    /// The reads of that round, which a quorum has acknowledged.
+    /// Removes and returns the batch of the oldest round in flight. Call this once a quorum has
+    /// acknowledged that round.
     pub(crate) fn take_confirmed(&mut self) -> Option<Batch> {
         self.confirming.pop_front()
     }
 
-    /// All reads, because none of them can be confirmed any more.
+    /// Removes and returns all reads, for a leader that steps down and can no longer confirm them.
     pub(crate) fn take_all(&mut self) -> impl Iterator<Item = Reader> + use<> {
         let LeaderReads { confirming, waiting, .. } = std::mem::take(self);
         confirming.into_iter().flat_map(|batch| batch.readers).chain(waiting)

@@ -1,11 +1,11 @@
 //! Linearizable reads without a log entry (thesis §6.4).
 //!
-//! A read is up to date if it sees everything that was committed when it was requested. The
+//! A read is linearizable if it sees everything that was committed when it was requested. The
 //! leader's commit index is current once the leader has committed an entry of its own term. To be
-//! sure that it still leads, it needs replies from a quorum *after* the read was requested. So a
-//! read waits for a round of heartbeats that began after it; reads that arrive while a round is in
-//! progress share the next one. Rounds that take long overlap, so that a read does not wait for two
-//! round trips.
+//! sure that it still leads, it needs responses from a quorum *after* the read was requested. So a
+//! read waits for a round of heartbeats that began after it, and reads that arrive while a round is
+//! in flight share the next round. Slow rounds overlap, so that a read does not wait for two round
+//! trips.
 
 use crate::persistence::outbox::Outbox;
 use crate::read::leader_reads::{Batch, Reader};
@@ -13,24 +13,29 @@ use crate::replication::leading::Leading;
 use crate::role::{Follower, Role};
 use crate::{Effect, Index, Message, Node, NodeId, RaftLog, ReadId, Time};
 
-/// Why a read was not accepted.
+/// The reason why a read was rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ReadError {
-    /// No leader is known.
+    /// This server does not know a leader.
     #[error("no leader")]
     NoLeader,
-    /// Too many reads wait.
+    /// The leader already has the maximum number of unconfirmed reads.
     #[error("more than {limit} reads are pending")]
     TooManyReads {
-        /// The bound.
+        /// The limit, `Options::max_waiting_reads`.
         limit: usize,
     },
 }
 
 impl Node {
-    /// Requests the read index for a new read. Completed by [`Effect::ReadReady`] or
-    /// [`Effect::ReadFailed`] — or not at all if messages are lost: the caller needs its own
-    /// deadline.
+    /// Starts a linearizable read (thesis §6.4), on the leader or on a follower, and returns its
+    /// id.
+    ///
+    /// The read completes with [`Effect::ReadReady`] or [`Effect::ReadFailed`]. If messages are
+    /// lost it may never complete, so the caller needs its own timeout.
+    ///
+    /// # Errors
+    /// If no leader is known, or this server is the leader and has too many unconfirmed reads.
     pub fn read_index(&mut self, now: Time) -> Result<ReadId, ReadError> {
         self.observe(now);
         self.check_leadership();
@@ -43,8 +48,8 @@ impl Node {
             Role::Leader(leader) => leader.reads.push(Reader { follower: None, read }),
             Role::Follower(Follower { leader_id: Some(leader_id), reads, .. }) => {
                 reads.insert(read);
-                // A reply may be lost, and its read would stay in the set forever: the oldest one
-                // is dropped.
+                // A read whose reply is lost would stay in the set forever, so fail the oldest read
+                // when the set is full.
                 let forgotten = if reads.len() > limit { reads.pop_first() } else { None };
                 if let Some(read) = forgotten {
                     self.outbox.push(Effect::ReadFailed { read });
@@ -59,7 +64,8 @@ impl Node {
         Ok(read)
     }
 
-    /// A follower asks on behalf of its own clients.
+    /// Handles a follower's ReadIndex request. Rejects it if this server is not the leader or has
+    /// too many unconfirmed reads.
     pub(crate) fn on_remote_read(&mut self, from: NodeId, read: ReadId) {
         let limit = self.options.max_waiting_reads;
         match &mut self.role {
@@ -70,7 +76,8 @@ impl Node {
         }
     }
 
-    /// The leader has responded. Only a follower has such reads: they fail when its role changes.
+    /// Completes a follower's read with the leader's response. Ignores responses to reads that have
+    /// already failed, for example on a change of role.
     pub(crate) fn on_read_index_reply(&mut self, read: ReadId, index: Option<Index>) {
         if let Role::Follower(follower) = &mut self.role
             && follower.reads.remove(&read)
@@ -79,8 +86,8 @@ impl Node {
         }
     }
 
-    /// This server is about to change its role, or to follow another leader: the waiting reads will
-    /// not be confirmed.
+    /// Fails all pending reads. Called before this server changes its role or its leader, after
+    /// which the reads could not be confirmed.
     pub(crate) fn fail_reads(&mut self) {
         match &mut self.role {
             Role::Follower(follower) => {
@@ -99,7 +106,8 @@ impl Node {
 }
 
 impl Leading<'_> {
-    /// Finishes the rounds that a quorum has acknowledged, and begins the next if it is due.
+    /// Completes the reads of the rounds that a quorum has acknowledged, and begins the next round
+    /// if it is due.
     pub(crate) fn confirm_reads(&mut self) {
         while let Some(Batch { index, readers, .. }) = self.take_confirmed_batch() {
             for reader in readers {
@@ -127,7 +135,8 @@ impl Leading<'_> {
     }
 }
 
-/// Sends the read index to the requesting server; none if it was not confirmed.
+/// Delivers the result of a read: as a reply to the requesting follower, or as an effect for a
+/// local read. `index` is `None` if the read failed.
 fn respond(outbox: &mut Outbox, log: &RaftLog, reader: Reader, index: Option<Index>) {
     let Reader { follower, read } = reader;
     match (follower, index) {

@@ -1,8 +1,8 @@
-//! Log replication from the leader's side, for one follower (paper §5.3): what to send, and how to
-//! handle its replies.
+//! The leader's side of log replication to one follower (paper §5.3): sending appends and handling
+//! their replies.
 //!
-//! [`Replication`] is a short-lived view of a leader and one of its followers. The other side is in
-//! [`following`](crate::replication::following).
+//! [`Replication`] is a short-lived view of a leader and one of its followers. The follower's side
+//! is in [`following`](crate::replication::following).
 
 use crate::persistence::outbox::Outbox;
 use crate::replication::progress::{Gap, Loading, Progress, ProgressState};
@@ -12,7 +12,7 @@ use crate::{
     Time,
 };
 
-/// The replication to one follower.
+/// A borrowed view of the leader's state for replication to one follower.
 pub(crate) struct Replication<'a> {
     pub(crate) to: NodeId,
     pub(crate) now: Time,
@@ -29,7 +29,7 @@ impl Replication<'_> {
 
     // ---- Sending --------------------------------------------------------------------------------
 
-    /// Sends as much as the follower's window allows.
+    /// Sends as many appends as the follower's window allows, or continues its snapshot transfer.
     pub(crate) fn replicate(&mut self) {
         while self.send_next() {}
         if let ProgressState::Snapshot(_) = self.progress.state {
@@ -37,8 +37,8 @@ impl Replication<'_> {
         }
     }
 
-    /// Sends the next append, if there is anything to send and space in the window. Returns whether
-    /// it did.
+    /// Sends the next append or commit notice, if there is one and the window has space. Returns
+    /// whether a message was sent.
     fn send_next(&mut self) -> bool {
         let Options { max_inflight_messages, max_inflight_bytes, max_append_bytes, .. } =
             *self.options;
@@ -73,7 +73,8 @@ impl Replication<'_> {
                 self.read_ahead(max_bytes);
                 return false;
             }
-            // Nothing needs to be read from the disk before it is known what the follower lacks.
+            // Probe with an empty append: reading from disk is wasteful until it is known which
+            // entries the follower lacks.
             None => self.send_append(prev, Vec::new()),
         }
         true
@@ -88,9 +89,11 @@ impl Replication<'_> {
         self.send(Message::AppendEntries { slice, leader_commit });
     }
 
-    /// Sends the commit index by itself. Followers answer clients of their own, and would otherwise
-    /// learn only with the next entry or heartbeat what is committed. Returns whether there was
-    /// anything new.
+    /// Sends a CommitNotice if the commit index has advanced for this follower, and returns whether
+    /// it did.
+    ///
+    /// Followers respond to their own clients, and would otherwise learn of a commit only with the
+    /// next append or heartbeat.
     fn send_commit_notice(&mut self) -> bool {
         let commit_index = self.log.commit_index.min(self.progress.match_index);
         let is_news = commit_index > self.progress.sent_commit;
@@ -101,8 +104,9 @@ impl Replication<'_> {
         is_news
     }
 
-    /// Has the stream's next entries read, unless they are in memory: one append, and twice as much
-    /// as is being written.
+    /// Requests a disk read of the follower's next entries, unless they are in memory or a read is
+    /// in progress. The read covers one append of `append_bytes`, plus twice the bytes that the
+    /// leader is currently writing.
     fn read_ahead(&mut self, append_bytes: usize) {
         if let ProgressState::Replicate { read_ahead, .. } = &self.progress.state
             && let Some(first) = read_ahead.next_read(self.progress.next_index)
@@ -111,8 +115,9 @@ impl Replication<'_> {
         {
             let persisted = self.log.persisted_index;
             let last = self.log.last_index();
-            // What only waits for this follower takes no time of the disk; and a long read may
-            // count as a stall.
+            // Entries that are durable here and only wait for this follower's acknowledgement cause
+            // no disk load, so they are not counted. An oversized read could be taken for a disk
+            // stall.
             let written =
                 if persisted == last { last } else { persisted.min(self.log.commit_index) };
             let pending_bytes = self.log.bytes_between(written.next(), last);
@@ -129,8 +134,8 @@ impl Replication<'_> {
         }
     }
 
-    /// The entries that [`Effect::LoadEntries`] requested have been read. Meanwhile the follower
-    /// may need others.
+    /// Handles the entries that [`Effect::LoadEntries`] requested: buffers them for the stream, or
+    /// sends them to fill a gap. Drops them if the follower needs other entries by now.
     pub(crate) fn on_entries_loaded(&mut self, entries: Vec<Entry>) {
         self.progress.loading = None;
         let next_index = self.progress.next_index;
@@ -147,11 +152,11 @@ impl Replication<'_> {
                 self.send_into_gap(prev, entries, gap.end);
             }
         }
-        // The gap may have had to wait for this read.
+        // Only one read runs at a time, so the read for a gap may have been deferred.
         self.continue_gap();
     }
 
-    /// Asks how far the follower has come, with an append without entries.
+    /// Probes the follower's progress with an empty append.
     fn ask(&mut self) {
         self.progress.asked(self.now);
         match self.log.find(self.progress.next_index.previous()) {
@@ -184,12 +189,14 @@ impl Replication<'_> {
         }
     }
 
-    /// The follower lacks `prev`. While probing, go back to where the logs can agree;
-    /// while streaming, a message may only have been lost or reordered.
+    /// Handles the rejection of an append whose preceding entry `prev` the follower lacks.
+    ///
+    /// While probing, the leader goes back to where the logs can match. While streaming, an earlier
+    /// append may merely have been lost or reordered.
     fn on_rejected(&mut self, prev: EntryId, hint: EntryId) {
         self.progress.release();
-        // A follower that refuses what is known to match contradicts itself: it is asked again with
-        // the next heartbeat, not at once, to avoid an endless loop.
+        // The follower rejects an entry that it is known to have. Probe again after a heartbeat,
+        // not immediately, to avoid an endless loop.
         if prev.index <= self.progress.match_index {
             if let ProgressState::Probe { sent_at } = &mut self.progress.state {
                 *sent_at = Some(self.now);
@@ -197,13 +204,13 @@ impl Replication<'_> {
             return;
         }
         let shared = self.log.last_not_after(hint);
-        // An entry that both logs have, with all entries before it (the Log Matching Property,
-        // paper §5.3).
+        // If the leader has the hinted entry too, both logs match up to it (the Log Matching
+        // Property, paper §5.3).
         let has_hint = shared == Some(hint) && hint.index >= self.progress.match_index;
         let answers_last = prev.index == self.progress.next_index.previous();
         match &self.progress.state {
-            // Only an append without entries follows the last entry that was sent. All appends that
-            // were sent before it have arrived or are lost.
+            // The rejected append is the latest one: a probe, or an empty append after the last
+            // entry sent. All earlier appends have either arrived or been lost.
             ProgressState::Probe { .. } | ProgressState::Replicate { .. }
                 if answers_last && has_hint =>
             {
@@ -211,29 +218,30 @@ impl Replication<'_> {
             }
             ProgressState::Probe { .. } | ProgressState::Replicate { .. } if answers_last => {
                 let next_index = shared.map_or(hint.index, |shared| shared.index.next());
-                // At least one step back, never below what is known to match.
+                // Go back at least one entry, but never below the match index.
                 self.progress.next_index =
                     next_index.min(prev.index).max(self.progress.match_index.next());
                 self.progress.become_probe();
             }
             ProgressState::Replicate { .. } if has_hint => self.on_gap(hint, prev),
-            // The reply is out of date.
+            // The reply is stale.
             ProgressState::Probe { .. }
             | ProgressState::Replicate { .. }
             | ProgressState::Snapshot(_) => {}
         }
     }
 
-    /// Sends again what is missing between the follower's last entry and an out-of-order append,
-    /// which the follower has kept. The stream continues meanwhile.
+    /// Starts to retransmit the entries between `have`, the follower's last matching entry, and
+    /// `kept`, the `prev` of an out-of-order append that the follower has buffered. Streaming of
+    /// new entries continues meanwhile.
     fn on_gap(&mut self, have: EntryId, kept: EntryId) {
         let next_index = self.progress.next_index;
         let ProgressState::Replicate { gap, .. } = &mut self.progress.state else { return };
         let timeout_us = self.options.heartbeat_interval_us;
         let is_known = gap
             .is_some_and(|gap| have.index < gap.end && self.now.since_us(gap.since) < timeout_us);
-        // Entries that this stream has not sent yet are not a gap: the reply is about an earlier
-        // stream.
+        // Entries that this stream has not sent yet are not part of a gap: the reply then refers to
+        // an earlier stream.
         let end = kept.index.min(next_index.previous());
         if !is_known && have.index < end {
             *gap = Some(Gap { end, filled: have.index, since: self.now });
@@ -241,7 +249,7 @@ impl Replication<'_> {
         }
     }
 
-    /// Continues with a gap if everything that was sent to fill it has been answered.
+    /// Retransmits the next part of a gap, once the follower has acknowledged the previous part.
     fn continue_gap(&mut self) {
         if let Some(end) = self.progress.rest_of_gap()
             && let Some(have) = self.log.find(self.progress.match_index)
@@ -250,9 +258,11 @@ impl Replication<'_> {
         }
     }
 
-    /// Sends the next piece of a gap that ends at `end`. If it has to be read from the disk, the
-    /// stream continues meanwhile. Starting the stream again would repeat what is already in
-    /// flight, and each append of the old stream would then cause another gap in the new one.
+    /// Retransmits one append's worth of the entries after `have`, up to index `end`. Reads them
+    /// from disk first if necessary, while streaming continues.
+    ///
+    /// Restarting the stream instead would duplicate the appends in flight, and each append of the
+    /// old stream would then cause another gap in the new one.
     fn fill_gap(&mut self, have: EntryId, end: Index) {
         let first = have.index.next();
         let max_bytes = self.options.max_append_bytes;
@@ -287,14 +297,14 @@ impl Replication<'_> {
         self.progress.acked_round = self.progress.acked_round.max(round);
         let is_overdue = self.progress.is_overdue(now, self.options.retransmit_after_us());
         match &mut self.progress.state {
-            // The reply may wait for the follower's disk, and rounds for reads can follow each
-            // other much faster.
+            // Repeat a probe at most once per heartbeat interval: its reply may be waiting for the
+            // follower's disk, and heartbeat rounds for reads can be much more frequent.
             ProgressState::Probe { sent_at } => {
                 let interval_us = self.options.heartbeat_interval_us;
                 *sent_at = sent_at.filter(|&sent_at| now.since_us(sent_at) < interval_us);
             }
-            // The follower is alive. Without this question, a lost append that was the last one for
-            // some time could stay lost.
+            // The follower is alive, but has not acknowledged its appends. Without this probe, the
+            // loss of the last append before an idle period would go unnoticed.
             ProgressState::Replicate { .. } if is_overdue => self.ask(),
             ProgressState::Snapshot(_) if is_overdue => self.ask_after_snapshot(),
             ProgressState::Replicate { .. } | ProgressState::Snapshot(_) => {}
@@ -303,7 +313,8 @@ impl Replication<'_> {
 
     // ---- The connection -------------------------------------------------------------------------
 
-    /// The connection to the follower broke.
+    /// Handles a broken connection to the follower. Messages in flight are probably lost, so the
+    /// leader probes before it sends more.
     pub(crate) fn on_unreachable(&mut self) {
         match &mut self.progress.state {
             ProgressState::Replicate { .. } => self.progress.become_probe(),
@@ -312,7 +323,8 @@ impl Replication<'_> {
         }
     }
 
-    /// The caller has dropped a message to this follower.
+    /// Handles a message to this follower that the caller dropped. Pauses sending, and rewinds so
+    /// that the entries or the chunk are sent again.
     pub(crate) fn on_not_sent(&mut self, message: &Message) {
         if let Message::AppendEntries { slice, .. } = message {
             self.progress.not_sent_behind(slice.prev().index);

@@ -1,45 +1,52 @@
-//! How much may be in flight to one follower: a window that is measured, not configured.
+//! Flow control: the window of bytes in flight to one follower, which is derived from measurements.
 //!
-//! The window is what a link carries in twice its round trip, or in [`QUEUE_US`] if that is longer:
-//! enough to keep the link busy while replies travel, and little enough to keep queues short. A
-//! fixed window would be wrong for some links: too small for a long fast one, minutes of queue on a
-//! slow one. The rate is measured by replies, so it includes the follower's disk.
+//! The window is the amount that the link carries in two round trips, or in [`QUEUE_US`] if that is
+//! longer: enough to keep the link busy while replies are in transit, and little enough to keep
+//! queues short. No fixed window suits all links: it would be too small for a fast link with high
+//! latency, or cause minutes of queueing on a slow link. The rate is measured from
+//! acknowledgements, so it reflects the follower's disk too.
 //!
 //! The estimates are those of BBR (Cardwell et al., "BBR: Congestion-Based Congestion Control",
 //! 2016): the highest recent delivery rate, and the shortest recent round trip.
 
 use crate::Time;
 
-/// The window covers at least this time: a follower replies after its disk has synced, to several
-/// appends at once.
+/// The minimum duration of traffic that the window covers, in microseconds. A follower acknowledges
+/// only after an fsync, and then several appends at once.
 const QUEUE_US: u64 = 100_000;
-/// For a follower that is far behind, it covers this time. If all disks are equally fast and fully
-/// used, that follower gains on the others only by writing more for each sync than they do.
+/// The duration of traffic that the window covers for a follower that is far behind, in
+/// microseconds. If all disks are equally fast and saturated, such a follower catches up only by
+/// writing more per fsync than the other servers.
 const CATCH_UP_QUEUE_US: u64 = 300_000;
-/// Larger writes than this would gain nothing more.
+/// The limit up to which the window is enlarged for a follower that is far behind. Larger writes
+/// would not increase throughput.
 const MAX_CATCH_UP_BYTES: u64 = 32 << 20;
-/// The window before anything was measured.
+/// The window size until the delivery rate has been measured.
 const INITIAL_WINDOW_BYTES: usize = 64 << 20;
-/// The smallest window.
+/// The lower limit of the measured window.
 const MIN_WINDOW_BYTES: usize = 1 << 20;
-/// A window is sent in at least this many appends…
+/// The minimum number of appends into which a window is split, subject to `MIN_APPEND_BYTES`.
 const APPENDS_PER_WINDOW: usize = 8;
-/// …but an append is not made smaller than this.
+/// The lower bound of the append size limit that is derived from the window.
 const MIN_APPEND_BYTES: usize = 64 << 10;
-/// A rate counts for one to two periods of this many replies…
+/// The minimum number of responses in one measurement period of the delivery rate. A sample is
+/// remembered for one to two periods.
 const PERIOD_RESPONSES: u32 = 16;
-/// …and at least this much time.
+/// The minimum length of one measurement period of the delivery rate, in microseconds.
 const PERIOD_US: u64 = 1_000_000;
-/// A round trip counts for one to two periods of this length.
+/// The length of one measurement period of the round-trip time, in microseconds. A sample is
+/// remembered for one to two periods.
 const ROUND_TRIP_PERIOD_US: u64 = 30_000_000;
 
-/// The state when an append was sent.
+/// The delivery state at the time an append was sent. Its acknowledgement turns this into a sample
+/// of the rate and the round-trip time.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Sample {
     sent_at: Time,
-    /// The total number of delivered bytes.
+    /// The total number of bytes acknowledged before the append was sent.
     delivered_bytes: u64,
-    /// When that number last grew.
+    /// The time of the last acknowledgement before the append was sent, or the send time if nothing
+    /// was in flight.
     delivered_at: Time,
 }
 
@@ -49,7 +56,7 @@ impl Sample {
     }
 }
 
-/// The highest, or the lowest, value of the last one to two periods.
+/// The maximum or minimum of a measurement, for the current period and for the previous one.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 struct WindowedExtreme {
     before: Option<u64>,
@@ -64,23 +71,25 @@ impl WindowedExtreme {
     }
 }
 
-/// The measurements of the link to one follower.
+/// Estimates of the delivery rate and round-trip time of the link to one follower, which determine
+/// its window.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 pub(crate) struct Flow {
     delivered_bytes: u64,
     delivered_at: Time,
-    /// In bytes per second.
+    /// The highest recent delivery rate, in bytes per second.
     rate: WindowedExtreme,
     round_trip_us: WindowedExtreme,
-    /// Whether the window, and not a lack of entries, limits the stream.
+    /// Whether sending is limited by the window, rather than by a lack of entries.
     is_limited: bool,
 }
 
 impl Flow {
-    /// An append is sent; `is_first` if no other is in flight.
+    /// Records that an append is being sent, and returns the sample to pass to `delivered`.
+    /// `is_first` means that no other append is in flight.
     pub(crate) fn sent(&mut self, now: Time, is_first: bool) -> Sample {
         if is_first {
-            // The time with nothing to send says nothing about the link.
+            // Idle time must not lower the measured rate.
             self.delivered_at = now;
         }
         Sample {
@@ -90,12 +99,13 @@ impl Flow {
         }
     }
 
-    /// Records whether the window limits the stream.
+    /// Records whether sending is currently limited by the window.
     pub(crate) fn limited(&mut self, is_limited: bool) {
         self.is_limited = is_limited;
     }
 
-    /// Appends with this many bytes have been answered; `newest` is the last of them.
+    /// Updates the estimates when appends of `bytes` bytes in total are acknowledged. `newest` is
+    /// the sample of the last of these appends.
     pub(crate) fn delivered(&mut self, now: Time, bytes: usize, newest: Sample) {
         self.delivered_bytes += bytes as u64;
         self.delivered_at = now;
@@ -112,7 +122,8 @@ impl Flow {
 
     fn count_round_trip(&mut self, now: Time, sample_us: u64) {
         let known = &mut self.round_trip_us;
-        // If the window limits the stream, a round trip is mostly waiting time in our own queue.
+        // While the window is full, a round trip is mostly time in our own queue, so keep the old
+        // minimum.
         if !self.is_limited && now.since_us(known.since) >= ROUND_TRIP_PERIOD_US {
             known.begin_period(now);
         }
@@ -132,10 +143,11 @@ impl Flow {
         known.now = Some(known.now.map_or(sample, |known| known.max(sample)));
     }
 
-    /// Whether more may be sent while so much is in flight.
+    /// Whether the window allows another append while `bytes` bytes are in flight. `max_bytes` caps
+    /// the window.
     #[inline]
     pub(crate) fn has_space(&self, bytes: usize, max_bytes: usize, is_far_behind: bool) -> bool {
-        // This is asked after every input, and mostly no window needs to be computed.
+        // This runs after every input. The first condition usually avoids computing the window.
         bytes < MIN_WINDOW_BYTES.min(max_bytes)
             || bytes
                 < if is_far_behind {
@@ -145,7 +157,7 @@ impl Flow {
                 }
     }
 
-    /// How many bytes may be in flight.
+    /// The size of the window: the number of bytes that may be in flight, at most `max_bytes`.
     pub(crate) fn window_bytes(&self, max_bytes: usize) -> usize {
         let Some(rate) = self.rate.before.max(self.rate.now) else {
             return INITIAL_WINDOW_BYTES.min(max_bytes);
@@ -156,14 +168,15 @@ impl Flow {
         usize::try_from(bytes).unwrap_or(usize::MAX).max(MIN_WINDOW_BYTES).min(max_bytes)
     }
 
-    /// How many bytes may be in flight to a follower that is far behind.
+    /// The size in bytes of the larger window for a follower that is far behind.
     fn catch_up_window_bytes(&self, max_bytes: usize) -> usize {
         let rate = self.rate.before.max(self.rate.now).unwrap_or(0);
         let bytes = (rate.saturating_mul(CATCH_UP_QUEUE_US) / 1_000_000).min(MAX_CATCH_UP_BYTES);
         (bytes as usize).clamp(self.window_bytes(max_bytes), max_bytes)
     }
 
-    /// How large an append may be: several fit into a window, so that replies come steadily.
+    /// The size limit for one append, in bytes. Several appends fit into a window, so that
+    /// acknowledgements arrive steadily.
     pub(crate) fn append_bytes(&self, max_window_bytes: usize, max_append_bytes: usize) -> usize {
         let share = self.window_bytes(max_window_bytes) / APPENDS_PER_WINDOW;
         share.max(MIN_APPEND_BYTES).min(max_append_bytes)
@@ -174,8 +187,8 @@ impl Flow {
 mod tests {
     use super::*;
 
-    /// Simulates sending full windows, in order, over a link with this rate and round trip. Returns
-    /// the last window.
+    /// Simulates a sender that keeps its window full over a link with the given rate and round-trip
+    /// time. Returns the window size after `responses` acknowledgements.
     fn window_over(rate_bytes_per_s: u64, round_trip_us: u64, responses: usize) -> usize {
         const MAX_BYTES: usize = 1 << 30;
         let mut flow = Flow::default();

@@ -1,8 +1,8 @@
-//! A follower that receives messages from its leader: AppendEntries, heartbeats and commitment
-//! (paper §5.3).
+//! The follower's side of log replication: AppendEntries, heartbeats and the commit index (paper
+//! §5.3).
 //!
 //! [`Following`] is a short-lived view of a server that has just received a message from the leader
-//! of its term. It contains only what such a message may change. The other side is in
+//! of its term. It contains only the state that such a message may change. The leader's side is in
 //! [`replication`](crate::replication::append).
 
 use crate::cluster_clock::ClusterClock;
@@ -14,7 +14,7 @@ use crate::{
     Round,
 };
 
-/// A follower and the leader that has just sent it a message.
+/// A borrowed view of a follower's state, for handling one message from its leader.
 pub(crate) struct Following<'a> {
     pub(crate) leader_id: NodeId,
     pub(crate) options: &'a Options,
@@ -22,7 +22,8 @@ pub(crate) struct Following<'a> {
     pub(crate) log: &'a mut RaftLog,
     pub(crate) outbox: &'a mut Outbox,
     pub(crate) follower: &'a mut Follower,
-    /// A snapshot is replacing the log, which must not change until then.
+    /// Whether a snapshot is being installed. The log must not change until the installation
+    /// completes.
     pub(crate) is_installing: bool,
 }
 
@@ -46,14 +47,15 @@ impl Following<'_> {
             && self.log.recent_bytes() > self.options.max_backlog_bytes
             && slice.last() != slice.prev()
         {
-            // Like a lost message: the leader asks after a while, and sends the entries again.
+            // Backpressure: drop the append like a lost message. The leader probes after a timeout,
+            // and sends the entries again.
             return;
         }
         // Up to our commit index the leader's log agrees with ours (Leader Completeness, paper
         // §5.4.3), even where it is compacted here.
         let Some(slice) = slice.above(self.log.id_at(self.log.commit_index)) else { return };
         self.clock.hear(self.outbox.current_term(), slice.last_time());
-        // The leader's messages may arrive in any order: the highest commit index counts.
+        // The leader's messages may arrive in any order, so keep the highest commit index.
         self.follower.leader_commit = self.follower.leader_commit.max(leader_commit);
         let prev = slice.prev();
         if prev.index > self.log.last_index() {
@@ -66,14 +68,14 @@ impl Following<'_> {
             return;
         };
         let verified = self.splice_out_of_order(verified);
-        // Not our last index: the entries after the verified ones may be an old leader's (paper
-        // figure 2, AppendEntries 5: "index of last new entry").
+        // Commit only up to the verified index, not to our last index: later entries may be from an
+        // old leader (paper figure 2, AppendEntries 5: "index of last new entry").
         follow_commit(self.log, self.outbox, self.follower.leader_commit.min(verified));
         self.send(Message::AppendEntriesReply(AppendReply::Accepted { match_index: verified }));
     }
 
-    /// Makes the log agree with the slice. Returns the last index that agrees, or none if the log
-    /// lacks the entry before the slice.
+    /// Merges the slice into the log, and emits events for any truncation or new configuration.
+    /// Returns the slice's last index, or `None` if the log rejects the slice.
     fn splice(&mut self, slice: LogSlice) -> Option<Index> {
         let last = slice.last().index;
         let Splice::Done { truncated, reconfigured } = self.log.splice(slice) else { return None };
@@ -88,8 +90,9 @@ impl Following<'_> {
         Some(last)
     }
 
-    /// Appends the out-of-order entries that now follow the log. It is checked like any other
-    /// append: one that contradicts the committed log is ignored.
+    /// Appends the buffered out-of-order slices that now connect to the log, and returns the new
+    /// last verified index. Each slice is validated like any other append, and ignored if it
+    /// contradicts the committed log.
     fn splice_out_of_order(&mut self, mut verified: Index) -> Index {
         while let Some(slice) = self.follower.out_of_order.take_up_to(verified) {
             let committed = self.log.id_at(self.log.commit_index);
@@ -119,8 +122,8 @@ impl Following<'_> {
     }
 }
 
-/// The leader says how far it is safe to apply. A delayed message may have a lower index than is
-/// known here.
+/// Advances a follower's commit index to `index`. A lower index, from a delayed message, is
+/// ignored.
 pub(crate) fn follow_commit(log: &mut RaftLog, outbox: &mut Outbox, index: Index) {
     if index > log.commit_index {
         let commit = log.commit_to(index);

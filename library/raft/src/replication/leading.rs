@@ -1,9 +1,9 @@
-//! A leader at work: new entries, heartbeats and commitment (paper §5.3, §5.4.2).
+//! The leader's operations: appending entries, sending heartbeats and advancing the commit index
+//! (paper §5.3, §5.4.2).
 //!
-//! [`Leading`] is a short-lived view of a server that leads. It contains what a leader may change,
-//! so its methods cannot be called on other servers. [`membership`](crate::membership),
-//! [`read_index`](crate::read::read_index) and [`transfer`](crate::transfer) add the rules of their
-//! chapters.
+//! [`Leading`] is a short-lived view of the state that a leader may change. It exists only on a
+//! leader, so its methods cannot be called in other roles. [`membership`](crate::membership),
+//! [`read_index`](crate::read::read_index) and [`transfer`](crate::transfer) add further methods.
 
 use crate::persistence::outbox::Outbox;
 use crate::replication::append::Replication;
@@ -13,11 +13,11 @@ use crate::{
     Round, Time,
 };
 
-/// A server that leads.
+/// A borrowed view of a node that is the leader.
 pub(crate) struct Leading<'a> {
     pub(crate) id: NodeId,
     pub(crate) now: Time,
-    /// The current time of the cluster's clock.
+    /// The current cluster time, for new entries and heartbeats.
     pub(crate) time: ClusterTime,
     pub(crate) options: &'a Options,
     pub(crate) log: &'a mut RaftLog,
@@ -26,16 +26,18 @@ pub(crate) struct Leading<'a> {
 }
 
 impl<'a> Leading<'a> {
-    /// The replication to one follower, if `id` is one.
+    /// Narrows the view to the replication to follower `id`. Returns `None` if there is no such
+    /// follower.
     pub(crate) fn follower(self, id: NodeId) -> Option<Replication<'a>> {
         let Leading { now, options, log, outbox, leader, .. } = self;
         let progress = leader.progress.get_mut(&id)?;
         Some(Replication { to: id, now, options, log, outbox, progress })
     }
 
-    /// A follower has answered a heartbeat.
+    /// Handles a follower's response to a heartbeat.
     pub(crate) fn on_heartbeat_reply(self, from: NodeId, round: Round) {
-        // A round that has not begun is not ours, and says nothing about the one in flight.
+        // Ignore a round that has not begun: this leader cannot have sent it, and it must not
+        // confirm reads.
         if round <= self.leader.reads.round()
             && let Some(mut replication) = self.follower(from)
         {
@@ -53,8 +55,8 @@ impl Leading<'_> {
         self.log.configuration()
     }
 
-    /// The only place where new entries are made. A leader never overwrites or deletes its own
-    /// (paper §5.3).
+    /// Appends a new entry with the current term and cluster time, and returns its id. All entries
+    /// are created here. A leader never overwrites or deletes its own entries (paper §5.3).
     pub(crate) fn append(&mut self, payload: Payload) -> EntryId {
         let id = EntryId { term: self.outbox.current_term(), index: self.log.last_index().next() };
         let entry = Entry { id, time: self.time, payload };
@@ -63,7 +65,8 @@ impl Leading<'_> {
         id
     }
 
-    /// Time has passed: a transfer may have timed out, a heartbeat may be due.
+    /// Fires the leader's timers: aborts an overdue leadership transfer, and sends heartbeats if
+    /// they are due.
     pub(crate) fn on_time(&mut self) {
         self.abort_late_transfer();
         if self.leader.heartbeat_deadline <= self.now {
@@ -72,8 +75,10 @@ impl Leading<'_> {
         }
     }
 
-    /// Tells each follower to commit no further than it is known to hold our log: a heartbeat can
-    /// overtake appends, and carries no entry by which the follower could check.
+    /// Sends a heartbeat to every follower.
+    ///
+    /// The commit index in each heartbeat is capped at the follower's match index: a heartbeat can
+    /// overtake appends, and carries no entry id against which the follower could check its log.
     pub(crate) fn broadcast_heartbeat(&mut self) {
         let round = self.leader.reads.round();
         for (&id, progress) in &mut self.leader.progress {
@@ -87,7 +92,7 @@ impl Leading<'_> {
         }
     }
 
-    /// Sends every follower as much as its window allows.
+    /// Sends every follower as many entries as its window allows.
     pub(crate) fn replicate(&mut self) {
         for (&to, progress) in &mut self.leader.progress {
             let now = self.now;
@@ -98,7 +103,8 @@ impl Leading<'_> {
         }
     }
 
-    /// Commits what a quorum holds durably. This server counts up to its own persisted index.
+    /// Advances the commit index to the highest entry that is durable on a quorum. The leader
+    /// itself counts only up to its persisted index.
     pub(crate) fn advance_commit_index(&mut self) {
         if self.log.commit_index == self.log.last_index() {
             return;
@@ -108,8 +114,8 @@ impl Leading<'_> {
             self.leader.reached_by_quorum(self.log.configuration(), self.id, own, |follower| {
                 follower.match_index
             });
-        // Only entries of our own term commit by counting; those before it commit with it (paper
-        // §5.4.2, figure 8).
+        // Only entries of the current term are committed by counting replicas; earlier entries are
+        // committed with them (paper §5.4.2, figure 8).
         let is_of_own_term = self.log.term_at(replicated) == Some(self.outbox.current_term());
         if replicated > self.log.commit_index && is_of_own_term {
             self.leader.uncommitted_bytes -=

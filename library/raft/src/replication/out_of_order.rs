@@ -1,16 +1,17 @@
-//! Appends that arrived before their predecessors.
+//! A follower's buffer for appends that arrive before the appends that precede them.
 //!
-//! Raft refuses them, "simplicity bought with speed". With several appends in flight, one reordered
-//! append would then cost a round trip, and all appends after it would have to be sent again.
-//! Instead a follower keeps them, up to a bound, until the gap before them is filled. They are used
-//! only if the log then contains the entry before them, so their effect is the same as if they had
-//! arrived in order.
+//! Basic Raft rejects such appends, which trades speed for simplicity. With several appends in
+//! flight, one reordered append would then cost a round trip, and all appends after it would have
+//! to be sent again. Instead a follower buffers them, up to a limit, until the gap before them is
+//! filled. A buffered append is used only if the log then contains its preceding entry, so the
+//! effect is the same as if the appends had arrived in order.
 
 use std::collections::BTreeMap;
 
 use crate::{Index, LogSlice};
 
-/// Out-of-order appends of one leader's term, by the index of the entry before them.
+/// The buffered out-of-order appends from the current leader, keyed by the index of their preceding
+/// entry.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub(crate) struct OutOfOrderAppends {
     slices: BTreeMap<Index, LogSlice>,
@@ -18,17 +19,17 @@ pub(crate) struct OutOfOrderAppends {
 }
 
 impl OutOfOrderAppends {
-    /// The size of the kept appends.
+    /// The total size of the buffered appends, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// The size of the kept appends, computed again from the slices.
+    /// Recomputes the total size of the buffered appends from the slices, for the invariant checks.
     pub(crate) fn sum_bytes(&self) -> usize {
         self.slices.values().map(LogSlice::size_bytes).sum()
     }
 
-    /// Keeps a slice if there is space.
+    /// Buffers a slice, unless it is empty or the buffer would exceed `max_bytes`.
     pub(crate) fn keep(&mut self, slice: LogSlice, max_bytes: usize) {
         let bytes = slice.size_bytes();
         if slice.is_empty() || self.bytes + bytes > max_bytes {
@@ -40,7 +41,8 @@ impl OutOfOrderAppends {
         self.bytes += bytes;
     }
 
-    /// The next slice whose previous entry is at or below `last_index`.
+    /// Removes and returns the lowest buffered slice, if its preceding entry is at or below
+    /// `last_index`.
     pub(crate) fn take_up_to(&mut self, last_index: Index) -> Option<LogSlice> {
         let (&prev, _) = self.slices.first_key_value()?;
         if prev > last_index {

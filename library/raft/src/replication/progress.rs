@@ -1,4 +1,4 @@
-//! What a leader knows of one follower, and how fast it may send to it.
+//! The leader's replication state for one follower: its progress, and the messages in flight.
 //!
 //! ```text
 //!            accepted                       snapshot needed
@@ -7,14 +7,14 @@
 //!     └───── unreachable ─────┘◀──────────── installed ─────────┘
 //! ```
 //!
-//! `Probe` looks for the place where the logs agree, one message at a time. `Replicate` sends ahead
-//! of the responses, within a window of messages and bytes. `Snapshot` sends a snapshot, in chunks
+//! `Probe` searches for the point where the logs match, one message at a time. `Replicate`
+//! pipelines appends, within a window of messages and bytes. `Snapshot` sends a snapshot in chunks,
 //! within the same window.
 //!
-//! An old append is not necessarily lost: on a slow link each one waits behind those before it, and
-//! sending them again would only make the queue longer. An append counts as lost if nothing else is
-//! answered either. Then an append without entries asks the follower how far it has come; its reply
-//! says what to send again.
+//! An old unacknowledged append is not necessarily lost: on a slow link each append queues behind
+//! the earlier ones, and retransmission would only lengthen the queue. Loss is suspected only if
+//! the follower acknowledges no append at all for a while. The leader then probes with an empty
+//! append, and the reply shows which entries to retransmit.
 
 use std::collections::VecDeque;
 
@@ -23,10 +23,10 @@ use crate::replication::read_ahead::ReadAhead;
 use crate::snapshot::stream::SnapshotStream;
 use crate::{EntryId, Index, Round, Snapshot, SnapshotChunk, Time};
 
-/// The maximum number of times that the wait for a reply is doubled.
+/// The maximum number of times that the retransmission timeout is doubled.
 const MAX_BACK_OFF: u32 = 5;
 
-/// An append that was sent and not yet answered.
+/// An append that has been sent but not yet acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Inflight {
     last: Index,
@@ -47,7 +47,8 @@ impl Inflights {
         self.bytes += bytes;
     }
 
-    /// The appends up to `index` are answered. Returns their size, and the newest of them.
+    /// Removes the appends up to `index`, which have been acknowledged. Returns their total size
+    /// and the sample of the newest one, or `None` if there were none.
     fn free_through(&mut self, index: Index) -> Option<(usize, Sample)> {
         let mut freed = None;
         while let Some(append) = self.appends.pop_front_if(|append| append.last <= index) {
@@ -58,7 +59,7 @@ impl Inflights {
         freed
     }
 
-    /// The appends after `index` are no longer in flight.
+    /// Removes the appends that end after `index`, because they are no longer in flight.
     fn forget_behind(&mut self, index: Index) {
         while let Some(append) = self.appends.pop_back_if(|append| append.last > index) {
             self.bytes -= append.bytes;
@@ -73,84 +74,92 @@ impl Inflights {
 /// The entries that a follower lacks before an out-of-order append.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Gap {
-    /// The entries up to here are missing.
+    /// The index of the last missing entry.
     pub(crate) end: Index,
-    /// Up to here they have been sent again.
+    /// The index up to which the missing entries have been retransmitted.
     pub(crate) filled: Index,
-    /// When the gap was reported. Further reports are ignored for a while, as outdated.
+    /// The time at which the follower reported the gap. Further reports of it are ignored for one
+    /// heartbeat interval.
     pub(crate) since: Time,
 }
 
-/// How entries reach a follower.
+/// The mode in which the leader replicates to a follower.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum ProgressState {
-    /// Looking for where the logs agree.
+    /// The leader searches for the point where the logs match, with one append at a time.
     Probe {
-        /// When the probe in flight was sent. The next one waits for its reply, or for a heartbeat
-        /// reply some time later.
+        /// The send time of the probe in flight, if any. The next probe waits for its reply, or for
+        /// a heartbeat response at least one heartbeat interval later.
         sent_at: Option<Time>,
     },
-    /// Streaming.
+    /// The leader pipelines appends, without waiting for each acknowledgement.
     Replicate {
         inflights: Inflights,
-        /// The gap that is being filled.
+        /// The most recent gap in the follower's log for which entries are being retransmitted.
         gap: Option<Gap>,
-        /// When the follower was last asked how far it has come.
+        /// The time of the last empty append that probed the follower's progress, or of entering
+        /// this state.
         asked_at: Time,
         read_ahead: ReadAhead,
     },
-    /// Receiving a snapshot.
+    /// The leader is sending a snapshot to the follower.
     Snapshot(SnapshotStream),
 }
 
-/// What the leader is reading from its disk.
+/// A disk read that the leader has requested for a follower.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Loading {
-    /// Entries from the log.
+    /// A read of log entries, requested at the time `since`.
     Entries { since: Time },
-    /// A chunk of a snapshot. A slow read does not prove a stalled disk: another snapshot may be
-    /// being written at the time.
+    /// A read of a snapshot chunk. It has no start time because a slow read does not prove a
+    /// stalled disk: another snapshot may be being written.
     Chunk,
 }
 
-/// One follower, as the leader sees it.
+/// The leader's replication state for one follower.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Progress {
-    /// The last entry known to be durable there and to match the leader's log (`matchIndex`).
+    /// The highest index known to be durable on the follower and to match the leader's log
+    /// (`matchIndex`).
     pub(crate) match_index: Index,
-    /// The next entry to send (`nextIndex`).
+    /// The index of the next entry to send (`nextIndex`).
     pub(crate) next_index: Index,
     pub(crate) state: ProgressState,
-    /// The last commit index that was sent to it.
+    /// The highest commit index that has been sent to the follower.
     pub(crate) sent_commit: Index,
-    /// The last time it answered in this term.
+    /// The time of the follower's last response in this term. Initially the time at which
+    /// replication to it began.
     pub(crate) last_heard: Time,
-    /// The latest round of heartbeats it answered.
+    /// The latest heartbeat round that the follower has acknowledged.
     pub(crate) acked_round: Round,
-    /// What is being read from disk for it.
+    /// The disk read that is in progress for the follower, if any.
     pub(crate) loading: Option<Loading>,
-    /// How much may be in flight.
+    /// The link estimates that determine the follower's window.
     pub(crate) flow: Flow,
-    /// When it last answered an append or a chunk.
+    /// The time at which the follower last acknowledged an append or a snapshot chunk. The
+    /// retransmission timeout counts from here at the earliest.
     responded_at: Time,
-    /// How many questions in a row brought no such reply.
+    /// The number of consecutive probes without an acknowledgement, capped at `MAX_BACK_OFF`. Each
+    /// doubles the retransmission timeout.
     retries: u32,
-    /// The last index that was sent to it since this server became leader.
+    /// The highest index that this leader has sent to the follower. Initially the index before
+    /// `next_index`.
     sent_index: Index,
-    /// The lane to it is full, or the next data for it cannot be read: nothing more is sent until
-    /// it answers something.
+    /// Whether sending is paused until the follower's next response, because the caller's queue to
+    /// it is full or a snapshot chunk could not be read.
     is_held: bool,
     /// The end of the current catch-up round (thesis §4.2.1): the leader's last index when the
     /// round began.
     round_end: Index,
     round_began: Time,
-    /// Whether the last round took less than an election timeout.
+    /// Whether the last catch-up round took at most an election timeout, or ended with the follower
+    /// fully up to date.
     was_in_time: bool,
 }
 
 impl Progress {
-    /// A follower about which nothing is known: `nextIndex` starts after the leader's last entry
-    /// (paper §5.3).
+    /// Creates the progress of a follower about which nothing is known yet. A new leader passes the
+    /// index after its last entry as `next_index` (paper §5.3).
     pub(crate) fn new(now: Time, next_index: Index) -> Progress {
         Progress {
             match_index: Index(0),
@@ -171,8 +180,9 @@ impl Progress {
         }
     }
 
-    /// The follower has answered: if it has reached the end of its catch-up round, that round ends
-    /// and the next begins.
+    /// Updates the catch-up rounds (thesis §4.2.1) after a response. If the follower has reached
+    /// the end of its round, records whether that took at most `limit_us`, and starts the next
+    /// round.
     pub(crate) fn count_round(&mut self, now: Time, last_index: Index, limit_us: u64) {
         if self.match_index >= self.round_end {
             let has_everything = self.match_index >= last_index;
@@ -182,12 +192,13 @@ impl Progress {
         }
     }
 
-    /// Whether it has matched an entry in this term, and has answered within the last `limit_us`.
+    /// Whether the follower has acknowledged an entry in this term, and has responded within the
+    /// last `limit_us` microseconds.
     pub(crate) fn has_responded_within(&self, now: Time, limit_us: u64) -> bool {
         self.match_index > Index(0) && now.since_us(self.last_heard) < limit_us
     }
 
-    /// Since when entries are being read for it.
+    /// The start time of the pending read of log entries for the follower, if there is one.
     pub(crate) fn loading_since(&self) -> Option<Time> {
         match self.loading {
             Some(Loading::Entries { since }) => Some(since),
@@ -195,14 +206,14 @@ impl Progress {
         }
     }
 
-    /// Whether the last round of catching up (thesis §4.2.1) was fast enough, and the current one
-    /// may still be.
+    /// Whether the follower finished its last catch-up round (thesis §4.2.1) in time, and the
+    /// current round has not yet exceeded `limit_us`.
     pub(crate) fn is_caught_up(&self, now: Time, limit_us: u64) -> bool {
         self.was_in_time && now.since_us(self.round_began) <= limit_us
     }
 
-    /// The follower's log matches durably up to `index`. Returns whether that is new. A delayed
-    /// reply never decreases anything.
+    /// Records that the follower's log durably matches up to `index`, and returns whether the match
+    /// index advanced. A delayed reply never decreases an index.
     pub(crate) fn accept(&mut self, now: Time, index: Index) -> bool {
         let changed = index > self.match_index;
         self.match_index = self.match_index.max(index);
@@ -227,18 +238,20 @@ impl Progress {
         changed
     }
 
+    /// Restarts the retransmission timeout and resets its backoff.
     fn answered(&mut self, now: Time) {
         self.responded_at = now;
         self.retries = 0;
     }
 
-    /// Asks again how far the follower has come. Replies to earlier appends still count: those may
-    /// have arrived.
+    /// Switches to the `Probe` state. `next_index` is not rewound, because the appends already sent
+    /// may have arrived.
     pub(crate) fn become_probe(&mut self) {
         self.state = ProgressState::Probe { sent_at: None };
     }
 
-    /// The follower matches the leader up to `index`, and nothing after it is in flight.
+    /// Resumes streaming after `index`, when the follower is known to match up to `index` and no
+    /// later append is in flight.
     pub(crate) fn resume_behind(&mut self, now: Time, index: Index) {
         self.next_index = index.max(self.match_index).next();
         self.become_replicate(now);
@@ -250,8 +263,9 @@ impl Progress {
         self.answered(now);
     }
 
-    /// Appends after `index` were certainly not sent. Sending continues when the follower has
-    /// answered something: then its lane has moved.
+    /// Records that the caller dropped the appends after `index`, and rewinds `next_index`. Sending
+    /// is paused until the follower's next response, which suggests that the caller's queue is
+    /// draining.
     pub(crate) fn not_sent_behind(&mut self, index: Index) {
         self.is_held = true;
         if let ProgressState::Replicate { inflights, .. } = &mut self.state {
@@ -260,23 +274,23 @@ impl Progress {
         }
     }
 
-    /// Nothing more can be sent to it for now.
+    /// Pauses sending until the follower's next response.
     pub(crate) fn hold(&mut self) {
         self.is_held = true;
     }
 
-    /// The follower is alive: its lane may have moved.
+    /// Resumes sending after a response from the follower: the caller's queue may have space again.
     pub(crate) fn release(&mut self) {
         self.is_held = false;
     }
 
-    /// Entries that the follower needs no longer exist, so it is sent a snapshot.
+    /// Switches to the `Snapshot` state, to send `snapshot` to the follower.
     pub(crate) fn become_snapshot(&mut self, now: Time, snapshot: Snapshot) {
         self.state = ProgressState::Snapshot(SnapshotStream::new(snapshot));
         self.answered(now);
     }
 
-    /// The snapshot that is being sent to it.
+    /// The snapshot transfer to the follower, if one is in progress.
     pub(crate) fn snapshot_stream(&mut self) -> Option<&mut SnapshotStream> {
         match &mut self.state {
             ProgressState::Snapshot(stream) => Some(stream),
@@ -284,7 +298,8 @@ impl Progress {
         }
     }
 
-    /// The maximum size of the next snapshot chunk, if one may be read for it now.
+    /// Returns the size limit for the next snapshot chunk, or `None` if no chunk may be read for
+    /// the follower now.
     pub(crate) fn next_chunk_bytes(
         &mut self,
         max_messages: usize,
@@ -302,14 +317,14 @@ impl Progress {
         (may_send && has_space).then(|| self.flow.append_bytes(max_window_bytes, max_chunk_bytes))
     }
 
-    /// A chunk of the snapshot was sent.
+    /// Records that a snapshot chunk was sent.
     pub(crate) fn chunk_sent(&mut self, now: Time, chunk: &SnapshotChunk) {
         let ProgressState::Snapshot(stream) = &mut self.state else { return };
         let sample = self.flow.sent(now, stream.in_flight().1 == 0);
         stream.sent(chunk, sample);
     }
 
-    /// The follower has stored this much of the snapshot.
+    /// Records that the follower has stored the snapshot up to byte `offset`.
     pub(crate) fn chunks_received(&mut self, now: Time, offset: u64, above: Index) {
         self.is_held = false;
         let ProgressState::Snapshot(stream) = &mut self.state else { return };
@@ -319,7 +334,8 @@ impl Progress {
         self.answered(now);
     }
 
-    /// The follower lacks the part of the snapshot from `offset` on.
+    /// Records that the follower lacks the snapshot data from byte `offset` on, and rewinds the
+    /// transfer if the report is new.
     pub(crate) fn chunks_missing(&mut self, now: Time, offset: u64, above: Index, timeout_us: u64) {
         self.is_held = false;
         let ProgressState::Snapshot(stream) = &mut self.state else { return };
@@ -328,7 +344,8 @@ impl Progress {
         }
     }
 
-    /// A chunk of the snapshot was certainly not sent.
+    /// Records that the caller dropped a snapshot chunk: rewinds the transfer, and pauses sending
+    /// until the follower's next response.
     pub(crate) fn chunk_not_sent(&mut self, last_included: EntryId, chunk: &SnapshotChunk) {
         self.is_held = true;
         if let ProgressState::Snapshot(stream) = &mut self.state
@@ -338,9 +355,12 @@ impl Progress {
         }
     }
 
-    /// The end of the rest of the gap, now that the follower has received what was sent to fill it:
-    /// a gap may be larger than an append. If the follower got no further than the out-of-order
-    /// append, it has not kept that one, nor those after it.
+    /// Returns the index up to which retransmission must continue, once the follower has
+    /// acknowledged exactly the entries retransmitted so far. Otherwise returns `None`.
+    ///
+    /// A gap may need several appends. If the gap is filled but the follower acknowledges nothing
+    /// beyond it, the follower did not buffer the out-of-order appends, and they must be
+    /// retransmitted too.
     pub(crate) fn rest_of_gap(&self) -> Option<Index> {
         let ProgressState::Replicate { gap: Some(gap), .. } = self.state else { return None };
         let last_sent = self.next_index.previous();
@@ -363,14 +383,17 @@ impl Progress {
         }
     }
 
-    /// How large the next append may be. A probe carries only new entries, and few of them, because
-    /// they may have to be sent again.
+    /// Returns the size limit for the entries of the next append, or `None` if the append must be
+    /// empty.
+    ///
+    /// A probe carries only entries that were never sent, and few of them, because they may have to
+    /// be sent again.
     pub(crate) fn max_append_bytes(
         &self,
         max_window_bytes: usize,
         max_append_bytes: usize,
     ) -> Option<usize> {
-        /// The maximum size of a probe's entries: enough for those of a new leader's first moments.
+        /// The maximum size of a probe's entries: enough for the first entries of a new leader.
         const MAX_PROBE_BYTES: usize = 16 << 10;
         match &self.state {
             ProgressState::Probe { .. } if self.next_index > self.sent_index => {
@@ -383,7 +406,8 @@ impl Progress {
         }
     }
 
-    /// Whether no more is in flight than a window allows (the last append may exceed the bytes).
+    /// Whether the messages in flight are within the given limits. The newest message may exceed
+    /// the byte limit.
     pub(crate) fn keeps_to(&self, max_messages: usize, max_bytes: usize) -> bool {
         let (bytes, messages, newest_bytes) = match &self.state {
             ProgressState::Probe { .. } => (0, 0, 0),
@@ -399,7 +423,7 @@ impl Progress {
         messages <= max_messages && (messages <= 1 || bytes - newest_bytes < max_bytes)
     }
 
-    /// An append up to `last` was sent.
+    /// Records that an append of `bytes` bytes, ending at index `last`, was sent.
     pub(crate) fn sent(&mut self, now: Time, last: Index, bytes: usize) {
         self.sent_index = self.sent_index.max(last);
         match &mut self.state {
@@ -415,9 +439,10 @@ impl Progress {
         }
     }
 
-    /// Whether the follower must be asked about appends in flight: nothing was answered, and
-    /// nothing was asked, for a long time. The wait is doubled each time, because the question
-    /// waits behind earlier messages.
+    /// Whether the retransmission timeout has expired: a response is due, but nothing has been
+    /// acknowledged or probed for `timeout_us`.
+    ///
+    /// The timeout doubles with each probe, because a probe queues behind earlier messages.
     pub(crate) fn is_overdue(&self, now: Time, timeout_us: u64) -> bool {
         let since = match &self.state {
             ProgressState::Probe { .. } => None,
@@ -431,7 +456,8 @@ impl Progress {
         })
     }
 
-    /// The follower is asked how far it has come.
+    /// Records that the follower was probed for its progress, and doubles the retransmission
+    /// timeout.
     pub(crate) fn asked(&mut self, now: Time) {
         match &mut self.state {
             ProgressState::Probe { .. } => return,

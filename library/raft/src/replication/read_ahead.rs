@@ -1,27 +1,29 @@
-//! Entries that were read from the leader's disk for a follower, and wait for space in its window.
+//! A buffer of entries that were read from the leader's disk for a follower, and wait for space in
+//! its window.
 //!
-//! A read waits for the same disk as the leader's writes. If it brought only one append for each of
-//! them, a follower whose next entry has left a busy leader's memory would fall further behind,
-//! however fast it is. So a read takes more than the leader is about to write, and the next one
-//! begins while it is being sent.
+//! Reads compete with the leader's writes for the same disk. If each read returned only one append
+//! per write, a follower whose next entry has been evicted from a busy leader's memory would fall
+//! further behind, however fast it is. So a read fetches more than the leader is about to write,
+//! and the next read begins while those entries are being sent.
 //!
-//! What was read stays valid: a leader never changes its entries (paper §5.3).
+//! Buffered entries stay valid, because a leader never changes its entries (paper §5.3).
 
 use std::collections::VecDeque;
 
 use crate::{Entry, Index};
 
-/// The rest of at most two reads, without a gap.
+/// Consecutive entries that were read from disk for a follower but not yet sent. They come from at
+/// most two reads.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub(crate) struct ReadAhead {
     entries: VecDeque<Entry>,
-    /// How many entries the last read brought.
+    /// The number of entries that the last read returned.
     last_read_len: usize,
 }
 
 impl ReadAhead {
-    /// Keeps what was read, if the stream needs it next. The stream has sent everything before
-    /// `next_index`.
+    /// Buffers the result of a read if it begins where `next_read` expects, and drops it otherwise.
+    /// `next_index` is the follower's next index.
     pub(crate) fn extend(&mut self, next_index: Index, entries: Vec<Entry>) {
         if entries.first().map(|entry| entry.id.index) == self.next_read(next_index) {
             self.last_read_len = entries.len();
@@ -29,7 +31,8 @@ impl ReadAhead {
         }
     }
 
-    /// Where the next read begins. None while something is left of the read before the last.
+    /// Returns the index at which the next read must begin, or `None` while the buffer still has
+    /// entries from two reads.
     pub(crate) fn next_read(&self, next_index: Index) -> Option<Index> {
         let first = self.entries.back().map_or(next_index, |entry| entry.id.index.next());
         (self.entries.len() <= self.last_read_len).then_some(first)
@@ -39,8 +42,8 @@ impl ReadAhead {
         self.entries.is_empty()
     }
 
-    /// The entries of an append that begins at `first`. If the stream has gone elsewhere, there are
-    /// none, and all is forgotten.
+    /// Removes and returns the entries for an append that begins at `first`, up to `max_bytes`. If
+    /// the buffer does not begin at `first`, clears it and returns `None`.
     pub(crate) fn take(&mut self, first: Index, max_bytes: usize) -> Option<Vec<Entry>> {
         let is_next = self.entries.front()?.id.index == first;
         let taken =
@@ -52,7 +55,8 @@ impl ReadAhead {
     }
 }
 
-/// How many of the entries fit into an append of `max_bytes`. The first one always does.
+/// Returns how many of the leading entries fit into an append of `max_bytes`. The first entry
+/// always fits.
 pub(crate) fn fitting<'a>(entries: impl IntoIterator<Item = &'a Entry>, max_bytes: usize) -> usize {
     let mut bytes = 0;
     let fits = |(position, entry): &(usize, &Entry)| {

@@ -1,5 +1,5 @@
-//! A snapshot that is being sent to this server: how much has arrived, how much the caller has
-//! stored, and whether it may replace the log.
+//! The receiver's side of a snapshot transfer: how much has arrived, how much the caller has
+//! stored, and whether the snapshot may replace the log.
 //!
 //! ```text
 //!               all stored            nothing is being applied
@@ -14,56 +14,58 @@ use crate::{Index, NodeId, Options, Snapshot, SnapshotChunk, SnapshotReply};
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Step {
-    /// Chunks arrive and are stored.
+    /// Chunks are being received and stored.
     Receiving,
-    /// All are stored. Entries that are already being applied are finished first.
+    /// All chunks are stored. The installation waits for the entries that are being applied.
     Complete,
     /// The caller is replacing the state and the log.
     Installing,
 }
 
-/// What to do with a chunk.
+/// The action to take for a received snapshot chunk.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum ChunkVerdict {
-    /// It is the next one: the caller stores it.
+    /// The chunk is the next one in sequence, and the caller must store it.
     Store,
-    /// It is not needed, or not yet. The reply reports the progress of the transfer.
+    /// The chunk is dropped, and this reply reports the progress of the transfer to the leader.
     Reply(SnapshotReply),
 }
 
 /// The result of storing a chunk.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Stored {
-    /// Nothing: it belonged to an abandoned attempt.
+    /// The chunk belonged to an abandoned transfer, so nothing changes.
     Nothing,
-    /// The transfer has come this far.
+    /// The snapshot is still incomplete. This reply reports the progress to the leader.
     Part(SnapshotReply),
     /// The whole snapshot is stored.
     Whole,
 }
 
-/// A snapshot that is arriving.
+/// The state of a snapshot that this server is receiving.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct IncomingSnapshot {
     pub(crate) snapshot: Snapshot,
     pub(crate) leader_id: NodeId,
-    /// Only the part above this index is sent: this server has a snapshot of its own up to there.
+    /// The base of an incremental transfer: only the changes after this index are sent, because
+    /// this server has its own snapshot up to it. Zero for a full snapshot.
     above: Index,
-    /// Chunks have arrived up to here, and were passed to the caller to be stored.
+    /// The number of bytes received and passed to the caller for storing.
     received_offset: u64,
-    /// Chunks are stored up to here.
+    /// The number of bytes that the caller has stored.
     stored_offset: u64,
-    /// The end of each chunk that is being stored, in order.
+    /// The end offset of each chunk that the caller is still storing, in order.
     storing: VecDeque<u64>,
-    /// This many chunks before those belong to an abandoned attempt.
+    /// The number of chunks of an abandoned transfer that the caller is still storing. Their
+    /// completions arrive before those of `storing`, and are ignored.
     void: usize,
-    /// The last chunk has arrived.
+    /// Whether the last chunk has arrived.
     is_whole: bool,
     step: Step,
 }
 
 impl IncomingSnapshot {
-    /// A transfer before its first chunk.
+    /// Creates the state of a transfer before its first chunk.
     pub(crate) fn new(snapshot: Snapshot, leader_id: NodeId, above: Index) -> IncomingSnapshot {
         IncomingSnapshot {
             snapshot,
@@ -83,30 +85,30 @@ impl IncomingSnapshot {
         self.void > 0 || !self.storing.is_empty()
     }
 
-    /// Whether the snapshot has arrived and is about to replace the log.
+    /// Whether the whole snapshot is stored, and is being installed or about to be.
     pub(crate) fn is_complete(&self) -> bool {
         matches!(self.step, Step::Complete | Step::Installing)
     }
 
-    /// Whether the chunks waiting to be stored fill a leader's window.
+    /// Whether the chunks that wait to be stored amount to a full window, in messages or in bytes.
     fn is_full(&self, options: &Options) -> bool {
         let waiting_bytes = self.received_offset - self.stored_offset;
         self.storing.len() >= options.max_inflight_messages
             || waiting_bytes >= options.max_inflight_bytes as u64
     }
 
-    /// A chunk of this snapshot has arrived.
+    /// Handles a received chunk of this snapshot, and returns whether to store it or only to reply.
     pub(crate) fn on_chunk(&mut self, chunk: &SnapshotChunk, options: &Options) -> ChunkVerdict {
         if chunk.above != self.above || chunk.offset > self.received_offset {
-            // A chunk before this one was lost: tell the leader where to continue.
+            // An earlier chunk was lost, or the leader assumes another base. Report where to
+            // resume.
             let next_offset = self.received_offset;
             let above = self.above;
             return ChunkVerdict::Reply(SnapshotReply::Missing { next_offset, above });
         }
         let is_known = chunk.is_question() || chunk.offset < self.received_offset || self.is_whole;
-        // A new leader may send a window of its own behind that of its predecessor. If the disk has
-        // not finished the first window, the chunk is dropped. The leader will ask what became of
-        // it, and send it again.
+        // A new leader may send a full window while the previous leader's window is still being
+        // stored. The chunk is then dropped; the leader probes later, and sends it again.
         if is_known || self.is_full(options) {
             return ChunkVerdict::Reply(self.progress());
         }
@@ -116,12 +118,12 @@ impl IncomingSnapshot {
         ChunkVerdict::Store
     }
 
-    /// How far the transfer has come.
+    /// Returns the reply that reports how many bytes are stored.
     fn progress(&self) -> SnapshotReply {
         SnapshotReply::Received { next_offset: self.stored_offset, above: self.above }
     }
 
-    /// The oldest chunk that was being stored is stored.
+    /// Records that the caller has stored the oldest outstanding chunk.
     pub(crate) fn on_stored(&mut self) -> Stored {
         if self.skip_void() {
             return Stored::Nothing;
@@ -135,19 +137,20 @@ impl IncomingSnapshot {
         }
     }
 
-    /// Whether the oldest chunk that was being stored belongs to an abandoned attempt.
+    /// Consumes one completion of a chunk from an abandoned transfer. Returns whether one was
+    /// outstanding.
     fn skip_void(&mut self) -> bool {
         let is_void = self.void > 0;
         self.void = self.void.saturating_sub(1);
         is_void
     }
 
-    /// The snapshot is complete, and is to replace the log.
+    /// Marks the snapshot as completely stored and ready to install.
     pub(crate) fn complete(&mut self) {
         self.step = Step::Complete;
     }
 
-    /// Begins to install the snapshot if that is possible now. Returns whether it is.
+    /// Moves a complete snapshot to the `Installing` step. Returns whether the step changed.
     pub(crate) fn begin_installing(&mut self) -> bool {
         let is_due = self.step == Step::Complete;
         if is_due {
@@ -156,14 +159,15 @@ impl IncomingSnapshot {
         is_due
     }
 
-    /// The caller has installed the snapshot.
+    /// Ends the transfer after the caller has installed the snapshot, and returns the snapshot's
+    /// metadata.
     pub(crate) fn finish(self) -> Snapshot {
         assert_eq!(self.step, Step::Installing, "only what was given out is installed");
         self.snapshot
     }
 
-    /// The received data is damaged, or a chunk could not be stored: the transfer starts again.
-    /// Returns whether this is new.
+    /// Restarts the transfer, because the received data is corrupt or a chunk could not be stored.
+    /// Does nothing and returns `false` if the report concerns an abandoned transfer.
     pub(crate) fn on_damaged(&mut self) -> bool {
         if self.skip_void() {
             return false;
@@ -171,8 +175,8 @@ impl IncomingSnapshot {
         self.storing.pop_front();
         let snapshot = self.snapshot.clone();
         let void = self.storing.len();
-        // All of it this time: the damage may be in our own snapshot, which the received part
-        // builds on.
+        // Request a full snapshot this time: the corruption may be in our own snapshot, on which an
+        // incremental transfer builds.
         *self =
             IncomingSnapshot { void, ..IncomingSnapshot::new(snapshot, self.leader_id, Index(0)) };
         true

@@ -1,5 +1,4 @@
-//! The description of a snapshot, and the chunks in which it is sent. Its content is up to the
-//! caller.
+//! The metadata of a snapshot, and the chunks in which it is sent. The caller defines its content.
 
 use std::fmt;
 
@@ -7,16 +6,16 @@ use bytes::Bytes;
 
 use crate::{ClusterTime, Configuration, EntryId, Index};
 
-/// Describes a snapshot: it replaces the log up to `last_included`, and contains the configuration
-/// in force there (paper §7).
+/// The metadata of a snapshot, which replaces the log up to `last_included` (paper §7). The caller
+/// stores the snapshot's data.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Snapshot {
     /// The last entry that the snapshot replaces.
     pub last_included: EntryId,
-    /// The time of that entry.
+    /// The timestamp of the entry `last_included`.
     pub time: ClusterTime,
-    /// The latest configuration as of that entry.
+    /// The latest configuration as of the entry `last_included`.
     pub configuration: Configuration,
 }
 
@@ -24,24 +23,24 @@ pub struct Snapshot {
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct SnapshotChunk {
-    /// Only the changes after this index are sent, because the receiver has a snapshot of its own
-    /// up to there. Zero: everything is sent.
+    /// The base of an incremental snapshot: only the changes after this index are sent, because the
+    /// receiver has its own snapshot up to it. Zero for a full snapshot.
     pub above: Index,
-    /// Where the chunk begins in the sent data, in bytes.
+    /// The byte offset of the chunk in the transferred data.
     pub offset: u64,
-    /// The bytes.
+    /// The chunk's data, opaque to Raft.
     pub data: Bytes,
     /// Whether this is the last chunk.
     pub done: bool,
 }
 
 impl SnapshotChunk {
-    /// Whether this is an empty probe for the receiver's offset.
+    /// Whether this chunk is a probe: it has no data, and only requests the receiver's offset.
     pub fn is_question(&self) -> bool {
         self.data.is_empty() && !self.done
     }
 
-    /// Where the next chunk begins.
+    /// The byte offset at which the next chunk begins.
     pub fn end(&self) -> u64 {
         self.offset.saturating_add(self.data.len() as u64)
     }
@@ -54,7 +53,8 @@ impl fmt::Display for SnapshotChunk {
     }
 }
 
-/// The index above which a snapshot is sent, if it is not sent completely.
+/// Formats the base index of an incremental snapshot as ` above N`, and as nothing for a full
+/// snapshot.
 pub(crate) struct Above(pub(crate) Index);
 
 impl fmt::Display for Above {

@@ -1,15 +1,16 @@
-//! The transfer of a snapshot to one follower: chunks are sent ahead of the replies, within a
-//! window, like appends.
+//! The leader's side of a snapshot transfer to one follower. Chunks are pipelined within a window,
+//! like appends.
 //!
 //! ```text
 //!            answered                 lost connection
 //!   Asking ────────────▶ Streaming ───────────────────▶ Asking
 //! ```
 //!
-//! A probe is a chunk without data. It is sent first, so that the follower reports where to begin
-//! and what it has already; and later, when nothing was acknowledged for a long time. The follower
-//! stores chunks in order. It replies how far it has come, or from where on chunks are missing:
-//! then the stream goes back to that offset (go-back-N), once for each loss.
+//! A probe is a chunk without data. The leader sends one first, so that the follower reports which
+//! data it already has, and again whenever nothing has been acknowledged for a long time. The
+//! follower stores chunks in order. It replies with the offset that it has stored, or with the
+//! offset from which chunks are missing. In the second case the stream rewinds to that offset
+//! (go-back-N), once for each loss.
 
 use std::collections::VecDeque;
 
@@ -28,33 +29,35 @@ struct Chunk {
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Phase {
-    /// The follower must be probed for where to continue.
+    /// The leader must send a probe to learn the follower's offset.
     Asks,
-    /// The follower was probed. Nothing is sent before it replies.
+    /// A probe is in flight. No data is sent before the follower replies.
     Waits,
     Streams,
 }
 
-/// The leader's side of a transfer.
+/// The leader's state of a snapshot transfer to one follower.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct SnapshotStream {
     pub(crate) snapshot: Snapshot,
-    /// The follower has its own snapshot up to here: only what lies above is sent.
+    /// The base of an incremental transfer: the follower has its own snapshot up to this index, so
+    /// only later changes are sent.
     pub(crate) above: Index,
-    /// Where the next chunk begins.
+    /// The byte offset of the next chunk to send.
     pub(crate) next_offset: u64,
-    /// The follower has stored everything up to here.
+    /// The number of bytes that the follower has acknowledged as stored.
     acked_offset: u64,
     chunks: VecDeque<Chunk>,
     bytes: usize,
-    /// How many chunks may be in flight.
+    /// The congestion window, in chunks. A loss sets it to half of the chunks in flight, and each
+    /// acknowledged chunk adds one.
     pub(crate) max_chunks: usize,
-    /// The last chunk was sent.
+    /// Whether the last chunk has been sent.
     is_complete: bool,
     phase: Phase,
     asked_at: Time,
-    /// The offset that the follower last reported as missing, and when. Further reports are ignored
-    /// for a while, as outdated.
+    /// The offset that the follower last reported as missing, and the time of that report.
+    /// Duplicates of the report are ignored for a while.
     complaint: Option<(u64, Time)>,
 }
 
@@ -75,22 +78,22 @@ impl SnapshotStream {
         }
     }
 
-    /// The size and the number of the chunks in flight.
+    /// Returns the total size in bytes and the number of the chunks in flight.
     pub(crate) fn in_flight(&self) -> (usize, usize) {
         (self.bytes, self.chunks.len())
     }
 
-    /// The size of the newest chunk in flight.
+    /// The size of the newest chunk in flight, in bytes.
     pub(crate) fn newest_bytes(&self) -> usize {
         self.chunks.back().map_or(0, |chunk| chunk.bytes)
     }
 
-    /// Whether there is more to send, once the follower has reported where to begin.
+    /// Whether the follower has reported its offset and there are chunks left to send.
     pub(crate) fn has_more(&self) -> bool {
         self.phase == Phase::Streams && !self.is_complete
     }
 
-    /// Whether the follower must still be probed for where to continue.
+    /// Whether a probe for the follower's offset must be sent.
     pub(crate) fn has_question(&self) -> bool {
         self.phase == Phase::Asks
     }
@@ -102,14 +105,15 @@ impl SnapshotStream {
         }
     }
 
-    /// Whether this is the next chunk to send.
+    /// Whether `chunk` of `snapshot` is the next one to send. The stream may have moved while the
+    /// chunk was being read.
     pub(crate) fn is_next(&self, snapshot: &Snapshot, chunk: &SnapshotChunk) -> bool {
         self.has_more()
             && self.snapshot.last_included == snapshot.last_included
             && (self.above, self.next_offset) == (chunk.above, chunk.offset)
     }
 
-    /// The next chunk was sent.
+    /// Records that the next chunk was sent.
     pub(crate) fn sent(&mut self, chunk: &SnapshotChunk, sample: Sample) {
         let bytes = chunk.data.len();
         self.next_offset += bytes as u64;
@@ -118,7 +122,7 @@ impl SnapshotStream {
         self.is_complete = chunk.done;
     }
 
-    /// A chunk without data that probes the follower's progress.
+    /// Returns a probe: a chunk without data, to which the follower replies with its progress.
     pub(crate) fn question(&self) -> SnapshotChunk {
         SnapshotChunk {
             above: self.above,
@@ -128,8 +132,8 @@ impl SnapshotStream {
         }
     }
 
-    /// The follower has stored everything up to `offset`. Returns the size of the chunks that this
-    /// acknowledges, and the newest of them.
+    /// Records that the follower has stored the data up to `offset`. Returns the total size of the
+    /// newly acknowledged chunks and the sample of the newest one, or `None` if there are none.
     pub(crate) fn received(&mut self, offset: u64, above: Index) -> Option<(usize, Sample)> {
         if self.phase != Phase::Streams || above != self.above {
             self.begin_at(offset, above);
@@ -143,12 +147,13 @@ impl SnapshotStream {
             answered = Some((bytes + chunk.bytes, chunk.sample));
             self.max_chunks = self.max_chunks.saturating_add(1);
         }
-        // The follower has more than was assumed when the stream went back.
+        // After a rewind, the follower may turn out to have data beyond `next_offset`.
         self.next_offset = self.next_offset.max(offset);
         answered
     }
 
-    /// The follower lacks the part from `offset` on. Returns whether that is new.
+    /// Rewinds the stream to `offset`, from which the follower lacks data. Does nothing and returns
+    /// `false` if the report is stale, or repeats one from the last `timeout_us`.
     pub(crate) fn missing(
         &mut self,
         now: Time,
@@ -173,7 +178,8 @@ impl SnapshotStream {
         true
     }
 
-    /// The receiver decides where to continue: it may have restarted and lost what it had.
+    /// Restarts streaming at the offset and base that the follower reported. The offset may be
+    /// lower than one it acknowledged: the follower may have restarted and lost its chunks.
     fn begin_at(&mut self, offset: u64, above: Index) {
         self.phase = Phase::Streams;
         self.above = above;
@@ -184,7 +190,7 @@ impl SnapshotStream {
         self.bytes = 0;
     }
 
-    /// Chunks from `offset` on are no longer in flight.
+    /// Rewinds the stream to `offset`, and forgets the chunks in flight beyond it.
     fn rewind_to(&mut self, offset: u64) {
         self.next_offset = offset;
         self.is_complete = false;
@@ -193,7 +199,8 @@ impl SnapshotStream {
         }
     }
 
-    /// The chunk was certainly not sent, nor were later ones.
+    /// Rewinds the stream to a chunk that the caller dropped, so that it and all later chunks are
+    /// sent again.
     pub(crate) fn not_sent(&mut self, chunk: &SnapshotChunk) {
         let is_in_flight = (self.acked_offset..=self.next_offset).contains(&chunk.offset);
         if is_in_flight && self.above == chunk.above && !chunk.is_question() {
@@ -201,14 +208,15 @@ impl SnapshotStream {
         }
     }
 
-    /// The connection broke: chunks in flight are probably lost.
+    /// Rewinds to the acknowledged offset and schedules a probe, after a broken connection has
+    /// probably lost the chunks in flight.
     pub(crate) fn ask_anew(&mut self) {
         self.phase = Phase::Asks;
         self.rewind_to(self.acked_offset);
     }
 
-    /// Since when a reply is due, if one is: to a probe, to chunks, or about the installation of
-    /// the complete snapshot.
+    /// The time since which the leader has been waiting for a reply to a probe, a chunk, or the
+    /// installation of the complete snapshot. `None` if no reply is due.
     pub(crate) fn waits_since(&self) -> Option<Time> {
         let oldest = self.chunks.front().map(|chunk| chunk.sample.sent_at());
         let is_due = self.phase == Phase::Waits || oldest.is_some() || self.is_complete;

@@ -1,8 +1,8 @@
-//! Snapshots (paper §7): recording those of the caller, sending one to a follower that needs
-//! entries which the log no longer has, and installing one.
+//! Snapshots (paper §7): recording the caller's snapshots, sending one to a follower that needs
+//! compacted entries, and installing one.
 //!
-//! What a snapshot contains is the caller's business. The core decides when one is sent,
-//! coordinates the transfer chunk by chunk, and decides when the snapshot replaces the log.
+//! The caller defines the content of a snapshot. The core decides when one is sent, coordinates the
+//! transfer chunk by chunk, and decides when the snapshot replaces the log.
 
 use crate::replication::append::Replication;
 use crate::replication::following::follow_commit;
@@ -16,9 +16,11 @@ use crate::{
 
 /// Local snapshots and log compaction.
 impl Node {
-    /// Reports that the caller has a durable snapshot of the state that matches `snapshot`, as
-    /// [`RaftLog::applied_snapshot`](crate::RaftLog::applied_snapshot) returned it when the state
-    /// was copied. The caller must be able to send it until it reports a newer one.
+    /// Reports that the caller has made a snapshot of its state durable.
+    ///
+    /// `snapshot` is the metadata that
+    /// [`RaftLog::applied_snapshot`](crate::RaftLog::applied_snapshot) returned when the state was
+    /// copied. The caller must be able to send this snapshot until it reports a newer one.
     pub fn on_snapshot_taken(&mut self, now: Time, snapshot: Snapshot) {
         self.observe(now);
         if snapshot.last_included.index > self.log.snapshot.last_included.index {
@@ -26,8 +28,9 @@ impl Node {
         }
     }
 
-    /// As the leader, sends a follower the newest snapshot although it may have the entries,
-    /// because it has [paused](Node::pause_apply). A transfer that is in progress continues.
+    /// Sends the newest snapshot to follower `to` even if it has the entries, for a follower that
+    /// has [paused](Node::pause_apply) applying them. Does nothing if this server is not the
+    /// leader, or is already sending that follower a snapshot.
     pub fn send_snapshot(&mut self, now: Time, to: NodeId) {
         self.observe(now);
         if let Some(replication) = self.replication_to(to)
@@ -37,23 +40,24 @@ impl Node {
         }
     }
 
-    /// Sets whether future transfers to this server must be full snapshots, because its own may be
-    /// corrupt. Otherwise it receives only [the changes since](SnapshotChunk::above) its own
-    /// snapshot.
+    /// Sets whether future transfers to this server must be full snapshots, for example because its
+    /// own snapshot may be corrupt. By default it receives only [the changes
+    /// since](SnapshotChunk::above) its own snapshot.
     pub fn require_whole_snapshots(&mut self, is_required: bool) {
         self.requires_whole_snapshots = is_required;
     }
 
-    /// Discards the log up to `through`, at most up to the newest snapshot.
+    /// Discards the log entries up to and including `through`, but none beyond the newest snapshot.
     pub fn compact_log(&mut self, through: Index) {
         self.observe(self.now);
         self.log.compact(through.min(self.log.snapshot.last_included.index));
     }
 }
 
-/// The leader's side.
+/// The leader's side of a snapshot transfer.
 impl Replication<'_> {
-    /// Continues a snapshot transfer to the follower: asks where to begin, then for the next chunk.
+    /// Continues the snapshot transfer to the follower: sends a probe if its offset is unknown, and
+    /// otherwise requests the next chunk from the caller if the window allows.
     pub(crate) fn continue_snapshot(&mut self) {
         let Options { max_inflight_messages, max_inflight_bytes, snapshot_chunk_bytes, .. } =
             *self.options;
@@ -65,8 +69,8 @@ impl Replication<'_> {
         let last_included = stream.snapshot.last_included;
         let above = stream.above;
         let offset = stream.next_offset;
-        // Only one chunk is requested at a time, however slow the disk is and however often the
-        // follower asks.
+        // Only one chunk is read at a time, however slow the disk is and however often the follower
+        // replies.
         let max_bytes = self.progress.next_chunk_bytes(
             max_inflight_messages,
             max_inflight_bytes,
@@ -85,7 +89,7 @@ impl Replication<'_> {
         }
     }
 
-    /// Asks how far the snapshot transfer to the follower has come.
+    /// Sends an empty chunk to probe the follower's progress in the snapshot transfer.
     pub(crate) fn ask_after_snapshot(&mut self) {
         self.progress.asked(self.now);
         if let Some(stream) = self.progress.snapshot_stream() {
@@ -137,9 +141,10 @@ impl Replication<'_> {
     }
 }
 
-/// Data that the caller has read for a follower.
+/// Results of the snapshot reads that the caller performs for a follower.
 impl Node {
-    /// Supplies a chunk that [`Effect::LoadSnapshotChunk`] requested; it belongs to `snapshot`.
+    /// Supplies the chunk that [`Effect::LoadSnapshotChunk`] requested for follower `to`.
+    /// `snapshot` is the metadata of the snapshot from which it was read.
     pub fn on_snapshot_chunk_loaded(
         &mut self,
         now: Time,
@@ -153,9 +158,10 @@ impl Node {
         }
     }
 
-    /// Reports that the snapshot of a requested chunk is gone: the follower is sent the newest one
-    /// instead. If the newest one itself cannot be read now, the chunk is requested again when the
-    /// follower has replied to any message.
+    /// Reports that the snapshot which [`Effect::LoadSnapshotChunk`] named cannot be read.
+    ///
+    /// If there is a newer snapshot, the transfer restarts with it. Otherwise the chunk is
+    /// requested again after the follower's next response.
     pub fn on_snapshot_unavailable(&mut self, now: Time, to: NodeId, last_included: EntryId) {
         self.observe(now);
         assert!(
@@ -168,15 +174,15 @@ impl Node {
     }
 }
 
-/// The follower's side. A snapshot transfer continues while its receiver campaigns.
+/// The follower's side of a snapshot transfer. A transfer continues while its receiver campaigns.
 impl Node {
-    /// While a complete snapshot is being installed, the log does not change and nothing more is
-    /// applied.
+    /// Whether a completely received snapshot is being installed, or about to be. During that time
+    /// the log does not change and no further entries are applied.
     pub(crate) fn is_installing(&self) -> bool {
         self.incoming.as_ref().is_some_and(IncomingSnapshot::is_complete)
     }
 
-    /// A chunk has arrived from the leader of this term.
+    /// Handles a snapshot chunk from the leader of the current term.
     pub(crate) fn on_install_snapshot(
         &mut self,
         leader_id: NodeId,
@@ -213,7 +219,8 @@ impl Node {
         }
     }
 
-    /// An old snapshot must not revert the state, nor truncate the log after it.
+    /// Acknowledges a snapshot that this server does not need, without installing it. An old
+    /// snapshot must not revert the state, nor discard the entries after it.
     fn decline_snapshot(&mut self, leader_id: NodeId, last_included: EntryId) {
         follow_commit(&mut self.log, &mut self.outbox, last_included.index);
         let reply = SnapshotReply::Installed { match_index: last_included.index };
@@ -230,9 +237,9 @@ impl Node {
             Stored::Part(reply) => {
                 self.send(leader_id, Message::InstallSnapshotReply { last_included, reply });
             }
-            // Meanwhile entries from another leader may have arrived: replacing them by the
-            // snapshot would discard acknowledged entries. The transcript
-            // `a_snapshot_does_not_cut_off_what_the_log_has_since_received` shows it.
+            // Entries from another leader may have arrived in the meantime. Replacing the log with
+            // the snapshot would then discard acknowledged entries. See the transcript
+            // `a_snapshot_does_not_cut_off_what_the_log_has_since_received`.
             Stored::Whole if brings_nothing(&self.log, self.is_apply_paused, last_included) => {
                 self.incoming = None;
                 self.decline_snapshot(leader_id, last_included);
@@ -244,8 +251,8 @@ impl Node {
         }
     }
 
-    /// A candidate's log is about to be replaced: its vote requests describe a log that it will no
-    /// longer have.
+    /// Abandons any campaign before a snapshot is installed, because the vote requests describe a
+    /// log that is about to be replaced.
     fn await_installation(&mut self) {
         match self.role {
             Role::Follower(_) => {}
@@ -256,8 +263,8 @@ impl Node {
         }
     }
 
-    /// Passes a complete snapshot to the caller once no entries are being applied: an entry must
-    /// not be applied to the new state if it was meant for the old one.
+    /// Emits `Effect::InstallSnapshot` for a complete snapshot, once no entries are being applied.
+    /// An entry that was meant for the old state must not be applied to the new one.
     pub(crate) fn begin_installing(&mut self) {
         if self.log.applying_index == self.log.last_applied
             && let Some(incoming) = &mut self.incoming
@@ -267,10 +274,12 @@ impl Node {
         }
     }
 
-    /// Reports that the received data was corrupt, or (instead of
-    /// [`Node::on_snapshot_chunk_stored`]) a chunk could not be stored: the transfer starts again.
-    /// Not at once, because the damage may be on the leader's disk, which would send the same data
-    /// again. The leader probes again after a timeout.
+    /// Reports that the received snapshot is corrupt, or (instead of
+    /// [`Node::on_snapshot_chunk_stored`]) that a chunk could not be stored.
+    ///
+    /// The transfer restarts when the leader next probes, after a timeout. An immediate restart
+    /// could loop: the corruption may be on the leader's disk, and the leader would send the same
+    /// data again.
     pub fn on_snapshot_damaged(&mut self, now: Time, last_included: EntryId) {
         self.observe(now);
         if let Some(incoming) = arriving(&mut self.incoming, last_included)
@@ -283,9 +292,9 @@ impl Node {
     /// Reports that the snapshot of [`Effect::InstallSnapshot`] is durable and has replaced the
     /// state and the whole log (paper §7: "the follower discards its entire log").
     ///
-    /// After [`Node::pause_apply`] the log may [match](RaftLog::matches) the snapshot's last entry.
-    /// Then the caller makes all writes durable and keeps the entries after it ("entries following
-    /// the snapshot are still valid and must be retained").
+    /// After [`Node::pause_apply`], the log may [contain](RaftLog::matches) the snapshot's last
+    /// entry. The caller must then complete all pending writes and keep the entries after that
+    /// entry ("entries following the snapshot are still valid and must be retained").
     pub fn on_snapshot_installed(&mut self, now: Time, last_included: EntryId) {
         self.observe(now);
         let incoming = self.incoming.take().expect("only what was given out is installed");
@@ -314,9 +323,11 @@ impl Node {
     }
 }
 
-/// Whether a snapshot up to `last_included` brings nothing new. Its entries are committed. So if
-/// our log has the same last entry, all entries before that one are committed too; but they are of
-/// no use if they cannot be applied.
+/// Whether a snapshot up to `last_included` is redundant for this server.
+///
+/// A snapshot's entries are committed. If the log has its last entry, the server can commit and
+/// apply its own entries instead. That is impossible while apply is paused, so then only a snapshot
+/// up to an applied entry is redundant.
 fn brings_nothing(log: &RaftLog, is_apply_paused: bool, last_included: EntryId) -> bool {
     if is_apply_paused {
         return last_included.index <= log.last_applied;
@@ -324,7 +335,7 @@ fn brings_nothing(log: &RaftLog, is_apply_paused: bool, last_included: EntryId) 
     last_included.index <= log.commit_index || log.matches(last_included)
 }
 
-/// The snapshot that is arriving, if it is this one.
+/// Returns the incoming transfer, if it is for the snapshot that ends with `last_included`.
 fn arriving(
     incoming: &mut Option<IncomingSnapshot>,
     last_included: EntryId,
@@ -332,10 +343,12 @@ fn arriving(
     incoming.as_mut().filter(|incoming| incoming.snapshot.last_included == last_included)
 }
 
-/// The transfer that a chunk belongs to; the chunk may be its first. Snapshots of the same state on
-/// two servers may differ in their bytes, so a chunk from another leader begins a new transfer.
-/// None while that cannot begin: a chunk of the last transfer that is still being stored must not
-/// be counted for the new one. The leader asks again.
+/// Returns the transfer to which a chunk belongs, and starts a new one if the snapshot or the
+/// leader differs. Snapshots of the same state on two servers may differ in their bytes.
+///
+/// Returns `None` if a new transfer cannot start yet, because the previous one is being installed,
+/// or has chunks that are still being stored and must not be counted for the new one. The leader
+/// retries later.
 fn incoming_from<'a>(
     incoming: &'a mut Option<IncomingSnapshot>,
     leader_id: NodeId,

@@ -1,4 +1,4 @@
-//! Messages of every kind, valid and invalid, for property tests.
+//! Proptest strategies for messages of every kind, both plausible and malicious.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -11,7 +11,8 @@ fn n(id: u64) -> NodeId {
     NodeId::new(id).expect("not zero")
 }
 
-/// Mostly small numbers, so that values coincide, and the extremes, which overflow.
+/// Generates mostly small numbers, so that values often coincide, and some extreme ones, which
+/// provoke overflows.
 fn number() -> impl Strategy<Value = u64> {
     prop_oneof![
         16 => 0_u64..8,
@@ -63,12 +64,13 @@ fn payload() -> BoxedStrategy<Payload> {
     .boxed()
 }
 
-/// Valid and invalid times of the cluster's clock.
+/// Generates valid and out-of-range cluster times.
 fn cluster_time() -> BoxedStrategy<ClusterTime> {
     prop_oneof![8 => 0_u64..2_000, 1 => any::<u64>()].prop_map(ClusterTime).boxed()
 }
 
-/// What parsing accepts: entries without a gap, in terms that never decrease.
+/// Generates slices that `LogSlice::parse` accepts: consecutive entries whose terms and times never
+/// decrease.
 fn slice() -> BoxedStrategy<LogSlice> {
     let steps = proptest::collection::vec((0_u64..2, 0_u64..50, payload()), 0..6);
     (entry_id(), cluster_time(), steps)
@@ -92,7 +94,7 @@ fn snapshot() -> impl Strategy<Value = Snapshot> {
     )
 }
 
-/// A message of any kind.
+/// Generates a message of any kind.
 pub(crate) fn message() -> impl Strategy<Value = Message> {
     prop_oneof![request(), reply()]
 }

@@ -1,11 +1,11 @@
-//! A merged write against the two writes that it replaces.
+//! Tests that a merged write is equivalent to the writes that it replaces.
 
 use proptest::prelude::*;
 
 use super::*;
 use crate::{AppendReply, ClusterTime, Index, Message, NodeId, Payload, Term};
 
-/// The simplest possible disk.
+/// A model of a disk: the hard state and a list of entries.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 struct Disk {
     hard_state: HardState,
@@ -30,7 +30,8 @@ impl Disk {
     }
 }
 
-/// A leader of `term` writes `count` entries from `first` on, and they are acknowledged.
+/// Returns a follower's write of `count` entries of `term` from index `first` on, with the reply
+/// that acknowledges them.
 fn write(attempt: u64, raises_term: bool, term: u64, first: u64, count: u64) -> Write {
     let ids = (first..first + count).map(|index| EntryId::new(Index(index), Term(term)));
     let entries: Vec<Entry> =
@@ -45,8 +46,8 @@ fn write(attempt: u64, raises_term: bool, term: u64, first: u64, count: u64) -> 
     Write { hard_state, entries, token: WriteToken { attempt, last }, then_send }
 }
 
-/// Writes as a follower requests them: a new term may replace earlier entries, the same term only
-/// adds some.
+/// Generates a sequence of writes as a follower requests them: a write in a new term may replace
+/// earlier entries, a write in the same term only appends.
 fn writes() -> impl Strategy<Value = Vec<Write>> {
     let step = (any::<bool>(), 0..4_u64, 0..4_u64);
     prop::collection::vec(step, 1..12).prop_map(|steps| {

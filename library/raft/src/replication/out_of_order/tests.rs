@@ -1,4 +1,5 @@
-//! Out-of-order appends against a simple model: a list with linear search.
+//! Tests of the buffer of out-of-order appends against a reference model: a list with linear
+//! search.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -8,7 +9,8 @@ use crate::{ClusterTime, Entry, EntryId, Index, LogSlice, Payload, Term};
 
 const MAX_BYTES: usize = 300;
 
-/// One entry of `bytes` bytes (and its overhead) that follows `prev`; none for an empty slice.
+/// Returns a slice after index `prev` with one command of `bytes` bytes, or an empty slice if
+/// `bytes` is `None`.
 fn slice(prev: u64, bytes: Option<usize>) -> LogSlice {
     let id = EntryId::new(Index(prev + 1), Term(1));
     let entry = bytes.map(|len| Entry {
@@ -35,7 +37,8 @@ fn action() -> impl Strategy<Value = Action> {
 }
 
 proptest! {
-    /// Kept slices are returned once, the lowest first, and their size never exceeds the bound.
+    /// Each buffered slice is returned once, lowest index first, and the buffer never exceeds its
+    /// size limit.
     #[test]
     fn buffered_appends_are_returned_in_order(actions in proptest::collection::vec(action(), 1..60)) {
         let mut kept = OutOfOrderAppends::default();

@@ -1,4 +1,5 @@
-//! What a leader knows about a follower never goes back, in whatever order replies arrive.
+//! Tests of a follower's progress: monotonic match index, window limits and retransmission, with
+//! replies in any order.
 
 use proptest::prelude::*;
 
@@ -29,7 +30,7 @@ fn action() -> impl Strategy<Value = Action> {
     ]
 }
 
-/// Bytes in flight, summed in the test.
+/// Returns the number and total size of the appends in flight, and checks the cached total.
 fn inflight(progress: &Progress) -> (usize, usize) {
     match &progress.state {
         ProgressState::Replicate { inflights, .. } => {
@@ -85,7 +86,7 @@ proptest! {
     }
 }
 
-/// The window reopens only by what was answered, from the oldest on.
+/// Window space is freed only by fully acknowledged appends, oldest first.
 #[test]
 fn the_window_closes_and_opens() {
     let mut progress = Progress::new(Time(0), Index(1));
@@ -106,8 +107,8 @@ fn the_window_closes_and_opens() {
     assert!(progress.may_send(2, 100), "a response stands for all before it");
 }
 
-/// The age of the oldest append does not matter: while others are answered, the link is only slow.
-/// A follower that answers nothing is asked, and the wait is doubled each time.
+/// The retransmission timeout counts from the last acknowledgement, not from the oldest append:
+/// while acknowledgements arrive, the link is only slow. Each probe doubles the timeout.
 #[test]
 fn retransmission_timeout_counts_from_the_last_response() {
     const TIME_LIMIT_US: u64 = 100;
@@ -136,7 +137,8 @@ fn retransmission_timeout_counts_from_the_last_response() {
     assert!(progress.is_overdue(Time(581), TIME_LIMIT_US), "a response ends the back-off");
 }
 
-/// Unsent messages are not in flight; sent ones are still counted.
+/// Appends that the caller dropped leave the window and are sent again. Earlier appends stay in
+/// flight.
 #[test]
 fn only_unsent_appends_are_resent() {
     let mut progress = Progress::new(Time(0), Index(1));
@@ -158,7 +160,7 @@ fn only_unsent_appends_are_resent() {
     );
 }
 
-/// Refilling a gap is not counted twice.
+/// A retransmission that fills a gap does not count against the window a second time.
 #[test]
 fn a_retransmission_is_counted_once() {
     let mut progress = Progress::new(Time(0), Index(1));
@@ -169,7 +171,7 @@ fn a_retransmission_is_counted_once() {
     assert_eq!(progress.next_index, Index(6));
 }
 
-/// Entries are sent again once the follower has reached the snapshot's end, not before.
+/// Appends resume only once the follower has acknowledged the snapshot's last index.
 #[test]
 fn snapshot_state_ends_when_the_follower_reaches_its_index() {
     let mut progress = Progress::new(Time(0), Index(1));
@@ -181,13 +183,13 @@ fn snapshot_state_ends_when_the_follower_reaches_its_index() {
     assert_eq!(progress.next_index, Index(8));
 }
 
-/// Thesis §4.2.1: a follower has caught up if its last round took no longer than a timeout. It must
-/// keep answering to stay caught up.
+/// A follower has caught up if its last catch-up round took no longer than a timeout (thesis
+/// §4.2.1). It must keep acknowledging entries to stay caught up.
 #[test]
 fn a_follower_that_stalls_is_no_longer_caught_up() {
     const LIMIT_US: u64 = 1_000;
     let mut progress = Progress::new(Time(0), Index(6));
-    // It hears the leader, but accepts no entries.
+    // The follower responds to heartbeats, but acknowledges no entries.
     progress.count_round(Time(100), Index(5), LIMIT_US);
     assert!(!progress.is_caught_up(Time(100), LIMIT_US));
     progress.accept(Time(9), Index(5));
