@@ -60,7 +60,11 @@ table! {
     Compacted, OutOfRange, "etcdserver: mvcc: required revision has been compacted";
     FutureRevision, OutOfRange, "etcdserver: mvcc: required revision is a future revision";
     NoSpace, ResourceExhausted, "etcdserver: mvcc: database space exceeded";
-    NotCaughtUp, Unavailable, "tenure: this member has not caught up with a leader since it started, so its data may be incomplete: start a majority of the members and check their logs for connection errors, or, if they are lost for good, restart this one with --force-new-cluster";
+    NotCaughtUp, Unavailable,
+        "tenure: this member has not caught up with a leader since it started, \
+         so its data may be incomplete: start a majority of the members and check their logs \
+         for connection errors, or, if they are lost for good, restart this one with \
+         --force-new-cluster";
     RangeStreamSortOrder, Unimplemented, "RangeStream does not support custom sort orders";
     RangeStreamRevisionFilter, Unimplemented, "RangeStream does not support revision filters";
 
@@ -117,7 +121,8 @@ table! {
     Timeout, Unavailable, "etcdserver: request timed out";
     TimeoutDueToLeaderFail, Unavailable,
         "etcdserver: request timed out, possibly due to previous leader failure";
-    TimeoutDueToConnectionLost, Unavailable, "etcdserver: request timed out, possibly due to connection lost";
+    TimeoutDueToConnectionLost, Unavailable,
+        "etcdserver: request timed out, possibly due to connection lost";
     TimeoutWaitAppliedIndex, Unavailable,
         "etcdserver: request timed out, waiting for the applied index took too long";
     TimeoutLeaderTransfer, Unknown, "etcdserver: request timed out, leader transfer took too long";
@@ -127,7 +132,8 @@ table! {
     BadLeaderTransferee, FailedPrecondition, "etcdserver: bad leader transferee";
 
     // Downgrades.
-    WrongDowngradeVersionFormat, InvalidArgument, "etcdserver: wrong downgrade target version format";
+    WrongDowngradeVersionFormat, InvalidArgument,
+        "etcdserver: wrong downgrade target version format";
     InvalidDowngradeTargetVersion, InvalidArgument, "etcdserver: invalid downgrade target version";
     ClusterVersionUnavailable, FailedPrecondition,
         "etcdserver: cluster version not found during downgrade";

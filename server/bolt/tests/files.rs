@@ -59,12 +59,15 @@ proptest! {
         .expect("it is whole");
         let named = |name: &str, pairs: Contents| {
             let name = name.as_bytes().to_vec();
-            [None].into_iter().chain(pairs.into_iter().map(Some)).map(move |pair| (name.clone(), pair))
+            let visits = [None].into_iter().chain(pairs.into_iter().map(Some));
+            visits.map(move |pair| (name.clone(), pair))
         };
-        prop_assert_eq!(all, named("first", first).chain(named("second", second)).collect::<Vec<_>>());
+        let expected: Vec<_> = named("first", first).chain(named("second", second)).collect();
+        prop_assert_eq!(all, expected);
         let longer = Bytes::from([&file[..], &[7; 32]].concat());
         prop_assert_eq!(len_bytes(&longer), Ok(file.len() as u64));
-        prop_assert_eq!(len_bytes(&file.slice(..file.len() - 1)), Err(BoltError::CutOff(file.len() as u64)));
+        let truncated = file.slice(..file.len() - 1);
+        prop_assert_eq!(len_bytes(&truncated), Err(BoltError::CutOff(file.len() as u64)));
     }
 
     #[test]
@@ -82,7 +85,9 @@ proptest! {
         // Not `pairs`, which asserts that keys are unique: corruption may have duplicated some.
         let _ = read(&file, "first", |_, _| ());
         let mut given_bytes = 0;
-        let _ = read_all(&file, |_, pair| given_bytes += pair.map_or(0, |(key, value)| key.len() + value.len()));
+        let _ = read_all(&file, |_, pair| {
+            given_bytes += pair.map_or(0, |(key, value)| key.len() + value.len());
+        });
         prop_assert!(given_bytes <= file.len(), "nothing is given twice");
         let _ = read(&file.slice(..cut.index(file.len())), "first", |_, _| ());
     }

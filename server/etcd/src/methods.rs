@@ -56,65 +56,121 @@ pub(crate) struct Method {
 macro_rules! with_table {
     ($consumer:ident) => {
         $consumer! {
-            "/etcdserverpb.KV/Range" ["kv/range"] Request Local => unary kv.range;
-            "/etcdserverpb.KV/RangeStream" [] Request Local => stream kv.range_stream;
-            "/etcdserverpb.KV/Put" ["kv/put"] Request Quorum => unary kv.put;
-            "/etcdserverpb.KV/DeleteRange" ["kv/deleterange"] Request Quorum => unary kv.delete_range;
-            "/etcdserverpb.KV/Txn" ["kv/txn"] Request Quorum => unary kv.txn;
-            "/etcdserverpb.KV/Compact" ["kv/compaction"] Request Quorum => unary kv.compact;
-            "/etcdserverpb.Watch/Watch" ["watch"] Request Local;
-            "/etcdserverpb.Lease/LeaseGrant" ["lease/grant"] Request Quorum => unary lease.lease_grant;
-            "/etcdserverpb.Lease/LeaseRevoke" ["lease/revoke", "kv/lease/revoke"] Request Quorum => unary lease.lease_revoke;
-            "/etcdserverpb.Lease/LeaseKeepAlive" ["lease/keepalive"] Request Quorum;
-            "/etcdserverpb.Lease/LeaseTimeToLive" ["lease/timetolive", "kv/lease/timetolive"] Request Quorum => unary lease.lease_time_to_live;
-            "/etcdserverpb.Lease/LeaseLeases" ["lease/leases", "kv/lease/leases"] AnyUser Quorum => unary lease.lease_leases;
-            "/etcdserverpb.Cluster/MemberAdd" ["cluster/member/add"] Root Quorum => unary cluster.member_add;
-            "/etcdserverpb.Cluster/MemberRemove" ["cluster/member/remove"] Root Quorum => unary cluster.member_remove;
-            "/etcdserverpb.Cluster/MemberUpdate" ["cluster/member/update"] Root Quorum => unary cluster.member_update;
-            "/etcdserverpb.Cluster/MemberList" ["cluster/member/list"] AnyUser Members => unary cluster.member_list;
-            "/etcdserverpb.Cluster/MemberPromote" ["cluster/member/promote"] Root Quorum => unary cluster.member_promote;
-            "/etcdserverpb.Maintenance/Alarm" ["maintenance/alarm"] Request Alarms => unary maintenance.alarm;
-            "/etcdserverpb.Maintenance/Status" ["maintenance/status"] AnyUser Status => unary maintenance.status;
-            "/etcdserverpb.Maintenance/Defragment" ["maintenance/defragment"] Root Quorum => unary maintenance.defragment;
-            "/etcdserverpb.Maintenance/Hash" ["maintenance/hash"] Root Local => unary maintenance.hash;
-            "/etcdserverpb.Maintenance/HashKV" ["maintenance/hashkv"] Root Local => unary maintenance.hash_kv;
-            "/etcdserverpb.Maintenance/Snapshot" ["maintenance/snapshot"] Root Local => stream maintenance.snapshot;
-            "/etcdserverpb.Maintenance/MoveLeader" ["maintenance/transfer-leadership"] Root Quorum => unary maintenance.move_leader;
-            "/etcdserverpb.Maintenance/Downgrade" ["maintenance/downgrade"] Root Quorum => unary maintenance.downgrade;
-            "/etcdserverpb.Auth/AuthEnable" ["auth/enable"] Request Quorum => unary auth.auth_enable;
-            "/etcdserverpb.Auth/AuthDisable" ["auth/disable"] Request Quorum => unary auth.auth_disable;
-            "/etcdserverpb.Auth/AuthStatus" ["auth/status"] Nobody Quorum => unary auth.auth_status;
-            "/etcdserverpb.Auth/Authenticate" ["auth/authenticate"] Nobody Quorum => unary auth.authenticate;
-            "/etcdserverpb.Auth/UserAdd" ["auth/user/add"] Request Quorum => unary auth.user_add;
-            "/etcdserverpb.Auth/UserGet" ["auth/user/get"] Request Quorum => unary auth.user_get;
-            "/etcdserverpb.Auth/UserList" ["auth/user/list"] Root Quorum => unary auth.user_list;
-            "/etcdserverpb.Auth/UserDelete" ["auth/user/delete"] Request Quorum => unary auth.user_delete;
-            "/etcdserverpb.Auth/UserChangePassword" ["auth/user/changepw"] Request Quorum => unary auth.user_change_password;
-            "/etcdserverpb.Auth/UserGrantRole" ["auth/user/grant"] Request Quorum => unary auth.user_grant_role;
-            "/etcdserverpb.Auth/UserRevokeRole" ["auth/user/revoke"] Request Quorum => unary auth.user_revoke_role;
-            "/etcdserverpb.Auth/RoleAdd" ["auth/role/add"] Request Quorum => unary auth.role_add;
-            "/etcdserverpb.Auth/RoleGet" ["auth/role/get"] Request Quorum => unary auth.role_get;
-            "/etcdserverpb.Auth/RoleList" ["auth/role/list"] Root Quorum => unary auth.role_list;
-            "/etcdserverpb.Auth/RoleDelete" ["auth/role/delete"] Request Quorum => unary auth.role_delete;
-            "/etcdserverpb.Auth/RoleGrantPermission" ["auth/role/grant"] Request Quorum => unary auth.role_grant_permission;
-            "/etcdserverpb.Auth/RoleRevokePermission" ["auth/role/revoke"] Request Quorum => unary auth.role_revoke_permission;
-            "/v3lockpb.Lock/Lock" ["lock/lock"] Request Waiting => unary lock.lock;
-            "/v3lockpb.Lock/Unlock" ["lock/unlock"] Request Quorum => unary lock.unlock;
-            "/v3electionpb.Election/Campaign" ["election/campaign"] Request Waiting => unary election.campaign;
-            "/v3electionpb.Election/Proclaim" ["election/proclaim"] Request Quorum => unary election.proclaim;
-            "/v3electionpb.Election/Leader" ["election/leader"] Request Quorum => unary election.leader;
-            "/v3electionpb.Election/Observe" ["election/observe"] Request Quorum => stream election.observe;
-            "/v3electionpb.Election/Resign" ["election/resign"] Request Quorum => unary election.resign;
-            "/grpc.health.v1.Health/Check" [] Nobody Quorum;
-            "/grpc.health.v1.Health/Watch" [] Nobody Quorum;
+            "/etcdserverpb.KV/Range" ["kv/range"]
+                Request Local => unary kv.range;
+            "/etcdserverpb.KV/RangeStream" []
+                Request Local => stream kv.range_stream;
+            "/etcdserverpb.KV/Put" ["kv/put"]
+                Request Quorum => unary kv.put;
+            "/etcdserverpb.KV/DeleteRange" ["kv/deleterange"]
+                Request Quorum => unary kv.delete_range;
+            "/etcdserverpb.KV/Txn" ["kv/txn"]
+                Request Quorum => unary kv.txn;
+            "/etcdserverpb.KV/Compact" ["kv/compaction"]
+                Request Quorum => unary kv.compact;
+            "/etcdserverpb.Watch/Watch" ["watch"]
+                Request Local;
+            "/etcdserverpb.Lease/LeaseGrant" ["lease/grant"]
+                Request Quorum => unary lease.lease_grant;
+            "/etcdserverpb.Lease/LeaseRevoke" ["lease/revoke", "kv/lease/revoke"]
+                Request Quorum => unary lease.lease_revoke;
+            "/etcdserverpb.Lease/LeaseKeepAlive" ["lease/keepalive"]
+                Request Quorum;
+            "/etcdserverpb.Lease/LeaseTimeToLive" ["lease/timetolive", "kv/lease/timetolive"]
+                Request Quorum => unary lease.lease_time_to_live;
+            "/etcdserverpb.Lease/LeaseLeases" ["lease/leases", "kv/lease/leases"]
+                AnyUser Quorum => unary lease.lease_leases;
+            "/etcdserverpb.Cluster/MemberAdd" ["cluster/member/add"]
+                Root Quorum => unary cluster.member_add;
+            "/etcdserverpb.Cluster/MemberRemove" ["cluster/member/remove"]
+                Root Quorum => unary cluster.member_remove;
+            "/etcdserverpb.Cluster/MemberUpdate" ["cluster/member/update"]
+                Root Quorum => unary cluster.member_update;
+            "/etcdserverpb.Cluster/MemberList" ["cluster/member/list"]
+                AnyUser Members => unary cluster.member_list;
+            "/etcdserverpb.Cluster/MemberPromote" ["cluster/member/promote"]
+                Root Quorum => unary cluster.member_promote;
+            "/etcdserverpb.Maintenance/Alarm" ["maintenance/alarm"]
+                Request Alarms => unary maintenance.alarm;
+            "/etcdserverpb.Maintenance/Status" ["maintenance/status"]
+                AnyUser Status => unary maintenance.status;
+            "/etcdserverpb.Maintenance/Defragment" ["maintenance/defragment"]
+                Root Quorum => unary maintenance.defragment;
+            "/etcdserverpb.Maintenance/Hash" ["maintenance/hash"]
+                Root Local => unary maintenance.hash;
+            "/etcdserverpb.Maintenance/HashKV" ["maintenance/hashkv"]
+                Root Local => unary maintenance.hash_kv;
+            "/etcdserverpb.Maintenance/Snapshot" ["maintenance/snapshot"]
+                Root Local => stream maintenance.snapshot;
+            "/etcdserverpb.Maintenance/MoveLeader" ["maintenance/transfer-leadership"]
+                Root Quorum => unary maintenance.move_leader;
+            "/etcdserverpb.Maintenance/Downgrade" ["maintenance/downgrade"]
+                Root Quorum => unary maintenance.downgrade;
+            "/etcdserverpb.Auth/AuthEnable" ["auth/enable"]
+                Request Quorum => unary auth.auth_enable;
+            "/etcdserverpb.Auth/AuthDisable" ["auth/disable"]
+                Request Quorum => unary auth.auth_disable;
+            "/etcdserverpb.Auth/AuthStatus" ["auth/status"]
+                Nobody Quorum => unary auth.auth_status;
+            "/etcdserverpb.Auth/Authenticate" ["auth/authenticate"]
+                Nobody Quorum => unary auth.authenticate;
+            "/etcdserverpb.Auth/UserAdd" ["auth/user/add"]
+                Request Quorum => unary auth.user_add;
+            "/etcdserverpb.Auth/UserGet" ["auth/user/get"]
+                Request Quorum => unary auth.user_get;
+            "/etcdserverpb.Auth/UserList" ["auth/user/list"]
+                Root Quorum => unary auth.user_list;
+            "/etcdserverpb.Auth/UserDelete" ["auth/user/delete"]
+                Request Quorum => unary auth.user_delete;
+            "/etcdserverpb.Auth/UserChangePassword" ["auth/user/changepw"]
+                Request Quorum => unary auth.user_change_password;
+            "/etcdserverpb.Auth/UserGrantRole" ["auth/user/grant"]
+                Request Quorum => unary auth.user_grant_role;
+            "/etcdserverpb.Auth/UserRevokeRole" ["auth/user/revoke"]
+                Request Quorum => unary auth.user_revoke_role;
+            "/etcdserverpb.Auth/RoleAdd" ["auth/role/add"]
+                Request Quorum => unary auth.role_add;
+            "/etcdserverpb.Auth/RoleGet" ["auth/role/get"]
+                Request Quorum => unary auth.role_get;
+            "/etcdserverpb.Auth/RoleList" ["auth/role/list"]
+                Root Quorum => unary auth.role_list;
+            "/etcdserverpb.Auth/RoleDelete" ["auth/role/delete"]
+                Request Quorum => unary auth.role_delete;
+            "/etcdserverpb.Auth/RoleGrantPermission" ["auth/role/grant"]
+                Request Quorum => unary auth.role_grant_permission;
+            "/etcdserverpb.Auth/RoleRevokePermission" ["auth/role/revoke"]
+                Request Quorum => unary auth.role_revoke_permission;
+            "/v3lockpb.Lock/Lock" ["lock/lock"]
+                Request Waiting => unary lock.lock;
+            "/v3lockpb.Lock/Unlock" ["lock/unlock"]
+                Request Quorum => unary lock.unlock;
+            "/v3electionpb.Election/Campaign" ["election/campaign"]
+                Request Waiting => unary election.campaign;
+            "/v3electionpb.Election/Proclaim" ["election/proclaim"]
+                Request Quorum => unary election.proclaim;
+            "/v3electionpb.Election/Leader" ["election/leader"]
+                Request Quorum => unary election.leader;
+            "/v3electionpb.Election/Observe" ["election/observe"]
+                Request Quorum => stream election.observe;
+            "/v3electionpb.Election/Resign" ["election/resign"]
+                Request Quorum => unary election.resign;
+            "/grpc.health.v1.Health/Check" []
+                Nobody Quorum;
+            "/grpc.health.v1.Health/Watch" []
+                Nobody Quorum;
         }
     };
 }
 pub(crate) use with_table;
 
 macro_rules! rows {
-    ($($path:literal $json:tt $rule:ident $kind:ident $(=> $shape:ident $service:ident.$handler:ident)?;)+) => {
-        static METHODS: &[Method] = &[$(Method { path: $path, json: &$json, rule: Rule::$rule, kind: Kind::$kind }),+];
+    ($(
+        $path:literal $json:tt $rule:ident $kind:ident
+        $(=> $shape:ident $service:ident.$handler:ident)?;
+    )+) => {
+        static METHODS: &[Method] = &[
+            $(Method { path: $path, json: &$json, rule: Rule::$rule, kind: Kind::$kind }),+
+        ];
     };
 }
 with_table!(rows);

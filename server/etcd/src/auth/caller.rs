@@ -34,7 +34,8 @@ impl Credentials {
     pub(crate) fn new(headers: &HeaderMap, common_name: Option<Arc<str>>) -> Credentials {
         // As in etcd: a gRPC gateway marks the calls that it forwards, so that its clients are not
         // authenticated by the gateway's own certificate.
-        let common_name = common_name.filter(|_| !headers.contains_key("grpcgateway-accept"));
+        let is_from_gateway = headers.contains_key("grpcgateway-accept");
+        let common_name = if is_from_gateway { None } else { common_name };
         Credentials { token: token(headers).cloned(), common_name }
     }
 
@@ -48,10 +49,12 @@ impl Credentials {
     /// caller. Fails if the token is invalid or has expired.
     pub(crate) async fn caller(&self, service: &Service) -> Result<Option<Caller>, Error> {
         let Some(text) = &self.token else {
-            let name = self.common_name.as_deref().filter(|_| service.is_auth_enabled());
-            return Ok(
-                name.map(|name| Caller::User { name: name.to_owned(), proof: Proof::Certificate })
-            );
+            if let Some(name) = self.common_name.as_deref()
+                && service.is_auth_enabled()
+            {
+                return Ok(Some(Caller::User { name: name.to_owned(), proof: Proof::Certificate }));
+            }
+            return Ok(None);
         };
         let text = text.to_str().map_err(|_| Error::INVALID_TOKEN)?;
         let text = text.strip_prefix("Bearer ").unwrap_or(text);

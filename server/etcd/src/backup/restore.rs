@@ -63,7 +63,8 @@ pub enum RestoreError {
     Checksum,
     /// The file does not end with a checksum.
     #[error(
-        "snapshot missing hash but --skip-hash-check=false: was the file copied from a data directory?"
+        "snapshot missing hash but --skip-hash-check=false: \
+         was the file copied from a data directory?"
     )]
     NoChecksum,
     /// Reading the file has failed.
@@ -309,8 +310,8 @@ fn leases_and_users(file: &File, mut imported: Imported) -> Result<Imported, Res
         }
     }
     for User { name, password, roles, options } in all(file, "authUsers")? {
-        let password =
-            Some(password).filter(|_| !options.is_some_and(|options| options.no_password));
+        let has_password = !options.is_some_and(|options| options.no_password);
+        let password = has_password.then_some(password);
         let roles = roles.iter().map(|role| escaped(role)).collect();
         if imported.users.insert(escaped(&name), (password, roles)).is_some() {
             return Err(RestoreError::Record { bucket: "authUsers" });

@@ -303,7 +303,8 @@ fn buckets(state: &Snapshot, raft_term: u64, values: Arc<ValueSource>) -> Vec<Bu
         let permissions = permissions.iter().map(permission).collect();
         (name.clone(), Role { name, permissions }.encode_to_vec().into())
     };
-    let (users, roles) = (users.users().map(user).collect(), users.roles().map(role).collect());
+    let roles = users.roles().map(role).collect();
+    let users = users.users().map(user).collect();
     let tree = state.tree().clone();
     let znodes = move || -> Pairs { Box::new((0..).map(big_endian).zip(tree.backup())) };
     // etcd ignores a bucket that it does not know.

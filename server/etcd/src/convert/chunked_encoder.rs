@@ -245,7 +245,10 @@ impl Chunks {
     /// deferred.
     fn of_deferred_or_few(deferred: store::DeferredRange) -> Result<Chunks, ValueError> {
         let chunks = Chunks::of_deferred(&deferred)?;
-        let is_many = |segment: &Segment| matches!(segment, Segment::Pairs { pairs, .. } if pairs.len() > FEW_PAIRS);
+        let is_many = |segment: &Segment| match segment {
+            Segment::Pairs { pairs, .. } => pairs.len() > FEW_PAIRS,
+            Segment::Encoded(_) | Segment::Deferred { .. } => false,
+        };
         if !chunks.segments.iter().any(is_many) {
             return Ok(chunks);
         }

@@ -36,8 +36,10 @@ pub(crate) fn in_etcds_words(status: &Status) -> Option<Status> {
         let text = format!("grpc: received message after decompression larger than max {limit}");
         return Some(Status::resource_exhausted(text));
     }
-    let rest =
-        status.message().strip_prefix(FOUND).filter(|_| status.code() == Code::OutOfRange)?;
+    if status.code() != Code::OutOfRange {
+        return None;
+    }
+    let rest = status.message().strip_prefix(FOUND)?;
     let (found, limit) = rest.strip_suffix(" bytes")?.split_once(LIMIT)?;
     Some(too_long(found, limit))
 }

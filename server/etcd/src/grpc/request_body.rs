@@ -59,7 +59,7 @@ pub(crate) struct Counted<B> {
     has_message: bool,
     /// The stall timer. It fires if no data arrives for too long, except between the messages of a
     /// stream.
-    alarm: Option<Pin<Box<Sleep>>>,
+    timer: Option<Pin<Box<Sleep>>>,
 }
 
 impl<B> Counted<B> {
@@ -76,7 +76,7 @@ impl<B> Counted<B> {
             is_stream: false,
             has_begun: false,
             has_message: false,
-            alarm: None,
+            timer: None,
         }
     }
 
@@ -89,7 +89,7 @@ impl<B> Counted<B> {
         // Once a unary request has its message, further bytes do not restart the stall timer.
         let is_complete = !self.is_stream && self.has_message;
         if !data.is_empty() && !is_complete {
-            self.alarm = None;
+            self.timer = None;
         }
         self.has_begun |= !data.is_empty();
         let message_bytes = &mut self.message_bytes;
@@ -163,8 +163,8 @@ where
                 Poll::Pending
             }
             Poll::Pending => {
-                let alarm = self.alarm.get_or_insert_with(|| Box::pin(sleep(MAX_STALL)));
-                std::task::ready!(alarm.as_mut().poll(cx));
+                let timer = self.timer.get_or_insert_with(|| Box::pin(sleep(MAX_STALL)));
+                std::task::ready!(timer.as_mut().poll(cx));
                 self.reserved.on_stall();
                 Poll::Ready(Some(Err(Status::deadline_exceeded(
                     "timed out waiting for the rest of the request",

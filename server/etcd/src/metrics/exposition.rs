@@ -139,7 +139,8 @@ mod tests {
         );
         assert_eq!(
             text(&registry),
-            "# HELP build_info About this build.\n# TYPE build_info gauge\nbuild_info{os=\"linux\"} 1\n\
+            "# HELP build_info About this build.\n# TYPE build_info gauge\n\
+             build_info{os=\"linux\"} 1\n\
              # HELP waited_seconds_total A path: C:\\\\.\n# TYPE waited_seconds_total counter\n\
              waited_seconds_total 0\n"
         );

@@ -205,7 +205,8 @@ impl Gauges {
         self.one(
             "tenure_index_bytes",
             status.index_bytes,
-            "The size of the store without the values that can be in files, with room to delete all keys",
+            "The size of the store without the values that can be in files, \
+             with room to delete all keys",
         );
         self.one(
             "tenure_index_limit_bytes",

@@ -61,7 +61,8 @@ pub fn serve(
         let connections = handle.service.connections();
         let serve = |(scope, listener): (Scope, Listener)| {
             let address = tracing::field::display(&listener.socket);
-            tracing::info!(address, traffic = ?scope, tls = listener.tls.is_some(), "serving client traffic");
+            let tls = listener.tls.is_some();
+            tracing::info!(address, traffic = ?scope, tls, "serving client traffic");
             let connections =
                 if scope == Scope::Probes { &connections.for_probes() } else { connections };
             let port =
@@ -144,13 +145,13 @@ struct FirstBytesTimeout<S> {
     stream: S,
     /// The number of bytes that must still arrive before the timeout is cancelled.
     missing_bytes: usize,
-    alarm: Option<Pin<Box<Sleep>>>,
+    timer: Option<Pin<Box<Sleep>>>,
 }
 
 impl<S> FirstBytesTimeout<S> {
     fn new(stream: S) -> FirstBytesTimeout<S> {
-        let alarm = Some(Box::pin(sleep(FIRST_BYTES_TIMEOUT)));
-        FirstBytesTimeout { stream, missing_bytes: FIRST_BYTES, alarm }
+        let timer = Some(Box::pin(sleep(FIRST_BYTES_TIMEOUT)));
+        FirstBytesTimeout { stream, missing_bytes: FIRST_BYTES, timer }
     }
 }
 
@@ -162,17 +163,17 @@ impl<S: AsyncRead + Unpin> AsyncRead for FirstBytesTimeout<S> {
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         if let Poll::Ready(result) = Pin::new(&mut self.stream).poll_read(cx, buffer) {
-            if self.alarm.is_some() {
+            if self.timer.is_some() {
                 self.missing_bytes =
                     self.missing_bytes.saturating_sub(buffer.filled().len() - before);
                 if self.missing_bytes == 0 {
-                    self.alarm = None;
+                    self.timer = None;
                 }
             }
             return Poll::Ready(result);
         }
-        let Some(alarm) = &mut self.alarm else { return Poll::Pending };
-        ready!(alarm.as_mut().poll(cx));
+        let Some(timer) = &mut self.timer else { return Poll::Pending };
+        ready!(timer.as_mut().poll(cx));
         Poll::Ready(Err(io::Error::new(
             io::ErrorKind::TimedOut,
             "timed out waiting for the first request",

@@ -101,10 +101,15 @@ type Method = for<'a> fn(&'a Handlers, Request<Bytes>) -> Reply<'a, Messages>;
 /// Defines `find`, which maps a path to its entry point, from the rows of the table of methods that
 /// have a handler.
 macro_rules! handlers {
-    ($($path:literal $json:tt $rule:ident $kind:ident $(=> $shape:ident $service:ident.$handler:ident)?;)+) => {
+    ($(
+        $path:literal $json:tt $rule:ident $kind:ident
+        $(=> $shape:ident $service:ident.$handler:ident)?;
+    )+) => {
         fn find(path: &str) -> Option<(&'static str, Method)> {
             match path {
-                $($($path => Some(($path, |all, request| adapt(request, |it| all.$service.$handler(it), $shape))),)?)+
+                $($($path => Some(($path, |all, request| {
+                    adapt(request, |it| all.$service.$handler(it), $shape)
+                })),)?)+
                 _ => None,
             }
         }

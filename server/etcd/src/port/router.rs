@@ -211,12 +211,12 @@ impl Services {
                     .map_err(to_status)
             }
         };
-        match request
-            .uri()
-            .path()
-            .strip_prefix("/etcdserverpb.KV/")
-            .filter(|_| compat::is_plain(request.headers()))
-        {
+        let uncompressed_kv_method = if compat::is_plain(request.headers()) {
+            request.uri().path().strip_prefix("/etcdserverpb.KV/")
+        } else {
+            None
+        };
+        match uncompressed_kv_method {
             Some("Range") => unary::call(request, fits, move |mut it| async move {
                 still_identified(&handlers.handle, &mut it, identified_at).await?;
                 handlers.kv.range(it).await

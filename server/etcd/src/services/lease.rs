@@ -157,24 +157,24 @@ impl Renewing {
     ) -> Result<(), Status> {
         let mut asks_for_more = true;
         while asks_for_more || !self.in_flight.is_empty() {
-            let _unread = if self.in_flight.len() < MAX_RENEWALS {
-                None
-            } else {
-                memory_budget::unread().map_err(to_status)?
-            };
+            let has_capacity = self.in_flight.len() < MAX_RENEWALS;
+            let _unread =
+                if has_capacity { None } else { memory_budget::unread().map_err(to_status)? };
             tokio::select! {
-                request = requests.message(), if asks_for_more && self.in_flight.len() < MAX_RENEWALS => {
+                request = requests.message(), if asks_for_more && has_capacity => {
                     match request? {
                         Some(pb::LeaseKeepAliveRequest { id }) => {
                             self.permit(id).await?;
-                            let renewal = self.handle.service.keep_alive(id, !self.in_flight.is_empty());
+                            let renewal =
+                                self.handle.service.keep_alive(id, !self.in_flight.is_empty());
                             self.in_flight.push_back((id, renewal.await.map_err(to_status)?));
                         }
                         None => asks_for_more = false,
                     }
                 }
                 Some((id, outcome)) = next(&mut self.in_flight) => {
-                    let KeptAlive { ttl_s, revision } = outcome.map_err(|failure| to_status(failure.into()))?;
+                    let KeptAlive { ttl_s, revision } =
+                        outcome.map_err(|failure| to_status(failure.into()))?;
                     let header = Some(self.handle.responder_now().header(revision));
                     let response = pb::LeaseKeepAliveResponse { header, id, ttl: ttl_s };
                     send(responses, response).await?;

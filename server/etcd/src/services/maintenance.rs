@@ -183,7 +183,8 @@ impl Maintenance for MaintenanceService {
         let state = self.handle.service.without_lost_history(state).await.map_err(to_status)?;
         let state = state.map_err(|lost| {
             Status::failed_precondition(format!(
-                "tenure: lost the value of {} ({} in all): put or delete these keys to take a snapshot without their values",
+                "tenure: lost the value of {} ({} in all): \
+                 put or delete these keys to take a snapshot without their values",
                 lost[0],
                 lost.len()
             ))

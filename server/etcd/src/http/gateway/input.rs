@@ -139,9 +139,10 @@ impl Objects {
     /// Dropping the body before its end would reset the stream, which curl reports as an error even
     /// after a complete response. So a task discards the remaining data, for at most `LINGER`.
     fn release_body(&mut self) {
-        let Some(mut body) =
-            self.body.take_if(|_| self.is_shared).filter(|body| !body.is_end_stream())
-        else {
+        if !self.is_shared {
+            return;
+        }
+        let Some(mut body) = self.body.take().filter(|body| !body.is_end_stream()) else {
             return;
         };
         let discard = async move {

@@ -97,7 +97,8 @@ impl Upgrade {
         let headers = &parts.headers;
         let is_valid = parts.method == Method::GET
             && headers.get(header::SEC_WEBSOCKET_VERSION).is_some_and(|it| it == "13");
-        let Some(key) = headers.get(header::SEC_WEBSOCKET_KEY).filter(|_| is_valid) else {
+        let key = if is_valid { headers.get(header::SEC_WEBSOCKET_KEY) } else { None };
+        let Some(key) = key else {
             return refused(
                 StatusCode::BAD_REQUEST,
                 Code::InvalidArgument,
