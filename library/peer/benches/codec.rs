@@ -1,4 +1,4 @@
-//! What it costs to send entries to another member and to receive them, without the socket:
+//! Benchmarks of encoding and decoding `AppendEntries` messages, without a socket:
 //! `cargo bench -p tenure-peer`.
 
 use bytes::{Bytes, BytesMut};
@@ -10,16 +10,16 @@ use tenure_raft::{
 };
 use tenure_replica::PeerMessage;
 
-/// How many entries are in a message.
+/// The message sizes to measure, in entries.
 const ENTRIES: [u64; 3] = [1, 64, 1024];
-/// About what a put of 256 bytes has.
+/// The size of an entry's data: about that of a put with a 256-byte value.
 const ENTRY_BYTES: usize = 300;
 
 fn main() {
     divan::main();
 }
 
-/// AppendEntries with so many entries.
+/// Returns an `AppendEntries` message with `count` entries.
 fn message(count: u64) -> PeerMessage {
     let entry = |index| Entry {
         id: EntryId::new(Index(index), Term(7)),

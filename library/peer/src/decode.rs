@@ -1,5 +1,5 @@
-//! Decodes frames into messages. Everything is checked: a decoded message may be untrue, but its
-//! form cannot break an invariant of the core.
+//! Decodes frames into messages. Every field is validated: a decoded message may contain false
+//! claims, but it is well formed, and cannot break an invariant of the Raft core by its form.
 
 mod handshake;
 mod members;
@@ -21,11 +21,11 @@ use self::handshake::{parse_handshake, parse_handshake_reply};
 use self::members::{parse_change_members, parse_members, parse_members_changed};
 use crate::{Frame, MAX_ITEMS, Versions, pb};
 
-/// The maximum position in a log and in a snapshot: beyond it, arithmetic could overflow.
+/// The largest log index or snapshot offset that is accepted, so that arithmetic cannot overflow.
 const POSITION_LIMIT: u64 = 1 << 62;
 
-/// The lists that may be short on the wire but long in memory, and the field numbers that lead to
-/// them from the frame (`proto/peer.proto`).
+/// The repeated fields that can be small on the wire but large in memory. Each has a name for error
+/// messages, and the path of field numbers that leads to it from `Frame` (`proto/peer.proto`).
 const LISTS: [(&str, &[usize]); 7] = [
     ("entries", &[3, 8, 2]),
     ("commands", &[4, 4]),
@@ -36,25 +36,25 @@ const LISTS: [(&str, &[usize]); 7] = [
     ("addresses", &[8, 6, 2]),
 ];
 
-/// Why bytes are not a valid message.
+/// An error from decoding a frame.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// The bytes are not a protobuf message of this protocol.
     #[error("invalid protobuf message: {0}")]
     Protobuf(prost::DecodeError),
-    /// The bytes are not even a list of protobuf fields.
+    /// The bytes are not a well-formed sequence of protobuf fields.
     #[error("malformed message: truncated field or unsupported wire type")]
     Malformed,
-    /// A part is missing, or has a kind that this version does not know.
+    /// A required field is missing, or has a value that this release does not know.
     #[error("{0} is missing or unknown")]
     Missing(&'static str),
     /// A member id is zero.
     #[error("a member id is zero")]
     ZeroId,
-    /// A term or an index is too large.
+    /// A number, such as a term or an index, is outside its valid range.
     #[error("{0} is out of range")]
     OutOfRange(&'static str),
-    /// A list is longer than allowed.
+    /// A list has more than [`MAX_ITEMS`] items.
     #[error("more than {MAX_ITEMS} {0}")]
     TooMany(&'static str),
     /// An entry cannot be decoded.
@@ -71,8 +71,12 @@ impl From<prost::DecodeError> for DecodeError {
     }
 }
 
-/// Decodes a frame (without its length). Commands, entries' data and snapshot chunks are slices of
-/// it.
+/// Decodes a frame, given without its length prefix. Commands, entry data and snapshot chunks in
+/// the result are slices of `frame`, not copies.
+///
+/// # Errors
+///
+/// A [`DecodeError`] if the frame is not a valid message.
 pub fn decode_frame(frame: Bytes) -> Result<Frame, DecodeError> {
     check_lists(&frame)?;
     let body = pb::Frame::decode(frame)?.body.ok_or(DecodeError::Missing("the body"))?;
@@ -367,7 +371,7 @@ fn offset(offset: u64) -> Result<u64, DecodeError> {
     if offset > POSITION_LIMIT { Err(DecodeError::OutOfRange("an offset")) } else { Ok(offset) }
 }
 
-/// The id of an entry, or (if absent) the position before the first one.
+/// Parses the id of an entry. An absent id stands for the position before the first entry.
 fn entry_id(id: Option<pb::EntryId>) -> Result<EntryId, DecodeError> {
     let Some(id) = id else { return Ok(EntryId::ZERO) };
     if id.term == 0 || id.index == 0 {
@@ -376,7 +380,8 @@ fn entry_id(id: Option<pb::EntryId>) -> Result<EntryId, DecodeError> {
     Ok(EntryId::new(index(id.index)?, term(id.term)?))
 }
 
-/// Counts items before anything is decoded: an empty entry has two bytes here, and fifty in memory.
+/// Rejects a frame whose lists are too long, before anything is decoded. An empty entry takes two
+/// bytes on the wire, but about fifty in memory.
 fn check_lists(frame: &[u8]) -> Result<(), DecodeError> {
     for (what, path) in LISTS {
         if count(frame, path)? > MAX_ITEMS {
@@ -386,13 +391,15 @@ fn check_lists(frame: &[u8]) -> Result<(), DecodeError> {
     Ok(())
 }
 
-/// How often the field at the end of the path occurs. A field may be given in several parts, which
-/// protobuf merges: all of them are counted.
+/// Counts the occurrences of the field at the end of `path`, a list of nested field numbers.
+/// Protobuf merges repeated occurrences of an enclosing message, so the items of all of them are
+/// counted.
 fn count(mut message: &[u8], path: &[usize]) -> Result<usize, DecodeError> {
     let Some((&field, rest)) = path.split_first() else { return Ok(1) };
     let mut total = 0;
     while !message.is_empty() {
-        // A key is encoded like a length: the field's number and, in three bits, its wire type.
+        // A key is a varint, like a length: the field number, and the wire type in the low three
+        // bits.
         let key = prost::decode_length_delimiter(&mut message)?;
         let skipped = match key & 7 {
             VARINT => {
@@ -408,7 +415,7 @@ fn count(mut message: &[u8], path: &[usize]) -> Result<usize, DecodeError> {
                 }
                 length
             }
-            // Groups, which this protocol does not have.
+            // Groups, which this protocol does not use, and invalid wire types.
             _ => return Err(DecodeError::Malformed),
         };
         message = message.get(skipped..).ok_or(DecodeError::Malformed)?;

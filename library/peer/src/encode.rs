@@ -19,7 +19,11 @@ use self::members::{change_members, members, members_changed};
 use crate::frame::LENGTH_BYTES;
 use crate::{FrameTooLarge, MAX_FRAME_BYTES, MAX_HANDSHAKE_BYTES, MAX_ITEMS, Members, pb};
 
-/// Appends a message, as a frame, to the output.
+/// Appends `message` to `out` as one frame.
+///
+/// # Errors
+///
+/// [`FrameTooLarge`] if the frame would exceed [`MAX_FRAME_BYTES`]. Nothing is appended then.
 pub fn encode_frame(message: &PeerMessage, out: &mut BytesMut) -> Result<(), FrameTooLarge> {
     let body = match message {
         PeerMessage::Raft(envelope) => pb::frame::Body::Raft(raft(envelope)),
@@ -99,7 +103,7 @@ fn repair(message: &Repair) -> pb::Repair {
     pb::Repair { body: Some(body) }
 }
 
-/// Appends a request for the list of members.
+/// Appends a request for the member list to `out`, as one frame.
 pub fn encode_members_request(versions: crate::Versions, out: &mut BytesMut) {
     let request =
         pb::MembersRequest { oldest_version: versions.oldest, newest_version: versions.newest };
@@ -107,7 +111,8 @@ pub fn encode_members_request(versions: crate::Versions, out: &mut BytesMut) {
     assert!(result.is_ok(), "two numbers are short");
 }
 
-/// Appends the response to a request for the list of members.
+/// Appends the response to a request for the member list to `out`, as one frame. Fails if the frame
+/// would exceed [`MAX_FRAME_BYTES`].
 pub fn encode_members(response: &Members, out: &mut BytesMut) -> Result<(), FrameTooLarge> {
     put_frame(pb::frame::Body::Members(members(response)), MAX_FRAME_BYTES, out)
 }
@@ -246,7 +251,7 @@ fn install_snapshot_reply(
     pb::InstallSnapshotReply { last_included: entry_id(last_included), outcome: Some(outcome) }
 }
 
-/// Absent for the position before the first entry.
+/// Encodes the id of an entry. The position before the first entry is encoded as `None`.
 fn entry_id(id: EntryId) -> Option<pb::EntryId> {
     (id != EntryId::ZERO).then_some(pb::EntryId { term: id.term.0, index: id.index.0 })
 }

@@ -4,16 +4,18 @@ use bytes::{Buf, Bytes, BytesMut};
 
 use crate::{MAX_FRAME_BYTES, MAX_HANDSHAKE_BYTES};
 
-/// The length before each frame.
+/// The size of the length prefix of a frame.
 pub(crate) const LENGTH_BYTES: usize = size_of::<u32>();
 
-/// A frame that is longer than allowed: the other side is not a member, or is broken.
+/// The error for a frame that exceeds the size limit. If such a frame is received, the other side
+/// is not a member, or is faulty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a frame of {found_bytes} bytes exceeds the limit of {limit_bytes}")]
 pub struct FrameTooLarge {
-    /// Its actual or claimed length.
+    /// The length of the frame in bytes: its encoded size when sending, its length prefix when
+    /// receiving.
     pub found_bytes: usize,
-    /// The maximum length.
+    /// The size limit, in bytes.
     pub limit_bytes: usize,
 }
 
@@ -36,34 +38,41 @@ impl FrameDecoder {
         Self { buffer: BytesMut::new(), limit_bytes: MAX_HANDSHAKE_BYTES }
     }
 
-    /// Raises the frame size limit to the maximum message size, after a successful handshake.
+    /// Raises the frame size limit to [`MAX_FRAME_BYTES`]. Call this after a successful handshake.
     pub fn accept_messages(&mut self) {
         self.limit_bytes = MAX_FRAME_BYTES;
     }
 
-    /// Sets the frame size limit to `limit_bytes`, after a successful handshake with an unknown
-    /// peer.
+    /// Sets the frame size limit to `limit_bytes`, but at most [`MAX_FRAME_BYTES`]. Call this after
+    /// a successful handshake with a peer that is not a known member.
     pub fn accept_up_to(&mut self, limit_bytes: usize) {
         self.limit_bytes = limit_bytes.min(MAX_FRAME_BYTES);
     }
 
-    /// Adds received bytes.
+    /// Appends received bytes to the decoder's buffer.
     pub fn push(&mut self, received: &[u8]) {
         self.buffer.extend_from_slice(received);
     }
 
-    /// The buffer to which a socket may append received bytes.
+    /// The decoder's buffer, so that a socket can read directly into it.
     pub fn buffer(&mut self) -> &mut BytesMut {
         &mut self.buffer
     }
 
-    /// The next complete frame, without its length. It is a copy of exactly that size: its entries
-    /// stay in memory for a long time, and must not keep the whole receive buffer alive. After an
-    /// error the connection can no longer be used.
+    /// Removes and returns the next frame, without its length prefix, or `None` if it has not
+    /// arrived completely.
+    ///
+    /// The frame is copied into an allocation of its own size, because its entries stay in memory
+    /// for a long time and must not keep the whole receive buffer alive.
+    ///
+    /// # Errors
+    ///
+    /// [`FrameTooLarge`] if the length prefix exceeds the current limit. The connection cannot be
+    /// used after that.
     pub fn next_frame(&mut self) -> Result<Option<Bytes>, FrameTooLarge> {
         let Some(length) = self.buffer.first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
         let length = u32::from_be_bytes(*length) as usize;
-        // Before any memory is allocated for it.
+        // Check the length before any memory is allocated for the frame.
         if length > self.limit_bytes {
             return Err(FrameTooLarge { found_bytes: length, limit_bytes: self.limit_bytes });
         }

@@ -19,19 +19,22 @@ use tenure_raft::NodeId;
 use tenure_replica::PeerMessage;
 use tenure_replica::identity::{Hello, HistoryId, InitialState};
 
-/// The versions of this protocol that this release speaks. A release that adds one keeps the newest
-/// one of the release before, so that the members of a cluster can be upgraded one at a time.
+/// The range of protocol versions that this release supports. A release that adds a version still
+/// supports the newest version of the previous release, so that the members of a cluster can be
+/// upgraded one at a time.
 pub const VERSIONS: Versions = Versions { oldest: 2, newest: 2 };
 
-/// The largest message. The configured maximum size of a command must leave space for its frame.
+/// The maximum size of a frame, in bytes. The configured maximum size of a command must leave room
+/// for the rest of its frame.
 pub const MAX_FRAME_BYTES: usize = 64 << 20;
 
-/// The largest handshake, or answer to one: before a connection is authenticated, it cannot use
-/// more memory.
+/// The maximum size of a handshake or its reply, in bytes. This bounds the frames that are buffered
+/// for a connection that is not yet authenticated.
 pub const MAX_HANDSHAKE_BYTES: usize = 4 << 10;
 
-/// The maximum number of entries, or commands, in one message. Empty entries have two bytes on the
-/// wire but far more in memory, so their number is limited in addition to the frame's size.
+/// The maximum number of items, such as entries or commands, in one list of a message. An empty
+/// entry takes two bytes on the wire but far more in memory, so the frame size limit alone is not
+/// enough.
 pub const MAX_ITEMS: usize = 1 << 18;
 
 const _: () =
@@ -40,15 +43,15 @@ const _: () =
 /// A range of protocol versions (inclusive). Peers exchange their ranges in the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Versions {
-    /// The lowest version.
+    /// The lowest supported version.
     pub oldest: u32,
-    /// The highest version.
+    /// The highest supported version.
     pub newest: u32,
 }
 
 impl Versions {
-    /// The version of a connection: the highest that both sides speak. If there is none, the
-    /// connection is refused.
+    /// Returns the version to use on a connection: the highest that both ranges contain. If there
+    /// is none, the connection must be rejected.
     pub fn common(self, other: Versions) -> Option<u32> {
         Some(self.newest.min(other.newest))
             .filter(|&version| version >= self.oldest.max(other.oldest))
@@ -66,67 +69,70 @@ impl std::fmt::Display for Versions {
 pub enum Frame {
     /// The first frame of a connection.
     Handshake(Handshake),
-    /// The response to it.
+    /// The response to a handshake.
     HandshakeReply(HandshakeReply),
-    /// Everything after the handshake.
+    /// A message between members. All frames after the handshake are of this kind.
     Message(PeerMessage),
-    /// Instead of a handshake: a server that is about to join requests the list of members.
+    /// A request for the member list, which a server that is about to join sends instead of a
+    /// handshake.
     MembersRequest {
         /// The sender's [`VERSIONS`].
         versions: Versions,
     },
-    /// The response to it.
+    /// The response to a request for the member list.
     Members(Members),
 }
 
 /// The member list of a cluster, sent to a server that is about to join it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Members {
-    /// The cluster.
+    /// The id of the cluster.
     pub cluster_id: u64,
-    /// Its members.
+    /// The members of the cluster.
     pub members: Vec<MemberAddress>,
     /// The state that the cluster was bootstrapped with.
     pub initial_state: InitialState,
-    /// Its history id. Without one, no members are listed.
+    /// The cluster's history id, if the sender knows it yet. If not, `members` is empty.
     pub history_id: Option<HistoryId>,
 }
 
-/// The addresses of a member.
+/// The id, name and peer URLs of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberAddress {
-    /// Its id.
+    /// The id of the member.
     pub id: NodeId,
-    /// Its name, once it has started.
+    /// The name of the member; empty until the member has started.
     pub name: String,
-    /// Its advertised peer URLs.
+    /// The advertised peer URLs of the member.
     pub peer_urls: Vec<String>,
 }
 
-/// Identifies both sides of a new connection.
+/// The first frame of a connection, which identifies the sender and the member that it wants to
+/// reach.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Handshake {
     /// The sender's [`VERSIONS`].
     pub versions: Versions,
-    /// The sender, and what it knows of the member that it wants to reach.
+    /// The sender's identity, and its record of the member that it wants to reach.
     pub hello: Hello,
-    /// The purpose of the connection.
+    /// The class of messages that the connection carries.
     pub lane: Lane,
-    /// The addresses of the sender, in case the receiver does not know them.
+    /// The peer URLs of the sender, in case the receiver does not know them.
     pub peer_urls: Vec<String>,
 }
 
-/// The purpose of a connection, so that large messages cannot delay the others.
+/// The class of messages that a connection carries. Each lane has its own connection to a peer, so
+/// that large messages cannot delay urgent ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lane {
-    /// Heartbeats, votes and everything else that must not wait.
+    /// Heartbeats, votes and all other messages that must not be delayed.
     Urgent,
     /// Entries, snapshots, forwarded writes.
     Bulk,
 }
 
 impl Lane {
-    /// The lane of a message.
+    /// Returns the lane on which `message` is sent.
     pub fn of(message: &PeerMessage) -> Self {
         if message.is_bulk() { Self::Bulk } else { Self::Urgent }
     }
@@ -137,10 +143,10 @@ impl Lane {
 pub struct HandshakeReply {
     /// The responding member's [`VERSIONS`].
     pub versions: Versions,
-    /// The responding member, and what it knows of the other. None if the two have no common
-    /// protocol version, or different clusters.
+    /// The responding member's identity, and its record of the connecting member. `None` if the two
+    /// have no common protocol version, or belong to different clusters.
     pub hello: Option<Hello>,
-    /// Why the connection is closed after this, for the log. None if it may be used.
+    /// The reason for rejecting the connection, for logging. `None` if the connection is accepted.
     pub refusal: Option<String>,
 }
 

@@ -1,5 +1,5 @@
-//! The generated code: the messages of `proto/peer.proto` (`tenure.peer.v1`), which the other files
-//! of this crate check.
+//! The code generated from `proto/peer.proto` (`tenure.peer.v1`). These types are not validated:
+//! `decode` checks them and converts them to the types of the public API.
 
 #![allow(missing_docs, unreachable_pub, unused_qualifications, clippy::pedantic)]
 

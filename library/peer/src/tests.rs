@@ -1,4 +1,4 @@
-//! Round trips, and invalid bytes.
+//! Round-trip tests of the codec, and tests with invalid input.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use proptest::collection::{btree_map, vec};
@@ -33,7 +33,7 @@ fn encoded(message: &PeerMessage) -> BytesMut {
     out
 }
 
-/// The only frame in `bytes`.
+/// Returns the frame in `bytes`, and asserts that there is exactly one.
 fn only_frame(bytes: &[u8]) -> Bytes {
     let mut decoder = FrameDecoder::new();
     decoder.accept_messages();
@@ -51,7 +51,7 @@ fn decoded_raft(message: pb::raft::Message) -> Result<Frame, DecodeError> {
     decoded(pb::frame::Body::Raft(pb::Raft { from: 1, to: 2, term: 3, message: Some(message) }))
 }
 
-// ---- any message
+// ---- strategies for arbitrary messages
 
 fn any_node() -> impl Strategy<Value = NodeId> {
     (1..=u64::MAX).prop_map(node)
@@ -444,7 +444,7 @@ proptest! {
         let mut out = BytesMut::new();
         encode_handshake(&handshake, &mut out);
         encode_handshake_reply(&reply, &mut out);
-        // Both are short enough for a connection that has not been accepted yet.
+        // Both frames fit the size limit of a connection that has not been accepted yet.
         let mut decoder = FrameDecoder::new();
         decoder.push(&out);
         let first = decoder.next_frame().expect("short").expect("whole");
@@ -482,7 +482,7 @@ proptest! {
 
     #[test]
     fn decoding_arbitrary_bytes_never_panics(bytes in vec(any::<u8>(), 0..300)) {
-        // It must not panic; that is all.
+        // Any result is fine, as long as there is no panic.
         let _ = decode_frame(bytes.clone().into());
         let mut decoder = FrameDecoder::new();
         decoder.push(&bytes);
@@ -600,7 +600,7 @@ fn promotion_with_zero_votes_is_rejected() {
 
 #[test]
 fn lists_are_counted_before_they_are_decoded() {
-    // Nests the fields of `path`, with a list of empty items at the end.
+    // Encodes nested fields with the numbers in `path`. The innermost is a list of empty items.
     fn nested(path: &[u8], items: usize) -> Vec<u8> {
         let (field, rest) = path.split_first().expect("a path");
         let key = field << 3 | 2;
@@ -624,7 +624,8 @@ fn lists_are_counted_before_they_are_decoded() {
     ] {
         let long = nested(path, MAX_ITEMS + 1);
         assert_eq!(decode_frame(long.into()), Err(DecodeError::TooMany(what)));
-        // Protobuf merges the parts of a field, so they are counted together.
+        // Protobuf merges repeated occurrences of a message field, so their items are counted
+        // together.
         let half = nested(path, MAX_ITEMS / 2 + 1);
         assert_eq!(
             decode_frame([half.clone(), half].concat().into()),

@@ -1,4 +1,4 @@
-//! Decodes the first frames of a connection.
+//! Decodes the handshake and its reply, the first frames of a connection.
 
 use tenure_raft::EntryId;
 use tenure_replica::identity::{Hello, HistoryId, Incarnation, InitialState, Pin};

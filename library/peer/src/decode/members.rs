@@ -1,4 +1,4 @@
-//! Decodes members, and changes of them.
+//! Decodes member lists and membership changes.
 
 use tenure_raft::Learner;
 use tenure_replica::identity::HistoryId;

@@ -1,4 +1,4 @@
-//! Encodes the first frames of a connection.
+//! Encodes the handshake and its reply, the first frames of a connection.
 
 use bytes::BytesMut;
 use tenure_replica::identity::{Hello, HistoryId, Incarnation, InitialState, Pin};
@@ -6,10 +6,11 @@ use tenure_replica::identity::{Hello, HistoryId, Incarnation, InitialState, Pin}
 use super::put_frame;
 use crate::{Handshake, HandshakeReply, Lane, MAX_HANDSHAKE_BYTES, pb};
 
-/// How much of a handshake its addresses, or the reason of a refusal, may take.
+/// The maximum size of the peer URLs in a handshake, and of the rejection reason in its reply.
 const MAX_TEXT_BYTES: usize = MAX_HANDSHAKE_BYTES / 2;
 
-/// Appends the first frame of a connection. Addresses that exceed a limit are omitted.
+/// Appends a handshake, the first frame of a connection, to `out`. Peer URLs that do not fit into
+/// half of [`MAX_HANDSHAKE_BYTES`] are omitted.
 pub fn encode_handshake(handshake: &Handshake, out: &mut BytesMut) {
     let lane = match handshake.lane {
         Lane::Urgent => pb::Lane::Urgent,
@@ -26,7 +27,7 @@ pub fn encode_handshake(handshake: &Handshake, out: &mut BytesMut) {
     assert!(result.is_ok(), "the addresses were cut to fit");
 }
 
-/// Appends the response to a handshake. A reason that is too long is truncated.
+/// Appends the response to a handshake to `out`. A rejection reason that is too long is truncated.
 pub fn encode_handshake_reply(reply: &HandshakeReply, out: &mut BytesMut) {
     let refusal =
         reply.refusal.as_ref().map(|why| why[..why.floor_char_boundary(MAX_TEXT_BYTES)].to_owned());
@@ -67,11 +68,11 @@ pub(super) fn initial_state(state: InitialState) -> pb::InitialState {
     pb::InitialState { kind: kind.into(), hash }
 }
 
-/// As many of the addresses as certainly fit into a handshake.
+/// Returns the longest prefix of `urls` that is certain to fit into a handshake.
 fn short_addresses(urls: &[String]) -> Vec<String> {
     let mut left = MAX_TEXT_BYTES;
     let fits = |url: &&String| {
-        // Including the header of its field.
+        // Four bytes are for the key and the length of the protobuf field.
         let rest = left.checked_sub(url.len() + 4);
         left = rest.unwrap_or(0);
         rest.is_some()

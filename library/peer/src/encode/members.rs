@@ -1,4 +1,4 @@
-//! Encodes members, and changes of them.
+//! Encodes member lists and membership changes.
 
 use tenure_raft::Learner;
 use tenure_replica::{ChangeMembers, ChangeRefusal, ChangeResponse, MemberChange, MembersChanged};

@@ -1,5 +1,6 @@
-//! Damaged bytes: flipped, moved, lost, old, forged, or not ours at all. Data that a later record
-//! proves to be synced is never lost silently, and no bytes can make the log panic.
+//! Corruption tests, with bytes that are flipped, moved, lost, stale, forged, or from another log.
+//! Data that a later record proves to be synced is never lost silently, and no file content can
+//! make the log panic.
 
 use proptest::prelude::*;
 use tenure_disk::{Crash, Disk, DiskFile, MemoryDisk};
@@ -30,8 +31,7 @@ fn pair(disk: &MemoryDisk) -> Pair<MemoryDisk> {
     Pair::open(disk.clone(), SMALL, Model::default()).unwrap_or_else(|(_, error)| panic!("{error}"))
 }
 
-/// A log of three segments, closed cleanly; and the offsets at which the records of the last one
-/// end.
+/// Returns a disk with a cleanly closed log of three segments, and the contents of that log.
 fn small_log() -> (MemoryDisk, Contents) {
     let disk = MemoryDisk::new();
     let mut pair = pair(&disk);
@@ -52,7 +52,8 @@ fn small_log() -> (MemoryDisk, Contents) {
     (disk, pair.model.now().clone())
 }
 
-/// Where the written part of a file ends, up to the padding of the last record.
+/// The offset just after the last non-zero byte of a file: the end of its records, without trailing
+/// zeros.
 fn written_bytes(disk: &MemoryDisk, name: &str) -> usize {
     let content = disk.content(name).expect("the file is there");
     content.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
@@ -74,8 +75,8 @@ fn any_flipped_byte_of_a_closed_log_is_noticed() {
                 }
                 Err(WalError::UnsupportedVersion { .. }) => assert!((8..12).contains(&offset)),
                 Err(error) => panic!("byte {offset} of {name}: {error}"),
-                // The last record only says that all others were synced, or that another segment
-                // follows, which is there.
+                // A flip in a segment's last record is harmless: that record only says that all
+                // earlier records were synced, or that another segment follows, which is present.
                 Ok(found) => {
                     assert_eq!(found, state, "byte {offset} of {name}");
                     assert!(offset >= written - 88, "byte {offset} of {name}");
@@ -105,7 +106,7 @@ fn a_flip_in_the_last_record_cannot_be_told_from_a_torn_write() {
     let (_, recovered) = Wal::open(flipped, SMALL).expect("it looks like a torn tail");
     assert!(recovered.torn_tail.is_some());
     assert_eq!(Contents::from(recovered), before);
-    // With one more record it counts as damage.
+    // Once a later record proves it was synced, the same flip counts as corruption.
     pair.apply(&append(1)).expect("nothing fails");
     disk.flip(&segment(1), last_byte, 0x10);
     assert!(matches!(open(&disk), Err(WalError::Corrupt { .. })));
@@ -183,14 +184,14 @@ fn misdirected_write_is_not_accepted() {
     let (disk, _) = small_log();
     let name = segment(3);
     let written = written_bytes(&disk, &name).next_multiple_of(8);
-    // A copy of the last record was written after it.
+    // Simulate a misdirected write: put a copy of the last record after the original.
     let last = disk.content(&name).expect("there")[written - 88..written].to_vec();
     let mut file = disk.open(&name).expect("there");
     file.write_at(written as u64, &last).expect("nothing fails");
     file.sync().expect("nothing fails");
     let misdirected = open(&disk).expect("the copy is ignored");
     assert_eq!(misdirected, small_log().1);
-    // A segment with the name of another one is damage, even if it is the only one.
+    // A segment under the name of another segment is corrupt, even if it is the only one.
     let (disk, _) = small_log();
     disk.rename(&segment(1), &segment(7)).expect("there");
     disk.remove(&segment(2)).expect("there");
@@ -215,7 +216,7 @@ fn a_segment_that_is_missing_or_shortened_is_noticed() {
     for (missing, is_noticed) in [(1, false), (2, true), (3, true)] {
         let (disk, _) = small_log();
         disk.remove(&segment(missing)).expect("there");
-        // Without its oldest segment a log looks like a compacted one; the caller must compare it
+        // Without its oldest segment a log looks like a compacted log; the caller must compare it
         // with its checkpoint (ADR 4).
         assert_eq!(open(&disk).is_err(), is_noticed, "segment {missing}");
     }
@@ -262,7 +263,8 @@ fn segment_header_with_impossible_fields_is_rejected() {
     }
 }
 
-/// The records of a log of one segment, as bytes.
+/// Writes a one-segment log whose only entry has `data`, and returns the bytes after the segment
+/// header.
 fn records_of(options: Options, data: &[u8]) -> Vec<u8> {
     let disk = MemoryDisk::new();
     let (mut wal, _) = Wal::open(disk.clone(), options).expect("nothing fails");
@@ -274,13 +276,13 @@ fn records_of(options: Options, data: &[u8]) -> Vec<u8> {
 
 #[test]
 fn a_value_cannot_pose_as_a_record() {
-    // An attacker who knows the format and the salt can put a forged record into a value, at a
-    // valid position for a record, which claims that everything before it had been synced.
+    // An attacker who knows the format and the salt can embed a forged record in a value, at an
+    // aligned offset. The forged record claims that everything before it had been synced.
     let data_offset = 2 * 88 + 24;
     let forge = |options| {
         let padded = records_of(options, &[0; 400]);
-        // The last record of such a log comes after 400 bytes of data. Put that record into the
-        // data.
+        // The last record of such a log comes after 400 bytes of data. That record is the forgery,
+        // to be embedded at the same offset in a longer value.
         let end = (data_offset + 400_usize).next_multiple_of(8);
         (end, padded[end..end + 88].to_vec())
     };
@@ -308,7 +310,8 @@ fn truncated_records_never_reappear() {
     for data_bytes in [100, 400, 400, 400] {
         first.apply(&append(data_bytes)).expect("nothing fails");
     }
-    // The first of the four is lost; the others are on the disk, valid but cut off.
+    // The first of the four records is lost. The other three are intact on the disk, but truncated
+    // by recovery.
     let mut place = 0;
     disk.crash_choosing(Crash::Power, &mut |bound| {
         place += 1;
@@ -335,7 +338,7 @@ fn stale_record_after_a_truncated_tail_is_not_recovered() {
     let (mut wal, _) = Wal::open(disk.clone(), SMALL).expect("nothing fails");
     wal.append(Some(hard_state(1, 0)), &[record(1, 1, vec![1; 1088])]).expect("nothing fails");
     wal.append(None, &[record(2, 1, vec![2; 100])]).expect("nothing fails");
-    // The first is lost with its first sector, the second is kept.
+    // The first record loses its first sector; the second record survives.
     let mut sector = 0;
     disk.crash_choosing(Crash::Power, &mut |bound| {
         sector += 1;
@@ -343,7 +346,8 @@ fn stale_record_after_a_truncated_tail_is_not_recovered() {
     });
     let (mut wal, recovered) = Wal::open(disk.clone(), SMALL).expect("a torn tail");
     assert_eq!(recovered.entries.len(), 0);
-    // Opening has written 88 bytes, so this record ends exactly where the old one begins.
+    // Opening has written 88 bytes, so this record ends exactly where the stale second record
+    // begins.
     let entry = record(1, 1, vec![1; 1000]);
     wal.append(Some(hard_state(1, 0)), std::slice::from_ref(&entry)).expect("nothing fails");
     drop(wal);
@@ -354,8 +358,8 @@ fn stale_record_after_a_truncated_tail_is_not_recovered() {
 
 #[test]
 fn record_from_a_diverged_copy_of_the_log_is_detected() {
-    // Two continuations of one disk. In each, a record is written at the same place, and one after
-    // it.
+    // Two copies of one disk diverge. Each gets two records at the same offsets, with different
+    // data.
     let disk = MemoryDisk::new();
     let (wal, _) = Wal::open(disk.clone(), SMALL).expect("nothing fails");
     drop(wal);
@@ -369,7 +373,8 @@ fn record_from_a_diverged_copy_of_the_log_is_detected() {
     };
     let one = write(&disk.fork(), 1);
     let other = write(&disk.fork(), 2);
-    // Two openings, then the first record; only the record after it proves that it was synced.
+    // The first append follows the records of the two opens. Only the chain checksum in the record
+    // after it shows that it was replaced.
     let first_record = HEADER_BYTES + 2 * 88..HEADER_BYTES + 2 * 88 + 416;
     let mut mixed = one.clone();
     mixed[first_record.clone()].copy_from_slice(&other[first_record]);
@@ -397,8 +402,9 @@ fn segment_from_a_diverged_copy_of_the_log_is_detected() {
     assert!(text.contains("its header does not continue the segment before it"), "{text}");
 }
 
-/// Overwrites a range of a file, durably, and opens the log. The log must be refused or complete,
-/// unless the range includes the last record, because then nothing proves that the rest was synced.
+/// Durably overwrites a range of a segment with `noise`, and opens the log. The log must be
+/// rejected or complete, unless the range includes the last record: then nothing proves that the
+/// earlier records were synced.
 fn scribble(which: usize, offset: usize, noise: &[u8]) -> Result<(), TestCaseError> {
     let (disk, state) = small_log();
     let name = &segments(&disk)[which];

@@ -1,5 +1,5 @@
-//! A disk with errors: after one failure the log stays failed, and everything acknowledged before
-//! is safe.
+//! Tests with I/O errors and full disks. After a failed write or sync the log stays poisoned, and
+//! everything that was synced before is safe.
 
 use tenure_disk::{Crash, Disk, DiskFile, Fault, FaultKind, MemoryDisk, Operation};
 use tenure_wal::{MAX_BATCH_BYTES, Options, Position, Wal, WalError};
@@ -67,8 +67,9 @@ fn page_cache_is_not_trusted_after_a_failed_sync() {
     pair.apply(&append(1000)).expect("nothing fails");
     disk.inject(Fault { operation: Operation::Sync, after: 0, kind: FaultKind::InputOutput });
     pair.wal.sync().expect_err("the sync fails");
-    // The process is restarted. It reads the entry, and its own sync succeeds. But the system
-    // considers the lost pages clean, so the log must write them again before it returns the entry.
+    // After a restart of the process, the entry can be read from the page cache, and a new sync
+    // succeeds. But the kernel considers the lost pages clean, so the log must rewrite them before
+    // it returns the entry.
     disk.crash(Crash::Process, 0);
     let (_, recovered) = Wal::open(disk.clone(), SMALL).expect("the entry can be read");
     let recovered = Contents::from(recovered);
@@ -165,7 +166,7 @@ fn a_full_disk_is_a_clear_error_and_nothing_is_lost() {
 
 #[test]
 fn compaction_succeeds_without_space_for_another_segment() {
-    // However full the segment is: a compaction still fits, and frees some space.
+    // No matter how full the segment is, a compaction still fits, and frees some space.
     for data_bytes in (1000..1400).step_by(8) {
         let disk = MemoryDisk::new();
         let mut pair = pair(&disk);
@@ -251,7 +252,8 @@ fn release_spares_keeps_the_next_segment() {
         (disk.count(Operation::Create), disk.count(Operation::Allocate)),
         (creations, allocations)
     );
-    // One spare in preparation, and a retired segment: the latter is ready.
+    // With a partly allocated spare and a retired segment, the retired segment is kept, because it
+    // is ready for use.
     pair.wal.prepare(1000).expect("nothing fails");
     pair.apply(&Op::Sync).expect("nothing fails");
     pair.apply(&Op::Compact { sixteenths: 16 }).expect("nothing fails");
@@ -394,7 +396,8 @@ mod bugs_of_the_caller {
             .expect("a panic has a message")
     }
 
-    /// The log holds entries 2 and 3 of term 1, and the hard state is term 2 with a vote for 2.
+    /// Each invalid call is made on a log with entries 2 and 3 of term 1, whose hard state is term
+    /// 2 with a vote for member 2.
     #[test]
     fn invalid_calls_panic_and_change_nothing() {
         type Bug = fn(&mut Wal<MemoryDisk>);

@@ -1,5 +1,5 @@
-//! An open log can be copied with its disk: both continue independently, and each finds its own
-//! data when it is opened again.
+//! An open log can be copied together with its disk. Both copies continue independently, and each
+//! recovers its own data when it is opened again.
 
 use tenure_disk::{Crash, MemoryDisk};
 use tenure_wal::{HardState, Options, Record, Wal};

@@ -1,5 +1,5 @@
-//! The bytes match `docs/internals/log-format.md`: a log is written, and parsed here according to
-//! the tables.
+//! Checks that the on-disk format matches `docs/internals/log-format.md`: writes a log, and parses
+//! it independently according to that document's tables.
 
 use tenure_disk::MemoryDisk;
 use tenure_wal::{Options, Position, Wal};
@@ -16,7 +16,7 @@ fn crc(bytes: &[u8]) -> u64 {
     u64::from(crc32c::crc32c(&[&SALT.to_le_bytes(), bytes].concat()))
 }
 
-/// Consecutive numbers of the sizes in a table.
+/// Parses consecutive little-endian numbers, whose sizes in bytes are `sizes`.
 fn fields(mut bytes: &[u8], sizes: &[usize]) -> Vec<u64> {
     let mut numbers = Vec::new();
     for size in sizes {
@@ -30,8 +30,8 @@ fn fields(mut bytes: &[u8], sizes: &[usize]) -> Vec<u64> {
 struct ReadRecord {
     chain: u64,
     kind: u64,
-    /// hard state present, segment, offset, epoch, synced offset, term, vote, index, term, entry
-    /// count
+    /// The remaining header fields: hard state flag, segment, offset, epoch, synced offset, current
+    /// term, vote, position index, position term, and entry count.
     fields: Vec<u64>,
     checksum: u64,
     body: Vec<u8>,

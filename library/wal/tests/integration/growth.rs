@@ -1,5 +1,5 @@
-//! Segments start small and grow with the write rate, and a full disk leaves a small log as much
-//! space as a large one.
+//! Segments start small and grow with the write rate. On a full disk, a log with small segments has
+//! as much space left as a log with full-size segments.
 
 use tenure_disk::MemoryDisk;
 use tenure_wal::{Options, Record, Wal, WalError};
@@ -31,7 +31,7 @@ impl Log {
         while !self.wal.prepare(64 * KIB).expect("no I/O error") {}
     }
 
-    /// Appends an entry of about 1 KiB, `pause_us` after the previous one.
+    /// Appends an entry of about 1 KiB, with a time `pause_us` after that of the previous entry.
     fn append(&mut self, pause_us: u64) -> Result<(), WalError> {
         self.now_us += pause_us;
         let entry =
@@ -49,7 +49,7 @@ impl Log {
             .collect()
     }
 
-    /// Another program takes all free space.
+    /// Simulates another program that takes all free disk space.
     fn fill_disk(&self) {
         self.disk.set_capacity_bytes(Some(self.disk.used_bytes()));
     }
@@ -134,8 +134,8 @@ fn segments_keep_their_size_across_a_restart() {
     assert_eq!(log.segments_kib(), [16, 16, 32, 64, 64]);
 }
 
-/// That space is for the writes in flight, and for the deletes and compactions that free the disk
-/// (ADR 12).
+/// The remaining space is for the writes in flight, and for the deletes and compactions that free
+/// disk space (ADR 12).
 #[test]
 fn a_full_size_segment_is_left_when_the_lack_of_space_is_reported() {
     for appends_before in [0, 20, 50, 100, 200, 300] {

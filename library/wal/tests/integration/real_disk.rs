@@ -1,4 +1,4 @@
-//! The same log on the disk of the operating system.
+//! Tests of the log on the real file system.
 #![expect(clippy::disallowed_methods, reason = "these tests look at real files")]
 
 use std::path::Path;

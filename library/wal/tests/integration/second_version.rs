@@ -1,5 +1,5 @@
-//! Random sequences of appends, overwrites, compactions, resets and crashes, on the log and on a
-//! model that is a list in memory. Both must always be in the same state.
+//! Property tests that run random sequences of appends, overwrites, compactions, resets and crashes
+//! on the log and on an in-memory model. Both must always be in the same state.
 
 use proptest::prelude::*;
 use tenure_disk::{Crash, MemoryDisk};

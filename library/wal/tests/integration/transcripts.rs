@@ -1,8 +1,9 @@
-//! Runs the scripts in `tests/scripts`, each of them a scenario of a log and its disk.
+//! Runs the golden scripts in `tests/scripts`, each of which is a scenario for a log and its disk.
 //!
-//! After every command the log is compared with a list in memory. Then the power fails on a copy of
-//! the disk in several ways, each of which must leave a state that the log has had since the last
-//! sync. `UPDATE_GOLDENFILES=1 cargo test -p tenure-wal transcripts` writes the outputs again.
+//! After every command the log is compared with an in-memory model. Then the power fails on copies
+//! of the disk in several ways, each of which must leave a state that the log has had since the
+//! last sync. `UPDATE_GOLDENFILES=1 cargo test -p tenure-wal transcripts` regenerates the expected
+//! output.
 
 use std::error::Error;
 use std::fmt::Write as _;
@@ -21,9 +22,11 @@ struct Story {
     options: Options,
     pair: Option<Pair<MemoryDisk>>,
     model: Model,
-    /// Only the process has crashed since: the page cache still has everything.
+    /// Whether only the process has crashed since the log was last open and healthy, so that the
+    /// page cache still has every write.
     nothing_is_lost: bool,
-    /// The disk was changed from outside, so that the log may be refused.
+    /// Whether the script has corrupted or removed a file, so that the log may be rejected or
+    /// differ from the model.
     tampered: bool,
 }
 
@@ -58,7 +61,7 @@ impl Story {
         let (wal, recovered) = Wal::open(self.disk.clone(), self.options)?;
         let text = describe(&recovered);
         if self.tampered {
-            // The contents that were found are now the expected ones.
+            // After tampering, whatever was recovered becomes the expected state.
             let contents = Contents::from(recovered);
             self.model = Model { states: vec![contents] };
             self.tampered = false;
@@ -84,7 +87,8 @@ impl Story {
         Ok(format!("{} bytes", self.pair()?.wal.appended_bytes() - before))
     }
 
-    /// Changes both. If the log panics, or refuses without any effect, the model is not changed.
+    /// Applies a change to the log and the model. The model stays unchanged if the log panics, or
+    /// rejects the change without any effect.
     fn change(
         &mut self,
         change_model: impl FnOnce(&mut Model),
@@ -144,8 +148,9 @@ impl Story {
         Ok(String::new())
     }
 
-    /// `crash process`, or `crash power keep=0,1,9`: the disk's choices in order; the last one is
-    /// repeated for all further choices (see `MemoryDisk::crash_choosing`).
+    /// Runs the command `crash process` or `crash power keep=0,1,9`. `keep` lists the disk's random
+    /// choices in order, and its last number is repeated for all further choices (see
+    /// `MemoryDisk::crash_choosing`).
     fn crash(&mut self, args: &mut ArgumentConsumer<'_>) -> Output {
         let crash = match args.next_pos() {
             Some("process") => Crash::Process,
@@ -244,7 +249,7 @@ impl Runner for Story {
         Ok(output)
     }
 
-    /// The invariants, after every command.
+    /// Checks the invariants after every command.
     fn end_command(&mut self, _command: &Command, _context: &Context) -> Output {
         let model = self.pair.as_ref().map_or(&self.model, |pair| &pair.model);
         if !self.tampered {
@@ -263,7 +268,8 @@ impl Runner for Story {
     }
 }
 
-/// `7@2` or `7@2=data`.
+/// Parses an entry written as `7@2` (index 7, term 2) or `7@2=data`. With `bytes`, pads the data to
+/// that length.
 fn parse_entry(argument: &Argument, bytes: Option<usize>) -> Result<Record, Box<dyn Error>> {
     let (position, data) = match argument {
         Argument::Positional(position) => (position, String::new()),
@@ -322,7 +328,7 @@ fn play(script: &str) {
     goldenscript::run(&mut Story::new(), path).unwrap_or_else(|error| panic!("{script}: {error}"));
 }
 
-/// One test per script; a missing one is noticed.
+/// Defines one test per script, and a test that fails if a script is not listed.
 macro_rules! scripts {
     ($($script:ident)*) => {
         $(#[test] fn $script() { play(stringify!($script)); })*
