@@ -1,8 +1,9 @@
-//! Chooses the connection that is evicted when a port has no file descriptor for a new one.
+//! Chooses the connection to evict when a port has reached its connection limit.
 //!
-//! Anybody can open connections and leave them idle. So a new connection evicts one of a host that
-//! has more of them, if possible one that has not sent a request yet. Only such idle ones are
-//! evicted for others of the same host: an established client stays, however many connect later.
+//! Anybody can open connections and leave them idle. A new connection therefore evicts a connection
+//! of a host that holds a larger share, preferably an *idle* one, which has not sent a request yet.
+//! A connection that has sent a request is *established*. It is never evicted for a new connection
+//! from its own host, however many connect later.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -12,15 +13,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::oneshot;
 
-/// A connection that has not asked for anything counts as much as so many that have: hardly any
-/// client has more of them.
+/// The weight of an idle connection in its host's share, relative to an established connection.
+/// Hardly any client has more established connections than this.
 const IDLE_WEIGHT: usize = 8;
 
-/// The connections at one port. The port enforces its limit with [`ConnectionLimiter::evict_for`].
+/// Tracks the connections of one port by remote host, and chooses which to evict. The port enforces
+/// its own limit by calling [`ConnectionLimiter::evict_for`].
 #[derive(Default)]
 pub struct ConnectionLimiter {
-    /// Connections never become established: the one whose last request is the oldest may always
-    /// have to go.
+    /// Whether connections never become established. Each request then only renews a connection's
+    /// age, so that the least recently used connection can always be evicted.
     is_for_probes: bool,
     slots: Mutex<Slots>,
 }
@@ -31,15 +33,16 @@ struct Slots {
     hosts: BTreeMap<Option<IpAddr>, Host>,
 }
 
-/// The connections of a host by age, each with a way to tell it to go.
+/// The connections from one host, oldest first, each with the channel that signals its eviction.
 #[derive(Default)]
 struct Host {
     idle: BTreeMap<u64, oneshot::Sender<()>>,
-    /// Those that have asked for something.
+    /// The connections that have sent a request.
     established: BTreeMap<u64, oneshot::Sender<()>>,
 }
 
-/// The slot of a connection, until it is dropped.
+/// The registration of a connection with a [`ConnectionLimiter`]. Dropping the slot removes the
+/// registration.
 pub struct ConnectionSlot {
     limiter: Arc<ConnectionLimiter>,
     host: Option<IpAddr>,
@@ -48,8 +51,8 @@ pub struct ConnectionSlot {
 }
 
 impl ConnectionLimiter {
-    /// A limiter that evicts the least recently used connection, for ports with short-lived
-    /// requests.
+    /// Creates a limiter for ports with short requests, such as health probes. Connections never
+    /// become established, and a host's least recently used connection is evicted first.
     pub fn for_probes() -> ConnectionLimiter {
         ConnectionLimiter { is_for_probes: true, ..ConnectionLimiter::default() }
     }
@@ -58,7 +61,8 @@ impl ConnectionLimiter {
         self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A slot for a new connection; and a future that ends when the connection has to be closed.
+    /// Registers a new connection from `host`. Returns its slot, and a future that completes when
+    /// the connection is evicted and must be closed.
     pub fn join(
         self: &Arc<Self>,
         host: Option<IpAddr>,
@@ -66,7 +70,7 @@ impl ConnectionLimiter {
         let (tells, told) = oneshot::channel();
         let number = self.lock().add(host, tells).into();
         let evicted = async {
-            // It has left by itself.
+            // The slot was dropped without an eviction.
             if told.await.is_err() {
                 std::future::pending::<()>().await;
             }
@@ -82,9 +86,11 @@ impl ConnectionLimiter {
         )
     }
 
-    /// Like [`ConnectionLimiter::join`], but first evicts an idle connection if there are `limit`
-    /// of them. Also returns whether it did. This is for ports whose connections give up their slot
-    /// when they are established.
+    /// Like [`ConnectionLimiter::join`], but first tries to evict a connection if at least `limit`
+    /// are idle. Also returns whether a connection was evicted.
+    ///
+    /// This is for ports whose connections never become established while they hold a slot, for
+    /// example because they drop it after their handshake.
     pub fn admit(
         self: &Arc<Self>,
         host: Option<IpAddr>,
@@ -96,8 +102,12 @@ impl ConnectionLimiter {
         (slot, evicted, has_evicted)
     }
 
-    /// Evicts a connection to make room for a new one from this host. Returns whether one was
-    /// evicted.
+    /// Evicts a connection to make room for a new connection from the host `newcomer`. Returns
+    /// whether a connection was evicted.
+    ///
+    /// The victim's host has a larger share than `newcomer` would have, or an equal share and an
+    /// idle connection. That host loses its oldest idle connection, or else its newest established
+    /// connection.
     pub fn evict_for(&self, newcomer: Option<IpAddr>) -> bool {
         let mut slots = self.lock();
         let own = slots.hosts.get(&newcomer).map_or(0, Host::weight) + IDLE_WEIGHT;
@@ -114,7 +124,7 @@ impl ConnectionLimiter {
         let hosts = slots.hosts.iter_mut().filter_map(|(host, it)| Some((rank(host, it)?, it)));
         let Some((_, host)) = hosts.max_by_key(|(rank, _)| *rank) else { return false };
         let told = host.idle.pop_first().or_else(|| host.established.pop_last());
-        // If nobody listens, it has just ended by itself.
+        // Sending fails only if the connection has just ended, which also makes room.
         told.map(|(_, tells)| tells.send(())).is_some()
     }
 }
@@ -145,7 +155,7 @@ impl ConnectionSlot {
         let mut slots = self.limiter.lock();
         let number = self.number.load(Ordering::Relaxed);
         let Some(host) = slots.hosts.get_mut(&self.host) else { return };
-        // If it is not there, it has to go.
+        // A connection that is not in the map has already been evicted.
         let Some(tells) = host.idle.remove(&number) else { return };
         if self.limiter.is_for_probes {
             self.number.store(slots.add(self.host, tells), Ordering::Relaxed);
@@ -191,7 +201,8 @@ mod tests {
         [10, 0, 0, number].into()
     }
 
-    /// So many connections from the host 10.0.0.`from`, which have asked for something or not.
+    /// Opens `count` connections from the host 10.0.0.`from`. With `is_established`, each sends a
+    /// request.
     fn connect(
         limiter: &Arc<ConnectionLimiter>,
         from: u8,
@@ -208,7 +219,7 @@ mod tests {
         std::iter::repeat_with(connect).take(count).collect()
     }
 
-    /// Which of these connections have to go.
+    /// Returns the positions of the connections that have been evicted.
     fn gone(connections: &mut [Connection]) -> Vec<usize> {
         let mut cx = Context::from_waker(Waker::noop());
         let told = connections.iter_mut().map(|it| it.evicted.as_mut().poll(&mut cx).is_ready());

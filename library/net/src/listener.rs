@@ -9,17 +9,18 @@ use crate::url::Url;
 
 /// A listening socket with its TLS configuration.
 pub struct Listener {
-    /// The socket.
+    /// The listening socket.
     pub socket: SocketListener,
-    /// None if connections are not encrypted.
+    /// The TLS configuration, or `None` if connections are not encrypted.
     pub tls: Option<Arc<Tls>>,
-    /// Whether connections without TLS are accepted: in addition to TLS, if the address is listed
-    /// with both schemes.
+    /// Whether connections without TLS are accepted. If the address is listed with both schemes,
+    /// this is set in addition to `tls`.
     pub accepts_plain_text: bool,
 }
 
 impl Listener {
-    /// Listens at `url`, with `tls` if its scheme asks for that. `reuses_port` sets `SO_REUSEPORT`.
+    /// Listens at `url`, and uses `tls` if the URL's scheme is encrypted. `reuses_port` sets
+    /// `SO_REUSEPORT`.
     pub async fn bind(
         url: &Url,
         tls: Option<&Arc<Tls>>,
@@ -28,7 +29,7 @@ impl Listener {
         Ok(Listener::new(SocketListener::open(url, reuses_port).await?, url, tls))
     }
 
-    /// Uses a socket that already listens at `url`.
+    /// Wraps a socket that already listens at `url`. Uses `tls` if the URL's scheme is encrypted.
     pub fn new(socket: SocketListener, url: &Url, tls: Option<&Arc<Tls>>) -> Listener {
         let tls = tls.filter(|_| url.is_encrypted()).cloned();
         Listener { socket, tls, accepts_plain_text: !url.is_encrypted() }

@@ -1,17 +1,18 @@
-//! Rate limit for log lines that would otherwise be written once for each of thousands of clients;
-//! each line says how often it happened.
+//! Rate limits for log messages that would otherwise be written once for each of thousands of
+//! clients. Each message that is written reports how often the event occurred.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How long it is silent after a line.
+/// The minimum time between two log messages of one throttle.
 const SILENCE: Duration = Duration::from_mins(1);
-/// How many reasons have a throttle of their own at a time. Remote input can choose the reasons.
+/// The maximum number of reasons that have their own throttle at one time. Remote input can
+/// determine the reasons, so their number must be bounded.
 const MAX_REASONS: usize = 64;
 
-/// Allows one line a minute at most.
+/// A rate limit for a log message: at most one per minute.
 #[derive(Default)]
 pub struct LogThrottle {
     said_at: Option<Instant>,
@@ -19,7 +20,8 @@ pub struct LogThrottle {
 }
 
 impl LogThrottle {
-    /// Records an occurrence. If a new line should be logged, returns the count since the last one.
+    /// Records an occurrence of the event. If a message should be logged now, returns the number of
+    /// occurrences since the last message, including this one.
     pub fn again(&mut self) -> Option<u64> {
         self.unsaid += 1;
         if self.is_silent() {
@@ -34,17 +36,18 @@ impl LogThrottle {
     }
 }
 
-/// Allows one line a minute for each reason, so that a frequent reason does not hide the others.
+/// A rate limit of one log message per minute for each distinct reason, so that a frequent reason
+/// does not hide other reasons.
 #[derive(Default)]
 pub struct ReasonThrottle {
     reasons: BTreeMap<String, LogThrottle>,
-    /// For the reasons beyond [`MAX_REASONS`].
+    /// The shared throttle for all reasons beyond the first [`MAX_REASONS`].
     overflow: LogThrottle,
 }
 
 impl ReasonThrottle {
-    /// Records an occurrence of a reason. If a new line should be logged, returns the count since
-    /// the last one.
+    /// Records an occurrence of `reason`. If a message should be logged now, returns the number of
+    /// occurrences since the last message, including this one.
     pub fn again(&mut self, reason: String) -> Option<u64> {
         if self.reasons.len() == MAX_REASONS {
             self.reasons.retain(|known, throttle| *known == reason || throttle.is_silent());

@@ -1,4 +1,4 @@
-//! What stands in for TLS in a build without the feature `tls`: an encrypted URL is an error.
+//! The stub of the `tls` module for builds without the feature `tls`. An encrypted URL is an error.
 
 use std::io;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ pub struct Tls;
 
 #[expect(clippy::unused_async, reason = "it has the signatures of the real one")]
 impl Tls {
-    /// Fails if there is a certificate or an encrypted URL.
+    /// Returns the placeholder. Fails if a certificate is configured or a URL is encrypted.
     pub fn for_urls(
         settings: &TlsSettings,
         _: &TlsProtocol,
@@ -31,12 +31,12 @@ impl Tls {
         }
     }
 
-    /// Fails.
+    /// Always fails, because this build cannot perform a TLS handshake.
     pub async fn accept(&self, _: Socket) -> io::Result<Stream> {
         Err(io::Error::other(TlsError))
     }
 
-    /// Fails.
+    /// Always fails, because this build cannot check certificates.
     pub async fn check_address(
         &self,
         _: &Stream,
@@ -47,7 +47,7 @@ impl Tls {
     }
 }
 
-/// Fails if the URL is encrypted.
+/// Returns `stream` as a plaintext connection. Fails if the URL is encrypted.
 #[expect(clippy::unused_async, reason = "it has the signature of the real one")]
 pub async fn connect(url: &Url, stream: Socket, _: &Tls) -> io::Result<Stream> {
     if url.is_encrypted() { Err(io::Error::other(TlsError)) } else { Ok(Stream::Plain(stream)) }

@@ -1,4 +1,4 @@
-//! TCP and Unix sockets: listens and connects where a URL says.
+//! TCP and Unix sockets: listening at, and connecting to, the address in a URL.
 
 use std::fmt;
 use std::io;
@@ -15,14 +15,14 @@ use tokio_util::either::Either;
 
 use crate::url::Url;
 
-/// How many more connections the system may queue while none can be accepted.
+/// The listen backlog: the number of connections that the kernel may queue until they are accepted.
 const BACKLOG: u32 = 4096;
 
 /// A connection over TCP, over a Unix socket, or of another kind, such as a simulated one.
 pub type Socket = Either<TcpStream, Either<UnixStream, Box<dyn Connection>>>;
 
-/// A reliable, ordered stream of bytes in both directions. It is implemented for all types that
-/// fit.
+/// A reliable, ordered, bidirectional byte stream. Implemented for every type that meets the
+/// bounds.
 pub trait Connection: AsyncRead + AsyncWrite + Send + Sync + Unpin + 'static {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin + 'static> Connection for T {}
@@ -36,22 +36,22 @@ pub enum SocketListener {
     Tcp(TcpListener),
     /// A Unix socket.
     File(UnixSocket),
-    /// Connections that something else accepts, such as a simulated network.
+    /// A queue of connections from another source, such as a simulated network.
     Queue(Mutex<mpsc::UnboundedReceiver<Incoming>>),
 }
 
 /// The remote address of a connection, as shown in logs.
 #[derive(Clone, Copy, Debug)]
 pub enum RemoteAddr {
-    /// Over TCP.
+    /// The IP address and port of a TCP connection.
     Address(SocketAddr),
-    /// Over a Unix socket, or a transport without addresses.
+    /// A connection over a Unix socket, or over another transport without addresses.
     Local,
 }
 
 impl RemoteAddr {
-    /// The host, for limits per host: an IPv4 address or an IPv6 /64 network. None for a Unix
-    /// socket.
+    /// The remote host, for per-host limits: an IPv4 address or an IPv6 /64 network. `None` for a
+    /// Unix socket.
     pub fn host(self) -> Option<IpAddr> {
         let RemoteAddr::Address(address) = self else { return None };
         Some(match address.ip().to_canonical() {
@@ -85,7 +85,8 @@ pub fn other(connection: impl Connection) -> Socket {
     Either::Right(Either::Right(Box::new(connection)))
 }
 
-/// Waits for the first byte, without consuming it. None if the connection is closed first.
+/// Waits for the first byte and returns it without consuming it, or `None` if the connection is
+/// closed first. Fails with `Unsupported` for a custom connection.
 pub async fn peek(socket: &Socket) -> io::Result<Option<u8>> {
     let peek = |socket: BorrowedFd<'_>| {
         let mut byte = [0];
@@ -102,8 +103,8 @@ pub async fn peek(socket: &Socket) -> io::Result<Option<u8>> {
 }
 
 impl SocketListener {
-    /// Listens at the address of a URL; with `reuses_port`, beside other processes that set
-    /// `SO_REUSEPORT` too.
+    /// Listens at the address of a URL. With `reuses_port`, a TCP port can be shared with other
+    /// processes that also set `SO_REUSEPORT`.
     pub async fn open(url: &Url, reuses_port: bool) -> io::Result<SocketListener> {
         match url.socket() {
             Some(path) => UnixSocket::open(path).await.map(SocketListener::File),
@@ -124,13 +125,13 @@ impl SocketListener {
             }
             SocketListener::Queue(backlog) => match backlog.lock().await.recv().await {
                 Some(incoming) => Ok(incoming),
-                // A simulated process has crashed.
+                // The queue is closed: the simulated process has crashed.
                 None => std::future::pending().await,
             },
         }
     }
 
-    /// Whether a connection that was made to `url` has arrived at this listener.
+    /// Whether `connection`, an outgoing connection to `url`, has reached this very listener.
     pub fn is_target_of(&self, url: &Url, connection: &Socket) -> bool {
         match (self, connection) {
             (SocketListener::File(UnixSocket { path, .. }), _) => url.socket() == Some(path),
@@ -148,7 +149,7 @@ impl SocketListener {
         }
     }
 
-    /// The address that other machines may reach.
+    /// The local address of a TCP listener; `None` for other kinds of listener.
     pub fn address(&self) -> Option<SocketAddr> {
         match self {
             SocketListener::Tcp(listener) => listener.local_addr().ok(),
@@ -157,7 +158,7 @@ impl SocketListener {
     }
 }
 
-/// The local address or the socket's path, as shown in logs.
+/// Formats the local address or the path of the Unix socket, for logs.
 impl fmt::Display for SocketListener {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self, self.address()) {
@@ -168,25 +169,25 @@ impl fmt::Display for SocketListener {
     }
 }
 
-/// Listens, with a backlog for waiting connections.
+/// Binds a TCP listener with a backlog of `BACKLOG` connections.
 fn listen(address: SocketAddr, reuses_port: bool) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-    // So a restarted member need not wait until the system has forgotten the old connections.
+    // A restarted member must not have to wait until its old connections have left `TIME_WAIT`.
     socket.set_reuseaddr(true)?;
     socket.set_reuseport(reuses_port)?;
     socket.bind(address)?;
     socket.listen(BACKLOG)
 }
 
-/// A listening Unix socket. The file is removed when it is dropped.
+/// A listening Unix socket. Dropping it removes the socket file.
 pub struct UnixSocket {
     listener: UnixListener,
     path: PathBuf,
 }
 
 impl UnixSocket {
-    /// Replaces what a killed server has left. (etcd replaces any file, even the socket of a server
-    /// that runs.)
+    /// Listens at `path`. Replaces a stale socket file that a killed server has left, but no other
+    /// file. (etcd replaces any file, even the socket of a running server.)
     async fn open(path: &Path) -> io::Result<UnixSocket> {
         let listener = match UnixListener::bind(path) {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse && is_abandoned(path).await => {
@@ -201,12 +202,13 @@ impl UnixSocket {
 
 impl Drop for UnixSocket {
     fn drop(&mut self) {
-        // Until then no other server listens there. If the file stays, the next one replaces it.
+        // The listener is still open, so no other server has taken over the path. If the removal
+        // fails, the next server replaces the file.
         let _ = std::fs::remove_file(&self.path);
     }
 }
 
-/// Whether a path is a socket at which nobody listens any more.
+/// Whether `path` is a Unix socket on which no process listens any more.
 async fn is_abandoned(path: &Path) -> bool {
     let is_socket = std::fs::symlink_metadata(path).is_ok_and(|file| file.file_type().is_socket());
     let is_refused = |error: io::Error| error.kind() == io::ErrorKind::ConnectionRefused;

@@ -14,20 +14,20 @@ use crate::socket::Socket;
 
 /// A client or peer connection, with or without TLS.
 pub enum Stream {
-    /// Without TLS.
+    /// A plaintext connection.
     Plain(Socket),
-    /// With TLS.
+    /// A TLS connection.
     #[cfg(feature = "tls")]
     Encrypted(Box<TlsStream<Socket>>),
 }
 
 impl Stream {
-    /// Whether it is encrypted.
+    /// Whether the connection uses TLS.
     pub fn is_encrypted(&self) -> bool {
         !matches!(self, Stream::Plain(_))
     }
 
-    /// The remote certificate, if one was presented.
+    /// The leaf certificate of the remote side, if it presented one.
     #[cfg(feature = "tls")]
     pub fn certificate(&self) -> Option<Certificate> {
         let Stream::Encrypted(stream) = self else { return None };
@@ -35,7 +35,7 @@ impl Stream {
     }
 }
 
-/// Calls the same method of either stream.
+/// Forwards a method call to the pinned inner stream of either variant.
 macro_rules! either {
     ($this:expr, $stream:ident => $call:expr) => {
         match $this.get_mut() {

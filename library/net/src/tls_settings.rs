@@ -1,32 +1,35 @@
-//! The settings of TLS, with etcd's meaning.
+//! The TLS settings, which have the same meaning as in etcd.
 
 use std::path::PathBuf;
 
 /// TLS settings of the client or the peer port, including the certificate for outgoing connections.
-/// Begin with the default, and assign the fields: mutual TLS needs `cert_file`, `key_file` and
+///
+/// Start from the default value and assign the fields. Mutual TLS needs `cert_file`, `key_file` and
 /// `trusted_ca_file`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a setting")]
 #[non_exhaustive]
 pub struct TlsSettings {
-    /// The certificate, followed by its intermediates (PEM).
+    /// The PEM file with the certificate, followed by its intermediates.
     pub cert_file: Option<PathBuf>,
-    /// Its key (PEM).
+    /// The PEM file with the private key for `cert_file`.
     pub key_file: Option<PathBuf>,
     /// The client certificate for outgoing connections, if it differs from `cert_file`.
     pub client_cert_file: Option<PathBuf>,
-    /// Its key.
+    /// The PEM file with the private key for `client_cert_file`.
     pub client_key_file: Option<PathBuf>,
-    /// The CAs whose certificates are accepted (PEM). With them, every client needs a certificate.
-    /// Without them, other servers need one of the system's CAs.
+    /// The PEM file with the trusted CAs. If it is set, every client must present a certificate
+    /// from one of these CAs. If not, other servers are verified against the system's CAs.
     pub trusted_ca_file: Option<PathBuf>,
-    /// Whether every client needs a certificate. This and the next three need CAs.
+    /// Whether every client must present a certificate. This setting needs `trusted_ca_file`, and
+    /// so do `crl_file`, `allowed_cns` and `allowed_hostnames`.
     pub requires_certificate: bool,
-    /// Certificate revocation lists: any number, in DER or PEM.
+    /// The file with the certificate revocation lists: one or more, in DER or PEM.
     pub crl_file: Option<PathBuf>,
-    /// The common names that certificates may have; empty for any.
+    /// The common names that the remote certificate may have. An empty list allows any.
     pub allowed_cns: Vec<String>,
-    /// The remote certificate must match one of these host names or IP addresses; empty allows any.
+    /// The host names or IP addresses of which the remote certificate must match at least one. An
+    /// empty list allows any.
     pub allowed_hostnames: Vec<String>,
     /// The name to verify in other servers' certificates, instead of the host in their URL.
     pub server_name: Option<String>,
@@ -34,10 +37,11 @@ pub struct TlsSettings {
     pub checks_address: bool,
     /// Whether HTTP/2 is offered by ALPN, besides HTTP/1.1.
     pub offers_http2: bool,
-    /// Generate a self-signed certificate if none is given. The other side cannot verify it.
+    /// Whether to generate a self-signed certificate if none is configured. The remote side cannot
+    /// verify such a certificate.
     pub auto_tls: bool,
-    /// Where that certificate is kept, as `cert.pem` and `key.pem`. Without a directory, each start
-    /// makes a new one.
+    /// The directory in which the self-signed certificate is stored, as `cert.pem` and `key.pem`.
+    /// Without a directory, each start generates a new certificate.
     pub self_signed_dir: Option<PathBuf>,
 }
 
@@ -45,14 +49,14 @@ pub struct TlsSettings {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct TlsProtocol {
-    /// Enables TLS 1.2.
+    /// Whether TLS 1.2 is enabled.
     pub speaks_tls12: bool,
-    /// Enables TLS 1.3.
+    /// Whether TLS 1.3 is enabled.
     pub speaks_tls13: bool,
-    /// The cipher suites of TLS 1.2, by their names; empty for all.
+    /// The names of the enabled TLS 1.2 cipher suites. An empty list enables all supported suites.
     pub cipher_suites: Vec<String>,
-    /// Accept only certificates that webpki accepts. By default, those that Go accepts are accepted
-    /// too, such as X.509 v1.
+    /// Whether to accept only certificates that webpki accepts. By default, certificates that Go
+    /// accepts are accepted too, such as X.509 v1.
     pub strict_certificates: bool,
 }
 
@@ -73,8 +77,8 @@ impl TlsSettings {
         self.cert_file.is_none() && self.key_file.is_none() && !self.auto_tls
     }
 
-    /// What is required of the other side's certificate: whether it must have one, one of some host
-    /// names, one of some common names, and not be revoked.
+    /// Which checks on the remote certificate are configured, in this order:
+    /// `requires_certificate`, `allowed_hostnames`, `allowed_cns` and `crl_file`.
     #[doc(hidden)]
     pub fn requirements(&self) -> [bool; 4] {
         [

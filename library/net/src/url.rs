@@ -1,5 +1,5 @@
-//! The URLs of flags, as etcd parses and formats them: `http://host:port` or `https://host:port`,
-//! without a path; or `unix://path` and `unixs://path`, for Unix sockets.
+//! The URLs in command-line flags, parsed and formatted as in etcd: `http://host:port` or
+//! `https://host:port`, without a path; or `unix://path` and `unixs://path`, for Unix sockets.
 
 use std::fmt;
 use std::io;
@@ -7,25 +7,25 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::str::FromStr;
 
-/// An address that is advertised to members or clients. Ids are computed from its text, so the text
-/// is kept unchanged.
+/// A URL to listen at, connect to, or advertise to members or clients. Member and cluster ids are
+/// computed from the text of URLs, so the text is normalized only as etcd does it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Url {
     text: String,
-    /// Where `host:port`, or the path of a socket, begins and ends in the text.
+    /// The start and end offsets in `text` of `host:port`, or of the path of a Unix socket.
     address: (usize, usize),
-    /// None for a Unix socket.
+    /// The TCP port, or `None` for a Unix socket.
     port: Option<u16>,
     is_encrypted: bool,
 }
 
-/// Why a text is not a valid URL.
+/// An error from parsing a URL. Each variant holds the rejected text.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum UrlError {
     /// The scheme is not `http`, `https`, `unix` or `unixs`.
     #[error("{0:?}: the scheme must be http, https, unix or unixs")]
     Scheme(String),
-    /// A missing or invalid port.
+    /// The host or port is missing or invalid, or the URL contains an invalid character.
     #[error("{0:?}: expected http://host:port")]
     Form(String),
     /// The URL has a path, even if only a slash.
@@ -39,18 +39,19 @@ pub enum UrlError {
 }
 
 impl Url {
-    /// `host:port`, to connect to; or the path of a socket.
+    /// The address to connect to: `host:port`, or the path of a Unix socket.
     pub fn address(&self) -> &str {
         &self.text[self.address.0..self.address.1]
     }
 
-    /// The path of a Unix socket; relative to the working directory, unless it begins with a slash.
+    /// The path of the Unix socket, or `None` for TCP. The path is relative to the working
+    /// directory, unless it begins with a slash.
     pub fn socket(&self) -> Option<&Path> {
         self.port.is_none().then(|| Path::new(self.address()))
     }
 
-    /// The host; an IPv6 address without its brackets. For a socket, what etcd's clients expect in
-    /// a certificate: the file's name, up to a colon.
+    /// The host name or IP address, without the brackets of an IPv6 address. For a Unix socket, the
+    /// name that etcd's clients expect in a certificate: the file name up to its last colon.
     pub fn host(&self) -> &str {
         let Some(_) = self.port else {
             let name = self.address().rsplit('/').next().unwrap_or_default();
@@ -60,17 +61,19 @@ impl Url {
         host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
     }
 
-    /// Whether it needs TLS.
+    /// Whether the scheme requires TLS: `https` or `unixs`.
     pub fn is_encrypted(&self) -> bool {
         self.is_encrypted
     }
 
-    /// The port; none for a Unix socket.
+    /// The TCP port, or `None` for a Unix socket.
     pub fn port(&self) -> Option<u16> {
         self.port
     }
 
-    /// The socket address. If a name has several, the IPv4 one, as in Go: clients with
+    /// Resolves the host and port to a socket address. Fails for a Unix socket.
+    ///
+    /// As in Go, an IPv4 address is preferred if the name has several, because clients of
     /// `localhost:2379` try 127.0.0.1.
     pub async fn resolve(&self) -> io::Result<SocketAddr> {
         let port = self.port.ok_or(io::ErrorKind::AddrNotAvailable)?;
@@ -79,17 +82,17 @@ impl Url {
         addresses.first().copied().ok_or_else(|| io::ErrorKind::AddrNotAvailable.into())
     }
 
-    /// A Unix socket. Its path is all that follows the scheme, as in etcd.
+    /// Parses the URL of a Unix socket. As in etcd, the path is everything after the scheme.
     fn of_socket(text: &str) -> Option<Url> {
         let (scheme, rest) = text.split_once(':')?;
         let (slashes, path) = rest.strip_prefix("//").map_or(("", rest), |path| ("//", path));
-        // As in any URL, what comes before the first slash is a host, which may have a user before
-        // it and a port behind it.
+        // As in any URL, the part before the first slash is a host, which may be preceded by a user
+        // and followed by a port.
         let host = path.split('/').next().unwrap_or_default();
         let user = host.rfind('@').map_or(0, |at| at + 1);
         let port = host[user..].rsplit_once(':').map_or("", |(_, port)| port);
-        // With other characters, URL and path are written differently, and clients take the one for
-        // the other.
+        // Other characters are written differently in a URL and in a path, and clients confuse the
+        // two spellings.
         let is_plain = path
             .bytes()
             .all(|byte| byte.is_ascii_alphanumeric() || b"-_.~+=:@/$&;".contains(&byte));
@@ -125,7 +128,8 @@ impl FromStr for Url {
             "https" => true,
             _ => return Err(UrlError::Scheme(owned())),
         };
-        // Other parts of a URL have no meaning, as in etcd: they are kept only for the ids.
+        // As in etcd, the user, query and fragment have no meaning. They are kept only because ids
+        // are computed from the text.
         let rest = rest
             .split_once('#')
             .map_or(rest, |(before, fragment)| if fragment.is_empty() { before } else { rest });
@@ -144,7 +148,7 @@ impl FromStr for Url {
     }
 }
 
-/// The port after a valid host.
+/// Parses `host:port` and returns the port, or `None` if the host or port is invalid.
 fn port_of(authority: &str) -> Option<u16> {
     let (host, port) = authority.rsplit_once(':')?;
     let in_brackets = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));

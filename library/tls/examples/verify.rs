@@ -1,5 +1,5 @@
-//! `verify CA_FILE CHAIN_FILE…` prints whether each chain (PEM, the client's certificate first) is
-//! accepted by default, and strictly.
+//! `verify CA_FILE CHAIN_FILE…` prints, for each client certificate chain (PEM, leaf first),
+//! whether default verification and strict verification accept it.
 
 use std::time::Duration;
 

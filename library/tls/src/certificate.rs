@@ -1,5 +1,5 @@
-//! A parsed X.509 certificate (RFC 5280), with the fields that Go's `crypto/x509` verifies. Its
-//! bytes may come from anybody.
+//! A parsed X.509 certificate (RFC 5280), with the fields that Go's `crypto/x509` verifies. The
+//! input is untrusted.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -19,18 +19,18 @@ use crate::public_key::{Algorithm, PublicKey};
 #[derive(Clone, Debug)]
 pub struct Certificate {
     pub(crate) der: Vec<u8>,
-    /// The signed part.
+    /// The DER of the part that the signature covers (`TBSCertificate`).
     pub(crate) signed: Vec<u8>,
     pub(crate) signature: Vec<u8>,
-    /// The error names an algorithm that is not accepted. That does not matter in a trusted
-    /// certificate.
+    /// The signature algorithm, or a description of an algorithm that is not accepted. That error
+    /// is harmless in a trusted certificate, whose own signature is never verified.
     pub(crate) algorithm: Result<Algorithm, String>,
     pub(crate) issuer: Vec<u8>,
     pub(crate) subject: Vec<u8>,
     /// The subject as text, for messages.
     pub(crate) shown: String,
     pub(crate) key: Result<PublicKey, String>,
-    /// In seconds since 1970.
+    /// The validity period, in seconds since 1970.
     pub(crate) valid_s: RangeInclusive<i64>,
     pub(crate) is_version_3: bool,
     pub(crate) extensions: Extensions,
@@ -38,26 +38,28 @@ pub struct Certificate {
     common_name: Option<String>,
 }
 
-/// What the extensions say. A missing one restricts nothing.
+/// The contents of the X.509 extensions that verification uses. A missing extension leaves its
+/// fields at their defaults.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Extensions {
-    /// None without basic constraints.
+    /// The CA flag of the basic constraints, or `None` if that extension is missing.
     pub(crate) is_ca: Option<bool>,
     pub(crate) max_intermediates: Option<u32>,
     pub(crate) may_sign_certificates: Option<bool>,
-    /// Whether it is for servers, and whether for clients.
+    /// Whether the extended key usage allows server authentication, and whether it allows client
+    /// authentication. `None` allows both.
     pub(crate) purposes: Option<(bool, bool)>,
     pub(crate) names: Vec<Name>,
     pub(crate) permitted: Vec<Constraint>,
     pub(crate) excluded: Vec<Constraint>,
-    /// Whether its policy constraints require an explicit policy.
+    /// Whether the policy constraints require an explicit policy.
     pub(crate) requires_policy: bool,
     /// The OID of a critical extension that is not understood.
     pub(crate) unhandled: Option<String>,
 }
 
 impl Certificate {
-    /// Parses DER. The error is a human-readable message.
+    /// Parses a certificate in DER. The error is a human-readable message.
     pub fn parse(der: &[u8]) -> Result<Certificate, String> {
         let (rest, parsed) = X509Certificate::from_der(der)
             .map_err(|error| format!("it is not a valid certificate ({error})"))?;
@@ -67,8 +69,8 @@ impl Certificate {
         if parsed.raw_serial().first().is_some_and(|&byte| byte >= 0x80) {
             return Err("the certificate has a negative serial number".to_owned());
         }
-        // Of several common names Go takes the last, the most specific one: `CN=Users, CN=ann` is
-        // ann.
+        // Of several common names, Go takes the last, which is the most specific:
+        // `CN=Users, CN=ann` is ann.
         let common_name =
             parsed.subject().iter_common_name().last().map(|name| text(name.attr_value()));
         let is_version_3 = parsed.version() == X509Version::V3;
@@ -125,13 +127,14 @@ impl Certificate {
             .filter_map(|name| if let Name::Ip(ip) = name { Some(*ip) } else { None })
     }
 
-    /// Whether it is valid for this host name or IP address. The common name is ignored.
+    /// Whether a subject alternative name matches this host name or IP address. The common name is
+    /// ignored.
     pub fn is_for(&self, host: &str) -> bool {
         self.extensions.names.iter().any(|name| name.matches(host))
     }
 }
 
-/// `TYPE=value` (RFC 2253, §2.3 and §2.4).
+/// Formats one attribute of a distinguished name as `TYPE=value` (RFC 2253, §2.3 and §2.4).
 fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
     const TYPES: [(&str, &str); 9] = [
         ("2.5.4.3", "CN"),
@@ -163,7 +166,7 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
     out
 }
 
-/// A directory string (RFC 5280, §4.1.2.4), decoded by its type.
+/// Decodes a directory string (RFC 5280, §4.1.2.4) according to its ASN.1 type.
 fn text(value: &Any<'_>) -> Result<String, String> {
     let bytes = value.data;
     let text = match value.tag() {
@@ -198,9 +201,11 @@ impl Extensions {
         Ok(found)
     }
 
-    /// Returns whether all of an extension was understood; none if it is invalid.
+    /// Records the extension with the OID `id`. Returns whether all of it was understood, or `None`
+    /// if it is invalid.
     fn take(&mut self, id: &str, extension: &ParsedExtension<'_>) -> Option<bool> {
-        /// Key usage, alternative names, basic constraints, name constraints, policy constraints,
+        /// The OIDs of the extensions that restrict a certificate, and so must be parsable: key
+        /// usage, alternative names, basic constraints, name constraints, policy constraints and
         /// extended key usage.
         const RESTRICTING: [&str; 6] =
             ["2.5.29.15", "2.5.29.17", "2.5.29.19", "2.5.29.30", "2.5.29.36", "2.5.29.37"];
@@ -261,7 +266,8 @@ impl Extensions {
     }
 }
 
-/// None for a kind of name that is not verified.
+/// Converts a subject alternative name. Returns `Ok(None)` for a kind of name that is not verified,
+/// and `Err` for an invalid name.
 fn alternative_name(name: &GeneralName<'_>) -> Result<Option<Name>, ()> {
     Ok(Some(match *name {
         GeneralName::DNSName(name) if name.is_ascii() => Name::Dns(name.to_owned()),
@@ -280,7 +286,8 @@ fn address(bytes: &[u8]) -> Option<IpAddr> {
         .ok()
 }
 
-/// Adds name constraints to a list. Returns whether all are of known kinds; none if one is invalid.
+/// Adds name constraints to `list`. Returns whether all are of known kinds, or `None` if one is
+/// invalid.
 fn constraints(
     subtrees: Option<&[GeneralSubtree<'_>]>,
     list: &mut Vec<Constraint>,

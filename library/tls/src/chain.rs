@@ -1,10 +1,10 @@
-//! Finds a chain from a certificate to a trusted one (RFC 5280, §6).
+//! Finds a chain from a leaf certificate to a trusted certificate (RFC 5280, §6).
 //!
-//! webpki goes first. It follows the rules of the public web, which many private PKIs break, so a
-//! fallback looks for a chain that Go's `crypto/x509` would accept: a certificate may be of version
-//! 1, a CA may be a server or a client too, and a certificate that is itself trusted needs no
+//! webpki is tried first. It follows the rules of the public web, which many private PKIs break, so
+//! a fallback looks for a chain that Go's `crypto/x509` would accept: a certificate may be of
+//! version 1, a CA certificate may also serve as a leaf, and a leaf that is itself trusted needs no
 //! issuer. Either chain must also meet the restrictions that Go has and webpki lacks: a trusted
-//! certificate has to be valid like any other, and an issuer's key usage counts.
+//! certificate must be valid like any other, and an issuer's key usage is enforced.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -17,25 +17,25 @@ use webpki::{
 
 use crate::certificate::Certificate;
 
-/// How many signatures are checked for one chain, as in Go. The other side chooses the
-/// intermediates.
+/// The maximum number of signatures that one search verifies, as in Go. A limit is needed because
+/// the remote side chooses the intermediates.
 const MAX_SIGNATURES: usize = 100;
-/// webpki accepts no longer chain.
+/// The maximum number of intermediates in a chain that webpki accepts.
 const MAX_WEBPKI_INTERMEDIATES: usize = 6;
-/// How many links between certificates are followed.
+/// The maximum number of links from an issuer to a certificate that one search follows.
 const MAX_STEPS: usize = 1000;
-/// How often a name is compared with a constraint, as in Go.
+/// The maximum number of comparisons of a name with a name constraint in one search, as in Go.
 const MAX_COMPARISONS: usize = 250_000;
 
-/// The work that one search has done.
+/// The work that one search has done so far, which is checked against the limits.
 #[derive(Default)]
 struct Work {
     steps: usize,
-    /// Whether one certificate has signed another, by their positions among the trusted ones, the
-    /// leaf and the intermediates.
+    /// The cached results of signature checks, by the positions of the issuer and the certificate.
+    /// Positions count the trusted certificates, then the leaf, then the intermediates.
     signatures: BTreeMap<(usize, usize), bool>,
     comparisons: usize,
-    /// Why the first chain was given up, if more can be said than that a signature does not match.
+    /// The reason why the first candidate chain was rejected, other than a signature mismatch.
     error: Option<String>,
 }
 
@@ -51,26 +51,27 @@ impl Work {
     }
 }
 
-/// What a certificate is presented for.
+/// The role in which a certificate is presented: TLS server or TLS client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Purpose {
     Server,
     Client,
 }
 
-/// The search for a chain.
+/// The parameters of a search for a certificate chain.
 pub(crate) struct Search<'a> {
     pub(crate) trusted: &'a [Certificate],
     pub(crate) intermediates: &'a [Certificate],
     pub(crate) purpose: Purpose,
-    /// In seconds since 1970.
+    /// The current time, in seconds since 1970.
     pub(crate) now_s: i64,
-    /// Whether only webpki's chains count.
+    /// Whether only chains that webpki accepts are valid, without the fallback.
     pub(crate) is_strict: bool,
 }
 
 impl<'a> Search<'a> {
-    /// Succeeds if there is a valid chain. The error is a sentence.
+    /// Checks that a valid chain leads from `leaf` to a trusted certificate. The error is a
+    /// human-readable message.
     pub(crate) fn verify(&self, leaf: &'a Certificate) -> Result<(), String> {
         self.check(leaf)?;
         let refusal = self.search_with_webpki(leaf);
@@ -85,7 +86,8 @@ impl<'a> Search<'a> {
 
     fn search_with_webpki(&self, leaf: &Certificate) -> Result<(), String> {
         let refused = |error: webpki::Error| {
-            // Only the variant's name: its fields can be a thousand characters of DER.
+            // Report only the name of the error variant: its fields can be a thousand characters of
+            // DER.
             let name: String =
                 error.to_string().chars().take_while(char::is_ascii_alphanumeric).collect();
             about(leaf, &format!("fails strict verification: {name}"))
@@ -133,8 +135,8 @@ impl<'a> Search<'a> {
         path.map(drop).map_err(|error| work.take().error.unwrap_or_else(|| refused(error)))
     }
 
-    /// One candidate for each step up from the leaf. webpki gets only these, so that the other side
-    /// does not choose how much work it does.
+    /// Selects one intermediate for each step up from the leaf, by issuer name. webpki gets only
+    /// these intermediates, so that the remote side cannot choose how much work webpki does.
     fn issuers_of(&self, leaf: &Certificate) -> Vec<&'a Certificate> {
         let mut issuers: Vec<&'a Certificate> = Vec::new();
         while issuers.len() < MAX_WEBPKI_INTERMEDIATES {
@@ -149,8 +151,10 @@ impl<'a> Search<'a> {
         issuers
     }
 
-    /// The fallback. It builds chains from the trusted certificates down. So the key, the names and
-    /// the constraints of an intermediate, which the other side chooses, cause no work until its
+    /// Searches for a chain by Go's rules, as the fallback after webpki.
+    ///
+    /// Chains are built from the trusted certificates downwards. The key, names and constraints of
+    /// an intermediate, which the remote side chooses, thus cause no work until the intermediate's
     /// own signature has been verified.
     fn search(&self, leaf: &'a Certificate, work: &mut Work) -> Result<(), String> {
         let all: Vec<&Certificate> =
@@ -163,8 +167,8 @@ impl<'a> Search<'a> {
         Err(work.error.take().unwrap_or_else(|| about(leaf, "is signed by an unknown authority")))
     }
 
-    /// Whether a path of positions in `all` leads on to the leaf, in a valid chain. An error is too
-    /// much work.
+    /// Whether `path`, a list of positions in `all` that starts at a trusted certificate, can be
+    /// extended to a valid chain that ends at the leaf. Fails if a work limit is exceeded.
     fn extend(
         &self,
         all: &[&Certificate],
@@ -202,7 +206,8 @@ impl<'a> Search<'a> {
         Ok(false)
     }
 
-    /// Checks all but the signatures of a chain from a leaf to a trusted certificate.
+    /// Validates a chain from a leaf to a trusted certificate, except for its signatures and the
+    /// checks on the leaf alone.
     fn validate(&self, chain: &[&Certificate], work: &mut Work) -> Result<(), String> {
         let root = chain.len() - 1;
         for at in 1..=root {
@@ -221,7 +226,8 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// What holds for every certificate of a chain.
+    /// Runs the checks that apply to every certificate of a chain: critical extensions, validity
+    /// period and extended key usage.
     fn check(&self, certificate: &Certificate) -> Result<(), String> {
         let fail = |why: &str| Err(about(certificate, why));
         if let Some(id) = &certificate.extensions.unhandled {
@@ -244,7 +250,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Whether the issuer of the last certificate of a chain may certify all of it.
+    /// Checks that `issuer` may certify `chain`, the certificates below it, leaf first.
     fn check_issuer(
         &self,
         issuer: &Certificate,
@@ -254,7 +260,8 @@ impl<'a> Search<'a> {
     ) -> Result<(), String> {
         let says = &issuer.extensions;
         let fail = |why: &str| Err(about(issuer, why));
-        // Version 1 cannot say that it is a CA. Only the operator can, by trusting it.
+        // A version 1 certificate has no CA flag. It counts as a CA only if the operator trusts it
+        // directly.
         let is_ca = says.is_ca.unwrap_or(is_trusted && !issuer.is_version_3);
         if !is_ca || says.may_sign_certificates == Some(false) {
             return fail("has signed another certificate, but is not a CA");

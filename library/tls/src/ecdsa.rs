@@ -1,8 +1,10 @@
-//! The two forms of an ECDSA signature: ASN.1 in TLS and X.509, two numbers side by side in JWTs.
+//! Converts between the two encodings of an ECDSA signature: ASN.1 DER, used in TLS and X.509, and
+//! two concatenated fixed-width numbers, used in JWTs.
 
 use x509_parser::asn1_rs::{FromDer, Integer, Sequence};
 
-/// Converts a DER signature to `r` followed by `s`, each of `width` bytes. None if it is malformed.
+/// Converts a DER signature to `r` followed by `s`, each of `width` bytes. Returns `None` if the
+/// signature is malformed or a number does not fit.
 pub fn to_fixed(der: &[u8], width: usize) -> Option<Vec<u8>> {
     let ([], sequence) = Sequence::from_der(der).ok()? else { return None };
     let mut rest = &sequence.content[..];

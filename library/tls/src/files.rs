@@ -1,4 +1,5 @@
-//! Certificates, keys and revocation lists from files. Each error names the file that is at fault.
+//! Loads certificates, keys and revocation lists from files. Each error names the file that is at
+//! fault.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,20 +13,20 @@ use x509_parser::prelude::{CertificateRevocationList, FromDer};
 use crate::pem::{self, Block};
 use crate::{Certificate, PublicKey, TlsError, provider};
 
-/// The contents of a file.
+/// Reads the whole file. The error names the file.
 pub fn read(file: &Path) -> Result<Vec<u8>, TlsError> {
     fs::read(file).map_err(|error| TlsError::new(file, &error))
 }
 
-/// The PEM blocks of a file. Text around them, in any encoding, is ignored.
+/// Reads the PEM blocks of a file. Text around the blocks, in any encoding, is ignored.
 fn blocks(file: &Path) -> Result<Vec<Block>, TlsError> {
     Ok(pem::blocks(&String::from_utf8_lossy(&read(file)?)))
 }
 
-/// All certificates of a file, at least one.
+/// Reads all PEM certificates in a file. Fails if there is none.
 pub(crate) fn certificates(file: &Path) -> Result<Vec<Certificate>, TlsError> {
-    // Also `X509 CERTIFICATE` and `TRUSTED CERTIFICATE`. One with trust settings is invalid, as for
-    // etcd.
+    // This includes `X509 CERTIFICATE` and `TRUSTED CERTIFICATE`. As in etcd, a certificate with
+    // trust settings is invalid.
     let is_certificate = |block: &Block| block.label.ends_with("CERTIFICATE");
     let blocks = blocks(file)?.into_iter().filter(is_certificate);
     let all: Result<Vec<_>, _> = blocks.map(|block| Certificate::parse(&block.contents)).collect();
@@ -37,7 +38,8 @@ pub(crate) fn certificates(file: &Path) -> Result<Vec<Certificate>, TlsError> {
     }
 }
 
-/// The first private key in a file, and its public key.
+/// Reads the first private key in a PEM file, and returns it with its public key. Fails if that key
+/// is encrypted or of an unsupported type.
 pub fn read_private_key(file: &Path) -> Result<(Arc<dyn SigningKey>, PublicKey), TlsError> {
     let text = String::from_utf8_lossy(&read(file)?).into_owned();
     let block = pem::blocks(&text).into_iter().find(|block| block.label.ends_with("PRIVATE KEY"));
@@ -62,7 +64,7 @@ fn load_private_key(der: &[u8]) -> Option<Arc<dyn SigningKey>> {
     forms.iter().find_map(|form| provider().key_provider.load_private_key(form.clone_key()).ok())
 }
 
-/// The first public key in a file: by itself, or in a certificate.
+/// Reads the first public key in a PEM file, which may be a bare key or the key of a certificate.
 pub fn read_public_key(file: &Path) -> Result<PublicKey, TlsError> {
     let parse = |block: &Block| match block.label.as_str() {
         "CERTIFICATE" => {
@@ -79,7 +81,8 @@ pub fn read_public_key(file: &Path) -> Result<PublicKey, TlsError> {
         .map_err(|why| TlsError::new(file, &why))
 }
 
-/// A certificate, followed by its intermediates, with its key.
+/// Loads a certificate with its intermediates, and its private key, from PEM files. Fails if the
+/// key does not match the first certificate.
 pub fn identity(certificate_file: &Path, key_file: &Path) -> Result<Arc<CertifiedKey>, TlsError> {
     let chain = certificates(certificate_file)?;
     let certified = chain[0].key.as_ref().map_err(|why| TlsError::new(certificate_file, why))?;
@@ -97,11 +100,11 @@ pub fn identity(certificate_file: &Path, key_file: &Path) -> Result<Arc<Certifie
     )))
 }
 
-/// The [serial numbers](Certificate::serial_number) in the revocation lists of a file: any number,
-/// in DER or PEM.
+/// Reads a file with one or more revocation lists, in DER or PEM, and returns the [serial
+/// numbers](Certificate::serial_number) of all revoked certificates.
 pub fn revoked_serial_numbers(file: &Path) -> Result<BTreeSet<Vec<u8>>, TlsError> {
-    /// How a list in DER begins: a SEQUENCE with a length in the long form, since it has a
-    /// signature. No text has these bytes.
+    /// Whether `bytes` begin like a CRL in DER: with a SEQUENCE whose length is in the long form,
+    /// since a CRL includes a signature. Text never contains these bytes.
     const fn begins_der(bytes: &[u8]) -> bool {
         matches!(bytes, [0x30, 0x81..=0x84, ..])
     }
@@ -117,8 +120,8 @@ pub fn revoked_serial_numbers(file: &Path) -> Result<BTreeSet<Vec<u8>>, TlsError
         count += 1;
         Ok::<_, TlsError>(der.len() - rest.len())
     };
-    // A list that is overlooked would admit revoked certificates, so files may be concatenated in
-    // any format.
+    // Skipping a list would admit revoked certificates, so any concatenation of DER and PEM is
+    // parsed.
     let mut text = Vec::new();
     let mut rest = &bytes[..];
     while let Some(&byte) = rest.first() {
@@ -140,7 +143,8 @@ pub fn revoked_serial_numbers(file: &Path) -> Result<BTreeSet<Vec<u8>>, TlsError
 mod tests {
     use super::*;
 
-    /// What `openssl pkcs12` and `openssl x509 -trustout` write. etcd 3.7.3 takes both.
+    /// The PEM blocks are of the kinds that `openssl pkcs12` and `openssl x509 -trustout` write.
+    /// etcd 3.7.3 accepts both.
     #[test]
     fn trusted_certificate_label_and_adjacent_encrypted_key_are_accepted() {
         let der =

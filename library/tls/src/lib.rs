@@ -24,7 +24,7 @@ pub use self::pem::to_pem;
 pub use self::public_key::PublicKey;
 pub use self::verifier::{Policy, Verifier, in_words};
 
-/// A setting or a file that cannot be used.
+/// The error for an invalid TLS setting or file. The message names the setting or file.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{subject}: {why}")]
 pub struct TlsError {
@@ -33,12 +33,12 @@ pub struct TlsError {
 }
 
 impl TlsError {
-    /// An error about a file.
+    /// Creates an error about `file`.
     pub fn new(file: &Path, why: &dyn Display) -> TlsError {
         TlsError::of_setting(&file.display().to_string(), &why.to_string())
     }
 
-    /// An error about a setting.
+    /// Creates an error about the setting named `subject`.
     pub fn of_setting(subject: &str, why: &str) -> TlsError {
         TlsError { subject: subject.to_owned(), why: why.to_owned() }
     }

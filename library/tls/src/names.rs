@@ -12,7 +12,8 @@ pub(crate) enum Name {
     Uri(String),
 }
 
-/// A set of names of one kind (RFC 5280, §4.2.1.10).
+/// A name constraint: a set of names of one kind that a CA permits or excludes (RFC 5280,
+/// §4.2.1.10).
 #[derive(Clone, Debug)]
 pub(crate) enum Constraint {
     Dns(String),
@@ -22,8 +23,10 @@ pub(crate) enum Constraint {
 }
 
 impl Name {
-    /// Whether it stands for this host name or IP address. As in Go, a wildcard is the whole first
-    /// label, and needs only one more: `*.etcd` is common in container networks.
+    /// Whether this name matches `host`, a host name or IP address.
+    ///
+    /// As in Go, a wildcard must be the whole first label, and one more label is enough: `*.etcd`
+    /// is common in container networks.
     pub(crate) fn matches(&self, host: &str) -> bool {
         let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
         match (self, bare.parse::<IpAddr>()) {
@@ -45,8 +48,9 @@ impl Name {
         }
     }
 
-    /// Whether a CA with these constraints may certify it. Constraints on other kinds of names do
-    /// not concern it, except that under any constraint all names must be well formed, as in Go.
+    /// Whether a CA with these name constraints may certify this name. Constraints on other kinds
+    /// of names do not apply, but as in Go, the name must be well formed if there is any
+    /// constraint.
     pub(crate) fn is_allowed(&self, permitted: &[Constraint], excluded: &[Constraint]) -> bool {
         if permitted.len() + excluded.len() > 0 && !self.is_well_formed() {
             return false;
@@ -65,8 +69,9 @@ impl Name {
         }
     }
 
-    /// None if the constraint is of another kind. A name that lies partly in it, or cannot be read,
-    /// is in an exclusion and not in a permission.
+    /// Whether this name falls under `constraint`, or `None` if the constraint is for another kind
+    /// of name. A name that matches only in part, or cannot be parsed, falls under an exclusion but
+    /// not under a permission.
     fn is_in(&self, constraint: &Constraint, is_exclusion: bool) -> Option<bool> {
         Some(match (self, constraint) {
             (Name::Dns(name), Constraint::Dns(domain)) => {
@@ -99,21 +104,21 @@ impl Name {
     }
 }
 
-/// Go's rule, which allows underscores.
+/// Whether `name` is a valid host name by Go's rule, which allows underscores.
 fn is_host_name(name: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
     name.split('.')
         .all(|label| !label.is_empty() && !label.starts_with('-') && label.bytes().all(is_allowed))
 }
 
-/// Whether a name has labels that can be compared: none is empty.
+/// Whether `name` can be compared with a constraint: every label is non-empty printable ASCII.
 fn is_domain(name: &str) -> bool {
     name.split('.')
         .all(|label| !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_graphic()))
 }
 
-/// The local part of an address, without its quotes and escapes, and the domain in lower case (RFC
-/// 2821, §4.1.2).
+/// Parses an email address (RFC 2821, §4.1.2). Returns the local part without quotes and escapes,
+/// and the domain in lower case.
 fn mailbox_of(address: &str) -> Option<(String, String)> {
     let (local, domain) = address.rsplit_once('@').filter(|(_, domain)| is_domain(domain))?;
     let quoted = local.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
@@ -132,8 +137,8 @@ fn mailbox_of(address: &str) -> Option<(String, String)> {
         .then(|| (plain, domain.to_ascii_lowercase()))
 }
 
-/// Whether a name is a domain or below it. A domain that begins with a dot stands only for the
-/// names below it.
+/// Whether `name` is `domain` or one of its subdomains. A domain that begins with a dot matches
+/// only subdomains.
 fn is_under(name: &str, domain: &str) -> bool {
     let name = name.trim_end_matches('.').as_bytes();
     let Some(at) = name.len().checked_sub(domain.len()) else { return false };
@@ -146,7 +151,7 @@ fn is_under(name: &str, domain: &str) -> bool {
     domain.is_empty() || is_at_label && suffix.eq_ignore_ascii_case(domain.as_bytes())
 }
 
-/// The host name in a URI; none if it has none, or an IP address.
+/// The host name in a URI, or `None` if the URI has no valid host name or has an IP address.
 fn host_of(uri: &str) -> Option<&str> {
     let authority = uri.split_once("://")?.1.split(['/', '?', '#']).next()?;
     let host = authority.rsplit('@').next()?.split(':').next()?;

@@ -1,5 +1,5 @@
-//! PEM blocks, found as by Go. Operators retire a CA in a bundle by commenting out its first line,
-//! so no other block may count.
+//! A PEM parser that finds the same blocks as Go's. Operators retire a CA in a bundle by commenting
+//! out its first line, so a block that Go skips must be skipped here too.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -11,7 +11,8 @@ pub(crate) struct Block {
     pub(crate) contents: Vec<u8>,
 }
 
-/// The well-formed blocks of a text. Everything else is skipped, and so are headers.
+/// Returns the well-formed PEM blocks in `text`. All other text is skipped, as are the headers of a
+/// block.
 pub(crate) fn blocks(text: &str) -> Vec<Block> {
     let mut blocks = Vec::new();
     let mut open = None::<(&str, String)>;
@@ -35,7 +36,7 @@ pub(crate) fn blocks(text: &str) -> Vec<Block> {
     blocks
 }
 
-/// A PEM block with this label and these contents.
+/// Encodes `contents` as a PEM block with this label.
 pub fn to_pem(label: &str, contents: &[u8]) -> String {
     let lines: Vec<_> = contents.chunks(48).map(|line| STANDARD.encode(line)).collect();
     format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", lines.join("\n"))
@@ -45,7 +46,7 @@ pub fn to_pem(label: &str, contents: &[u8]) -> String {
 mod tests {
     use super::*;
 
-    /// etcd 3.7.3 trusts a second CA in the same cases.
+    /// The second block is found in exactly the cases in which etcd 3.7.3 trusts a second CA.
     #[test]
     fn pem_blocks_are_parsed_as_in_go() {
         let block = "-----BEGIN A B-----\nYW\nJj\n-----END A B-----\n";

@@ -1,4 +1,4 @@
-//! Public keys, and the signatures that they verify.
+//! Public keys and signature verification.
 
 use aws_lc_rs::signature::{self as algorithms, UnparsedPublicKey, VerificationAlgorithm};
 use rustls::SignatureScheme;
@@ -10,7 +10,7 @@ use x509_parser::signature_algorithm::SignatureAlgorithm;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PublicKey {
     kind: Kind,
-    /// A point of the curve, or an RSA key as in PKCS #1.
+    /// The encoded key: a curve point, or an RSA key in PKCS #1 format.
     bytes: Vec<u8>,
 }
 
@@ -23,12 +23,12 @@ enum Kind {
     Ed25519,
 }
 
-/// How something is signed.
+/// A signature algorithm, with its hash function.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Algorithm {
     RsaPkcs1(Hash),
     RsaPss(Hash),
-    /// On any curve.
+    /// ECDSA on any supported curve.
     Ecdsa(Hash),
     Ed25519,
 }
@@ -40,7 +40,8 @@ pub(crate) enum Hash {
     Sha512,
 }
 
-/// The schemes of TLS, the preferred ones first, with the kind of key that each is for.
+/// The supported TLS signature schemes in order of preference, each with its algorithm and key
+/// type.
 const SCHEMES: [(SignatureScheme, Algorithm, Kind); 10] = [
     (SignatureScheme::ECDSA_NISTP256_SHA256, Algorithm::Ecdsa(Hash::Sha256), Kind::P256),
     (SignatureScheme::ECDSA_NISTP384_SHA384, Algorithm::Ecdsa(Hash::Sha384), Kind::P384),
@@ -54,19 +55,19 @@ const SCHEMES: [(SignatureScheme, Algorithm, Kind); 10] = [
     (SignatureScheme::RSA_PKCS1_SHA512, Algorithm::RsaPkcs1(Hash::Sha512), Kind::Rsa),
 ];
 
-/// The schemes that can be verified.
+/// The TLS signature schemes that can be verified, in order of preference.
 pub(crate) fn schemes() -> Vec<SignatureScheme> {
     SCHEMES.map(|(scheme, ..)| scheme).into()
 }
 
 impl Algorithm {
-    /// The algorithm of a scheme of TLS.
+    /// The algorithm of a TLS signature scheme, or `None` if the scheme is not supported.
     pub(crate) fn of_scheme(scheme: SignatureScheme) -> Option<Algorithm> {
         SCHEMES.into_iter().find_map(|(known, algorithm, _)| (known == scheme).then_some(algorithm))
     }
 
-    /// The algorithm of a certificate's signature (RFC 4055, RFC 5758, RFC 8410). The error
-    /// describes one that is not accepted.
+    /// Parses the algorithm of a certificate's signature (RFC 4055, RFC 5758, RFC 8410). If the
+    /// algorithm is not accepted, the error describes it.
     pub(crate) fn of_certificate(
         identifier: &AlgorithmIdentifier<'_>,
     ) -> Result<Algorithm, String> {
@@ -136,7 +137,7 @@ impl PublicKey {
         Ok(PublicKey { kind, bytes: bytes.to_vec() })
     }
 
-    /// Parses an RSA key as in PKCS #1.
+    /// Parses an RSA public key in PKCS #1 format. The key must have 2048 to 8192 bits.
     pub(crate) fn of_rsa(der: &[u8]) -> Result<PublicKey, String> {
         let (_, key) =
             RSAPublicKey::from_der(der).map_err(|_| "it is not a valid RSA key".to_owned())?;

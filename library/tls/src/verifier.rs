@@ -1,4 +1,4 @@
-//! Verifies the other side's certificate for rustls, as a client or as a server.
+//! A rustls verifier for the certificates of both servers and clients.
 
 use std::io;
 use std::path::Path;
@@ -17,8 +17,7 @@ use crate::chain::{Purpose, Search};
 use crate::public_key::{self, Algorithm};
 use crate::{Certificate, PublicKey, TlsError, files};
 
-/// The CAs of the system, or those in `SSL_CERT_FILE` and `SSL_CERT_DIR`. Read when they are first
-/// needed.
+/// The CAs of the system, or those in `SSL_CERT_FILE` and `SSL_CERT_DIR`. Loaded on first use.
 static SYSTEM: LazyLock<Vec<Certificate>> = LazyLock::new(|| {
     let found = rustls_native_certs::load_native_certs().certs;
     found.iter().filter_map(|certificate| Certificate::parse(certificate).ok()).collect()
@@ -30,7 +29,8 @@ pub struct Verifier {
     trust: Trust,
     is_strict: bool,
     policy: Option<Arc<dyn Policy>>,
-    /// The subjects of the trusted certificates, by which a client chooses its own.
+    /// The subjects of the trusted certificates. A server sends them as hints, by which the client
+    /// chooses its certificate.
     hints: Vec<DistinguishedName>,
 }
 
@@ -48,38 +48,41 @@ enum Trust {
 }
 
 impl Verifier {
-    /// Trusts the certificates in a PEM file, and those that they have issued.
+    /// Creates a verifier that trusts the certificates in a PEM file, and all certificates that
+    /// chain to them.
     pub fn of_file(file: &Path) -> Result<Verifier, TlsError> {
         let trusted = files::certificates(file)?;
         let hints = trusted.iter().map(|certificate| certificate.subject.clone().into()).collect();
         Ok(Verifier { trust: Trust::These(trusted), is_strict: false, policy: None, hints })
     }
 
-    /// Trusts the CAs of the system.
+    /// Creates a verifier that trusts the CAs of the system.
     pub fn of_system() -> Verifier {
         Verifier { trust: Trust::System, is_strict: false, policy: None, hints: Vec::new() }
     }
 
-    /// Accepts every certificate: the connection is encrypted, but the other side is not
-    /// authenticated.
+    /// Creates a verifier that accepts every certificate: the connection is encrypted, but the
+    /// remote side is not authenticated.
     pub fn insecure() -> Verifier {
         Verifier { trust: Trust::Anybody, is_strict: false, policy: None, hints: Vec::new() }
     }
 
-    /// With `true`, accepts only chains that webpki accepts, by the rules of the public web. By
-    /// default there is a fallback for what Go accepts beyond those.
+    /// Sets whether to accept only chains that webpki accepts, by the rules of the public web. By
+    /// default a fallback also accepts the chains that Go accepts.
     #[must_use]
     pub fn strict(self, is_strict: bool) -> Verifier {
         Verifier { is_strict, ..self }
     }
 
-    /// Also applies a policy: within the handshake, so that the other side is told of a rejection.
+    /// Adds a policy with further checks. The checks run during the handshake, so that the remote
+    /// side receives an alert if it is rejected.
     #[must_use]
     pub fn with_policy(self, policy: Arc<dyn Policy>) -> Verifier {
         Verifier { policy: Some(policy), ..self }
     }
 
-    /// Returns the certificate if it was verified.
+    /// Applies the policy and verifies the chain. Returns the parsed leaf, or `None` if this
+    /// verifier accepts every certificate.
     fn verify(
         &self,
         leaf: &CertificateDer<'_>,
@@ -111,13 +114,13 @@ impl Verifier {
     }
 }
 
-/// Why a certificate is rejected.
+/// The error for a rejected certificate, with a human-readable reason.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct Rejected(String);
 
-/// The reason is logged, and quotes names that the other side has chosen. So the middle of a long
-/// one is left out.
+/// Wraps the reason for a rejection in a rustls error. The middle of a long reason is cut out,
+/// because the reason is logged, and quotes names that the remote side has chosen.
 fn rejected(mut why: String) -> Error {
     const KEPT_BYTES: usize = 200;
     if why.len() > 3 * KEPT_BYTES {
@@ -129,14 +132,14 @@ fn rejected(mut why: String) -> Error {
     CertificateError::Other(OtherError(Arc::new(Rejected(why)))).into()
 }
 
-/// Gives a handshake error a human-readable reason if a certificate was rejected, or the other side
-/// does not use TLS.
+/// Replaces a handshake error with a human-readable message if a certificate was rejected, or the
+/// remote side does not use TLS. Other errors are returned unchanged.
 pub fn in_words(error: io::Error) -> io::Error {
     match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(Error::InvalidCertificate(CertificateError::Other(why))) => {
             io::Error::new(error.kind(), why.to_string())
         }
-        // In Go's words, which operators search for.
+        // Use the wording of Go's errors, which operators search for.
         Some(Error::AlertReceived(
             BadCertificate | CertificateUnknown | UnknownCA | CertificateExpired,
         )) => io::Error::new(
@@ -150,7 +153,7 @@ pub fn in_words(error: io::Error) -> io::Error {
     }
 }
 
-/// Checks the handshake's signature with the key of the other side's certificate.
+/// Checks the handshake signature: calls `is_valid` with the public key of the remote certificate.
 fn check_signature(
     certificate: &CertificateDer<'_>,
     is_valid: impl FnOnce(&PublicKey) -> bool,
@@ -164,10 +167,11 @@ fn check_signature(
     }
 }
 
-/// The methods that both of rustls' traits have.
+/// Defines the methods that `ServerCertVerifier` and `ClientCertVerifier` have in common.
 macro_rules! signature_methods {
     () => {
-        /// In TLS 1.2 a scheme of ECDSA names a hash, and no curve.
+        /// Verifies a TLS 1.2 handshake signature. In TLS 1.2 an ECDSA scheme specifies only the
+        /// hash, so the key may be on any curve.
         fn verify_tls12_signature(
             &self,
             message: &[u8],
@@ -181,7 +185,8 @@ macro_rules! signature_methods {
             })
         }
 
-        /// TLS 1.3 has no handshake signatures of PKCS #1 (RFC 8446, §4.4.3).
+        /// Verifies a TLS 1.3 handshake signature, which must not use RSA PKCS #1 (RFC 8446,
+        /// §4.4.3).
         fn verify_tls13_signature(
             &self,
             message: &[u8],

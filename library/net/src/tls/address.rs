@@ -1,15 +1,19 @@
-//! Whether a peer connects from an address that its certificate names, as etcd requires.
+//! Checks that a peer connects from an address that its certificate names, as etcd requires.
 
 use std::io;
 use std::net::IpAddr;
 
 use tenure_tls::Certificate;
 
-/// Succeeds if the certificate has the address, a name that resolves to it, or one that it resolves
-/// to; or no names at all.
+/// Checks that `certificate` is valid for the IP address from which a peer connects.
 ///
-/// The system's resolver returns only the first name of an address, and a pod behind two services
-/// has several. So the `expected_hosts` that a wildcard covers are resolved too.
+/// The check passes if the certificate lists `address`, a DNS name that resolves to `address`, or
+/// the name that a reverse lookup of `address` returns. It also passes if the certificate lists no
+/// names or addresses at all.
+///
+/// A reverse lookup returns only the first name of an address, but a pod behind two Kubernetes
+/// services has several. Therefore the `expected_hosts` that match a wildcard in the certificate
+/// are resolved too.
 pub(super) async fn check(
     certificate: &Certificate,
     address: IpAddr,
@@ -21,8 +25,8 @@ pub(super) async fn check(
     if names_nothing || certificate.is_for(&address.to_string()) {
         return Ok(());
     }
-    // The lookups run side by side: a certificate often has names that no resolver here answers
-    // for.
+    // The lookups run concurrently, because a certificate often has names for which the local
+    // resolver does not respond.
     let mut lookups = tokio::task::JoinSet::new();
     let (wildcards, exact): (Vec<_>, Vec<_>) =
         names.iter().cloned().partition(|name| name.starts_with("*."));
@@ -51,8 +55,10 @@ pub(super) async fn check(
     Err(io::Error::new(io::ErrorKind::PermissionDenied, why))
 }
 
-/// Here a wildcard stands for any number of labels, as in etcd: the name of a pod in Kubernetes has
-/// one more than those that certificates are usually made for.
+/// Whether the certificate name `name` matches `host`.
+///
+/// As in etcd, a wildcard here stands for any number of labels: the name of a Kubernetes pod has
+/// one label more than the names that certificates are usually issued for.
 fn covers(name: &str, host: &str) -> bool {
     let host = host.trim_end_matches('.').to_ascii_lowercase();
     match name.strip_prefix('*').filter(|domain| domain.starts_with('.')) {
@@ -82,8 +88,8 @@ mod tests {
             );
             let certificate =
                 Certificate::parse(made.expect("a certificate").cert.der()).expect("it is valid");
-            // The second counts as a name, resolves without a name server, and is not what a
-            // reverse lookup returns.
+            // `127.1` counts as a DNS name, resolves without a name server, and is not the name
+            // that a reverse lookup returns.
             let expected_hosts = vec!["127.0.0.1".to_owned(), "127.1".to_owned()];
             assert_eq!(
                 check(&certificate, loopback, expected_hosts).await.is_ok(),

@@ -1,4 +1,4 @@
-//! When the files have changed, and a certificate for a port that has no files.
+//! Detects changes of the TLS files, and generates self-signed certificates.
 
 use std::fmt::Display;
 use std::fs::{self, DirBuilder, File};
@@ -14,21 +14,21 @@ use tenure_tls::TlsError;
 
 use crate::tls_settings::TlsSettings;
 
-/// The names that etcd gives a self-signed certificate and its key.
+/// The file name of a self-signed certificate. This name and `KEY_FILE` are the same as in etcd.
 const CERT_FILE: &str = "cert.pem";
 const KEY_FILE: &str = "key.pem";
 
-/// Tells whether a file has changed, or another one has taken its name.
+/// File metadata that changes when the file is modified or replaced.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Stamp {
-    /// `ctime`, in seconds and nanoseconds. `cp -p` and reproducible builds keep the time of
-    /// modification.
+    /// The file's `ctime`, in seconds and nanoseconds. `mtime` is not enough, because `cp -p` and
+    /// reproducible builds preserve it.
     changed: (i64, i64),
     length: u64,
     inode: u64,
 }
 
-/// The stamps of all files; none for one that is missing.
+/// Returns the stamp of each configured file, or `None` for a file that is missing.
 pub(super) fn stamps(settings: &TlsSettings) -> Vec<Option<Stamp>> {
     let stamp = |file: &Path| {
         let data = fs::metadata(file).ok()?;
@@ -41,7 +41,8 @@ pub(super) fn stamps(settings: &TlsSettings) -> Vec<Option<Stamp>> {
     settings.files().map(stamp).collect()
 }
 
-/// A self-signed certificate: the one in the directory, or else a new one.
+/// Loads the self-signed certificate from `directory`. If there is no valid one, generates a
+/// certificate for `hosts`, and tries to store it in `directory`.
 pub(super) fn self_signed(
     hosts: Vec<String>,
     directory: Option<&Path>,
@@ -60,7 +61,8 @@ pub(super) fn self_signed(
         vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     let key = KeyPair::generate().map_err(|error| invalid(&error))?;
     let certificate = parameters.self_signed(&key).map_err(|error| invalid(&error))?;
-    // A member must start on a full disk too.
+    // A failure to store the certificate is not fatal: a member must be able to start on a full
+    // disk.
     if let Some(directory) = directory
         && let Err(error) = keep(directory, certificate.der(), &key.serialize_der())
     {

@@ -1,8 +1,8 @@
-//! Encryption of both ports: certificates, keys, CAs and revocation lists, which are read again
+//! TLS for the client and peer ports. Certificates, keys, CAs and revocation lists are reloaded
 //! when their files change.
 //!
-//! The handshake needs a certificate of a trusted CA that also passes the `Rules`, which know the
-//! names that are allowed and the certificates that were revoked.
+//! The remote certificate must be issued by a trusted CA, and must also pass the `Rules`, which
+//! hold the allowed names and the revoked certificates.
 
 mod address;
 mod files;
@@ -32,30 +32,36 @@ use crate::url::Url;
 pub struct Tls {
     settings: TlsSettings,
     protocol: TlsProtocol,
-    /// For a port that needs no files.
+    /// The self-signed certificate, if the settings enable `auto_tls` and name no certificate
+    /// files.
     self_signed: Option<Arc<CertifiedKey>>,
     loaded: Mutex<Loaded>,
 }
 
-/// What the files contained.
+/// The current TLS configuration, and the stamps of the files that it was loaded from.
 struct Loaded {
     stamps: Vec<Option<Stamp>>,
-    /// The files at the last failed attempt. It is repeated, since its cause may not be in them,
-    /// but logged only once.
+    /// The stamps of the files at the last failed reload. The reload is retried, because its
+    /// failure may not be due to the files, but it is logged only once for the same stamps.
     failed: Vec<Option<Stamp>>,
     contents: Arc<Contents>,
 }
 
 struct Contents {
-    /// None without a certificate: the member then only dials.
+    /// The configuration for accepting connections. `None` without a certificate: the member can
+    /// then only make outgoing connections.
     server: Option<Arc<ServerConfig>>,
     client: Arc<ClientConfig>,
     rules: Arc<Rules>,
 }
 
 impl Tls {
-    /// Loads the certificates for a port with these URLs. Without any, it can still connect to
-    /// servers that require no client certificate.
+    /// Loads the TLS configuration for a port that listens at `urls`. Without a certificate, the
+    /// result can still connect to servers that require no client certificate.
+    ///
+    /// # Errors
+    ///
+    /// If a file cannot be read or is invalid, or the settings are incomplete or unsupported.
     pub fn for_urls(
         settings: &TlsSettings,
         protocol: &TlsProtocol,
@@ -72,8 +78,8 @@ impl Tls {
         Ok(Arc::new(Tls::new(settings, protocol, hosts)?))
     }
 
-    /// Reads the files. `hosts` are the names of a certificate that is generated, if the settings
-    /// ask for one.
+    /// Reads the files that `settings` names. `hosts` are the subject alternative names of the
+    /// self-signed certificate, if one is generated.
     fn new(
         settings: &TlsSettings,
         protocol: &TlsProtocol,
@@ -105,8 +111,8 @@ impl Tls {
         })
     }
 
-    /// The contents of the files as they are now. If they are invalid, the former ones remain in
-    /// force.
+    /// Returns the current configuration, after reloading it if a file has changed. If the reload
+    /// fails, the previous configuration remains in force.
     fn contents(&self) -> Arc<Contents> {
         let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
         let stamps = stamps(&self.settings);
@@ -117,9 +123,10 @@ impl Tls {
                     *loaded = Loaded { stamps, failed: Vec::new(), contents: Arc::new(contents) };
                 }
                 Err(error) => {
-                    // A revocation must not wait for another file.
+                    // A revocation must take effect even while another file is invalid.
                     loaded.contents.rules.reload_crl(&self.settings);
-                    // The contents are no longer those of the former files, which may come back.
+                    // The CRL may no longer match the old stamps, so force a reload even if the old
+                    // files are restored.
                     loaded.stamps.clear();
                     if stamps != loaded.failed {
                         loaded.failed = stamps;
@@ -139,8 +146,13 @@ impl Tls {
         Ok(Stream::Encrypted(Box::new(TlsStream::Server(stream))))
     }
 
-    /// Checks that an accepted connection comes from an address that its certificate names, if the
-    /// settings ask for that. `expected_hosts` are the names of the peers that may connect.
+    /// Checks that an accepted connection comes from an address that its certificate names, if
+    /// `TlsSettings::checks_address` is set. `expected_hosts` are the host names of the peers that
+    /// may connect.
+    ///
+    /// # Errors
+    ///
+    /// `PermissionDenied` if the certificate does not match the address.
     pub async fn check_address(
         &self,
         stream: &Stream,
@@ -155,7 +167,7 @@ impl Tls {
         }
     }
 
-    /// The client's side.
+    /// Performs the client side of a TLS handshake with the server `host`.
     async fn connect(&self, host: &str, stream: Socket) -> io::Result<Stream> {
         let contents = self.contents();
         let host = self.settings.server_name.as_deref().unwrap_or(host);
@@ -168,7 +180,8 @@ impl Tls {
     }
 }
 
-/// Encrypts a new connection to another server if its URL says so.
+/// Performs the TLS handshake on a new outgoing connection if `url` is encrypted, and otherwise
+/// returns the connection as plaintext.
 pub async fn connect(url: &Url, stream: Socket, tls: &Tls) -> io::Result<Stream> {
     if url.is_encrypted() {
         tls.connect(url.host(), stream).await
@@ -207,14 +220,14 @@ impl Contents {
             let http2 = settings.offers_http2.then(|| b"h2".to_vec());
             server.alpn_protocols = http2.into_iter().chain([b"http/1.1".to_vec()]).collect();
             if authorities.is_some() {
-                // A client that resumes a session shows no certificate: one that has expired since
-                // would stay valid.
+                // Disable session resumption: a client that resumes presents no certificate, so a
+                // certificate that has expired in the meantime would still be accepted.
                 server.session_storage = Arc::new(NoServerSessionStorage {});
                 server.send_tls13_tickets = 0;
             }
             Arc::new(server)
         });
-        // Members that generate their certificates cannot verify each other's.
+        // Members with self-signed certificates cannot verify each other.
         let otherwise =
             if self_signed.is_some() { Verifier::insecure } else { Verifier::of_system };
         let client = ClientConfig::builder_with_provider(provider)
@@ -230,7 +243,8 @@ impl Contents {
             }
             None => client.with_no_client_auth(),
         };
-        // The same for the other side's certificate.
+        // Never resume as a client either, so that the server's certificate is verified on every
+        // connection.
         client.resumption = Resumption::disabled();
         Ok(Contents { server, client: Arc::new(client), rules })
     }

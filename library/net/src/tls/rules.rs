@@ -1,5 +1,5 @@
-//! What a certificate needs besides a trusted CA: it must not be revoked, and must have an allowed
-//! name.
+//! The checks on a remote certificate in addition to its CA: it must not be revoked, and must have
+//! an allowed name.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -13,8 +13,7 @@ use crate::tls_settings::TlsSettings;
 pub(super) struct Rules {
     allowed_cns: Vec<String>,
     allowed_hostnames: Vec<String>,
-    /// The serial numbers of revoked certificates. As in etcd, it does not matter which CA has
-    /// revoked them.
+    /// The serial numbers of revoked certificates. As in etcd, the CA that revoked them is ignored.
     revoked: Mutex<BTreeSet<Vec<u8>>>,
 }
 
@@ -30,7 +29,7 @@ impl Rules {
         })
     }
 
-    /// Reads the CRL again, and keeps the former one if that fails.
+    /// Reloads the CRL file, and keeps the previous list if that fails.
     pub(super) fn reload_crl(&self, settings: &TlsSettings) {
         if let Some(Ok(revoked)) = settings.crl_file.as_deref().map(revoked_serial_numbers) {
             *self.revoked() = revoked;
@@ -44,7 +43,7 @@ impl Rules {
 
 impl Policy for Rules {
     fn check(&self, chain: &[CertificateDer<'_>]) -> Result<(), String> {
-        // It begins with etcd's words.
+        // The message begins with the same words as etcd's.
         let refuse = |why: &str| Err(format!("client certificate authentication failed: {why}"));
         let chain: Result<Vec<_>, _> =
             chain.iter().map(|certificate| Certificate::parse(certificate)).collect();

@@ -1,4 +1,4 @@
-//! The certificates and algorithms that the settings name.
+//! Converts the TLS settings to rustls certificates, protocol versions and cipher suites.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,8 @@ use tenure_tls::{TlsError, identity};
 use crate::tls_settings::{TlsProtocol, TlsSettings};
 
 impl TlsSettings {
-    /// Whether the certificate is generated. One that is given comes first, as in etcd.
+    /// Whether a self-signed certificate is used. As in etcd, a configured certificate takes
+    /// precedence over `auto_tls`.
     pub(super) fn is_automatic(&self) -> bool {
         self.auto_tls && self.cert_file.is_none() && self.key_file.is_none()
     }
@@ -29,7 +30,7 @@ impl TlsSettings {
         }
     }
 
-    /// All files, in a fixed order.
+    /// The paths of all configured files, in a fixed order.
     pub(super) fn files(&self) -> impl Iterator<Item = &Path> {
         [
             &self.cert_file,
@@ -45,7 +46,8 @@ impl TlsSettings {
     }
 }
 
-/// If only one of the two is set, the error names it: that tells the operator which port is meant.
+/// Loads a certificate and its key. If only one of the two files is set, the error names that file,
+/// so that the operator can tell which port is misconfigured.
 fn load_pair(
     certificate: Option<&Path>,
     key: Option<&Path>,
@@ -61,7 +63,7 @@ fn load_pair(
     }
 }
 
-/// The names of the files.
+/// Formats the paths of the configured files, for logs.
 impl fmt::Display for TlsSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let files: Vec<_> = self.files().map(|file| file.display().to_string()).collect();
@@ -80,8 +82,8 @@ impl TlsProtocol {
         }
     }
 
-    /// The listed cipher suites that have no effect. Hardening guides list some that rustls lacks,
-    /// so they are no error.
+    /// The configured cipher suites that rustls does not support. They are ignored instead of
+    /// rejected, because hardening guides list some of them.
     pub(super) fn unsupported_suites(&self) -> Vec<&str> {
         let is_supported = |name: &&str| {
             aws_lc_rs::ALL_CIPHER_SUITES
@@ -91,7 +93,9 @@ impl TlsProtocol {
         self.cipher_suites.iter().map(String::as_str).filter(|name| !is_supported(name)).collect()
     }
 
-    /// The algorithms. As in Go, a list of cipher suites concerns TLS 1.2 alone.
+    /// Returns the crypto provider, restricted to the configured cipher suites. As in Go, that list
+    /// applies only to TLS 1.2. Fails if TLS 1.2 is enabled and none of its listed suites is
+    /// supported.
     pub(super) fn provider(&self) -> Result<CryptoProvider, TlsError> {
         let mut provider = tenure_tls::provider();
         if self.cipher_suites.is_empty() {
@@ -116,7 +120,7 @@ impl TlsProtocol {
     }
 }
 
-/// Go's name for a suite, without the hash, which Go leaves out of some names.
+/// Go's name for a cipher suite, without the suffix `_SHA256`, which Go omits from some names.
 fn name_of(suite: CipherSuite) -> String {
     format!("{suite:?}").trim_end_matches("_SHA256").replace("TLS13_", "TLS_")
 }

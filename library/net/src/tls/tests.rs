@@ -1,4 +1,4 @@
-//! Handshakes in memory, and certificates from files.
+//! Tests of TLS handshakes, and of loading and reloading certificate files.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use super::*;
 
-/// A CA.
+/// A CA that issues and revokes test certificates.
 struct Authority {
     issuer: Issuer<'static, KeyPair>,
     pem: String,
@@ -29,7 +29,7 @@ impl Authority {
         Authority { issuer: Issuer::new(parameters, key), pem }
     }
 
-    /// A certificate for `localhost`, and its key.
+    /// Issues a certificate for `localhost`, and returns it with its key.
     fn issue(&self, serial_number: u64) -> (rcgen::Certificate, KeyPair) {
         let mut parameters = CertificateParams::new(["localhost".to_owned()]).expect("a name");
         parameters.serial_number = Some(SerialNumber::from(serial_number));
@@ -37,7 +37,7 @@ impl Authority {
         (parameters.signed_by(&key, &self.issuer).expect("a certificate"), key)
     }
 
-    /// A list of one revoked certificate.
+    /// Returns a CRL that revokes the certificate with this serial number.
     fn revoke(&self, serial_number: u64) -> rcgen::CertificateRevocationList {
         let revoked = RevokedCertParams {
             serial_number: SerialNumber::from(serial_number),
@@ -63,7 +63,7 @@ fn file(directory: &Path, name: &str, contents: impl AsRef<[u8]>) -> PathBuf {
     file
 }
 
-/// Sends all that one side has to say to the other.
+/// Delivers all pending TLS records of `from` to `to`.
 fn pass(from: &mut Connection, to: &mut Connection) {
     let mut bytes = Vec::new();
     while from.wants_write() {
@@ -76,7 +76,8 @@ fn pass(from: &mut Connection, to: &mut Connection) {
     }
 }
 
-/// Connects, and returns whether the server took part in a whole handshake.
+/// Performs a handshake in memory, and returns whether the server saw a full or a resumed
+/// handshake.
 fn connect(client: &Arc<ClientConfig>, server: Option<&Arc<ServerConfig>>) -> HandshakeKind {
     let name = ServerName::try_from("localhost").expect("a name");
     let mut client =
@@ -114,7 +115,7 @@ fn a_required_certificate_is_presented_on_every_connection() {
                 Contents::read(settings, &protocol, None).expect("valid files");
             let Contents { client, .. } =
                 Contents::read(&with_authority, &protocol, None).expect("valid files");
-            // A client that continues earlier sessions where it can, unlike a member.
+            // Unlike a member, this client resumes earlier sessions where it can.
             let mut eager = ClientConfig::clone(&client);
             eager.resumption = Resumption::in_memory_sessions(8);
             let eager = Arc::new(eager);
@@ -158,7 +159,8 @@ fn every_crl_in_a_file_is_applied() {
     assert!(Rules::read(&TlsSettings { crl_file, ..TlsSettings::default() }).is_err());
 }
 
-/// As after a lack of file descriptors: the cause goes away, and the files look the same.
+/// A reload can fail for a temporary reason, such as a lack of file descriptors. It must be retried
+/// even though the files have not changed again.
 #[test]
 fn failed_reload_is_retried() {
     let directory = TempDir::new().expect("a directory");

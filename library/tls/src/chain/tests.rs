@@ -1,4 +1,5 @@
-//! Chains that are accepted and refused. `tests/clients/certificates` compares many more with etcd.
+//! Tests of accepted and rejected chains. `tests/clients/certificates` compares many more with
+//! etcd.
 
 use rcgen::{
     BasicConstraints, CertificateParams, CustomExtension, DnType, ExtendedKeyUsagePurpose,
@@ -7,12 +8,13 @@ use rcgen::{
 
 use super::*;
 
-/// 2027.
+/// The time of verification, in seconds since 1970: January 2027.
 const NOW_S: i64 = 1_800_000_000;
 
 type Change = fn(&mut CertificateParams);
 
-/// A root, an intermediate and a leaf, each changed by a function.
+/// Builds a root, an intermediate and a leaf certificate. `changes` modifies the parameters of
+/// each.
 fn chain(changes: [Change; 3]) -> Vec<Certificate> {
     let mut issuer: Option<Issuer<'_, KeyPair>> = None;
     let mut chain = Vec::new();
