@@ -1,16 +1,17 @@
-//! Sets of small numbers that are filled roughly from below.
+//! A bit set for numbers that are inserted in roughly ascending order.
 //!
-//! The placed operations are nearly all of the early ones and a few of the concurrent ones. So the
-//! full words at the front are only counted, and the size of a set depends on the concurrency, not
-//! on the history: this keeps memory and comparisons constant for each visited configuration.
+//! The operations that the search has placed are nearly all of the early operations, and a few of
+//! the concurrent ones. The full words at the front are therefore only counted, so the size of a
+//! set depends on the concurrency, not on the length of the history. This keeps memory and
+//! comparison time constant for each visited configuration.
 
 /// A set of numbers. Equal sets have equal representations, so they can be compared and ordered as
 /// values.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub(crate) struct BitSet {
-    /// All numbers below 64 times this are in the set.
+    /// The number of leading 64-bit words that have all bits set. These words are not stored.
     full_words: usize,
-    /// The numbers from there on. The first word is not full, and the last is not empty.
+    /// The words after the full words. The first is not full, and the last is not empty.
     words: Vec<u64>,
 }
 
@@ -43,7 +44,7 @@ impl BitSet {
     }
 
     pub(crate) fn is_subset(&self, other: &Self) -> bool {
-        // Below its own full words the other set is complete.
+        // `other` contains every number in its own full words, so those words need no check.
         (other.full_words..self.full_words + self.words.len())
             .all(|at| self.word(at) & !other.word(at) == 0)
     }

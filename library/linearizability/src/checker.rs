@@ -1,4 +1,4 @@
-//! The verdict on a history: its partitions are checked one by one.
+//! The checker's entry point: splits a history into partitions, and checks them one by one.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,22 +6,22 @@ use std::fmt;
 use crate::search::{Outcome, Search};
 use crate::{HistoryOf, Model, OpId, Operation};
 
-/// The verdict on a history.
+/// The result of checking a history for linearizability.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[must_use]
 pub enum Verdict {
-    /// It is linearizable.
+    /// The history is linearizable.
     Linearizable {
-        /// For each partition, by its key, an order that explains all responses. Operations of
-        /// unknown outcome that are in no order need not have happened.
+        /// One linearization for each partition, in key order. An operation of unknown outcome is
+        /// left out if the responses can be explained without it.
         orders: Vec<Vec<OpId>>,
     },
-    /// It is not linearizable.
+    /// The history is not linearizable.
     Violation(Violation),
-    /// Unknown: no violation was found, but at least one partition exceeded the step budget. Not a
-    /// pass.
+    /// The result is unknown: no violation was found, but at least one partition exceeded the step
+    /// budget. This must not be treated as a pass.
     BudgetSpent {
-        /// How many partitions exceeded the step budget.
+        /// The number of partitions that exceeded the step budget.
         partitions: usize,
         /// The maximum number of steps for each partition.
         max_steps: u64,
@@ -53,17 +53,16 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// Why a history is not linearizable: the longest possible order and the operation that does not
-/// fit, for the first such partition.
+/// The evidence that a history is not linearizable, from the first partition that fails: the
+/// longest valid order, and the operation that cannot follow it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
     /// All operations of the partition, in the order recorded.
     pub operations: Vec<OpId>,
-    /// An order with as many completed operations as possible before the responses contradict the
-    /// model.
+    /// A valid order of some of the operations, with as many completed operations as possible.
     pub longest: Vec<OpId>,
-    /// The remaining operation that was completed first. It would have to be next, or soon, and the
-    /// model allows neither.
+    /// The operation with the earliest response among those that are not in `longest`. The model
+    /// allows it neither next, nor after any operations that are concurrent with it.
     pub stuck: OpId,
 }
 
@@ -83,7 +82,7 @@ impl Violation {
         )
     }
 
-    /// The states before the longest order and after each of its operations.
+    /// Returns the initial state, followed by the state after each operation of `longest`.
     pub(crate) fn states<M: Model>(&self, model: &M, history: &HistoryOf<M>) -> Vec<M::State> {
         let mut states = vec![model.initial()];
         for operation in self.longest.iter().map(|&id| history.operation(id)) {
@@ -94,16 +93,18 @@ impl Violation {
     }
 }
 
-/// Checks `history` with `model`. The search of each partition is aborted after `max_steps`:
-/// applications of the model, and comparisons with earlier attempts. A linearizable partition needs
-/// little more than one step for each of its operations.
+/// Checks whether `history` is linearizable with respect to `model`.
+///
+/// The search of each partition is aborted after `max_steps` steps. A step is an application of the
+/// model, or a comparison with a configuration that was visited earlier. A linearizable partition
+/// needs little more than one step per operation.
 pub fn check<M: Model>(model: &M, history: &HistoryOf<M>, max_steps: u64) -> Verdict {
     let mut orders = Vec::new();
     let mut given_up = 0;
     for operations in partitions(model, history) {
         match Search::new(model, history, &operations).run(max_steps) {
             Outcome::Found(order) => orders.push(order),
-            // A violation elsewhere would be certain, so the others are checked anyway.
+            // Continue: a violation in another partition would still be a definite result.
             Outcome::BudgetSpent => given_up += 1,
             Outcome::Exhausted { longest, stuck } => {
                 return Verdict::Violation(Violation { operations, longest, stuck });
@@ -116,7 +117,8 @@ pub fn check<M: Model>(model: &M, history: &HistoryOf<M>, max_steps: u64) -> Ver
     }
 }
 
-/// The operations of each key, or all together if some of them concern all keys.
+/// Groups the operations by key. If any operation concerns all keys, all operations form one
+/// partition.
 fn partitions<M: Model>(model: &M, history: &HistoryOf<M>) -> Vec<Vec<OpId>> {
     let mut by_key: BTreeMap<M::Key, Vec<OpId>> = BTreeMap::new();
     for (id, operation) in history.operations() {

@@ -1,10 +1,10 @@
-//! The requests and responses of clients, with their times. Recorded by the code that runs the
-//! clients: a simulator with its own time, or a test of real processes that reads a clock.
+//! The history: the requests and responses of clients, with their times. The code that runs the
+//! clients records it, with simulated time or, for real processes, with a clock.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// The id of an operation in a history, in the order of the calls of [`History::invoke`].
+/// The id of an operation in a history. Ids increase with each call of [`History::invoke`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct OpId(usize);
 
@@ -17,11 +17,11 @@ impl fmt::Display for OpId {
 /// A client's request, and its response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Operation<I, O> {
-    /// The client.
+    /// The id of the client that sent the request.
     pub client: u64,
     /// The request.
     pub input: I,
-    /// The time of the call: the operation has not taken effect before.
+    /// The time of the call. The operation cannot take effect before this time.
     pub called: u64,
     /// The response. Without one it is unknown whether and when the operation takes effect.
     pub response: Option<Response<O>>,
@@ -33,18 +33,18 @@ impl<I, O> Operation<I, O> {
         self.response.as_ref().map(|response| &response.output)
     }
 
-    /// The time of the response: the operation has taken effect by then.
+    /// The time of the response, if there was one. The operation has taken effect by this time.
     pub fn returned(&self) -> Option<u64> {
         self.response.as_ref().map(|response| response.at)
     }
 }
 
-/// The response to a client, and its time.
+/// The response to a request, and the time at which it arrived.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Response<O> {
-    /// The output.
+    /// The result that the client received.
     pub output: O,
-    /// The time.
+    /// The time at which the client received the response.
     pub at: u64,
 }
 
@@ -60,7 +60,8 @@ pub struct Response<O> {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct History<I, O> {
     operations: BTreeMap<OpId, Operation<I, O>>,
-    /// Also counts withdrawn operations, so that ids are never reused.
+    /// The id of the next operation. Withdrawn operations are counted too, so that ids are never
+    /// reused.
     next_id: usize,
 }
 
@@ -71,12 +72,13 @@ impl<I, O> Default for History<I, O> {
 }
 
 impl<I, O> History<I, O> {
-    /// An empty history.
+    /// Creates an empty history.
     pub fn new() -> Self {
         Self { operations: BTreeMap::new(), next_id: 0 }
     }
 
-    /// `client` calls `input`. The time must be read before the request is sent.
+    /// Records that `client` sends the request `input` at time `at`, and returns the id of the
+    /// operation. The time must be read before the request is sent.
     pub fn invoke(&mut self, client: u64, input: I, at: u64) -> OpId {
         let id = OpId(self.next_id);
         self.next_id += 1;
@@ -84,7 +86,13 @@ impl<I, O> History<I, O> {
         id
     }
 
-    /// The client of `id` receives `output`. The time must be read after the response has arrived.
+    /// Records that the operation `id` returned `output` at time `at`. The time must be read after
+    /// the response has arrived.
+    ///
+    /// # Panics
+    ///
+    /// If the operation is not in the history or already has a response, or if `at` is before its
+    /// call.
     pub fn complete(&mut self, id: OpId, output: O, at: u64) {
         let operation =
             self.operations.get_mut(&id).expect("only an operation that was invoked is completed");
@@ -97,7 +105,11 @@ impl<I, O> History<I, O> {
         operation.response = Some(Response { output, at });
     }
 
-    /// `id` has certainly not taken effect, and never will: it is removed from the history.
+    /// Removes the operation `id`, which has certainly not taken effect and never will.
+    ///
+    /// # Panics
+    ///
+    /// If the operation is not in the history, or has a response.
     pub fn withdraw(&mut self, id: OpId) {
         let operation =
             self.operations.remove(&id).expect("only an operation that was invoked is withdrawn");
@@ -109,7 +121,7 @@ impl<I, O> History<I, O> {
         self.operations.iter().map(|(&id, operation)| (id, operation))
     }
 
-    /// One operation, which must have been invoked here and not withdrawn.
+    /// Returns the operation `id`. Panics if it was withdrawn, or is not in this history.
     pub fn operation(&self, id: OpId) -> &Operation<I, O> {
         self.operations.get(&id).expect("an operation of this history")
     }

@@ -1,19 +1,23 @@
-//! Is a concurrent history linearizable? Provide a sequential [`Model`] of the object and record a
-//! [`History`] of the clients' requests and responses. [`check`] determines whether every operation
-//! can have happened at one instant between its call and its response, in an order in which the
-//! model gives the same responses (M. Herlihy and J. Wing, *Linearizability: a correctness
-//! condition for concurrent objects*, TOPLAS 1990).
+//! A linearizability checker for concurrent histories.
+//!
+//! Provide a sequential [`Model`] of the object, and record a [`History`] of the clients' requests
+//! and responses. [`check`] determines whether every operation can have happened at one instant
+//! between its call and its response, in an order in which the model gives the same responses (M.
+//! Herlihy and J. Wing, *Linearizability: a correctness condition for concurrent objects*, TOPLAS
+//! 1990).
 //!
 //! - **Unknown outcomes.** An operation without a response may take effect at any time after its
-//!   call, or never. One that certainly failed is [withdrawn](History::withdraw): its effect must
-//!   never be visible.
-//! - **Partitions.** A history is linearizable exactly if that of each object is, so the operations
-//!   of each key are checked separately; see [`Model::partition`] for those that touch several.
-//! - **A budget.** The question is NP-complete (P. Gibbons and E. Korach, 1997). After a given
+//!   call, or never. An operation that certainly failed is [withdrawn](History::withdraw): its
+//!   effect must never be visible.
+//! - **Partitions.** A history is linearizable if and only if the history of each object is, so the
+//!   operations of each key are checked separately. See [`Model::partition`] for operations on
+//!   several keys.
+//! - **A budget.** The problem is NP-complete (P. Gibbons and E. Korach, 1997). After a given
 //!   number of steps the checker returns [`Verdict::BudgetSpent`], which is not a pass.
 //!
-//! The same history gives the same verdict, always. Not included: recording histories, models of
-//! real systems, and objects whose next state is not a function of the state and the operation.
+//! The checker is deterministic: the same history always gives the same verdict. This crate does
+//! not run clients, contains no models of real systems, and does not support objects whose next
+//! state is not a function of the state and the operation.
 //!
 //! # Example
 //!
@@ -38,7 +42,7 @@
 //!     fn step(&self, state: &u8, input: &Input, output: Option<&u8>) -> Option<u8> {
 //!         match input {
 //!             Input::Write(value) => Some(*value),
-//!             // A read without a response has seen we know not what, and that is possible.
+//!             // A read without a response may have seen any value.
 //!             Input::Read => output.is_none_or(|seen| seen == state).then_some(*state),
 //!         }
 //!     }

@@ -1,4 +1,4 @@
-//! The behaviour of the object for a single client, as defined by the user.
+//! The sequential specification of the object under test, which the user of this crate provides.
 
 use std::fmt::Debug;
 
@@ -13,8 +13,9 @@ pub type HistoryOf<M> = History<<M as Model>::Input, <M as Model>::Output>;
 /// [`step`](Model::step) must not check parts of an output that do not depend on the state (a
 /// random id, a time).
 pub trait Model {
-    /// Everything that a response can depend on. It should be cheap to compare and to create: the
-    /// search keeps one for each configuration that it has visited.
+    /// The state of the object: everything that a response can depend on. A state should be cheap
+    /// to compare and to create, because the search keeps one for each configuration that it has
+    /// visited.
     type State: Ord + Debug;
     /// A request. Equal inputs have the same effect on equal states, whichever client sends them.
     type Input: PartialEq + Debug;
@@ -23,16 +24,17 @@ pub trait Model {
     /// Identifies a part of the object, if its parts are independent of each other.
     type Key: Ord;
 
-    /// The state before the first operation, both for the part of any one key and for the whole.
+    /// The state before the first operation. It is used both for a single key's partition and for
+    /// the whole object.
     fn initial(&self) -> Self::State;
 
-    /// The state after `input` at `state`, or none if the operation cannot have had this output
-    /// there.
+    /// Applies `input` to `state`. Returns the next state, or `None` if the operation cannot return
+    /// `output` in that state.
     ///
-    /// Without an output the response is unknown: then the model returns the operation's effect on
-    /// this state, and none only if the operation cannot take effect there. The more it rules out,
-    /// the shorter the search: for example, a write of unknown outcome cannot have a revision that
-    /// a response gives to another write.
+    /// If `output` is `None`, the response is unknown. The model then returns the state after the
+    /// operation, or `None` only if the operation cannot take effect in that state. The more the
+    /// model rules out, the shorter the search. For example, a write of unknown outcome cannot have
+    /// a revision that a response assigns to another write.
     fn step(
         &self,
         state: &Self::State,
@@ -40,17 +42,17 @@ pub trait Model {
         output: Option<&Self::Output>,
     ) -> Option<Self::State>;
 
-    /// Whether the operation leaves the state unchanged, *whatever the state*, wherever it can have
-    /// this output: a read, or a comparison that did not hold. This makes the search much shorter
-    /// if there are many concurrent reads. A write that happens to write the current value does not
-    /// count.
+    /// Whether the operation leaves the state unchanged in *every* state in which it can return
+    /// `output`, like a read or a failed comparison. A write that happens to write the current
+    /// value is not read-only. Implementing this shortens the search greatly if there are many
+    /// concurrent reads.
     fn is_read_only(&self, input: &Self::Input, output: Option<&Self::Output>) -> bool {
         let _ = (input, output);
         false
     }
 
-    /// The one key that an operation reads and writes. None means that it concerns all keys (a
-    /// transaction, a range): then the history is checked as a whole.
+    /// The single key that an operation reads and writes, or `None` if it concerns several keys (a
+    /// transaction, a range). With any such operation, the history is checked as a whole.
     ///
     /// Even a single such operation is expensive: the number of orders to try depends on all
     /// clients of the history instead of those of one key, and each visited state includes all

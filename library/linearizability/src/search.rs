@@ -1,22 +1,23 @@
-//! The search for an order, in one partition: depth first, by Wing and Gong's rule, with
-//! memoization of earlier attempts.
+//! The search for a linearization of one partition: depth first, by Wing and Gong's rule, with
+//! memoization. An operation is *placed* once it is in the order being built, and *pending* if it
+//! has no response.
 //!
-//! - *The next operation* of an order is one that was called before any other unplaced operation
-//!   was completed (J. Wing and C. Gong, *Testing and verifying concurrent objects*, 1993). Those
-//!   without a response come last: most of them are not needed, and the remaining ones have not
+//! - *The next operation* of an order must have been called before any other unplaced operation was
+//!   completed (J. Wing and C. Gong, *Testing and verifying concurrent objects*, 1993). Pending
+//!   operations are tried last: most are not needed, and those left over count as never having
 //!   taken effect.
-//! - *An earlier attempt* is a configuration: the placed operations, and the resulting state. The
-//!   rest of the search does not depend on how the configuration was reached (G. Lowe, *Testing for
-//!   linearizability*, 2017).
-//! - *Fewer unknown operations are better.* A configuration is skipped if another one was visited
-//!   with the same completed operations and state, but only a subset of its pending ones: the other
-//!   one allows everything that this one does.
-//! - *Equal unknown operations* are interchangeable, so the one that was called first is used
-//!   first.
-//! - *A read that fits is placed at once.* A completed operation that changes no state can be first
-//!   in every order from here, since later operations still see the same state; nothing else has to
-//!   be tried. (A write that changes nothing here may be needed at a later state.) A pending
-//!   operation that changes nothing is not tried.
+//! - *Visited configurations are not searched again.* A configuration is the set of placed
+//!   operations and the resulting state. The rest of the search does not depend on how the
+//!   configuration was reached (G. Lowe, *Testing for linearizability*, 2017).
+//! - *Fewer pending operations are better.* A configuration is skipped if an earlier configuration
+//!   had the same completed operations and state, but had placed only a subset of its pending
+//!   operations. The earlier configuration allows every continuation that the later one does.
+//! - *Pending operations with equal inputs* are interchangeable, so they are placed in the order of
+//!   their calls.
+//! - *A read that the model allows is placed at once.* A completed read-only operation can be first
+//!   in every order from here, since later operations still see the same state, so no alternative
+//!   is tried. (A write that changes nothing here may be needed in a later state.) A pending
+//!   operation that changes nothing is never placed.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -28,64 +29,71 @@ use crate::{HistoryOf, Model, OpId, Operation};
 pub(crate) enum Outcome {
     /// An order of all completed operations, and of the pending ones that were needed.
     Found(Vec<OpId>),
-    /// There is no such order.
+    /// No valid order exists: the partition is not linearizable.
     Exhausted {
-        /// The order with the most completed operations.
+        /// The valid partial order with the most completed operations.
         longest: Vec<OpId>,
-        /// The unplaced operation that was completed first: it would have to be next, but cannot
-        /// be.
+        /// The operation with the earliest response among those that are not in `longest`.
         stuck: OpId,
     },
     /// The search exceeded its step budget.
     BudgetSpent,
 }
 
-/// An operation as the search needs it. It is identified by its position in [`Search::entries`].
+/// An operation with its ordering constraints. The search identifies it by its position in
+/// [`Search::entries`].
 struct Entry<'h, M: Model> {
     id: OpId,
     operation: &'h Operation<M::Input, M::Output>,
-    /// The client's previous operation, if it was completed at the very time of this call: it comes
-    /// first, although the times do not show it.
+    /// The position of the client's previous operation, if its response has the same time as this
+    /// call. That operation must be placed first, although the times do not show it.
     follows: Option<usize>,
-    /// For a pending operation: the last earlier one with the same input.
+    /// For a pending operation: the last earlier pending operation with the same input, which must
+    /// be placed first. The position counts from the first pending entry.
     twin: Option<usize>,
 }
 
-/// The placed operations besides the completed ones, and the resulting state.
+/// One alternative within a `Frame`: the pending operations that are placed in addition to the
+/// frame's completed operations, and the resulting state.
 struct Choice<S> {
-    /// Positions of pending operations, relative to the first of them.
+    /// The placed pending operations, by their positions counted from the first pending entry.
     pending: BitSet,
-    /// Those placed since the last completed one, in order.
+    /// The positions of the pending operations that were placed since the last completed operation,
+    /// in order.
     run: Vec<usize>,
     state: Rc<S>,
 }
 
-/// A set of placed completed operations, the last of them, and the candidates for the next place.
+/// One level of the depth-first search: the placed completed operations, the last of them, and the
+/// progress through the candidates for the next place in the order.
 struct Frame<S> {
     placed: Option<usize>,
     completed: BitSet,
-    /// The first response among the unplaced operations, and its operation: operations called later
-    /// cannot be next.
+    /// The time of the earliest response among the unplaced operations, and the position of that
+    /// operation. Operations that were called later cannot be next. `None` once all completed
+    /// operations are placed.
     deadline: Option<(u64, usize)>,
-    /// The first is tried, and adds choices with one more pending operation: so choices with fewer
-    /// come first.
+    /// The queue of alternatives to try. Trying the front choice appends choices with one more
+    /// pending operation, so choices with fewer pending operations are tried first.
     choices: VecDeque<Choice<S>>,
-    /// The next entry to try.
+    /// The position of the next entry to try with the front choice.
     cursor: usize,
 }
 
 pub(crate) struct Search<'h, M: Model> {
     model: &'h M,
-    /// Completed operations, by their calls; then pending ones, by their calls.
+    /// The completed operations, sorted by call time, followed by the pending operations, sorted by
+    /// call time.
     entries: Vec<Entry<'h, M>>,
     completed_count: usize,
-    /// The visited configurations: by completed operations and state, the sets of pending
-    /// operations that had been used. No set contains another.
+    /// The visited configurations. Maps the placed completed operations and the state to the sets
+    /// of pending operations that were placed with them. No such set is a subset of another.
     visited: BTreeMap<(BitSet, Rc<M::State>), Vec<BitSet>>,
-    /// Applications of the model, and comparisons of sets, which also take time.
+    /// The number of steps so far: applications of the model, and comparisons of sets, which also
+    /// take time.
     steps: u64,
-    /// The longest order so far that could not be continued, its number of completed operations,
-    /// and the operation that was stuck.
+    /// The best dead end so far: its number of completed operations, its order, and the operation
+    /// that could not be placed.
     longest: Option<(usize, Vec<OpId>, OpId)>,
 }
 
@@ -103,7 +111,7 @@ impl<'h, M: Model> Search<'h, M> {
         Self { model, entries, completed_count, visited: BTreeMap::new(), steps: 0, longest: None }
     }
 
-    /// Searches, for at most `max_steps`.
+    /// Runs the search for at most `max_steps` steps.
     pub(crate) fn run(mut self, max_steps: u64) -> Outcome {
         let state = Rc::new(self.model.initial());
         let start = Choice { pending: BitSet::default(), run: Vec::new(), state };
@@ -143,7 +151,7 @@ impl<'h, M: Model> Search<'h, M> {
         Frame { placed, completed, deadline, choices: VecDeque::from([choice]), cursor }
     }
 
-    /// The placed operations at the end of `path`.
+    /// Returns the operations that `path` has placed, in order.
     fn order(&self, path: &[Frame<M::State>]) -> Vec<OpId> {
         let run = |frame: &Frame<M::State>| {
             frame.choices.front().map_or(Vec::new(), |choice| choice.run.clone())
@@ -152,8 +160,9 @@ impl<'h, M: Model> Search<'h, M> {
         positions.map(|position| self.entries[position].id).collect()
     }
 
-    /// The first response among the operations that are not in `placed`. Operations called after it
-    /// cannot have an earlier response, so only a few neighbours are checked.
+    /// Returns the time of the earliest response among the operations that are not in `placed`, and
+    /// the position of that operation. Operations called after that time cannot have an earlier
+    /// response, so only a few entries are examined.
     fn deadline(&self, placed: &BitSet) -> Option<(u64, usize)> {
         let mut first = None;
         let rest = placed.first_absent()..self.completed_count;
@@ -167,7 +176,8 @@ impl<'h, M: Model> Search<'h, M> {
         first
     }
 
-    /// The next candidate for the next place in the order.
+    /// Advances the frame's cursor to the next operation that the ordering constraints allow next,
+    /// and returns its position.
     fn next_candidate(&self, frame: &mut Frame<M::State>) -> Option<usize> {
         let (deadline, _) = frame.deadline?;
         let completed = &frame.completed;
@@ -176,7 +186,8 @@ impl<'h, M: Model> Search<'h, M> {
             let position = frame.cursor;
             frame.cursor += 1;
             if entry.operation.called > deadline {
-                // The same holds for all later ones of its kind.
+                // The entries are sorted by call time, so skip the rest of this group (completed or
+                // pending).
                 let is_completed = position < self.completed_count;
                 frame.cursor = if is_completed { self.completed_count } else { self.entries.len() };
                 continue;
@@ -194,8 +205,9 @@ impl<'h, M: Model> Search<'h, M> {
         None
     }
 
-    /// Places `position` next, if the model allows it and it is useful: returns a new frame for a
-    /// completed operation, or adds another choice to this frame for a pending one.
+    /// Places the operation at `position` next, if the model allows it and the configuration is
+    /// new. For a completed operation, returns a new frame. For a pending operation, adds a choice
+    /// to `frame`.
     fn place(&mut self, frame: &mut Frame<M::State>, position: usize) -> Option<Frame<M::State>> {
         let Choice { pending, run, state } = frame.choices.front()?;
         let operation = self.entries[position].operation;
@@ -225,8 +237,8 @@ impl<'h, M: Model> Search<'h, M> {
         None
     }
 
-    /// There are no more candidates at the end of `path`. The path is copied only if it is the
-    /// longest so far.
+    /// Records that the last frame of `path` has no more candidates. The order is copied only if it
+    /// is the longest so far.
     fn note_dead_end(&mut self, path: &[Frame<M::State>]) {
         let Some(Frame { completed, deadline: Some((_, stuck)), .. }) = path.last() else { return };
         if self.longest.as_ref().is_none_or(|(longest, _, _)| *longest < completed.len()) {
@@ -234,7 +246,8 @@ impl<'h, M: Model> Search<'h, M> {
         }
     }
 
-    /// Adds a configuration to the visited ones, unless one of them allows at least as much.
+    /// Records a configuration as visited, and returns `true`, unless a visited configuration
+    /// already allows all its continuations.
     fn is_new(&mut self, completed: &BitSet, pending: &BitSet, state: &Rc<M::State>) -> bool {
         let used = self.visited.entry((completed.clone(), Rc::clone(state))).or_default();
         self.steps += used.len() as u64;
@@ -247,8 +260,8 @@ impl<'h, M: Model> Search<'h, M> {
     }
 }
 
-/// Finds for each operation the previous one of its client, if that was completed at the time of
-/// this call.
+/// Sets `follows` for each operation whose call has the same time as the previous response to its
+/// client.
 fn link_clients<M: Model>(entries: &mut [Entry<'_, M>]) {
     let mut recorded: Vec<usize> = (0..entries.len()).collect();
     recorded.sort_by_key(|&position| entries[position].id);
@@ -261,8 +274,9 @@ fn link_clients<M: Model>(entries: &mut [Entry<'_, M>]) {
     }
 }
 
-/// Finds for each pending operation the one that must be used before it. Two with the same time of
-/// call are not twins, since one of them may have to come after a response of its client.
+/// Sets `twin` for each pending operation: the last earlier pending operation with the same input.
+/// Operations with the same call time are not twins, since one of them may have to come after a
+/// response to its client.
 fn link_twins<M: Model>(pending: &mut [Entry<'_, M>]) {
     for position in 0..pending.len() {
         let Operation { called, ref input, .. } = *pending[position].operation;

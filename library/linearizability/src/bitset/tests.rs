@@ -1,4 +1,4 @@
-//! Sets compared with `BTreeSet`s.
+//! Tests that compare `BitSet` with `BTreeSet`.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,8 @@ fn set(numbers: &[usize]) -> BitSet {
     set
 }
 
-/// Sets that are filled from below: all numbers up to some bound except a few, and a few above.
+/// A strategy for sets like those of the search: all numbers below some bound except a few, plus a
+/// few arbitrary numbers.
 fn filling() -> impl Strategy<Value = Vec<usize>> {
     let few = || proptest::collection::btree_set(0_usize..200, 0..4);
     (0_usize..200, few(), few()).prop_map(|(bound, without, with)| {

@@ -1,4 +1,4 @@
-//! Invalid uses of a history.
+//! Tests of operation ids, and of invalid uses of a history.
 
 use super::*;
 

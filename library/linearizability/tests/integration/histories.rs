@@ -13,7 +13,8 @@ fn right(drawing: &str) {
     }
 }
 
-/// The history is not linearizable, and the search is stuck at the operation with this text.
+/// Asserts that the drawn history is not linearizable, and that the search is stuck at the
+/// operation with the text `stuck`.
 fn wrong(stuck: &str, drawing: &str) {
     let (history, words) = draw(drawing);
     for partitioned in [true, false] {
@@ -99,7 +100,7 @@ B    [rk1]
 C          [rk0]
 ",
     );
-    // The second reader called before the first was completed.
+    // Here the second read was called before the first read was completed.
     right(
         "
 A  [wk1               ]
@@ -147,7 +148,7 @@ A  [wk1]  [wk2 x]
 B                  [rk2]
 ",
     );
-    // Nor while the operation is running: the response is about all keys at once.
+    // Not even while the write is in flight: a certain failure means that it never took effect.
     wrong(
         "rk2",
         "
@@ -183,7 +184,7 @@ A  [wk1]  [wk2
 B            [rk1] [rk1] [rk1]
 ",
     );
-    // Late: even after a later write of another client, and after a later one of its own client.
+    // The write may take effect even after a later write, of another client or of its own.
     right(
         "
 A  [wk1]  [wk2
@@ -224,7 +225,7 @@ A  [wk2
 B       [rk2] [wk3] [rk2]
 ",
     );
-    // Two of them take effect twice.
+    // Two such writes can take effect once each.
     right(
         "
 A  [wk2
@@ -237,10 +238,10 @@ C  [wk2
 
 #[test]
 fn a_write_is_not_applied_twice() {
-    // By a retry that was completed…
+    // A duplicate may show as a second increment…
     wrong("rk2", "A [+k1] [rk2]");
     right("A [+k1] [rk1] [+k1] [rk2]");
-    // …and by one that takes effect after another write.
+    // …or as an old value that returns after another write.
     wrong(
         "rk1",
         "
@@ -267,7 +268,7 @@ B    [+k1  ]
 C            [rk2]
 ",
     );
-    // Acknowledged, but lost.
+    // A write that is acknowledged, but lost.
     wrong("rk0", "A [wk1]  [rk0]");
 }
 
@@ -333,7 +334,7 @@ A               [ck01
 B        [ck02!] [rk1]
 ",
     );
-    // It cannot take effect if its comparison does not hold.
+    // The compare-and-set cannot take effect if its comparison fails.
     wrong(
         "rk1",
         "
@@ -366,8 +367,8 @@ E        [rk4]
     );
 }
 
-/// The write of 0 changes nothing at the beginning, where it is also possible: it explains the read
-/// only after the other write.
+/// The write of 0 could be placed first, where it changes nothing. It explains the read only if it
+/// is placed after the other write.
 #[test]
 fn write_of_the_current_value_may_linearize_later() {
     right(
@@ -416,8 +417,8 @@ fn client_order_holds_across_operations_without_a_response() {
     assert!(!verdict_of(&NUMBERS, &history).is_linearizable());
 }
 
-/// Two unknown writes of the same value at the same time: the reader's own write comes after its
-/// read, so only the other one explains it.
+/// Two writes of unknown outcome have the same value and call time. The reader's own write comes
+/// after its read, so only the other client's write can explain the read.
 #[test]
 fn identical_unknown_writes_of_different_clients_are_distinguished() {
     use crate::common::{Input, Output};
@@ -464,8 +465,8 @@ A  [wk1] [wj1]
 B    [ak0j1   ]
 ",
     );
-    // Each key by itself would be linearizable: two snapshots that disagree about which write was
-    // first.
+    // The two snapshots disagree about which write was first, although each key by itself is
+    // linearizable.
     wrong(
         "ak0j1",
         "

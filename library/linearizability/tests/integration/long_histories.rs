@@ -1,5 +1,6 @@
-//! Histories as long as those of a real test: they are checked in few steps, and errors in them are
-//! found. The tests count steps, not seconds, so that the result is the same on every machine.
+//! Tests with histories as long as those of a real test run: the checker needs few steps, and finds
+//! the violations. The tests count steps, not seconds, so that the result is the same on every
+//! machine.
 
 use tenure_linearizability::{History, OpId, Verdict, check};
 
@@ -9,7 +10,7 @@ use crate::common::{Input, NUMBERS, Numbered, Numbers, Output, draw, prove, verd
 const MIX: Mix =
     Mix { operations: 10_000, clients: 8, keys: 10, unknown_percent: 0, read_all_permille: 0 };
 
-/// The history is linearizable, and is checked in `max_steps` for each partition.
+/// Asserts that the history is found linearizable within `max_steps` steps per partition.
 fn right(model: &Numbers, history: &Numbered, max_steps: u64) {
     match check(model, history, max_steps) {
         Verdict::Linearizable { orders } => prove(model, history, &orders),
@@ -17,7 +18,8 @@ fn right(model: &Numbers, history: &Numbered, max_steps: u64) {
     }
 }
 
-/// The same history, but one read in the middle returns the initial value of the key.
+/// Returns a copy of the history in which one read in the middle returns the initial value of its
+/// key, and the id of that read.
 fn with_a_stale_read(history: &Numbered) -> (Numbered, OpId) {
     let reads: Vec<OpId> = history
         .operations()
@@ -115,8 +117,8 @@ fn exhausted_step_budget_is_not_a_pass() {
     assert!(check(&NUMBERS, &history, 2).is_linearizable());
 }
 
-/// Twenty concurrent operations that are possible in any order, and a read that no order explains:
-/// the partition of `j` is given up, but the violation of `k` is still certain.
+/// The key `j` has twenty concurrent operations that are possible in any order, and a read that no
+/// order explains, so its partition exhausts the budget. The violation on `k` is still reported.
 #[test]
 fn violation_is_found_even_if_another_partition_exhausts_the_budget() {
     let mut history = History::new();
@@ -145,7 +147,7 @@ fn a_verdict_does_not_depend_on_how_the_history_was_recorded() {
         let verdict = check(&NUMBERS, &history, 1_000_000);
         assert_eq!(verdict, check(&NUMBERS, &history.clone(), 1_000_000));
 
-        // Client by client, as if recorded separately.
+        // Copy the operations client by client, as if each client had recorded its own.
         let mut apart = History::new();
         for client in 0..mix.clients {
             for (_, operation) in
@@ -167,14 +169,15 @@ fn a_verdict_does_not_depend_on_how_the_history_was_recorded() {
     }
 }
 
-/// Comparing sets of unknown operations takes time too, and the budget limits it: twelve unknown
-/// operations set ten bits in any order, which leads to few states in many ways.
+/// Comparing sets of pending operations takes time too, so it counts against the budget. Here
+/// twelve operations of unknown outcome set overlapping bits in any order, which reaches few states
+/// in many ways.
 #[test]
 fn step_budget_also_counts_work_outside_the_model() {
     use std::cell::Cell;
     use tenure_linearizability::Model;
 
-    /// A set of bits, and the number of calls of the model.
+    /// A model whose state is a set of bits. The field counts the calls of `step`.
     struct Bits(Cell<u64>);
     impl Model for Bits {
         type State = u32;
@@ -186,7 +189,7 @@ fn step_budget_also_counts_work_outside_the_model() {
         }
         fn step(&self, state: &u32, bits: &u32, output: Option<&()>) -> Option<u32> {
             self.0.set(self.0.get() + 1);
-            // Only a completed operation is impossible.
+            // Reject the one completed operation, so that the search must try every order.
             output.is_none().then_some(state | bits)
         }
         fn partition(&self, _: &u32) -> Option<()> {

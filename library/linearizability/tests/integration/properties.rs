@@ -1,5 +1,5 @@
-//! The checker compared with a version that is too simple to be wrong: it tries all orders of all
-//! subsets.
+//! Property tests that compare the checker with a brute-force reference, which tries all orders of
+//! all subsets of the operations.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +8,8 @@ use tenure_linearizability::{History, Model, Operation, Verdict, check};
 
 use crate::common::{Input, Numbered, Numbers, Output, STEPS, draw, verdict_of};
 
-/// Whether the model and the times allow some order of all completed operations and some of the
-/// others.
+/// Whether the model and the times allow some order of all completed operations and any subset of
+/// the pending operations.
 fn is_linearizable_by_trying_all(model: &Numbers, history: &Numbered) -> bool {
     let operations: Vec<&Operation<Input, Output>> =
         history.operations().map(|(_, operation)| operation).collect();
@@ -37,8 +37,8 @@ fn try_all(
     })
 }
 
-/// The maximum number of completed operations in an order that need not contain all of them. But
-/// with each operation it must contain all that were completed before its call.
+/// The maximum number of completed operations in a valid partial order. With each operation, such
+/// an order must contain all operations that were completed before that operation's call.
 fn longest_by_trying_all(
     model: &Numbers,
     operations: &[&Operation<Input, Output>],
@@ -71,8 +71,8 @@ fn is_allowed(model: &Numbers, operations: &[&Operation<Input, Output>], order: 
             .is_some()
 }
 
-/// Whether `one` was completed before `two` was called; at equal times, the order of recording
-/// decides if they have the same client.
+/// Whether operation `one` was completed before operation `two` was called. At equal times, only
+/// operations of the same client are ordered, as they were recorded.
 fn is_before(operations: &[&Operation<Input, Output>], one: usize, two: usize) -> bool {
     let first = operations[one];
     let second = operations[two];
@@ -81,7 +81,7 @@ fn is_before(operations: &[&Operation<Input, Output>], one: usize, two: usize) -
     })
 }
 
-/// An operation of a generated history, before it has times.
+/// An operation of a generated history, with relative instead of absolute times.
 #[derive(Clone, Debug)]
 struct Sketch {
     client: u64,
@@ -113,7 +113,7 @@ fn sketch(keys: &'static [char], pauses: std::ops::Range<u64>) -> impl Strategy<
     sketch_with(keys, pauses, 0.75)
 }
 
-/// With this share of the operations completed.
+/// A strategy for operations that are completed with probability `completed`.
 fn sketch_with(
     keys: &'static [char],
     pauses: std::ops::Range<u64>,
@@ -177,15 +177,15 @@ proptest! {
         agree(&Numbers { partitioned: true }, &history_of(&sketches))?;
     }
 
-    /// Partitions give the same verdict as the whole history: with distinct times, so that the
-    /// order of calls and answers is known.
+    /// Checking by partition gives the same verdict as checking the whole history. The times are
+    /// made distinct, so that the order of calls and responses is known.
     #[test]
     fn verdict_for_two_keys_matches_brute_force(
         sketches in proptest::collection::vec(sketch(&['j', 'k'], 1..4), 0..=6),
     ) {
         let mut sketches = sketches;
         for (at, sketch) in sketches.iter_mut().enumerate() {
-            // Multiples of 64, with the operation's own number added.
+            // Scale the times by 64, and add the operation's own number to break ties.
             sketch.pause = sketch.pause * 64 + at as u64;
             sketch.duration = sketch.duration * 64 + at as u64 + 8;
         }
@@ -195,8 +195,8 @@ proptest! {
         prop_assert_eq!(alone, whole);
     }
 
-    /// A history of a correct register is linearizable, however long it is; with one read of a
-    /// value that was never written it is not.
+    /// A history of a correct register is linearizable, however long it is. With one read of a
+    /// value that was never written, the history is not linearizable.
     #[test]
     fn register_histories_pass_and_an_invented_read_fails(
         sketches in proptest::collection::vec(sketch_with(&['k'], 0..4, 0.95), 20..200),
@@ -216,9 +216,9 @@ proptest! {
     }
 }
 
-/// The sketches with the responses of a register, where each operation takes effect at a moment
-/// between its call and its response. Every second pending operation takes effect, at some time
-/// after its call.
+/// Returns the sketches with the outputs of a correct register, in which each operation takes
+/// effect at a moment between its call and its response. About half of the pending operations take
+/// effect, at some time after their call.
 fn answered_by_a_register(model: &Numbers, sketches: &[Sketch], moments: &[u64]) -> Vec<Sketch> {
     let mut sketches = sketches.to_vec();
     let plain = history_of(&sketches);

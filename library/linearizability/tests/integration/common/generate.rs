@@ -1,5 +1,5 @@
-//! Long histories of a correct object: each operation takes effect at a moment between its call and
-//! its response.
+//! Generates long histories of a correct object, in which each operation takes effect at a moment
+//! between its call and its response.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use super::{Input, NUMBERS, Numbered, Output};
 pub(crate) struct Random(pub(crate) u64);
 
 impl Random {
-    /// A number below `bound`. The step is xorshift64 (G. Marsaglia, 2003).
+    /// Returns a random number below `bound`, using xorshift64 (G. Marsaglia, 2003).
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -27,7 +27,7 @@ pub(crate) struct Mix {
     pub(crate) keys: u64,
     /// The percentage of operations that are never completed; half of them take effect.
     pub(crate) unknown_percent: u64,
-    /// How many of a thousand operations read all keys.
+    /// The share of operations that read all keys, per thousand.
     pub(crate) read_all_permille: u64,
 }
 
@@ -40,13 +40,13 @@ struct Running {
     output: Option<Output>,
 }
 
-/// A history in which each client has one operation at a time, so the concurrency is the number of
-/// clients.
+/// Generates a history in which each client has one operation in flight at a time, so the
+/// concurrency is the number of clients.
 pub(crate) fn generate(random: &mut Random, mix: &Mix) -> Numbered {
     let mut history = History::new();
     let mut state = NUMBERS.initial();
     let mut running: BTreeMap<u64, Running> = BTreeMap::new();
-    // Unknown operations that their clients have given up, by the time at which they take effect.
+    // Operations that their clients have abandoned, each with the time at which it takes effect.
     let mut late: Vec<(u64, OpId)> = Vec::new();
     let mut asked = 0;
     for now in 0.. {
@@ -93,7 +93,8 @@ fn draw_running(random: &mut Random, mix: &Mix, id: OpId, now: u64) -> Running {
     Running { id, takes_effect_at, returns_at, is_completed, output: None }
 }
 
-/// Half of them are reads. Each value is written only once, as in a test of a store.
+/// Draws a random request. About half are reads, and written values rarely repeat, as in a test of
+/// a store.
 fn draw_input(random: &mut Random, mix: &Mix, now: u64) -> Input {
     if random.below(1000) < mix.read_all_permille {
         return Input::ReadAll;

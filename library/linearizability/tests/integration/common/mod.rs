@@ -1,14 +1,15 @@
-//! Histories as drawings, and a map of small numbers as their model.
+//! Test helpers: histories written as ASCII drawings, and a model that maps letters to small
+//! numbers.
 //!
-//! A line is a client, a column is a moment. An operation extends from its `[` to its `]`. One
-//! without a `]` is never completed, and extends to the end of its line. One that ends in `x]` has
-//! certainly failed.
+//! Each line is a client, and each column is a point in time. An operation extends from its `[` to
+//! its `]`. An operation without a `]` is never completed, and one that ends in `x]` has certainly
+//! failed.
 //!
 //! ```text
 //! A  [wk1]      [rk1]         writes 1 to k; reads k and sees 1
 //! B      [wk2                 writes 2 to k, without a response
-//! C    [ck12]  [ck12!]        k from 1 to 2: has done so; was told that k is not 1
-//! D  [+k1 x]   [ak1j0]        adds 1 to k: has failed; reads all: k is 1 and j is 0
+//! C    [ck12]  [ck12!]        compare-and-set of k from 1 to 2: succeeds; fails as k is not 1
+//! D  [+k1 x]   [ak1j0]        adds 1 to k, and fails; reads all keys: k is 1 and j is 0
 //! ```
 
 pub(crate) mod generate;
@@ -17,7 +18,7 @@ use std::collections::BTreeMap;
 
 use tenure_linearizability::{History, Model, OpId, Verdict, check};
 
-/// Numbers by letters; all are initially 0.
+/// The test model: a map from letters to numbers, all initially 0.
 pub(crate) struct Numbers {
     /// Whether keys are checked separately.
     pub(crate) partitioned: bool,
@@ -38,7 +39,7 @@ pub(crate) enum Input {
 pub(crate) enum Output {
     Done,
     Seen(u32),
-    /// The comparison did not hold.
+    /// The comparison of a compare-and-set failed.
     Differs,
     SeenAll(BTreeMap<char, u32>),
 }
@@ -82,7 +83,7 @@ impl Model for Numbers {
     }
 }
 
-/// The output of an operation, and the numbers after it.
+/// Applies `input` to `state`, and returns the output and the next state.
 fn apply(state: &BTreeMap<char, u32>, input: &Input) -> (Output, BTreeMap<char, u32>) {
     let value = |key: &char| state.get(key).copied().unwrap_or(0);
     let with = |key: &char, value: u32| {
@@ -108,7 +109,8 @@ fn apply(state: &BTreeMap<char, u32>, input: &Input) -> (Output, BTreeMap<char, 
 
 pub(crate) type Numbered = History<Input, Output>;
 
-/// The history in `drawing`, and its operations by their text, in the order of the lines.
+/// Parses `drawing`. Returns the history, and the text and id of each operation, in the order of
+/// the lines.
 pub(crate) fn draw(drawing: &str) -> (Numbered, Vec<(String, OpId)>) {
     let mut history = History::new();
     let mut words = Vec::new();
@@ -156,10 +158,12 @@ fn parse(text: &str) -> (Input, Output) {
     }
 }
 
-/// More steps than any history of these tests needs, except those about the budget.
+/// A step budget that is enough for every history in these tests, except those that test the
+/// budget.
 pub(crate) const STEPS: u64 = 1_000_000;
 
-/// The verdict; also verifies that a returned order is a proof.
+/// Checks `history` and returns the verdict. If it is linearizable, also verifies the returned
+/// orders with `prove`.
 pub(crate) fn verdict_of(model: &Numbers, history: &Numbered) -> Verdict {
     let verdict = check(model, history, STEPS);
     if let Verdict::Linearizable { orders } = &verdict {
@@ -168,8 +172,8 @@ pub(crate) fn verdict_of(model: &Numbers, history: &Numbered) -> Verdict {
     verdict
 }
 
-/// Verifies that every completed operation is in exactly one order, once; that the model allows
-/// each order; and that no operation comes after one that was called after it was completed.
+/// Asserts that `orders` is a valid linearization: every completed operation occurs exactly once,
+/// the model allows each order, and each order respects real time.
 pub(crate) fn prove(model: &Numbers, history: &Numbered, orders: &[Vec<OpId>]) {
     let mut placed: Vec<OpId> = orders.concat();
     placed.sort();
