@@ -12,8 +12,8 @@ use crate::{HistoryOf, Model, OpId, Operation};
 pub enum Verdict {
     /// The history is linearizable.
     Linearizable {
-        /// One linearization for each partition, in key order. An operation of unknown outcome is
-        /// left out if the responses can be explained without it.
+        /// One linearization for each partition, in key order. An operation of unknown outcome that
+        /// is in no linearization counts as never having taken effect.
         orders: Vec<Vec<OpId>>,
     },
     /// The history is not linearizable.
