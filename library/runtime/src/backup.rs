@@ -171,7 +171,6 @@ impl<M: StateMachine> CheckpointReader<'_, M> {
 /// term is derived from the wall clock, so fencing tokens increase even if one backup is restored
 /// twice. The cluster starts at the backup's feature level, which then rises as in an upgrade.
 ///
-///
 /// ```
 /// # use std::error::Error;
 /// # use tenure_runtime::{Member, Options, StateMachine};

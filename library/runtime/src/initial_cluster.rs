@@ -1,5 +1,6 @@
-//! The first members of a cluster, from `Options::initial_cluster`, and the ids computed from it:
-//! the same on every member without any communication, as in etcd.
+//! The founding members of a cluster, as listed in `Options::initial_cluster`, and the member and
+//! cluster ids that are derived from the list. As in etcd, every member computes the same ids
+//! without any communication.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,11 +13,11 @@ use tokio::time::Instant;
 
 use crate::error::OptionsError;
 
-/// How long the resolution of names may take.
+/// The total time for which a failed DNS resolution is retried.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);
 const RESOLVE_RETRY: Duration = Duration::from_secs(1);
 
-/// The members that `Options::initial_cluster` names, among them this one.
+/// The members that `Options::initial_cluster` lists, including this member.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct InitialCluster {
     members: BTreeMap<String, Vec<Url>>,
@@ -25,7 +26,8 @@ pub(crate) struct InitialCluster {
 }
 
 impl InitialCluster {
-    /// Parses the list of members. Without one, the member is alone, at `own_urls`.
+    /// Parses and validates the member list in `text`. Without a list, the cluster consists of this
+    /// member alone, at `own_urls`.
     pub(crate) fn new(
         text: Option<&str>,
         name: &str,
@@ -54,14 +56,14 @@ impl InitialCluster {
         &self.members[&self.own_name]
     }
 
-    /// The peer URLs of the others.
+    /// The peer URLs of all other members.
     pub(crate) fn others_urls(&self) -> impl Iterator<Item = &Url> {
         self.members.iter().filter(|(name, _)| **name != self.own_name).flat_map(|(_, urls)| urls)
     }
 
-    /// Whether this member advertises the peer URLs that the cluster has for it. A name matches the
-    /// addresses that it resolves to. Resolution is retried for a while, since names may not exist
-    /// yet when members are started together.
+    /// Checks that `advertised` matches this member's URLs in the initial cluster. URLs also match
+    /// if they resolve to the same addresses. Resolution is retried for up to `RESOLVE_TIMEOUT`,
+    /// since DNS names may not exist yet when members are started together.
     pub(crate) async fn check_advertised(&self, advertised: &[Url]) -> Result<(), OptionsError> {
         let own = self.own_urls();
         let advertised = sorted(advertised);
@@ -89,7 +91,7 @@ impl InitialCluster {
         Err(OptionsError::PeerUrlsDiffer { name, in_cluster, advertised })
     }
 
-    /// The ids of the first members, with their names.
+    /// The ids of the founding members, with their names.
     pub(crate) fn ids(&self) -> BTreeMap<NodeId, &str> {
         self.members
             .iter()
@@ -102,7 +104,7 @@ impl InitialCluster {
         member_id(self.own_urls(), &self.token)
     }
 
-    /// The cluster's id.
+    /// The cluster id: a hash of the founding members' ids.
     pub(crate) fn cluster_id(&self) -> u64 {
         let mut hash = Sha1::new();
         for id in self.ids().keys() {
@@ -111,8 +113,8 @@ impl InitialCluster {
         first_word(&hash.finalize())
     }
 
-    /// The first configuration of the cluster: all members have a vote, and their names and
-    /// addresses are known.
+    /// The cluster's first configuration: all founding members as voters, with their names and peer
+    /// URLs.
     pub(crate) fn configuration(&self) -> Configuration {
         let context = self.members.iter().map(|(name, urls)| {
             let peer_urls = urls.iter().map(Url::to_string).collect();
@@ -143,7 +145,7 @@ fn parse(text: &str) -> Result<BTreeMap<String, Vec<Url>>, String> {
     Ok(members)
 }
 
-/// The addresses that URLs resolve to. `localhost` is not resolved, as in etcd.
+/// Resolves URLs to a sorted list of addresses. As in etcd, `localhost` is not resolved.
 async fn resolve(urls: &[Url]) -> Result<Vec<String>, String> {
     let mut addresses = Vec::new();
     for url in urls {
@@ -157,14 +159,14 @@ async fn resolve(urls: &[Url]) -> Result<Vec<String>, String> {
     Ok(addresses)
 }
 
-/// etcd's member id: a hash of the sorted peer URLs and the cluster's token.
+/// Computes a member id as etcd does: a hash of the sorted peer URLs and the cluster token.
 pub(crate) fn member_id(urls: &[Url], token: &str) -> NodeId {
     let mut hash = Sha1::new();
     for url in sorted(urls) {
         hash.update(url.to_string());
     }
     hash.update(token);
-    // Zero, which means "none", occurs once in 2^64.
+    // Zero is not a valid id, because it means "none". One hash in 2^64 is zero.
     NodeId::new(first_word(&hash.finalize()).max(1)).expect("not zero")
 }
 

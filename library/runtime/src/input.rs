@@ -1,5 +1,5 @@
-//! The inputs of the event loop, and the reasons why a member stops: the messages between its tasks
-//! and threads.
+//! The messages that a member's tasks and threads send to its event loop, and the reasons why a
+//! member stops.
 
 use std::sync::Arc;
 
@@ -10,51 +10,53 @@ use tenure_replica::identity::{Hello, IdentityFault};
 use tenure_replica::{FileId, LogDone, PeerMessage};
 use tokio::sync::oneshot;
 
-/// How many inputs may be queued, and how many client requests.
+/// The capacity of the event loop's input queue, and also of its queue of client requests.
 pub(crate) const MAX_WAITING: usize = 8192;
 
-/// Input from peers and from the event loop's workers.
+/// An input to the event loop from the peer transport, a worker thread or a `Member` handle.
 pub(crate) enum Input {
-    /// A handshake needs the replica.
+    /// A step of a peer handshake, which needs access to the replica.
     Handshake(Box<HandshakeStep>),
-    /// A peer has reported its address.
+    /// A peer has reported its URLs in a handshake.
     Advertised { peer: NodeId, urls: Arc<[Url]> },
-    /// Messages of a peer, the address that it reports, and the size of the messages on the wire.
+    /// Messages from a peer, with the URLs that the peer reported and the encoded size of the
+    /// messages.
     Peer { from: NodeId, urls: Arc<[Url]>, messages: Vec<PeerMessage>, bytes: usize },
-    /// The connection to a peer broke.
+    /// A connection to or from a peer has broken.
     Unreachable { peer: NodeId },
-    /// An outgoing message was never sent.
+    /// An outgoing message was discarded without being sent.
     NotSent { message: PeerMessage },
-    /// The log's thread has done a job.
+    /// The log thread has completed a job.
     LogDone(LogDone),
-    /// The member's record is saved.
+    /// The record thread has completed a request to save the member record.
     RecordSaved,
-    /// The application could not read a file of the state machine.
+    /// The application could not read one of the state machine's files.
     Damaged(FileId),
-    /// An essential part has failed.
+    /// The member must stop, for the given reason.
     Fatal(Stop),
-    /// The last input: the member stops.
+    /// A request to stop the member without an error.
     Stop,
 }
 
-/// A step of a handshake, and where its result goes.
+/// A step of a peer handshake that the event loop executes, with the channel for its result.
 pub(crate) enum HandshakeStep {
-    /// This member has connected to the address of a peer, and needs its hello.
+    /// This member has connected to the address of the peer `to`, and needs the hello to send to
+    /// it.
     Greet { to: NodeId, done: oneshot::Sender<Hello> },
-    /// A peer has connected to this member.
+    /// A peer has connected to this member and sent its hello, which needs a reply.
     Greeted { hello: Hello, done: oneshot::Sender<HandshakeReply> },
-    /// The process at the address of `peer` has replied. The result is why the connection must not
-    /// be used.
+    /// The server at the address of `peer` has replied to this member's hello. The result is `Ok`
+    /// once the connection may be used, or else the reason why it must be closed.
     Replied { peer: NodeId, reply: HandshakeReply, done: oneshot::Sender<Result<(), String>> },
 }
 
-/// Why a member cannot go on.
+/// The reason why a member must stop.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Stop {
-    /// The cluster continues without it.
+    /// The member was removed from the cluster.
     Removed,
-    /// Its data directory must not act as this member.
+    /// The data directory is no longer valid for this member.
     Refused(IdentityFault),
-    /// An essential part has failed.
+    /// An essential component, such as the disk or the state machine, has failed.
     Failed(String),
 }

@@ -6,22 +6,23 @@ use tenure_replica::{Conditions, StateMachine};
 use crate::error::ProposeError;
 use crate::member::Member;
 
-/// A member in one term of its leadership: see [`Member::while_leader`].
+/// A handle to a member for one term in which it is the leader: see [`Member::while_leader`].
 pub struct Leader<M: StateMachine> {
     member: Member<M>,
     term: u64,
 }
 
 impl<M: StateMachine> Member<M> {
-    /// Runs `task` whenever this member becomes the leader. It returns when the member has stopped.
+    /// Runs `task` each time this member becomes the leader. Returns when the member has stopped.
     ///
     /// - The task starts once this member has applied all entries of earlier terms, so its reads
-    ///   see all that an earlier leader's task did.
-    /// - Its future is dropped when the member learns that it no longer leads, and before the next
-    ///   one is made. So within one call it never overlaps itself, but what it has spawned is not
-    ///   cancelled. If it ends by itself, it runs again in the next term that the member leads.
-    /// - A member that is cut off or paused learns late that it was deposed, so two *members* may
-    ///   run the task at the same time. [`Leader::propose`] is safe against that. For effects
+    ///   see the effects of all earlier leaders' tasks.
+    /// - The task's future is dropped when the member learns that it is no longer the leader, and
+    ///   before the next future is created. So within one call, two runs never overlap, but tasks
+    ///   that a run has spawned are not cancelled. If the task finishes, it runs again in the next
+    ///   term in which the member is the leader.
+    /// - A member that is partitioned or paused learns late that it was deposed, so two *members*
+    ///   may run the task at the same time. [`Leader::propose`] is safe even then. For effects
     ///   outside the cluster, pass [`Leader::term`] along as a fencing token.
     ///
     /// ```
@@ -57,24 +58,24 @@ impl<M: StateMachine> Member<M> {
 }
 
 impl<M: StateMachine> Leader<M> {
-    /// The term. It is higher than that of every earlier leader, also across a restore, so it
-    /// serves as a fencing token.
+    /// The term of this leadership. The term is higher than that of every earlier leader, even
+    /// across a restore, so it can serve as a fencing token.
     pub fn term(&self) -> u64 {
         self.term
     }
 
-    /// The member, for reads.
+    /// The underlying member, which can be used for reads.
     pub fn member(&self) -> &Member<M> {
         &self.member
     }
 
-    /// Like [`Member::propose`], but the command is applied as an entry of this term, or never. So
-    /// it cannot come after anything that the task of a later leader has read or proposed.
+    /// Like [`Member::propose`], but the command is applied only if its entry has this leader's
+    /// term. So the command is never ordered after a read or a proposal of a later leader's task.
     ///
     /// # Errors
     ///
-    /// Those of [`Member::propose`], with [`Failure::LeaderChanged`](crate::Failure::LeaderChanged)
-    /// once the term is over.
+    /// Fails like [`Member::propose`], and with
+    /// [`Failure::LeaderChanged`](crate::Failure::LeaderChanged) once the term has ended.
     pub async fn propose(&self, command: M::Command) -> Result<M::Output, ProposeError> {
         self.member
             .propose_if(command, Conditions { term: Some(Term(self.term)), session: None })

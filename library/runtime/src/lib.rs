@@ -39,7 +39,7 @@ pub use subscription::{Subscription, Update};
 pub use tenure_net::socket::Connection;
 pub use tenure_net::tls::{TlsProtocol, TlsSettings};
 pub use tenure_net::{Url, UrlError};
-/// The Raft core, whose types are part of a [`ReplicaStatus`].
+/// The Raft core, re-exported because its types appear in [`ReplicaStatus`].
 pub use tenure_raft as raft;
 pub use tenure_raft::{ClusterTime, Index, NodeId, Term, TransferError};
 pub use tenure_replica::identity::IdentityFault;
@@ -52,7 +52,7 @@ pub use tenure_replica::{
 pub use tenure_replica::{load_with_serde, save_with_serde, serde_snapshots};
 pub use view::{Change, Changes, ClusterMember, Leadership};
 
-/// The causes inside a [`StartError`]. Their messages say what to do.
+/// The error types that a [`StartError`] can contain. Their messages tell the operator what to do.
 pub mod causes {
     pub use tenure_disk::DiskError;
     pub use tenure_net::tls::TlsError;

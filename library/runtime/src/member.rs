@@ -19,11 +19,11 @@ use crate::input::{Input, Stop};
 use crate::metrics::Metrics;
 use crate::view::{Changes, ClusterMember, Leadership};
 
-/// A running member of a cluster that replicates the state machine `M`.
+/// A handle to a running member of a cluster that replicates the state machine `M`.
 ///
-/// Every method works on every member: requests are forwarded to the leader, and wait through an
-/// election. Clones are cheap and refer to the same member, which stops when the last one is
-/// dropped.
+/// Proposals, reads and membership changes work on every member: they are forwarded to the leader,
+/// and wait while an election is in progress. Clones are cheap and refer to the same member, which
+/// stops when the last clone is dropped.
 pub struct Member<M: StateMachine> {
     pub(crate) shared: Arc<Shared<M>>,
 }
@@ -36,13 +36,15 @@ pub(crate) struct Shared<M: StateMachine> {
     pub(crate) inputs: mpsc::Sender<Input>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) members: watch::Receiver<Vec<ClusterMember>>,
-    /// The term that this member leads, once it has applied an entry of it.
+    /// The term in which this member is the leader; `None` if it is not the leader, or has not yet
+    /// applied an entry of that term.
     pub(crate) led_term: watch::Receiver<Option<u64>>,
     pub(crate) applied: watch::Receiver<Index>,
     pub(crate) notices: broadcast::WeakSender<Notice>,
     pub(crate) metrics: Metrics,
     pub(crate) backup_turn: Mutex<()>,
-    /// Set when everything has stopped. The supervisor stops the member when this is dropped.
+    /// The member's final result, set once the member has stopped. Dropping this receiver makes the
+    /// supervisor stop the member.
     pub(crate) end: watch::Receiver<Option<Result<(), StopError>>>,
 }
 
@@ -64,8 +66,8 @@ impl<M: StateMachine> Member<M> {
     /// Replicates a command, and returns its output once it is durable on a quorum and applied on
     /// this member.
     ///
-    /// The command is applied at most once, also if the leader changes. Dropping the future does
-    /// not withdraw it. Concurrent proposals are batched, and may be applied in any order.
+    /// The command is applied at most once, even if the leader changes. Dropping the future does
+    /// not cancel the proposal. Concurrent proposals are batched, and may be applied in any order.
     ///
     /// ```
     /// # use tenure_runtime::{Member, ProposeError, StateMachine};
@@ -81,14 +83,14 @@ impl<M: StateMachine> Member<M> {
     ///
     /// # Errors
     ///
-    /// [`ProposeError`] says whether the command may have been applied. Without a quorum it fails
-    /// after the [request timeout](field@crate::Options::request_timeout).
+    /// The [`ProposeError`] says whether the command may have been applied. Without a quorum, the
+    /// proposal fails after the [request timeout](field@crate::Options::request_timeout).
     pub async fn propose(&self, command: M::Command) -> Result<M::Output, ProposeError> {
         self.request(|reply| Request::Propose(command, Proposer { reply, guard: None })).await?
     }
 
-    /// Like [`Self::propose`], for admission control: `guard`, such as a semaphore's permit, is
-    /// dropped when the proposal has ended, whether or not the future is still polled.
+    /// Like [`Self::propose`], with a guard for admission control. `guard`, such as a semaphore
+    /// permit, is dropped when the proposal completes, even if the future was dropped earlier.
     #[doc(hidden)]
     pub async fn propose_guarded(
         &self,
@@ -115,16 +117,17 @@ impl<M: StateMachine> Member<M> {
         self.query(|query| Request::ExtendTimers(command, query), |_| ()).await
     }
 
-    /// A linearizable read: `read` sees every command whose proposal completed, on any member,
-    /// before this call (ReadIndex, thesis §6.4). It needs a quorum, and no write to the log.
+    /// Performs a linearizable read, and returns the result of the closure `read`. The closure sees
+    /// the effect of every command whose proposal completed, on any member, before this call
+    /// (ReadIndex, thesis §6.4). The read needs a quorum, but does not write to the log.
     ///
-    /// `read` runs in the event loop: it should copy out what it needs, and must not block or
-    /// panic.
+    /// The closure runs in the event loop: it should copy out the data that it needs, and must not
+    /// block or panic.
     ///
     /// # Errors
     ///
-    /// Without a quorum it fails after the [request
-    /// timeout](field@crate::Options::request_timeout). It is always safe to repeat.
+    /// Without a quorum, the read fails after the [request
+    /// timeout](field@crate::Options::request_timeout). A failed read is always safe to retry.
     pub async fn read<T: Send + 'static>(
         &self,
         read: impl FnOnce(&M) -> T + Send + 'static,
@@ -135,13 +138,14 @@ impl<M: StateMachine> Member<M> {
         .await
     }
 
-    /// A read of this member's state, which may be stale, but is never older than one that this
-    /// member has shown before. So after a restart it fails with [`Failure::NotCaughtUp`] until the
-    /// member has replayed its log, for which it needs a quorum.
+    /// Reads this member's local state, without contacting other members. The state may be stale,
+    /// but is never older than a state that this member has served before. So after a restart,
+    /// reads fail until the member has replayed its log, which needs a quorum.
     ///
     /// # Errors
     ///
-    /// [`Failure::NotCaughtUp`], or that the member has stopped.
+    /// Returns [`Failure::NotCaughtUp`] until the log is replayed. Also fails if the member has
+    /// stopped.
     pub async fn read_local<T: Send + 'static>(
         &self,
         read: impl FnOnce(&M) -> T + Send + 'static,
@@ -151,7 +155,8 @@ impl<M: StateMachine> Member<M> {
         self.inspect(read).await?.ok_or(Failure::NotCaughtUp)
     }
 
-    /// Like [`Member::read`], with access to the whole replica. Its state machine is present.
+    /// Like [`Member::read`], but the closure gets the whole replica. `Replica::machine` always
+    /// returns `Some` in the closure.
     #[doc(hidden)]
     pub async fn read_replica<T: Send + 'static>(
         &self,
@@ -160,7 +165,8 @@ impl<M: StateMachine> Member<M> {
         self.query(Request::Read, read).await
     }
 
-    /// Inspects the local replica without contacting other members. Its state machine is present.
+    /// Runs a closure on the local replica, without contacting other members. `Replica::machine`
+    /// always returns `Some` in the closure.
     #[doc(hidden)]
     pub async fn inspect<T: Send + 'static>(
         &self,
@@ -169,9 +175,9 @@ impl<M: StateMachine> Member<M> {
         self.query(Request::Inspect, inspect).await
     }
 
-    /// Reports that a file of the state machine could not be read. A snapshot is taken soon, in
-    /// which the machine finds it marked as [damaged](crate::FileInfo::is_damaged). Under overload
-    /// the report may be dropped.
+    /// Reports that one of the state machine's files could not be read. The member soon takes a
+    /// snapshot, during which the state machine sees the file marked as
+    /// [damaged](crate::FileInfo::is_damaged). Under overload the report may be dropped.
     pub fn report_damage(&self, id: FileId) {
         let _ = self.shared.inputs.try_send(Input::Damaged(id));
     }
@@ -183,23 +189,24 @@ impl<M: StateMachine> Member<M> {
         self.shared.identity.member_id
     }
 
-    /// The ids of the member, its cluster and its data directory, and the number of this start.
+    /// The ids of the member, its cluster and its data directory, and its current boot number.
     #[doc(hidden)]
     pub fn identity(&self) -> Identity {
         self.shared.identity
     }
 
-    /// Returns a channel with the current leader. It closes when the member stops.
+    /// Returns a watch channel with this member's view of the leader. The channel closes when the
+    /// member stops.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.shared.leadership.clone()
     }
 
-    /// The members, as of the last entry that this member has applied.
+    /// The members of the cluster, as of the last entry that this member has applied.
     pub fn members(&self) -> Vec<ClusterMember> {
         self.shared.members.borrow().clone()
     }
 
-    /// Returns a channel with the current [members](Self::members).
+    /// Returns a watch channel with the current [members](Self::members).
     pub fn membership(&self) -> watch::Receiver<Vec<ClusterMember>> {
         self.shared.members.clone()
     }
@@ -209,14 +216,14 @@ impl<M: StateMachine> Member<M> {
         Changes::new(self.leadership(), self.shared.members.clone())
     }
 
-    /// Adds a member with this peer URL, and returns its id. Start it with
+    /// Adds a member with the given peer URL, and returns its id. Start the new member with
     /// [`joins_existing`](field@crate::Options::joins_existing). It is a learner until it has
-    /// caught up, and then becomes a voter by itself (thesis §4.2.1).
+    /// caught up, and is then promoted to a voter automatically (thesis §4.2.1).
     ///
     /// # Errors
     ///
-    /// [`ChangeFailure::Refused`] with the reason. After [`ChangeFailure::Failed`] the change may
-    /// have been made: see [`Member::members`].
+    /// Returns [`ChangeFailure::Refused`], with the reason, if the change is rejected. After
+    /// [`ChangeFailure::Failed`] the change may still have been made: check [`Member::members`].
     pub async fn add_member(&self, peer_url: &str) -> Result<NodeId, ChangeFailure> {
         self.add(peer_url, Learner::Joins { votes: 1 }).await
     }
@@ -226,37 +233,37 @@ impl<M: StateMachine> Member<M> {
     ///
     /// # Errors
     ///
-    /// [`ChangeFailure::Refused`] with the reason. After [`ChangeFailure::Failed`] the change may
-    /// have been made: see [`Member::members`].
+    /// Returns [`ChangeFailure::Refused`], with the reason, if the change is rejected. After
+    /// [`ChangeFailure::Failed`] the change may still have been made: check [`Member::members`].
     pub async fn add_learner(&self, peer_url: &str) -> Result<NodeId, ChangeFailure> {
         self.add(peer_url, Learner::Waits).await
     }
 
-    /// Promotes a learner that has caught up to a voter.
+    /// Promotes a learner to a voter. The learner must have caught up with the leader.
     ///
     /// # Errors
     ///
-    /// [`ChangeFailure::Refused`] with the reason. After [`ChangeFailure::Failed`] the change may
-    /// have been made: see [`Member::members`].
+    /// Returns [`ChangeFailure::Refused`], with the reason, if the change is rejected. After
+    /// [`ChangeFailure::Failed`] the change may still have been made: check [`Member::members`].
     pub async fn promote(&self, id: NodeId) -> Result<(), ChangeFailure> {
         self.change_members(MemberChange::Promote { id, votes: None, replaces: None }, false, None)
             .await
     }
 
-    /// Removes a member for good, unless the reachable ones would not be a quorum. It stops with
-    /// [`StopError::Removed`].
+    /// Permanently removes a member, which then stops with [`StopError::Removed`]. The removal is
+    /// rejected if the reachable members would no longer form a quorum.
     ///
     /// # Errors
     ///
-    /// [`ChangeFailure::Refused`] with the reason. After [`ChangeFailure::Failed`] the change may
-    /// have been made: see [`Member::members`].
+    /// Returns [`ChangeFailure::Refused`], with the reason, if the change is rejected. After
+    /// [`ChangeFailure::Failed`] the change may still have been made: check [`Member::members`].
     pub async fn remove_member(&self, id: NodeId) -> Result<(), ChangeFailure> {
         self.change_members(MemberChange::Remove { id }, false, None).await
     }
 
-    /// Applies any membership change. With `force` it is made even if the reachable members would
-    /// not be a quorum afterwards. The leader passes `credentials` to the state machine's
-    /// `may_change_members`.
+    /// Makes any kind of membership change. With `force`, the change is made even if the reachable
+    /// members would no longer form a quorum. The leader passes `credentials` to the state
+    /// machine's `may_change_members`.
     #[doc(hidden)]
     pub async fn change_members(
         &self,
@@ -270,8 +277,9 @@ impl<M: StateMachine> Member<M> {
         self.request(request).await?.map(drop)
     }
 
-    /// Begins to transfer leadership to `target`, or to the most up-to-date voter (thesis §3.10).
-    /// Only the leader can. [`Member::leadership`] shows the outcome.
+    /// Starts a transfer of leadership to `target`, or to the most up-to-date voter if `target` is
+    /// `None` (thesis §3.10). Only the leader can start a transfer. Watch [`Member::leadership`]
+    /// for the outcome.
     ///
     /// # Errors
     ///
@@ -281,17 +289,18 @@ impl<M: StateMachine> Member<M> {
     }
 
     /// The cluster's [feature level](StateMachine::FEATURE_LEVEL), as of the last entry that this
-    /// member has applied. It is 0 until the member has applied the entry that sets it, also after
-    /// a restart.
+    /// member has applied. The level is 0 until the member has applied the entry that sets it, even
+    /// after a restart.
     pub fn feature_level(&self) -> u8 {
         self.shared.metrics.feature_level.get() as u8
     }
 
-    /// Indexes, the progress of followers, and pending requests.
+    /// Returns the replica's status: its log indexes, the progress of its followers, and its
+    /// pending requests.
     ///
     /// # Errors
     ///
-    /// If the member has stopped.
+    /// Fails if the member has stopped.
     pub async fn status(&self) -> Result<ReplicaStatus, Failure> {
         self.inspect(Replica::status).await
     }
@@ -301,25 +310,25 @@ impl<M: StateMachine> Member<M> {
         &self.shared.host
     }
 
-    /// The metrics.
+    /// This member's Prometheus metrics.
     pub fn metrics(&self) -> &Metrics {
         &self.shared.metrics
     }
 
     // ---- Stopping -------------------------------------------------------------------------------
 
-    /// Stops gracefully: [`Member::resign`], then [`Member::stop`].
+    /// Stops the member gracefully: calls [`Member::resign`], and then [`Member::stop`].
     ///
     /// # Errors
     ///
-    /// Those of [`Member::stopped`].
+    /// Returns the same error as [`Member::stopped`].
     pub async fn shutdown(&self) -> Result<(), StopError> {
         self.resign().await;
         self.stop(None).await
     }
 
-    /// If this member leads, transfers leadership, and waits up to an election timeout for the new
-    /// leader.
+    /// If this member is the leader, transfers leadership to another voter, and waits up to an
+    /// election timeout for the new leader.
     pub async fn resign(&self) {
         let mut leadership = self.leadership();
         let has_successor =
@@ -336,12 +345,13 @@ impl<M: StateMachine> Member<M> {
         }
     }
 
-    /// Stops at once, with `error` as the result if the application has found a fault. Requests in
-    /// flight fail. When it returns, the ports and the data directory are free.
+    /// Stops the member immediately; requests in flight fail. If the application has detected a
+    /// fault, it can pass a message in `error`, which becomes the member's [`StopError::Failed`].
+    /// When this method returns, the ports and the data directory have been released.
     ///
     /// # Errors
     ///
-    /// Those of [`Member::stopped`].
+    /// Returns the same error as [`Member::stopped`].
     pub async fn stop(&self, error: Option<String>) -> Result<(), StopError> {
         // If the queue is closed, the member has stopped already.
         let _ = self
@@ -352,8 +362,12 @@ impl<M: StateMachine> Member<M> {
         self.stopped().await
     }
 
-    /// Waits until the member has stopped. An error is the reason why it had to: a program should
-    /// report it, and exit.
+    /// Waits until the member has stopped.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason if the member was forced to stop. A program should report the error, and
+    /// exit.
     pub async fn stopped(&self) -> Result<(), StopError> {
         let mut end = self.shared.end.clone();
         let end = end.wait_for(Option::is_some).await.ok().and_then(|end| end.clone());
@@ -385,8 +399,9 @@ impl<M: StateMachine> Member<M> {
         self.request(|reply| kind(Box::new(Closure::new(function, reply)))).await?
     }
 
-    /// Queues a request at once if there is space, so that the future of the usual request does not
-    /// hold it.
+    /// Sends a request to the event loop, and returns a future for the response. If the queue has
+    /// room, the request is queued before this function returns, which keeps the request out of the
+    /// future and the future small.
     pub(crate) fn request<T>(
         &self,
         request: impl FnOnce(oneshot::Sender<T>) -> Request<M>,

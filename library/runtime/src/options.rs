@@ -18,15 +18,17 @@ use crate::initial_cluster::{self, InitialCluster};
 const MAX_COMMAND_BYTES: usize = 48 << 20;
 const _: () =
     assert!(MAX_COMMAND_BYTES < MAX_FRAME_BYTES && (MAX_COMMAND_BYTES as u64) < MAX_BATCH_BYTES);
-/// Member and cluster ids are derived as in etcd, so this is its default too.
+/// The default cluster token. It is the same as etcd's, so that members derive the same member and
+/// cluster ids as etcd.
 const DEFAULT_TOKEN: &str = "etcd-cluster";
 
-/// The settings of a member. Begin with [`Options::new`]; each further field can be assigned, or
-/// set by the method of its name.
+/// The settings of a member. Start from [`Options::new`], and then assign fields directly or call
+/// the builder method with the same name as the field.
 ///
 /// ```
 /// # use std::time::Duration;
-/// let options = tenure_runtime::Options::new("a", "a.data", "a=http://10.0.0.1:7000,b=http://10.0.0.2:7000")
+/// let cluster = "a=http://10.0.0.1:7000,b=http://10.0.0.2:7000";
+/// let options = tenure_runtime::Options::new("a", "a.data", cluster)
 ///     .election_timeout(Duration::from_secs(2))
 ///     .snapshot_entries(50_000);
 /// assert_eq!(options.check(), Ok(()));
@@ -35,30 +37,34 @@ const DEFAULT_TOKEN: &str = "etcd-cluster";
 #[expect(clippy::struct_excessive_bools, reason = "each is a setting")]
 #[non_exhaustive]
 pub struct Options {
-    /// The member's name, by which it finds itself in `initial_cluster`.
+    /// The member's name, which identifies its entry in `initial_cluster`.
     pub name: String,
-    /// Where it keeps its log and its snapshots. Created if it does not exist.
+    /// The directory for the member's log and snapshots. It is created if it does not exist.
     pub data_dir: PathBuf,
-    /// A separate directory for the WAL, such as on a dedicated disk. It must be given at every
-    /// start.
+    /// A separate directory for the WAL, for example on a dedicated disk. The same directory must
+    /// be given at every start.
     pub log_dir: Option<PathBuf>,
     /// The members of the cluster as `name=URL,name=URL`, with the schemes `http`, `https`, `unix`
-    /// or `unixs`. (The protocol is not HTTP; the scheme only selects TLS.) None for this member
-    /// alone. After the first start the log knows the members.
+    /// or `unixs`. (The protocol is not HTTP; `https` and `unixs` only select TLS.) `None` means a
+    /// cluster of this member alone. After the first start, the membership comes from the log.
     pub initial_cluster: Option<String>,
-    /// Distinguishes clusters that have the same addresses.
+    /// A token that is hashed into the member and cluster ids, to distinguish clusters that have
+    /// the same addresses.
     pub initial_cluster_token: Option<String>,
-    /// The member's own URLs; by default those in `initial_cluster`.
+    /// The URLs at which other members reach this member; by default its URLs in `initial_cluster`.
     pub initial_advertise_peer_urls: Option<Vec<Url>>,
-    /// Where it listens for the other members; by default at its own URLs.
+    /// The URLs at which this member listens for peers; by default its advertised URLs.
     pub listen_peer_urls: Option<Vec<Url>>,
-    /// Addresses of the application, which are published in the member list.
+    /// The addresses at which the application serves clients. They are published in the member
+    /// list.
     pub client_urls: Vec<String>,
-    /// Whether the cluster exists, and has [added](crate::Member::add_member) this member. It then
-    /// joins the members in `initial_cluster` instead of bootstrapping a cluster with them.
+    /// Whether this member joins the existing cluster of the members in `initial_cluster`, instead
+    /// of bootstrapping a new cluster with them. The member must have been
+    /// [added](crate::Member::add_member) first.
     pub joins_existing: bool,
-    /// Disaster recovery after a quorum is lost for good: this member becomes the only one, with
-    /// all that its log contains. It acts once, and again only after a start without it.
+    /// Whether this member becomes the only member of its cluster, keeping its whole log. This is
+    /// for disaster recovery after the permanent loss of a quorum. The option takes effect once,
+    /// and again only after a start without it.
     pub forces_new_cluster: bool,
     /// Certificates for `https` and `unixs`, which need the Cargo feature `tls`. With a trusted CA,
     /// members authenticate each other (mTLS). Without TLS, anybody who can reach the peer port can
@@ -66,60 +72,66 @@ pub struct Options {
     pub tls: TlsSettings,
     /// TLS versions and cipher suites.
     pub tls_protocol: TlsProtocol,
-    /// Sets `SO_REUSEPORT`.
+    /// Whether `SO_REUSEPORT` is set on the peer listeners.
     pub reuses_port: bool,
-    /// How often a leader sends heartbeats; 100 ms by default.
+    /// The interval between a leader's heartbeats; 100 ms by default.
     pub heartbeat_interval: Duration,
-    /// The longest that a follower waits for its leader; 1 s by default, and at least five
-    /// heartbeat intervals. Requests time out after twice this, plus `request_timeout`.
+    /// The maximum time that a follower waits for its leader before it starts an election; 1 s by
+    /// default, and at least five heartbeat intervals. Requests time out after two election
+    /// timeouts plus `request_timeout`.
     pub election_timeout: Duration,
-    /// The base timeout of proposals and reads (see `election_timeout`); 5 s by default.
+    /// The base timeout of proposals and reads, to which two election timeouts are added; 5 s by
+    /// default.
     pub request_timeout: Duration,
     /// Whether a follower starts an election early when regular heartbeats stop.
     pub suspects_silent_leader: bool,
-    /// Whether a member that has just started waits only one or two heartbeat intervals for a
-    /// leader.
+    /// Whether a member that has just started campaigns after only one or two heartbeat intervals
+    /// without a leader, instead of a full election timeout.
     pub campaigns_at_start: bool,
-    /// The largest encoded command, in bytes; 16 MiB by default, and at most 48 MiB.
+    /// The maximum size of an encoded command, in bytes; 16 MiB by default, and at most 48 MiB.
     pub max_command_bytes: usize,
-    /// How many learners may wait for a manual promotion; 1 by default.
+    /// The maximum number of learners that wait for a manual promotion; 1 by default.
     pub max_learners: usize,
-    /// Commands that need space are refused while
-    /// [`Space::size_bytes`](crate::capability::Space::size_bytes) is above this.
+    /// The storage quota, in bytes; none by default. Commands that need space are rejected while
+    /// [`Space::size_bytes`](crate::capability::Space::size_bytes) exceeds the quota.
     pub quota_bytes: Option<u64>,
-    /// After how many entries a snapshot is taken, give or take an eighth; 10,000 by default.
+    /// The number of entries between two snapshots; 10,000 by default. Each member deviates from it
+    /// by up to an eighth, so that the members do not take their snapshots at the same time.
     pub snapshot_entries: u64,
-    /// How many entries before a snapshot are kept for followers that lag; 5,000 by default.
-    pub catch_up_entries: u64,
-    /// How much of the log is kept for a continuous backup (the crate `tenure-backup`) until it is
-    /// uploaded, in bytes. Beyond that, or on a full disk, the backup gets a gap. 0 by default.
-    pub max_unarchived_bytes: u64,
-    /// A snapshot is also taken at this many [unsaved
-    /// bytes](crate::capability::Files::unsaved_bytes). Default: 32 MiB.
-    pub max_unsaved_bytes: u64,
-    /// The size that the files of the log grow to, in bytes; 24 MiB by default. Disk space for two
-    /// of them is reserved from the start.
-    pub log_segment_bytes: u64,
-    /// The disk space that is reserved for the next snapshot, in bytes, besides what
-    /// [`Space`](crate::capability::Space) asks for; 16 MiB by default.
-    pub disk_reserve_bytes: u64,
-    /// The time between two passes of the scrub, which verifies the files of the newest snapshot at
-    /// up to 20 MiB/s; zero for never. The first pass begins ten seconds after the start. Default:
-    /// 6 hours.
-    pub scrub_interval: Duration,
-    /// A limit on [`StateMachine::FEATURE_LEVEL`](crate::StateMachine::FEATURE_LEVEL). While one
-    /// member has it at the previous release's level, the cluster's level does not rise, and every
-    /// member can be rolled back. No limit by default.
-    pub max_feature_level: u8,
-    /// How far a [subscriber](crate::Member::subscribe) may fall behind, in events of all types;
-    /// 4,096 by default. Rounded up to a power of two.
-    pub max_queued_events: usize,
-    /// How many connections may be open from servers that are not known to be members; 32 by
+    /// The number of entries that are retained before a snapshot, for lagging followers; 5,000 by
     /// default.
+    pub catch_up_entries: u64,
+    /// The maximum size of the log, in bytes, that is retained until a continuous backup (the crate
+    /// `tenure-backup`) has uploaded it; 0 by default. Beyond this limit, or on a full disk, the
+    /// log is compacted anyway, and the backup has a gap.
+    pub max_unarchived_bytes: u64,
+    /// The number of [unsaved bytes](crate::capability::Files::unsaved_bytes) that triggers a
+    /// snapshot, in addition to `snapshot_entries`; 32 MiB by default.
+    pub max_unsaved_bytes: u64,
+    /// The size to which the log's segment files grow, in bytes; 24 MiB by default. Disk space for
+    /// two segments is reserved from the start.
+    pub log_segment_bytes: u64,
+    /// The disk space that is reserved for the next snapshot, in bytes, in addition to the amount
+    /// that [`Space`](crate::capability::Space) requests; 16 MiB by default.
+    pub disk_reserve_bytes: u64,
+    /// The time between two scrubs; 6 hours by default, and zero disables scrubbing. A scrub
+    /// verifies the files of the newest snapshot at up to 20 MiB/s. The first scrub begins ten
+    /// seconds after the start.
+    pub scrub_interval: Duration,
+    /// An upper limit on the [`StateMachine::FEATURE_LEVEL`](crate::StateMachine::FEATURE_LEVEL)
+    /// that this member announces; no limit by default. While any member is limited to the previous
+    /// release's level, the cluster's level does not rise, and every member can be rolled back.
+    pub max_feature_level: u8,
+    /// The maximum number of events, of all types, by which a
+    /// [subscriber](crate::Member::subscribe) may fall behind; 4,096 by default. The value is
+    /// rounded up to a power of two.
+    pub max_queued_events: usize,
+    /// The maximum number of inbound connections, per listener, from servers that are not known to
+    /// be members; 32 by default.
     pub max_unknown_peers: usize,
-    /// How many connections may be in their handshake; 64 by default.
+    /// The maximum number of concurrent handshakes per peer listener; 64 by default.
     pub max_handshakes: usize,
-    /// Where the member runs: on the operating system by default, or in a
+    /// The environment in which the member runs: the operating system by default, or a
     /// [simulation](crate::simulation).
     pub host: Host,
 }
@@ -171,8 +183,8 @@ impl Options {
 }
 
 impl Options {
-    /// The defaults, for the member `name` of `initial_cluster`, which is like
-    /// `a=http://10.0.0.1:7000,b=http://10.0.0.2:7000`.
+    /// Returns the default settings for the member `name` of `initial_cluster`, which is a list
+    /// such as `a=http://10.0.0.1:7000,b=http://10.0.0.2:7000`.
     pub fn new(name: &str, data_dir: impl Into<PathBuf>, initial_cluster: &str) -> Options {
         Options {
             name: name.to_owned(),
@@ -211,15 +223,15 @@ impl Options {
         }
     }
 
-    /// Makes this a member of the group `name`, which shares its peer port and its threads with
-    /// other [`Groups`]. Every member of the group needs the same name, of at most 255 bytes, at
-    /// every start. Each group needs a data directory of its own.
+    /// Places the member in the Raft group `name`, which shares its peer port and threads with the
+    /// other groups of the same [`Groups`]. Every member of the group must use the same name, of at
+    /// most 255 bytes, at every start. Each group needs its own data directory.
     ///
-    /// It replaces [`host`](field@Self::host), and makes the name the
-    /// [token](field@Self::initial_cluster_token). It lowers
+    /// This method replaces [`host`](field@Self::host), and uses the name as the [cluster
+    /// token](field@Self::initial_cluster_token). It also lowers
     /// [`log_segment_bytes`](field@Self::log_segment_bytes) and
     /// [`disk_reserve_bytes`](field@Self::disk_reserve_bytes), so that an empty group takes about 4
-    /// MiB of disk: raise them afterwards for a busy one.
+    /// MiB of disk space. For a busy group, raise both afterwards.
     #[must_use]
     pub fn in_group(self, groups: &Groups, name: &str) -> Options {
         let host = groups.host_of(name);
@@ -233,12 +245,12 @@ impl Options {
         }
     }
 
-    /// Checks the settings without touching the disk or the network.
-    /// [`Member::start`](crate::Member::start) does it too.
+    /// Validates the settings, without changing the disk or using the network.
+    /// [`Member::start`](crate::Member::start) also calls this method.
     ///
     /// # Errors
     ///
-    /// The first rule that is broken.
+    /// Returns an error for the first rule that the settings violate.
     pub fn check(&self) -> Result<(), OptionsError> {
         let require =
             |holds: bool, rule| if holds { Ok(()) } else { Err(OptionsError::Invalid(rule)) };
@@ -293,21 +305,23 @@ impl Options {
         if self.is_bootstrapped() { Ok(()) } else { self.founders().map(drop) }
     }
 
-    /// Whether the member was started or restored before. Then its data directory says which
-    /// cluster it belongs to.
+    /// Whether the member has been started or restored before. If so, its data directory determines
+    /// which cluster it belongs to.
     pub fn is_bootstrapped(&self) -> bool {
-        // A directory that cannot be read must not pass for an empty one. Opening it reports the
-        // error.
+        // An unreadable directory must not be mistaken for an empty one. The error is reported when
+        // the directory is opened.
         self.host.exists(&self.data_dir.join(MEMBER_DIR).join(IDENTITY_FILE)) != Some(false)
     }
 
-    /// The id that this member gets as a founder. It does not depend on the other members.
+    /// Returns the id that this member gets if it bootstraps a cluster. The id does not depend on
+    /// the other members.
     #[doc(hidden)]
     pub fn founder_id(&self) -> Result<NodeId, OptionsError> {
         Ok(initial_cluster::member_id(&self.advertised_urls()?, self.token()))
     }
 
-    /// The URLs in `initial_cluster`: this member's, and the others'.
+    /// Returns the peer URLs in `initial_cluster`: first this member's, then those of all other
+    /// members.
     #[doc(hidden)]
     pub fn initial_peer_urls(&self) -> Result<(Vec<Url>, Vec<Url>), OptionsError> {
         let founders = self.founders()?;
@@ -338,7 +352,7 @@ impl Options {
         self.initial_cluster_token.as_deref().unwrap_or(DEFAULT_TOKEN)
     }
 
-    /// The settings of the replica.
+    /// Converts these settings to the replica's options for the member `id`.
     pub(crate) fn for_replica(&self, id: NodeId) -> tenure_replica::Options {
         let mut options = tenure_replica::Options::default();
         let election_us = self.election_timeout.as_micros() as u64;
@@ -366,9 +380,10 @@ impl Options {
     }
 }
 
-/// A member's own interval between checkpoints, within an eighth of the given one. With equal
-/// intervals all members write theirs at the same moment, and no quorum is quick then: the p99 of
-/// 64 clients' puts was a tenth higher.
+/// Returns the number of entries between the checkpoints of the member `id`, which is within an
+/// eighth of `entries`. With equal intervals, all members would write their checkpoints at the same
+/// time and slow down every quorum: in a benchmark with 64 clients, that raised the p99 latency of
+/// puts by a tenth.
 fn staggered(entries: u64, id: NodeId) -> u64 {
     let spread = entries / 8;
     (entries - spread).saturating_add(id.as_u64() % (2 * spread + 1))

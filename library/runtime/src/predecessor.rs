@@ -1,4 +1,4 @@
-//! Hooks for a cluster that is taken over from another Raft implementation while it runs: see
+//! Hooks for taking over a running cluster from another Raft implementation, the predecessor: see
 //! [`Node::allow_switch`](tenure_raft::Node::allow_switch).
 
 use std::pin::Pin;
@@ -10,19 +10,19 @@ use tenure_net::tls::Stream;
 use tenure_raft::{NodeId, Time};
 use tenure_replica::{PeerMessage, Replica, StateMachine};
 
-/// The transport to the members that still run the predecessor. It is called by the event loop, so
-/// it must not block, and it is dropped when this member has passed the fence and [its state is
-/// settled](Replica::is_inheriting).
+/// The transport to the members that still run the previous Raft implementation. The event loop
+/// calls its methods, so they must not block. The transport is dropped once this member has
+/// switched to Tenure's protocol and [its state is settled](Replica::is_inheriting).
 pub trait Predecessor<M: StateMachine>: Send + 'static {
-    /// Ready when something has arrived for [`Predecessor::deliver`].
+    /// Polls for input. Returns `Ready` when [`Predecessor::deliver`] has something to deliver.
     fn poll_input(&mut self, context: &mut Context<'_>) -> Poll<()>;
 
-    /// Passes what has arrived to the replica, at the beginning of a batch. An error stops the
-    /// member.
+    /// Passes the received input to the replica. Called once in each batch, before client requests
+    /// are handled. An error stops the member.
     fn deliver(&mut self, now: Time, replica: &mut Replica<M>) -> Result<(), PredecessorError>;
 
-    /// Takes a message that the replica sends, or returns it if it is for a member with our own
-    /// protocol.
+    /// Handles a message that the replica sends to the member `to`. Returns the message if it must
+    /// be sent with Tenure's own protocol instead.
     fn send(
         &mut self,
         now: Time,
@@ -31,20 +31,20 @@ pub trait Predecessor<M: StateMachine>: Send + 'static {
         message: PeerMessage,
     ) -> Option<PeerMessage>;
 
-    /// A batch has been processed. No response to it has been delivered yet.
+    /// Called after a batch has been processed, and before any of its responses is delivered.
     fn after_batch(&mut self, replica: &Replica<M>);
 }
 
-/// Why a member cannot continue to follow the predecessor.
+/// The reason why a member cannot continue to follow the predecessor.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum PredecessorError {
-    /// The predecessor has removed it from the cluster.
+    /// The predecessor has removed this member from the cluster.
     Removed,
-    /// Any other reason, with what to do.
+    /// Any other failure. The message tells the operator what to do.
     Failed(String),
 }
 
-/// Serves a connection at the peer port that speaks HTTP. It gets the bytes that were read already.
-/// The connection has passed TLS.
+/// A handler for HTTP connections on the peer port. Its arguments are the bytes that have already
+/// been read, and the stream, on which any TLS handshake is complete.
 pub type HttpHandler =
     Arc<dyn Fn(Bytes, Stream) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;

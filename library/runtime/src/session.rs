@@ -7,59 +7,63 @@ use tenure_replica::{Conditions, Failure, SessionId, StateMachine};
 use crate::error::ProposeError;
 use crate::member::Member;
 
-/// The pause before a request is repeated.
+/// The pause before a request is retried.
 const BACKOFF: Duration = Duration::from_millis(20);
 
-/// Why a command in a session failed.
+/// An error from [`Member::propose_once`].
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SessionError {
-    /// The session has expired, or has gone on to a later sequence number. An earlier attempt may
-    /// have been applied.
+    /// The session has expired, or has already executed a higher sequence number. An earlier
+    /// attempt of this command may have been applied.
     #[error("the session has expired, or has already executed a later command")]
     Expired,
-    /// The command was applied, once, but its output is not available: another release stored it,
-    /// and this one cannot decode that.
+    /// The command was applied exactly once, but its output is unavailable: another release stored
+    /// the output, and this release cannot decode it.
     #[error("the command was applied, but its stored output cannot be decoded")]
     OutputLost,
     /// This attempt was not applied because of its content: see [`ProposeError::Rejected`].
     #[error("rejected: {failure}: {reason}")]
     Rejected {
-        /// [`Failure::Unsupported`] or [`Failure::Undecodable`].
+        /// The kind of rejection: [`Failure::Unsupported`] or [`Failure::Undecodable`].
         failure: Failure,
-        /// The details, with the path of the field or variant.
+        /// A description of the problem, with the path of the offending field or variant.
         reason: String,
     },
-    /// Retrying on this member would not help now. The command may be retried with the same session
-    /// and sequence number, on any member.
+    /// The attempt failed for a reason that an immediate retry on this member would not fix. The
+    /// command may be retried on any member, with the same session and sequence number.
     #[error(transparent)]
     Failed(Failure),
 }
 
 impl<M: StateMachine<Command: Clone>> Member<M> {
-    /// Opens a session, which can be used on every member. It costs as much as a linearizable read,
-    /// and retries like [`Member::propose_once`]. The 65,536 most recently used sessions are kept.
+    /// Opens a session, which can be used on every member. Opening a session costs one linearizable
+    /// read, which is retried like [`Member::propose_once`]. The cluster keeps the 65,536 most
+    /// recently used sessions.
     ///
     /// # Errors
     ///
-    /// [`Failure::Stopped`] or [`Failure::Interrupted`] if the member stops.
+    /// Returns [`Failure::Stopped`] or [`Failure::Interrupted`] if the member stops.
     pub async fn open_session(&self) -> Result<SessionId, Failure> {
         let applied =
             retry(|| self.read_replica(|replica| replica.node().log().last_applied())).await?;
         Ok(SessionId::new(applied, self.host().random()))
     }
 
-    /// Applies a command exactly once, however often it is called with the same `session` and
-    /// `sequence`, on any member. Sequence numbers ascend, and a session has one command in flight
-    /// at a time: concurrent requests need a session each.
+    /// Applies a command exactly once, no matter how often or on which members this method is
+    /// called with the same `session` and `sequence`. Sequence numbers must increase, and a session
+    /// may have only one command in flight: concurrent requests need separate sessions.
     ///
-    /// It retries through elections and timeouts for as long as there is no quorum; use
-    /// `tokio::time::timeout` to bound that. It compiles only for a machine that [has
+    /// The method retries through elections and timeouts for as long as there is no quorum; use
+    /// `tokio::time::timeout` to set a deadline. It compiles only for a state machine that [has
     /// sessions](crate::Capabilities::with_sessions).
     ///
     /// ```
     /// # use tenure_runtime::{Member, StateMachine};
-    /// # async fn add<M: StateMachine<Command = u64, Output = u64>>(a: Member<M>, b: Member<M>) -> Result<(), Box<dyn std::error::Error>> {
+    /// # async fn add<M: StateMachine<Command = u64, Output = u64>>(
+    /// #     a: Member<M>,
+    /// #     b: Member<M>,
+    /// # ) -> Result<(), Box<dyn std::error::Error>> {
     /// let session = a.open_session().await?;
     /// let sum = a.propose_once(session, 1, 5).await?;
     /// assert_eq!(b.propose_once(session, 1, 5).await?, sum);
@@ -101,8 +105,8 @@ impl<M: StateMachine<Command: Clone>> Member<M> {
     }
 }
 
-/// Repeats a request that is safe to repeat, for as long as it fails for want of a leader or a
-/// quorum.
+/// Retries an idempotent request for as long as it fails for a transient reason, such as the lack
+/// of a leader or a quorum.
 pub(crate) async fn retry<T, F>(mut request: impl FnMut() -> F) -> Result<T, Failure>
 where
     F: Future<Output = Result<T, Failure>>,

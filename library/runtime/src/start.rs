@@ -31,23 +31,25 @@ use crate::transport::member_list::{MemberList, Transport};
 use crate::transport::peers::Peers;
 use crate::view::{ClusterMember, Leadership};
 
-/// How long shutdown waits for a disk. Acknowledged data is already safe on it.
+/// The maximum time that shutdown waits for the worker threads. Acknowledged data is already
+/// durable, so it is safe to stop waiting.
 const DISK_TIMEOUT: Duration = Duration::from_secs(5);
 const EVENT_LOOP_THREAD: &str = "event-loop";
 const BULK_THREAD: &str = "peer-bulk";
 const HANDSHAKE_THREAD: &str = "peer-handshakes";
 
 impl<M: StateMachine> Member<M> {
-    /// Starts a member: bootstraps or joins a cluster the first time, and recovers from its data
-    /// directory afterwards. `machine` is in its initial state, which must be the same on all
-    /// members, or in the one that it has stored itself.
+    /// Starts a member. The first start bootstraps or joins a cluster, and later starts recover
+    /// from the data directory. `machine` must be in its initial state, which must be the same on
+    /// all members. A state machine with its own storage may instead be in the state that it has
+    /// stored.
     ///
-    /// It needs a tokio runtime with I/O and time. The disk is read on a thread for blocking work.
-    /// It does not wait for a quorum.
+    /// Must be called in a tokio runtime with I/O and timers enabled. The disk is read on the
+    /// blocking pool. Returns without waiting for a quorum.
     ///
     /// # Errors
     ///
-    /// See [`StartError`]. Its message says what to do.
+    /// See [`StartError`]. The error message tells the operator what to do.
     pub async fn start(options: Options, machine: M) -> Result<Member<M>, StartError> {
         options
             .host
@@ -58,8 +60,8 @@ impl<M: StateMachine> Member<M> {
     }
 }
 
-/// A member that has read its data directory and bound its ports, and does not run yet:
-/// [`Member::start`] in two steps.
+/// A member that has recovered its data directory and bound its ports, but is not running yet. This
+/// type splits [`Member::start`] into two steps.
 pub struct Recovered<M: StateMachine> {
     options: Options,
     opened: Opened<M>,
@@ -75,8 +77,8 @@ impl<M: StateMachine> Recovered<M> {
         options.check()?;
         let urls = options.listen_urls()?;
         let tls = Tls::for_urls(&options.tls, &options.tls_protocol, &urls)?;
-        // First, so that members that are all started with `Options::forces_new_cluster` find each
-        // other.
+        // Bind before recovery, so that members that are all started with
+        // `Options::forces_new_cluster` detect each other.
         let mut listeners = Vec::new();
         for url in &urls {
             let bound = options.host.bind(url, Some(&tls), options.reuses_port).await;
@@ -94,7 +96,7 @@ impl<M: StateMachine> Recovered<M> {
         &self.opened.started.replica
     }
 
-    /// The commands in the log after that snapshot.
+    /// Returns the commands in the log after the last snapshot, which have not been applied yet.
     pub fn unapplied_commands(&self) -> impl Iterator<Item = M::Command> {
         self.opened.started.unapplied_commands()
     }
@@ -104,22 +106,22 @@ impl<M: StateMachine> Recovered<M> {
         &self.options.host
     }
 
-    /// The listeners for peers.
+    /// The bound peer listeners.
     pub fn listeners(&self) -> &[Listener] {
         &self.listeners
     }
 
-    /// The certificates with which it connects to peers.
+    /// The TLS configuration with which the member connects to peers.
     pub fn tls(&self) -> &Arc<Tls> {
         &self.tls
     }
 
-    /// The members that it was told of when it joined.
+    /// The member list that the cluster returned when this member joined.
     pub fn contacts(&self) -> &BTreeMap<NodeId, MemberInfo> {
         &self.replica().record().contacts
     }
 
-    /// Serves HTTP at the peer port too.
+    /// Sets the handler for HTTP connections on the peer port.
     pub fn serve_http(&mut self, handler: HttpHandler) {
         self.http = Some(handler);
     }
@@ -157,8 +159,8 @@ impl<M: StateMachine> Recovered<M> {
         let metrics = Metrics::new(identity.member_id);
         let (inputs, queue) = mpsc::channel(MAX_WAITING);
         let (ends, ended) = mpsc::unbounded_channel();
-        // A thread of its own, whatever the number of cores: the application must never delay a
-        // heartbeat.
+        // The event loop gets a dedicated thread, regardless of the number of cores: the
+        // application must never delay a heartbeat.
         let runtime = host.executor(Work::EventLoop, EVENT_LOOP_THREAD)?;
         let bulk = host.executor(Work::Bulk, BULK_THREAD)?;
         let (publish_leadership, leadership) = watch::channel(Leadership::default());
@@ -227,7 +229,7 @@ impl<M: StateMachine> Recovered<M> {
     }
 }
 
-/// Starts a task for each listener, beside the event loop.
+/// Spawns an accept task for each listener, on the event loop's executor.
 fn accept_peers(
     listeners: Vec<Listener>,
     limits: (usize, usize),
@@ -237,8 +239,8 @@ fn accept_peers(
 ) -> io::Result<JoinSet<()>> {
     let mut tasks = JoinSet::new();
     for listener in listeners {
-        // A TLS handshake takes milliseconds of CPU time, and anybody can begin one: it must not
-        // delay the event loop.
+        // A TLS handshake takes milliseconds of CPU time, and anybody can start one. So handshakes
+        // run on another thread, where they cannot delay the event loop.
         let own = if listener.tls.is_some() {
             transport.host.executor(Work::Bulk, HANDSHAKE_THREAD)?
         } else {
@@ -254,12 +256,13 @@ fn accept_peers(
     Ok(tasks)
 }
 
-/// What has to be awaited when a member stops.
+/// The task that waits until a member must stop, then shuts down its tasks and threads, and reports
+/// the result.
 struct Supervisor {
     event_loop: JoinHandle<Result<(), Stop>>,
     _runtimes: [Executor; 2],
     inputs: mpsc::Sender<Input>,
-    /// How the threads ended.
+    /// The reports of worker threads that have ended.
     ended: mpsc::UnboundedReceiver<Ended>,
     tasks: JoinSet<()>,
 }
@@ -277,7 +280,8 @@ impl Supervisor {
             Some(Ended { name, result }) = self.ended.recv() => {
                 ended.insert(name);
                 match result {
-                    // The event loop is gone, and knows why.
+                    // A worker ends without an error only after the event loop has ended, whose
+                    // result has the reason.
                     Ok(()) => joined((&mut self.event_loop).await),
                     Err(why) => Err(Stop::Failed(why)),
                 }
@@ -298,7 +302,9 @@ impl Supervisor {
         })));
     }
 
-    /// Waits until the threads have ended; returns the first error.
+    /// Waits up to `DISK_TIMEOUT` for the worker threads to end, and returns the first error.
+    /// `ended` names the threads that have already ended. A timeout is an error only if the log
+    /// thread is still running.
     async fn join_threads(&mut self, mut ended: BTreeSet<&'static str>) -> Result<(), String> {
         let mut first = Ok(());
         let all = async {
@@ -316,15 +322,16 @@ impl Supervisor {
                     "the disk does not respond: stopped without closing the log".to_owned(),
                 ));
             }
-            // A checkpoint is written completely or does not count, and the log still has its
-            // entries.
+            // This is safe: an incomplete checkpoint is ignored, and its entries are still in the
+            // log.
             tracing::info!("stopping without waiting for background work");
         }
         first
     }
 }
 
-/// How the event loop ended.
+/// Returns the result of the event loop's task, with a panic or a cancellation converted to
+/// `Stop::Failed`.
 fn joined(result: Result<Result<(), Stop>, JoinError>) -> Result<(), Stop> {
     result.unwrap_or_else(|error| {
         Err(Stop::Failed(

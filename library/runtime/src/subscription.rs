@@ -1,7 +1,7 @@
-//! Following the state: a value, and the events after it.
+//! Subscriptions: a value that is read from the state, followed by the events of all later entries.
 //!
-//! A subscriber listens before it reads. The read returns the index that it has seen, and events up
-//! to that index are skipped.
+//! A subscriber starts to receive events before it reads the value, so that none is missed. The
+//! read returns the applied index, and events up to that index are skipped.
 
 use std::any::Any;
 use std::marker::PhantomData;
@@ -13,13 +13,14 @@ use tokio::sync::broadcast::{self, error::RecvError};
 
 use crate::member::Member;
 
-/// The events of type `E` after a value of type `T`: see [`Member::subscribe`]. It keeps its member
-/// running, like a clone of it.
+/// A stream of the events of type `E` that follow a value of type `T`: see [`Member::subscribe`]. A
+/// subscription keeps its member running, as a clone of the [`Member`] does.
 pub struct Subscription<M: StateMachine, T, E> {
     member: Member<M>,
     view: Arc<dyn Fn(&M) -> T + Send + Sync>,
     notices: broadcast::Receiver<Notice>,
-    /// The last entry that the latest value contains. None if events were lost since.
+    /// The applied index at which the latest value was read; `None` if events have been lost since
+    /// then.
     seen: Option<Index>,
     events: PhantomData<fn() -> E>,
 }
@@ -27,27 +28,30 @@ pub struct Subscription<M: StateMachine, T, E> {
 /// An item of a [`Subscription`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Update<T, E> {
-    /// The next event, in the order of the log.
+    /// The next event, in log order.
     Event(E),
-    /// Events were missed, because the subscriber fell behind or the member got its state from a
-    /// snapshot. This is the value as of now, and the events continue right after it.
+    /// A fresh value, after events were missed because the subscriber fell behind or the member
+    /// installed a snapshot. The following events continue from this value.
     Reset(T),
 }
 
 impl<M: StateMachine> Member<M> {
-    /// Reads a value like [`Member::read`], and subscribes to the events after it: none is missed,
-    /// and none is part of the value already. The events are the values of type `E` that `apply`
-    /// passes to [`Context::notify`](crate::Context::notify).
+    /// Reads a value like [`Member::read`], and subscribes to the events that follow it. No event
+    /// is missed, and no event is already reflected in the value. The events are the values of type
+    /// `E` that `apply` passes to [`Context::notify`](crate::Context::notify).
     ///
-    /// A slow subscriber never delays the member. One that is more than
+    /// A slow subscriber never delays the member. A subscriber that falls more than
     /// [`max_queued_events`](field@crate::Options::max_queued_events) behind gets an
-    /// [`Update::Reset`]. A member that is cut off from the cluster gets no events until it is
-    /// back.
+    /// [`Update::Reset`]. A member that is partitioned from the cluster produces no events until it
+    /// reconnects.
     ///
     /// ```
     /// # use tenure_runtime::{Member, StateMachine, Update};
     /// # #[derive(Clone)] struct Added(u64);
-    /// # async fn follow<M: StateMachine>(member: Member<M>, total: fn(&M) -> u64) -> Result<(), Box<dyn std::error::Error>> {
+    /// # async fn follow<M: StateMachine>(
+    /// #     member: Member<M>,
+    /// #     total: fn(&M) -> u64,
+    /// # ) -> Result<(), Box<dyn std::error::Error>> {
     /// let (mut sum, mut updates) = member.subscribe(total).await?;
     /// while let Some(update) = updates.next().await {
     ///     match update {
@@ -61,7 +65,7 @@ impl<M: StateMachine> Member<M> {
     ///
     /// # Errors
     ///
-    /// Those of [`Member::read`].
+    /// Fails like [`Member::read`].
     pub async fn subscribe<T: Send + 'static, E: Any + Clone>(
         &self,
         view: impl Fn(&M) -> T + Send + Sync + 'static,
@@ -79,19 +83,21 @@ impl<M: StateMachine> Member<M> {
         Ok((value, subscription))
     }
 
-    /// The index of the last entry that this member has applied. After a restart it begins at that
-    /// of the last snapshot.
+    /// The index of the last entry that this member has applied. After a restart, the index starts
+    /// from that of the last snapshot.
     pub fn applied_index(&self) -> Index {
         *self.shared.applied.borrow()
     }
 
-    /// Waits until this member has applied the entry at `index`, for as long as that takes. With
-    /// the [`Context::index`](crate::Context::index) of a command in its output, a client can read
-    /// its own write from any member with [`Member::read_local`].
+    /// Waits, without a timeout, until this member has applied the entry at `index`.
+    ///
+    /// This provides read-your-writes on any member: return the command's
+    /// [`Context::index`](crate::Context::index) in its output, wait for that index, and then call
+    /// [`Member::read_local`].
     ///
     /// # Errors
     ///
-    /// [`Failure::Stopped`] if the member stops before.
+    /// Returns [`Failure::Stopped`] if the member stops first.
     pub async fn wait_applied(&self, index: Index) -> Result<(), Failure> {
         self.shared
             .applied
@@ -104,7 +110,8 @@ impl<M: StateMachine> Member<M> {
 }
 
 impl<M: StateMachine, T: Send + 'static, E: Any + Clone> Subscription<M, T, E> {
-    /// The next update; none when the member has stopped. Cancel safe.
+    /// Waits for the next update. Returns `None` once the member has stopped. This method is cancel
+    /// safe.
     pub async fn next(&mut self) -> Option<Update<T, E>> {
         while let Some(seen) = self.seen {
             match self.notices.recv().await {

@@ -1,7 +1,7 @@
-//! Real [`Member`]s on [simulated](crate::simulation) machines, for a test of a whole service.
+//! Real [`Member`]s on [simulated](crate::simulation) machines, for testing a whole service.
 //!
-//! They use no files, ports or threads. In a `#[tokio::test(start_paused = true)]`, which needs
-//! tokio's feature `test-util`, waiting for a timeout takes no time.
+//! The members use no real files, ports or threads. In a `#[tokio::test(start_paused = true)]`,
+//! which needs tokio's feature `test-util`, waiting for a timeout takes no real time.
 //!
 //! ```
 //! use tenure_runtime::testing::Cluster;
@@ -44,8 +44,9 @@ use crate::member::Member;
 use crate::options::Options;
 use crate::simulation::{Machine, Simulation};
 
-/// The machines of a cluster whose members are numbered from 0. It only provides their options and
-/// their faults, so each start may have another release, other options or a restored backup.
+/// The simulated machines of a cluster whose members are numbered from 0. This type only provides
+/// the members' options and injects faults, so each start may use a different release, different
+/// options or a restored backup.
 #[derive(Clone)]
 pub struct Cluster {
     simulation: Simulation,
@@ -53,13 +54,13 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// A cluster that is founded by `size` members, none of which runs yet. Further numbers are for
-    /// members that join.
+    /// Creates a cluster with `size` founding members, none of which is running yet. Numbers from
+    /// `size` upwards are for members that join later.
     pub fn new(seed: u64, size: u8) -> Cluster {
         Cluster { simulation: Simulation::new(seed), size }
     }
 
-    /// The machine of a member, for further faults.
+    /// Returns the machine of a member, for injecting other faults.
     pub fn machine(&self, number: u8) -> Machine {
         self.simulation.machine([10, 0, 1, number])
     }
@@ -69,8 +70,8 @@ impl Cluster {
         format!("http://{}:7000", self.machine(number).address())
     }
 
-    /// The options of a new process on a member's machine. It kills the one that runs there. The
-    /// data directory is `/data`.
+    /// Returns the options for a new process on a member's machine, and kills the process that is
+    /// running there. The data directory is `/data`.
     pub fn options(&self, number: u8) -> Options {
         let members: Vec<_> = (0..self.size.max(number.saturating_add(1)))
             .map(|n| format!("m{n}={}", self.url(n)))
@@ -83,11 +84,11 @@ impl Cluster {
         }
     }
 
-    /// Starts or restarts a member with those options.
+    /// Starts or restarts a member, with the options from [`Self::options`].
     ///
     /// # Errors
     ///
-    /// Those of [`Member::start`].
+    /// Fails like [`Member::start`].
     pub async fn start<M: StateMachine>(
         &self,
         number: u8,
@@ -96,11 +97,11 @@ impl Cluster {
         Member::start(self.options(number), machine).await
     }
 
-    /// Starts or restarts all founders, each with a state machine from `new`.
+    /// Starts or restarts all founding members, each with a state machine from `new`.
     ///
     /// # Errors
     ///
-    /// Those of [`Member::start`].
+    /// Fails like [`Member::start`].
     pub async fn start_all<M: StateMachine>(
         &self,
         mut new: impl FnMut() -> M,
@@ -112,13 +113,13 @@ impl Cluster {
         Ok(members)
     }
 
-    /// Cuts the power of a member's machine: any part of what it has not synced is lost. Its
+    /// Cuts the power of a member's machine, which may lose any part of its unsynced data. The
     /// [`Member`] stops with an error.
     pub fn crash(&self, number: u8) {
         self.machine(number).crash(Crash::Power);
     }
 
-    /// Partitions a member from the founders, until [`heal`](Self::heal).
+    /// Partitions a member from all founding members, until [`heal`](Self::heal) is called.
     pub fn isolate(&self, number: u8) {
         for other in (0..self.size).filter(|&other| other != number) {
             self.simulation.cut(&self.machine(number), &self.machine(other));
@@ -130,7 +131,7 @@ impl Cluster {
         self.simulation.heal();
     }
 
-    /// The network, for other partitions.
+    /// The underlying simulation, for creating other partitions.
     pub fn simulation(&self) -> &Simulation {
         &self.simulation
     }

@@ -1,5 +1,5 @@
-//! What only Tenure's own server needs. It may change in any release, like everything else that is
-//! hidden from the documentation.
+//! Interfaces that only Tenure's own crates need. Like all items that are hidden from the
+//! documentation, they may change in any release.
 
 pub use tenure_replica::{ClusterEvent, MemberChange, Notice, Replica};
 

@@ -4,14 +4,14 @@ use tenure_raft::{Configuration, NodeId};
 use tenure_replica::MemberInfo;
 use tokio::sync::watch;
 
-/// The leader as known to this member. It may be stale: a deposed leader finds out up to an
-/// election timeout later.
+/// This member's view of the leader. The view may be stale: a deposed leader can take up to an
+/// election timeout to notice.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
 pub struct Leadership {
     /// The leader, if one is known.
     pub leader_id: Option<NodeId>,
-    /// This member's term.
+    /// This member's current term.
     pub raft_term: u64,
     /// Whether this member is the leader.
     pub is_leader: bool,
@@ -23,15 +23,16 @@ pub struct Leadership {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct ClusterMember {
-    /// Its id.
+    /// The member's id.
     pub id: NodeId,
-    /// Its name; empty from when it is added until it has started.
+    /// The member's name; empty for an added member until its first start.
     pub name: String,
-    /// Where the other members reach it.
+    /// The URLs at which the other members reach this member.
     pub peer_urls: Vec<String>,
-    /// See [`Options::client_urls`](field@crate::Options::client_urls).
+    /// The addresses that the member has published for clients: see
+    /// [`Options::client_urls`](field@crate::Options::client_urls).
     pub client_urls: Vec<String>,
-    /// Whether it is a learner (non-voting).
+    /// Whether the member is a learner (non-voting).
     pub is_learner: bool,
 }
 
@@ -51,7 +52,7 @@ impl ClusterMember {
     }
 }
 
-/// An item of [`Changes`].
+/// A change of the leadership or the membership, as returned by [`Changes::next`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Change {
@@ -61,8 +62,8 @@ pub enum Change {
     Members(Vec<ClusterMember>),
 }
 
-/// A stream of changes of the leader and the members. It begins with the current values. A reader
-/// that falls behind gets only the latest ones.
+/// A stream of leadership and membership changes. The stream begins with the current values. A
+/// reader that falls behind gets only the latest values.
 pub struct Changes {
     leadership: watch::Receiver<Leadership>,
     members: watch::Receiver<Vec<ClusterMember>>,
@@ -78,7 +79,8 @@ impl Changes {
         Changes { leadership, members }
     }
 
-    /// The next change; none when the member has stopped. Cancel safe.
+    /// Waits for the next change. Returns `None` once the member has stopped. This method is cancel
+    /// safe.
     pub async fn next(&mut self) -> Option<Change> {
         tokio::select! {
             biased;

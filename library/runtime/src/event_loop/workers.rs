@@ -326,7 +326,7 @@ async fn run_record(
 ///
 /// File locks keep out a second process, unless it goes through another file system with its own
 /// locks, such as a FUSE mount of the same directory. But every start increments the boot number in
-/// the member record before it writes to the log, so a changed record reveals the second process.
+/// the member record before the member runs, so a changed record reveals the second process.
 fn check_sole_user(disk: &impl Disk, identity: Identity) -> Result<(), String> {
     match MemberRecord::load(disk) {
         Ok(Some(found)) if found.identity != identity => Err(format!(

@@ -1,5 +1,5 @@
-//! What a member needs of the operating system: sockets, directories, threads, random numbers and
-//! the time of day.
+//! The operating system services that a member uses: sockets, directories, threads, random numbers
+//! and the wall clock.
 
 mod ports;
 mod threads;
@@ -27,36 +27,39 @@ use self::transport::AnyTransport;
 pub use self::transport::Transport;
 use crate::simulation::{Machine, Process};
 
-/// The work of a thread. An error is the reason why the member cannot continue.
+/// The future that a worker thread runs. An error is the reason why the member cannot continue.
 pub type ThreadWork = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
 
-/// Where a member runs: on the operating system, which is the default, or in a
+/// The environment in which a member runs: the operating system, which is the default, or a
 /// [simulation](crate::simulation).
 ///
-/// A service can be simulated with its member if it uses this host for I/O, threads, randomness and
-/// wall time, and tokio for timers.
+/// A service can be simulated together with its member if it uses this host for I/O, threads,
+/// randomness and wall time, and tokio for timers.
 #[derive(Clone, Default)]
 pub struct Host {
     process: Option<Process>,
     transport: Option<Arc<dyn AnyTransport>>,
-    /// The name of the member's group, and what it shares with the others.
+    /// The name of the member's Raft group, and the ports and threads that it shares with other
+    /// groups.
     group: Option<(Arc<str>, Arc<Shared>)>,
 }
 
-/// Peer ports and nine threads, which the members of several Raft groups in one process share: see
-/// [`Options::in_group`].
+/// The peer ports and nine threads that the members of several Raft groups in one process share:
+/// see [`Options::in_group`].
 ///
-/// Each group has its own log, leader and heartbeats, so this suits dozens of groups and not
-/// thousands. Clones refer to the same ports and threads, which end when the last clone and the
-/// last member are gone.
+/// Each group has its own log, leader and heartbeats, so this design suits dozens of groups, not
+/// thousands. Clones refer to the same ports and threads, which are released when the last clone
+/// and the last member are dropped.
 ///
 /// ```
+/// # use std::error::Error;
 /// # use tenure_runtime::{Groups, Host, Member, Options, StateMachine};
-/// # async fn start<M: StateMachine + Default>(cluster: &str) -> Result<(), Box<dyn std::error::Error>> {
+/// # async fn start<M: StateMachine + Default>(cluster: &str) -> Result<(), Box<dyn Error>> {
 /// let groups = Groups::new(Host::default())?;
 /// let mut shards = Vec::new();
 /// for number in 0..50 {
-///     let options = Options::new("a", format!("data/{number}"), cluster).in_group(&groups, &format!("shard-{number}"));
+///     let options = Options::new("a", format!("data/{number}"), cluster)
+///         .in_group(&groups, &format!("shard-{number}"));
 ///     shards.push(Member::start(options, M::default()).await?);
 /// }
 /// # Ok(())
@@ -76,11 +79,12 @@ struct Shared {
 }
 
 impl Groups {
-    /// Starts the threads. The groups use the network of `host`, or its transport.
+    /// Starts the shared threads. The groups use the network of `host`, or its [`Transport`] if it
+    /// has one.
     ///
     /// # Errors
     ///
-    /// If the system has no more threads.
+    /// Fails if the operating system cannot start the threads.
     pub fn new(host: Host) -> io::Result<Groups> {
         let pools = if host.is_simulated() { Pools::default() } else { Pools::start()? };
         Ok(Groups { host, shared: Arc::new(Shared { ports: Ports::default(), pools }) })
@@ -101,8 +105,8 @@ impl std::fmt::Debug for Host {
 }
 
 impl Host {
-    /// A new process on a simulated machine. It turns the machine on, and kills the process that
-    /// ran there.
+    /// Returns the host of a new process on a simulated machine. Powers the machine on, and kills
+    /// the process that was running on it.
     pub fn simulated(machine: &Machine) -> Host {
         Host { process: Some(machine.spawn()), ..Host::default() }
     }
@@ -117,7 +121,8 @@ impl Host {
         self.group.as_ref().map(|(name, _)| &**name)
     }
 
-    /// Where tasks of this kind run: in the pool of the groups, or on a new thread with this name.
+    /// Returns the executor for a kind of work: the shared pool in a group, the caller's runtime in
+    /// a simulation, and otherwise a new thread called `name`.
     pub(crate) fn executor(&self, work: Work, name: &str) -> io::Result<Executor> {
         match &self.group {
             Some((_, shared)) => Ok(shared.pools.of(work).clone()),
@@ -126,7 +131,7 @@ impl Host {
         }
     }
 
-    /// Whether it is simulated.
+    /// Whether this host is a process in a simulation.
     pub fn is_simulated(&self) -> bool {
         self.process.is_some()
     }
@@ -142,7 +147,7 @@ impl Host {
         bytes
     }
 
-    /// A random number.
+    /// Returns a random number, from the same source as [`Self::random_bytes`].
     pub fn random(&self) -> u64 {
         u64::from_le_bytes(self.random_bytes())
     }
@@ -154,7 +159,7 @@ impl Host {
             .map_or_else(|| UNIX_EPOCH.elapsed().unwrap_or_default(), Process::unix_time)
     }
 
-    /// Listens at `url`: see [`Listener::bind`].
+    /// Opens a listener for `url` on this host: see [`Listener::bind`].
     #[doc(hidden)]
     pub async fn bind(
         &self,
@@ -195,8 +200,9 @@ impl Host {
         Ok(socket)
     }
 
-    /// Runs `work` on a thread of its own, which has tokio's timers and no I/O; in a simulation, as
-    /// a task. `on_end` gets its result, in which a panic is an error.
+    /// Runs `work` on a new thread, whose tokio runtime has timers but no I/O driver. In a
+    /// simulation or a group, `work` runs as a task instead. `on_end` receives the result, with a
+    /// panic converted to an error.
     #[doc(hidden)]
     pub fn spawn_thread(
         &self,
@@ -207,7 +213,8 @@ impl Host {
         self.spawn_worker(Work::Background, name, work, on_end)
     }
 
-    /// Like [`Self::spawn_thread`], but in a group the work runs in the pool for its kind.
+    /// Like [`Self::spawn_thread`], but in a group `kind` selects the thread pool that runs the
+    /// work.
     pub(crate) fn spawn_worker(
         &self,
         kind: Work,
@@ -224,8 +231,8 @@ impl Host {
             return Ok(());
         }
         std::thread::Builder::new().name(name.into()).spawn(move || {
-            // Not before: if the thread cannot be started, the runtime would be dropped in a task,
-            // which panics.
+            // Build the runtime inside the thread. Otherwise, if the thread could not be started,
+            // the runtime would be dropped inside a task, which panics.
             let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
             on_end(
                 runtime
@@ -236,8 +243,8 @@ impl Host {
         Ok(())
     }
 
-    /// Runs a blocking future on tokio's blocking pool. It is cancelled at its next `await` if the
-    /// returned future is dropped.
+    /// Runs a future that may block on tokio's blocking pool, or inline in a simulation. If the
+    /// returned future is dropped, `work` is cancelled at its next `await`.
     #[doc(hidden)]
     pub async fn off_thread<T: Send + 'static>(
         &self,
@@ -266,15 +273,15 @@ impl Host {
         }
     }
 
-    /// Whether there is a file or a directory; `None` if that cannot be determined, such as without
-    /// permission.
+    /// Whether a file or directory exists at `path`; `None` if that cannot be determined, for
+    /// example for lack of permission.
     pub(crate) fn exists(&self, path: &Path) -> Option<bool> {
         self.process
             .as_ref()
             .map_or_else(|| path.try_exists().ok(), |process| Some(process.exists(path)))
     }
 
-    /// Opens a directory, and creates it if there is none.
+    /// Opens a directory, and creates it if it does not exist.
     pub(crate) fn open_disk(&self, path: &Path, is_for_log: bool) -> Result<AnyDisk, DiskError> {
         match &self.process {
             None if is_for_log => RealDisk::open_for_log(path).map(AnyDisk::Real),
@@ -283,8 +290,8 @@ impl Host {
         }
     }
 
-    /// Resolves when a simulated process has crashed. Its tasks still run, but have no effect
-    /// outside it.
+    /// Resolves when the simulated process has crashed; never on a real host. The tasks of a
+    /// crashed process keep running, but can no longer affect the network or the machine's disk.
     pub(crate) async fn crashed(&self) {
         match &self.process {
             None => std::future::pending().await,
@@ -293,7 +300,7 @@ impl Host {
     }
 }
 
-/// Why a member stops after a panic.
+/// Returns the error message with which a member stops after a panic in `thread`.
 pub(crate) fn panicked(thread: &str, panic: &(dyn Any + Send)) -> String {
     let text = panic
         .downcast_ref::<String>()

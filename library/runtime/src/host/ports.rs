@@ -1,5 +1,5 @@
-//! Peer ports that several groups share. Each connection begins with the name of its group, before
-//! TLS.
+//! Peer ports that several Raft groups share. Each connection begins with a preamble that names its
+//! group, before any TLS handshake.
 //!
 //! ```text
 //! preamble = "\0GRP" length:1 name
@@ -22,19 +22,20 @@ use super::transport::ACCEPT_RETRY;
 
 const MAGIC: &[u8; 4] = b"\0GRP";
 const PREAMBLE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How many connections may wait for their preamble. The oldest makes room.
+/// Maximum connections that have not yet sent their preamble. Beyond this limit, a new connection
+/// evicts an old one.
 const MAX_UNROUTED: usize = 256;
 
-/// Where the connections of each group go.
+/// The queue of accepted connections for each group on a port, by group name.
 type Routes = Arc<Mutex<BTreeMap<Vec<u8>, UnboundedSender<Incoming>>>>;
 
-/// The ports of a process, by their URLs. They stay open until this is dropped.
+/// The shared ports of a process, by URL. The ports stay open until this value is dropped.
 #[derive(Default)]
 pub(super) struct Ports(tokio::sync::Mutex<(BTreeMap<String, Routes>, JoinSet<()>)>);
 
 impl Ports {
-    /// The connections of `group` at `url`. The first group opens the port with `open`, and has it
-    /// served on `runtime`.
+    /// Returns a listener for the connections of `group` at `url`. The first call for a URL opens
+    /// the port with `open`, and spawns the task that routes its connections on `runtime`.
     pub(super) async fn listen(
         &self,
         url: &Url,
@@ -64,7 +65,7 @@ impl Ports {
     }
 }
 
-/// Begins a connection of `group`, whose name has at most 255 bytes.
+/// Writes the preamble of a connection for `group`. The name must be at most 255 bytes long.
 pub(super) async fn write_preamble(socket: &mut Socket, group: &str) -> io::Result<()> {
     socket.write_all(&[MAGIC, &[group.len() as u8][..], group.as_bytes()].concat()).await
 }
@@ -76,6 +77,8 @@ async fn read_preamble(socket: &mut Socket) -> io::Result<Vec<u8>> {
     socket.read_exact(&mut group).await.map(|_| group)
 }
 
+/// Accepts connections, reads the preamble of each, and passes the connection to the listener of
+/// its group.
 async fn route(listener: SocketListener, routes: Routes) {
     let mut unrouted = JoinSet::new();
     let limiter = Arc::new(ConnectionLimiter::default());
@@ -93,7 +96,7 @@ async fn route(listener: SocketListener, routes: Routes) {
                         }
                     });
                 }
-                // Probably out of file descriptors: some will be free again.
+                // The process has probably run out of file descriptors. Wait for some to be closed.
                 Err(_) => sleep(ACCEPT_RETRY).await,
             },
             Some(done) = unrouted.join_next() => if let Ok(Some((group, incoming))) = done {

@@ -1,12 +1,14 @@
-//! The threads that run a member's tasks: its own, or pools that the groups of a process share.
+//! The threads that run a member's tasks: either the member's own, or pools that the Raft groups of
+//! a process share.
 
 use std::io;
 use std::sync::Arc;
 
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// Threads that run tasks until the last clone is dropped, which a task may do. In a simulation
-/// there are none besides the caller's.
+/// A pool of threads that run tasks. The pool shuts down when its last clone is dropped, which is
+/// allowed inside a task. The default executor, which simulations use, has no threads and runs
+/// tasks on the caller's runtime.
 #[derive(Clone, Default)]
 pub(crate) struct Executor(Option<Arc<Threads>>);
 
@@ -38,20 +40,20 @@ impl Drop for Threads {
     }
 }
 
-/// A kind of work that must not wait for the other kinds.
+/// A class of work. Each class runs on separate threads, so that it never waits for another class.
 #[derive(Clone, Copy)]
 pub(crate) enum Work {
-    /// The event loop, with its connections. It never blocks.
+    /// The event loop and its peer connections. This work never blocks.
     EventLoop,
-    /// Sending entries and snapshots, and TLS handshakes: milliseconds of CPU time.
+    /// Sending entries and snapshots, and TLS handshakes, which take milliseconds of CPU time.
     Bulk,
-    /// Writes that a commit or a connection waits for.
+    /// Writes to the log and the member record, which commits and new connections wait for.
     Log,
     /// Snapshots and slow commands, which may take minutes.
     Background,
 }
 
-/// A pool for each kind of [`Work`].
+/// A thread pool for each kind of [`Work`].
 #[derive(Default)]
 pub(super) struct Pools([Executor; 4]);
 

@@ -1,4 +1,4 @@
-//! Connections that the application provides.
+//! Peer connections that the application provides, in place of TCP.
 
 use std::io;
 use std::pin::Pin;
@@ -9,16 +9,16 @@ use tenure_net::socket::{self, Connection, RemoteAddr, Socket, SocketListener};
 use tenure_net::{LogThrottle, Url};
 use tokio::sync::mpsc;
 
-/// The wait before a transport that failed to accept is asked again.
+/// The pause before `accept` is retried after an error.
 pub(super) const ACCEPT_RETRY: Duration = Duration::from_millis(10);
 
-/// Connections between members, in place of TCP: a tunnel, streams of QUIC, or a path of the
-/// application's own server.
+/// A custom provider of connections between members, in place of TCP: for example a tunnel, QUIC
+/// streams, or an endpoint of the application's own server.
 ///
 /// A member opens a few connections to each peer, and dials again when one fails. A connection must
-/// fail within seconds if its peer vanishes, as TCP does with keep-alives. Anybody who can connect
-/// can change the state, so authenticate connections, or use `https` URLs, for which the member
-/// adds TLS.
+/// fail within seconds if its peer disappears, as a TCP connection with keepalives does. Anybody
+/// who can connect can change the state, so either authenticate the connections, or use `https`
+/// URLs, for which the member adds TLS.
 ///
 /// ```
 /// use std::io;
@@ -45,22 +45,22 @@ pub(super) const ACCEPT_RETRY: Duration = Duration::from_millis(10);
 /// # }
 /// ```
 pub trait Transport: Send + Sync + 'static {
-    /// A reliable, ordered stream of bytes in both directions. It must send what is written without
+    /// A reliable, ordered, bidirectional byte stream. The stream must send written data without
     /// waiting for a flush.
     type Connection: Connection;
 
-    /// Connects to the member with this peer URL. The transport decides what its host and port
-    /// mean. The member applies a timeout.
+    /// Connects to the member with the peer URL `url`. The transport decides how to interpret the
+    /// URL's host and port. The calling member applies a timeout.
     fn dial(&self, url: &Url) -> impl Future<Output = io::Result<Self::Connection>> + Send;
 
-    /// The next connection that a peer has dialed. After an error it is called again. It is
-    /// cancelled only when the member stops.
+    /// Waits for the next inbound connection from a peer. After an error, the member calls this
+    /// method again. The future is cancelled only when the member stops.
     fn accept(&self) -> impl Future<Output = io::Result<Self::Connection>> + Send;
 }
 
 type Connecting<'a> = Pin<Box<dyn Future<Output = io::Result<Socket>> + Send + 'a>>;
 
-/// A [`Transport`] as a trait object.
+/// An object-safe version of [`Transport`].
 pub(super) trait AnyTransport: Send + Sync {
     fn dial<'a>(&'a self, url: &'a Url) -> Connecting<'a>;
     fn accept(&self) -> Connecting<'_>;
@@ -76,7 +76,8 @@ impl<T: Transport> AnyTransport for T {
     }
 }
 
-/// Accepts connections on the current runtime, until the listener is dropped.
+/// Returns a listener for the connections that `transport` accepts. A task on the current runtime
+/// accepts them until the listener is dropped.
 pub(super) fn listen(transport: Arc<dyn AnyTransport>) -> SocketListener {
     let (accepted, backlog) = mpsc::unbounded_channel();
     tokio::spawn(async move {

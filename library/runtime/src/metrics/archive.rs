@@ -11,34 +11,38 @@ use tenure_replica::Archived;
 #[derive(Clone, Default)]
 #[non_exhaustive]
 pub struct ArchiveMetrics {
-    /// The time at which the backup's task was started on this member.
+    /// The time at which the backup task was started on this member.
     pub started_us: Gauge,
-    /// The time of the newest state that was uploaded.
+    /// The timestamp of the newest state that was uploaded.
     pub uploaded_us: Gauge,
-    /// The time of the newest state whose objects were all read back, beginning with a snapshot.
+    /// The timestamp of the newest state that is known to be restorable: its snapshot and all later
+    /// objects were read back from the bucket.
     pub verified_us: Gauge,
     /// The time of the last successful replay of the whole backup.
     pub replayed_us: Gauge,
-    /// The size of the objects that this member has uploaded.
+    /// The total size of the objects that this member has uploaded.
     pub uploaded_bytes: Counter,
     /// The number of failed requests to the bucket.
     pub failures: Counter,
-    /// The number of gaps: entries were compacted before their upload, objects have disappeared
-    /// from the bucket, or the cluster was rolled back.
+    /// The number of gaps in the backup. A gap occurs when entries are compacted before they are
+    /// uploaded, objects disappear from the bucket, or the cluster is rolled back.
     pub gaps: Counter,
-    /// 1 on the leader while its timeline has a gap, whichever member has caused or first seen it.
+    /// Whether the backup's current timeline has a gap (0 or 1). Set only on the leader, regardless
+    /// of which member caused or first detected the gap.
     pub has_gap: Gauge,
-    /// 1 while this member cannot read the newest object, as with another key or bucket.
+    /// Whether this member cannot read the backup's newest object (0 or 1), for example because it
+    /// is configured with a different key or bucket.
     pub is_unreadable: Gauge,
-    /// 1 from a panic of the backup's task until the task works again.
+    /// Whether the backup task has panicked, and has not recovered yet (0 or 1).
     pub has_task_failed: Gauge,
-    /// 1 on a leader that cannot list the snapshots, or upload one that is due.
+    /// Whether listing the snapshots, or uploading a snapshot that is due, has failed (0 or 1). Set
+    /// only on the leader.
     pub has_snapshot_failed: Gauge,
-    /// 1 on the leader if the last replay of the whole backup has failed.
+    /// Whether the last replay of the whole backup has failed (0 or 1). Set only on the leader.
     pub has_replay_failed: Gauge,
 }
 
-/// The ages of the times in [`ArchiveMetrics`].
+/// The time that has passed since each timestamp in [`ArchiveMetrics`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct ArchiveAges {
@@ -51,8 +55,10 @@ pub struct ArchiveAges {
 }
 
 impl ArchiveMetrics {
-    /// The ages at a time since 1970; `None` without a continuous backup. An unknown time counts as
-    /// the member's start. A time in the future counts as old, since a clock is wrong then.
+    /// Returns the ages of the timestamps at `unix_time`, or `None` if there is no continuous
+    /// backup. An unknown timestamp counts as the start of the backup task. For a timestamp in the
+    /// future, the age is its distance from `unix_time`, since such a timestamp means that a clock
+    /// is wrong.
     pub fn ages(&self, unix_time: Duration) -> Option<ArchiveAges> {
         let known = |gauge: &Gauge| Some(gauge.get() as u64).filter(|&time_us| time_us != 0);
         let fallback_us = known(&self.started_us).or(known(&self.uploaded_us))?;
@@ -65,7 +71,8 @@ impl ArchiveMetrics {
         })
     }
 
-    /// The gauges of the conditions that need an operator, each with a name for a label.
+    /// Returns the gauges of the failures that need an operator's attention, each with a name to
+    /// use as a label value.
     pub fn problems(&self) -> [(&'static str, &Gauge); 4] {
         [
             ("unreadable", &self.is_unreadable),

@@ -1,10 +1,11 @@
-//! How often leaders change, and why.
+//! Counts elections and leader changes, by cause.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use tenure_raft::{Event, StepDownReason, Time};
 
-/// A pre-vote that begins this soon after a hint that the leader is gone is caused by that.
+/// The time window, in microseconds, in which a pre-vote is attributed to a preceding sign of
+/// leader failure (a broken connection, or missed heartbeats).
 const SOON_US: u64 = 100_000;
 
 type ByCause = Family<[(&'static str, &'static str); 1], Counter>;
@@ -14,12 +15,13 @@ type ByCause = Family<[(&'static str, &'static str); 1], Counter>;
 pub struct Elections {
     /// The number of leader changes that this member has seen.
     pub leader_changes: Counter,
-    /// The number of elections that it has started, by cause.
+    /// The number of elections that this member has started, by cause.
     pub campaigns: ByCause,
-    /// The number of times that it has stepped down, by cause.
+    /// The number of times that this member has stepped down as leader, by cause.
     pub step_downs: ByCause,
     hint: Option<(Time, &'static str)>,
-    /// Why this member asks for pre-votes, if it does. Only a transfer needs none.
+    /// The cause of this member's current campaign, recorded at its pre-vote. Only a leadership
+    /// transfer starts an election without a pre-vote.
     cause: Option<&'static str>,
 }
 
@@ -27,7 +29,8 @@ impl Elections {
     pub(super) fn new() -> Elections {
         let elections = Elections::default();
         let Elections { campaigns, step_downs, .. } = &elections;
-        // A rate shows the first of a kind only if there was a sample before it.
+        // Create every series at zero: a rate shows the first increment only if there is an earlier
+        // sample.
         for cause in ["timeout", "broken_connection", "silence", "transfer"] {
             drop(campaigns.get_or_create(&[("cause", cause)]));
         }

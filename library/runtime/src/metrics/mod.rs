@@ -1,4 +1,4 @@
-//! What a member counts, as handles of the `prometheus-client` crate.
+//! A member's metrics, as types of the `prometheus-client` crate.
 
 mod archive;
 mod elections;
@@ -19,40 +19,41 @@ pub use self::elections::Elections;
 pub use self::peers::PeerMetrics;
 pub(crate) use self::peers::{Link, RoundTrips};
 
-/// A write of the log that takes this long is a stall.
+/// The duration from which a log write counts as a disk stall.
 const STALL: Duration = Duration::from_secs(1);
 
-/// The metrics of a member. A clone shares them.
+/// The metrics of a member. Clones share the same values.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Metrics {
-    /// Traffic between the members.
+    /// Metrics of the traffic to and from each peer.
     pub peers: PeerMetrics,
-    /// Changes of the leader.
+    /// Metrics of elections and leader changes.
     pub elections: Elections,
     /// Whether a leader is known: 0 or 1.
     pub has_leader: Gauge,
-    /// Whether this member is the leader.
+    /// Whether this member is the leader: 0 or 1.
     pub is_leader: Gauge,
     /// The index of the last entry that is known to be committed.
     pub commit_index: Gauge,
-    /// The index of the last entry that is applied.
+    /// The index of the last applied entry.
     pub applied_index: Gauge,
-    /// The cluster's feature level as of that entry; 0 before the first leader has set it.
+    /// The cluster's feature level as of the last applied entry; 0 until the first leader has set
+    /// the level.
     pub feature_level: Gauge,
-    /// Proposals and membership changes that were refused or timed out.
+    /// The number of proposals and membership changes that failed or timed out.
     pub proposals_failed: Counter,
-    /// Linearizable reads that were refused or timed out.
+    /// The number of linearizable reads that failed or timed out.
     pub reads_failed: Counter,
-    /// Snapshots that were received from a leader.
+    /// The number of snapshots from a leader that this member has installed.
     pub snapshots_installed: Counter,
-    /// Writes of the log that took a second or more.
+    /// The number of log writes that took a second or more.
     pub disk_stalls: Counter,
     /// The duration of log writes, including fsync.
     pub fsync_seconds: Histogram,
-    /// How long snapshots take.
+    /// The time that it takes to save a snapshot.
     pub snapshot_seconds: Histogram,
-    /// The continuous backup, if there is one.
+    /// Metrics of the continuous backup, if one is configured.
     pub archive: ArchiveMetrics,
 }
 

@@ -1,4 +1,4 @@
-//! The traffic between this member and each of the others.
+//! Metrics of the traffic between this member and each peer.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -9,13 +9,13 @@ use tenure_replica::PeerMessage;
 
 type Labels = Vec<(&'static str, String)>;
 
-/// A member, as etcd writes it.
+/// Formats a member id in hexadecimal, as etcd does.
 fn hex(member: NodeId) -> String {
     format!("{:x}", member.as_u64())
 }
 
-/// Per-peer metrics. They exist only for peers that this member sends to, so unknown peers cannot
-/// cause unbounded cardinality.
+/// Per-peer metrics. Series exist only for the peers that this member sends to, so unknown peers
+/// cannot cause unbounded cardinality.
 #[derive(Clone)]
 pub struct PeerMetrics {
     member: NodeId,
@@ -23,15 +23,16 @@ pub struct PeerMetrics {
     pub sent_bytes: Family<Labels, Counter>,
     /// Bytes received from each peer.
     pub received_bytes: Family<Labels, Counter>,
-    /// Messages that could not be sent to each peer.
+    /// The number of messages that could not be sent to each peer.
     pub not_sent: Family<Labels, Counter>,
     /// Whether there is a connection to each peer.
     pub is_connected: Family<Labels, Gauge>,
-    /// At the leader: seconds from a heartbeat that confirms reads to its response.
+    /// The round-trip time to each peer, in seconds. The leader measures it from a heartbeat that
+    /// confirms reads to the response.
     pub round_trips: Family<Labels, Histogram>,
 }
 
-/// Those of one peer.
+/// The counters and the connection gauge of one peer.
 #[derive(Clone)]
 pub(crate) struct Link {
     pub(crate) sent_bytes: Counter,
@@ -55,13 +56,14 @@ impl PeerMetrics {
         }
     }
 
-    /// The three ways in which etcd names a peer.
+    /// Returns the three label sets with which etcd identifies a peer: `To`, `From`, and `Local`
+    /// with `Remote`.
     fn labels(&self, peer: NodeId) -> [Labels; 3] {
         let both = vec![("Local", hex(self.member)), ("Remote", hex(peer))];
         [vec![("To", hex(peer))], vec![("From", hex(peer))], both]
     }
 
-    /// Whether there is a connection to a peer.
+    /// Whether this member has an outbound connection to `peer`.
     pub fn has_connection(&self, peer: NodeId) -> bool {
         let [_, _, both] = self.labels(peer);
         self.is_connected.get(&both).is_some_and(|gauge| gauge.get() > 0)
@@ -95,8 +97,8 @@ impl PeerMetrics {
     }
 }
 
-/// Times heartbeats to one peer, one at a time. A reply names only the round, so only the first
-/// heartbeat of a round can be timed.
+/// The round-trip timer for heartbeats to one peer, which times one heartbeat at a time. A reply
+/// identifies only its round, so only the first heartbeat of a round can be timed.
 pub(crate) struct RoundTrips {
     seconds: Histogram,
     newest: Option<(Term, Round)>,
@@ -120,7 +122,8 @@ impl RoundTrips {
     }
 
     pub(crate) fn on_received(&mut self, now: Time, message: &PeerMessage) {
-        // After a reply to a later round, the one that is timed will get none.
+        // A reply to a later round also ends the measurement: the timed heartbeat will not get a
+        // reply any more.
         if let &PeerMessage::Raft(Envelope {
             term, message: Message::HeartbeatReply { round }, ..
         }) = message

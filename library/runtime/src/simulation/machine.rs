@@ -1,5 +1,5 @@
-//! What a test does to the simulated machines: crashes, partitions, slow disks, and an operator's
-//! copies of directories.
+//! The controls with which a test manipulates simulated machines: crashes, partitions, stalled
+//! disks, and copies of directories such as an operator would make.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -12,35 +12,36 @@ use tenure_disk::{Crash, MemoryDisk};
 use super::process::Process;
 use super::world::{MachineState, World, sorted};
 
-/// A network of machines. Clones refer to the same one.
+/// A simulated network of machines. Clones refer to the same network.
 #[derive(Clone)]
 pub struct Simulation(Arc<World>);
 
-/// A machine with an IP address and a disk. It runs one process at a time.
+/// A simulated machine with an IP address and a disk. A machine runs one process at a time.
 #[derive(Clone)]
 pub struct Machine {
     world: Arc<World>,
     address: IpAddr,
 }
 
-/// A directory with everything below it, as it was at some time.
+/// A point-in-time copy of a directory tree, made by [`Machine::copy_directory`].
 pub struct DirectoryCopy(BTreeMap<PathBuf, MemoryDisk>);
 
 impl Simulation {
-    /// A simulation whose time begins now, by tokio's clock.
+    /// Creates a simulation from a seed. Its time starts now, and follows tokio's clock.
     pub fn new(seed: u64) -> Simulation {
         Simulation(Arc::new(World::new(seed)))
     }
 
-    /// The machine with this address. A new one is turned on, and has an empty disk. URLs name
-    /// machines by their addresses.
+    /// Returns the machine with the given address, and creates it if necessary. A new machine is
+    /// powered on, and has an empty disk. URLs must refer to machines by IP address.
     pub fn machine(&self, address: impl Into<IpAddr>) -> Machine {
         let address = address.into();
         self.0.change(|state| _ = state.machine(address));
         Machine { world: self.0.clone(), address }
     }
 
-    /// Drops all packets between two machines. Their connections break if that lasts for 3 s.
+    /// Partitions two machines from each other, so that no packets pass between them. Their
+    /// connections break if the partition lasts for 3 s.
     pub fn cut(&self, first: &Machine, second: &Machine) {
         self.0.change(|state| state.cuts.insert(sorted([first.address, second.address])));
     }
@@ -63,13 +64,13 @@ impl Simulation {
 }
 
 impl Machine {
-    /// Its address.
+    /// The machine's IP address.
     pub fn address(&self) -> IpAddr {
         self.address
     }
 
-    /// Kills its process. After [`Crash::Power`] any part of what was not synced is lost, and the
-    /// machine is silent until it runs the next process.
+    /// Kills the machine's process. With [`Crash::Power`], any part of the unsynced data may be
+    /// lost, and the machine is unreachable until its next process starts.
     pub fn crash(&self, crash: Crash) {
         self.world.change(|state| {
             let mut random = state.random.fork();
@@ -77,7 +78,8 @@ impl Machine {
             machine.process += 1;
             machine.is_off |= crash == Crash::Power;
             machine.ports.clear();
-            // The tasks of the process keep the originals.
+            // Replace each disk with a copy: the killed process's tasks still hold the originals,
+            // and may write to them.
             for disk in machine.directories.values_mut() {
                 *disk = disk.fork();
                 disk.crash(crash, random.u64(..));
@@ -85,38 +87,39 @@ impl Machine {
         });
     }
 
-    /// Breaks all of its connections.
+    /// Resets all of the machine's connections.
     pub fn reset_connections(&self) {
         self.change(|machine| machine.resets += 1);
     }
 
-    /// Delays each of its packets by a random time up to this one.
+    /// Sets the maximum random delay that is added to each packet to or from this machine.
     pub fn set_max_delay(&self, max_delay: Duration) {
         self.change(|machine| machine.max_delay = max_delay);
     }
 
-    /// Makes its disk stop responding, or respond again.
+    /// Stalls the machine's disk, or lets it resume.
     pub fn set_disk_stalled(&self, is_stalled: bool) {
         self.change(|machine| machine.is_disk_stalled = is_stalled);
     }
 
-    /// Sets how far its wall clock is ahead of the simulation's.
+    /// Sets the machine's wall clock ahead of the simulation's clock by `offset`.
     pub fn set_clock_ahead(&self, offset: Duration) {
         self.change(|machine| machine.clock_offset_us = offset.as_micros() as i64);
     }
 
-    /// Sets how far its wall clock is behind the simulation's.
+    /// Sets the machine's wall clock behind the simulation's clock by `offset`.
     pub fn set_clock_behind(&self, offset: Duration) {
         self.change(|machine| machine.clock_offset_us = -(offset.as_micros() as i64));
     }
 
-    /// Its directories, to look at them, to limit their capacity or to make operations fail. A
-    /// crash replaces them.
+    /// Returns handles to the machine's directories, with which a test can inspect them, limit
+    /// their capacity or inject errors. A crash replaces the directories, so the handles are then
+    /// stale.
     pub fn directories(&self) -> BTreeMap<PathBuf, MemoryDisk> {
         self.world.lock().machine(self.address).directories.clone()
     }
 
-    /// An atomic copy of a directory, like a snapshot of a volume.
+    /// Returns an atomic copy of a directory tree, like a volume snapshot.
     pub fn copy_directory(&self, path: impl AsRef<Path>) -> DirectoryCopy {
         let below = |(found, disk): (PathBuf, MemoryDisk)| {
             Some((found.strip_prefix(&path).ok()?.to_owned(), disk.fork()))
@@ -124,7 +127,7 @@ impl Machine {
         DirectoryCopy(self.directories().into_iter().filter_map(below).collect())
     }
 
-    /// Removes a directory with everything below it.
+    /// Removes a directory and everything below it.
     pub fn remove_directory(&self, path: impl AsRef<Path>) {
         self.change(|machine| machine.directories.retain(|found, _| !found.starts_with(&path)));
     }

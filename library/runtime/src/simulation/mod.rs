@@ -1,11 +1,11 @@
-//! Machines, disks and a network in memory, on which complete members run as tasks of one thread.
+//! In-memory machines, disks and a network, on which complete members run as tasks of one thread.
 //!
-//! A member is started as always, with a [simulated host](crate::Host::simulated) in its options.
-//! Under tokio's paused clock, timeouts pass at once. All random choices come from the seed, except
-//! tokio's own (the order of the branches of `select!`), for which its runtime has the unstable
-//! setting `rng_seed`.
+//! Start a member as usual, with a [simulated host](crate::Host::simulated) in its options. With
+//! tokio's clock paused, timeouts elapse immediately. All random choices come from the seed, except
+//! tokio's own (the order in which `select!` polls its branches), which the runtime's unstable
+//! `rng_seed` setting controls.
 //!
-//! [`testing::Cluster`](crate::testing::Cluster) is the short way to a cluster.
+//! [`testing::Cluster`](crate::testing::Cluster) is the easiest way to set up a simulated cluster.
 
 mod machine;
 mod process;

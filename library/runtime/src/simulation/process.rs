@@ -1,7 +1,7 @@
 //! The system calls of a simulated process, and its TCP connections.
 //!
-//! Each end of a connection is a pipe to a task that stands for the network. It carries the bytes
-//! in packets, late but in order.
+//! Each end of a connection is an in-memory pipe to a task that simulates the network. The task
+//! forwards the bytes in packets, delayed but in order.
 
 use std::fmt;
 use std::io::{self, ErrorKind};
@@ -19,14 +19,14 @@ use tokio::time::{sleep, timeout};
 
 use super::world::{State, World};
 
-/// The time of day at which a simulation begins.
+/// The wall-clock time at which a simulation begins, as a duration since the Unix epoch.
 const EPOCH: Duration = Duration::from_hours(500_000);
 const SOCKET_BUFFER_BYTES: usize = 32 << 10;
 const MAX_PACKET_BYTES: usize = 16 << 10;
-/// A connection breaks when no packet has passed for so long.
+/// The time after which a connection breaks if packets cannot pass between its machines.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A process on a machine.
+/// A simulated process: one run of a program on a machine, until the next crash.
 #[derive(Clone)]
 pub(crate) struct Process {
     world: Arc<World>,
@@ -92,7 +92,8 @@ impl Process {
             .await;
     }
 
-    /// The machine and the port that a URL names.
+    /// Resolves a URL to the address of a simulated machine and a port. Loopback and unspecified
+    /// addresses refer to this process's machine.
     fn resolve(&self, url: &Url) -> io::Result<SocketAddr> {
         let address = match url.host().parse::<IpAddr>() {
             Ok(address) if !address.is_loopback() && !address.is_unspecified() => Some(address),
@@ -143,13 +144,14 @@ impl Process {
     }
 }
 
-/// Changes whenever the connections of a machine end.
+/// Returns a counter that increases whenever a machine's connections are broken by a crash or a
+/// reset.
 fn epoch(state: &mut State, address: IpAddr) -> u64 {
     let machine = state.machine(address);
     machine.process + machine.resets
 }
 
-/// The network's part of a connection.
+/// The network side of a simulated connection, which forwards packets between the two ends.
 struct Connection {
     world: Arc<World>,
     ends: [IpAddr; 2],
@@ -167,12 +169,12 @@ impl Connection {
         }
     }
 
-    /// Resolves when both ends are to see the connection closed.
+    /// Resolves when the connection breaks, because of a crash, a reset or a long partition.
     async fn broken(&self) {
         let is_reset = |state: &mut State| self.ends.map(|end| epoch(state, end)) != self.epochs;
         loop {
             self.world.until(|state| !state.is_linked(self.ends) || is_reset(state)).await;
-            // A reset arrives only while packets pass.
+            // A reset reaches the other end only while the machines are linked.
             let is_silent =
                 timeout(SILENCE_TIMEOUT, self.world.until(|state| state.is_linked(self.ends)));
             if is_silent.await.is_err() || is_reset(&mut self.world.lock()) {
@@ -181,7 +183,7 @@ impl Connection {
         }
     }
 
-    /// Carries one direction, until it is closed.
+    /// Forwards packets in one direction, until the sender closes its end.
     async fn carry(
         &self,
         mut from: ReadHalf<DuplexStream>,
@@ -189,7 +191,7 @@ impl Connection {
     ) -> io::Result<()> {
         let mut packet = Vec::with_capacity(MAX_PACKET_BYTES);
         loop {
-            // A short packet now and then splits a frame at any byte.
+            // Occasionally send a short packet, so that frames are split at arbitrary bytes.
             let max_bytes = match self.world.lock().random.u64(..1024) {
                 short @ 1..32 => short,
                 _ => MAX_PACKET_BYTES as u64,

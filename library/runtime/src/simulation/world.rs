@@ -21,7 +21,8 @@ pub(super) struct World {
 pub(super) struct State {
     pub(super) random: fastrand::Rng,
     pub(super) machines: BTreeMap<IpAddr, MachineState>,
-    /// The pairs of machines between which no packet passes, the lower address first.
+    /// The pairs of machines that are partitioned from each other, each with the lower address
+    /// first.
     pub(super) cuts: BTreeSet<[IpAddr; 2]>,
     trace: DefaultHasher,
 }
@@ -29,16 +30,16 @@ pub(super) struct State {
 #[derive(Default)]
 pub(super) struct MachineState {
     pub(super) is_off: bool,
-    /// The number of its current process. All earlier ones have crashed.
+    /// The number of the machine's current process. All processes with lower numbers have crashed.
     pub(super) process: u64,
-    /// Counts the times that its connections were reset.
+    /// The number of times that the machine's connections were reset.
     pub(super) resets: u64,
     pub(super) ports: BTreeMap<u16, mpsc::UnboundedSender<Incoming>>,
     pub(super) directories: BTreeMap<PathBuf, MemoryDisk>,
-    /// What is added to the latency of a packet, at most.
+    /// The maximum random delay that is added to the latency of each packet.
     pub(super) max_delay: Duration,
     pub(super) is_disk_stalled: bool,
-    /// The error of its wall clock in microseconds; positive if the clock is ahead.
+    /// The offset of the machine's wall clock, in microseconds; positive if the clock is ahead.
     pub(super) clock_offset_us: i64,
 }
 
@@ -57,7 +58,7 @@ impl World {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes a change that tasks may [wait](Self::until) for.
+    /// Modifies the state, and wakes the tasks that are [waiting](Self::until) for a condition.
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let result = change(&mut self.lock());
         self.changed.notify_waiters();
@@ -75,7 +76,7 @@ impl World {
         }
     }
 
-    /// Adds an event to the trace, with its time.
+    /// Adds an event and the current time to the trace hash.
     pub(super) fn record(&self, event: impl Hash) {
         (self.started.elapsed(), event).hash(&mut self.lock().trace);
     }
@@ -86,13 +87,15 @@ impl State {
         self.machines.entry(address).or_default()
     }
 
-    /// Whether packets pass between two machines.
+    /// Whether packets can pass between two machines: both are powered on, and they are not
+    /// partitioned.
     pub(super) fn is_linked(&self, ends: [IpAddr; 2]) -> bool {
         let is_on = |end: &IpAddr| self.machines.get(end).is_some_and(|machine| !machine.is_off);
         ends.iter().all(is_on) && !self.cuts.contains(&sorted(ends))
     }
 
-    /// The time that the next packet between two machines takes. tokio's timers count milliseconds.
+    /// Draws the latency of the next packet between two machines, in whole milliseconds, which is
+    /// the resolution of tokio's timers.
     pub(super) fn latency(&mut self, ends: [IpAddr; 2]) -> Duration {
         let [first, second] = ends.map(|end| self.machine(end).max_delay);
         Duration::from_millis(1 + self.random.u64(..=first.max(second).as_millis() as u64))

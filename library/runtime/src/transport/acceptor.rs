@@ -20,20 +20,20 @@ use super::member_list::Transport;
 use crate::input::Input;
 use crate::predecessor::HttpHandler;
 
-/// How many bytes are read from the socket at a time, at least.
+/// The minimum free space in the read buffer before each read from the socket.
 const READ_BYTES: usize = 64 << 10;
-/// The longest message from a process that is neither a member nor the leader here.
+/// The maximum frame size from a peer that this member knows neither as a member nor as its leader.
 const MAX_UNKNOWN_PEER_FRAME_BYTES: usize = 2 << 20;
-/// The wait before a listener that failed is tried again.
+/// The pause before `accept` is retried after an error.
 const ACCEPT_RETRY: Duration = Duration::from_millis(10);
 
-/// How many connections a member may have per lane: the end of the previous one may not have been
-/// noticed yet.
+/// Maximum inbound connections per member and lane. The limit is above one because a member may
+/// reconnect before the loss of its previous connection is detected.
 const MAX_MEMBER_CONNECTIONS: usize = 2;
 
-/// Accepts the peers' connections. Unknown peers cannot keep members out: connections in the
-/// handshake evict each other, those of unknown peers do the same, and members have slots of their
-/// own.
+/// Accepts peer connections on one listener. Connections in the handshake, connections of unknown
+/// peers and connections of members have separate limits, and evict only their own kind. So unknown
+/// peers cannot lock out members.
 pub(crate) async fn accept(
     Listener { socket, tls, .. }: Listener,
     (max_handshakes, max_unknown_peers): (usize, usize),
@@ -67,7 +67,7 @@ pub(crate) async fn accept(
                     };
                     handshakes.spawn_on(task, &handshake_runtime);
                 }
-                // Probably out of file descriptors: some will be free again.
+                // The process has probably run out of file descriptors. Wait for some to be closed.
                 Err(error) => {
                     if let Some(times) = failed.again() {
                         tracing::warn!(%error, times, "cannot accept a peer connection");
@@ -104,7 +104,8 @@ pub(crate) async fn accept(
                     open.push_back(connections.spawn(receive));
                     open.drain(..open.len().saturating_sub(MAX_MEMBER_CONNECTIONS)).for_each(|old| old.abort());
                 } else {
-                    // If it has become a member by the time it is evicted, it reconnects as one.
+                    // If the peer has become a member by the time it is evicted, it reconnects as a
+                    // member.
                     let (slot, evicted, _) = unknown_peers.admit(host, max_unknown_peers);
                     connections.spawn(until_evicted(receive, slot, evicted));
                 }
@@ -114,7 +115,8 @@ pub(crate) async fn accept(
     }
 }
 
-/// Peers retry several times a second.
+/// Logs a rejected connection. The log is throttled per reason, because peers retry several times a
+/// second.
 fn log_rejection(throttle: &mut ReasonThrottle, remote: RemoteAddr, error: &io::Error) {
     if let Some(times) = throttle.again(error.to_string()) {
         tracing::warn!(address = %remote, %error, times, "rejected connection on peer endpoint");
@@ -132,14 +134,15 @@ async fn until_evicted(
     }
 }
 
-/// A connection after its handshake.
+/// An inbound connection after its handshake: either a peer, or an HTTP client with the future that
+/// serves it.
 enum Accepted {
     Peer(Connection),
     Http(RemoteAddr, Pin<Box<dyn Future<Output = ()> + Send>>),
 }
 
-/// Runs the handshake with a new connection; `None` if it was not accepted, and an error if that is
-/// worth a warning.
+/// Runs the handshake on an inbound connection. Returns `None` if the client only requested the
+/// member list or sent nothing, and an error for any failure that deserves a warning.
 async fn handshake(
     stream: Socket,
     remote: RemoteAddr,
@@ -159,7 +162,8 @@ async fn handshake(
             }
         };
         stream.read_buf(decoder.buffer()).await?;
-        // A frame begins with the high byte of its length, and a request with its method.
+        // A frame begins with the high byte of its length, and an HTTP request with its upper-case
+        // method.
         if let Some(http) =
             http.filter(|_| decoder.buffer().first().is_some_and(u8::is_ascii_uppercase))
         {
@@ -184,20 +188,20 @@ async fn handshake(
         Err(_) => io::Error::new(io::ErrorKind::TimedOut, "handshake timed out"),
     };
     if decoder.buffer().is_empty() && is_end(&error) {
-        // Probes and scans only check whether the port is open.
+        // Health probes and port scans only check whether the port is open.
         tracing::debug!(address = %remote, %error, "peer connection closed without sending data");
         return Ok(None);
     }
     Err((remote, error))
 }
 
-/// Whether a connection was closed or timed out.
+/// Whether an error means that the connection was closed or timed out.
 fn is_end(error: &io::Error) -> bool {
     use io::ErrorKind::{ConnectionAborted, ConnectionReset, TimedOut, UnexpectedEof};
     matches!(error.kind(), UnexpectedEof | ConnectionReset | ConnectionAborted | TimedOut)
 }
 
-/// A connection that a peer opened.
+/// An inbound peer connection that has completed its handshake.
 struct Connection {
     stream: Stream,
     decoder: FrameDecoder,
@@ -206,18 +210,20 @@ struct Connection {
 }
 
 impl Connection {
-    /// Reads the peer's messages until the connection ends.
+    /// Forwards the peer's messages to the event loop until the connection ends or the peer is no
+    /// longer valid, and then reports the peer as unreachable.
     async fn receive(mut self, transport: Arc<Transport>) {
         let RemotePeer { from, directory_id, .. } = self.peer;
         let messages = read_messages(&mut self.stream, &mut self.decoder, &self.peer, &transport);
         tokio::select! {
-            // A peer that stops just closes its socket, without TLS's close_notify.
+            // A closed connection is not logged: a peer that stops just closes its socket, without
+            // TLS's close_notify.
             result = messages => if let Some(error) = result.err().filter(|error| !is_end(error)) {
                 tracing::warn!(address = %self.remote, %error, "closed a peer connection");
             },
             () = transport.outdated(from, directory_id) => {}
         }
-        // A member that stops has nobody to report to.
+        // Sending fails only if this member is stopping.
         let _ = transport.inputs.send(Input::Unreachable { peer: from }).await;
     }
 }
@@ -231,8 +237,8 @@ async fn read_messages(
     let mut is_trusted = false;
     decoder.accept_up_to(MAX_UNKNOWN_PEER_FRAME_BYTES);
     loop {
-        // This member may have been behind, and learns of the other one only now, or from the
-        // entries that it is about to send.
+        // Check on every read: this member may have been behind, and may learn of the peer only
+        // now, or from the entries that the peer is about to send.
         if !is_trusted && (transport.is_member(peer.from) || transport.is_leader(peer.from)) {
             is_trusted = true;
             decoder.accept_messages();

@@ -1,4 +1,4 @@
-//! What both ends of a connection between members have in common.
+//! Socket options and frame reading for both ends of a peer connection.
 
 use std::io;
 use std::time::Duration;
@@ -11,15 +11,18 @@ use tenure_peer::FrameDecoder;
 use tokio::io::AsyncReadExt;
 use tokio_util::either::Either;
 
-/// A peer that vanished without closing the connection (its machine or the network failed) is given
-/// up after this time: TCP alone would wait for minutes, even after the peer is back.
+/// The time after which a connection fails if the peer has disappeared without closing it, because
+/// its machine or the network failed. By default TCP would wait for minutes, even after the peer is
+/// back.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
-/// The interval of probes on an idle connection.
+/// The interval between TCP keepalive probes on an idle connection.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Small messages are sent at once, and both sides detect a dead connection.
+/// Configures a peer socket: disables Nagle's algorithm, and enables the timeouts that detect a
+/// dead connection.
 pub(crate) fn prepare(socket: &Socket) -> io::Result<()> {
-    // On one machine, the system notices when the other end is gone.
+    // Only TCP needs these options. On a Unix socket, the kernel detects that the other end is
+    // gone.
     let Either::Left(stream) = socket else { return Ok(()) };
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
@@ -27,7 +30,7 @@ pub(crate) fn prepare(socket: &Socket) -> io::Result<()> {
         TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL).with_interval(KEEPALIVE_INTERVAL);
     let probes = SILENCE_TIMEOUT.as_secs() / KEEPALIVE_INTERVAL.as_secs();
     socket.set_tcp_keepalive(&keepalive.with_retries(probes as u32))?;
-    // On other systems, unacknowledged data keeps the system's own, longer timeout.
+    // On other systems, the system's longer default timeout applies to unacknowledged data.
     #[cfg(target_os = "linux")]
     socket.set_tcp_user_timeout(Some(SILENCE_TIMEOUT))?;
     Ok(())

@@ -1,5 +1,5 @@
-//! The handshake: both ends of a new connection send a [`Hello`], and have the replica judge the
-//! other's.
+//! The peer handshake: each end of a new connection sends a [`Hello`], and has its replica validate
+//! the hello of the other end.
 
 use std::io;
 use std::sync::Arc;
@@ -21,25 +21,27 @@ use super::connection::{invalid, prepare, read_frame};
 use super::member_list::Transport;
 use crate::input::{HandshakeStep, Input};
 
-/// The timeout of the handshake, in both directions.
+/// The timeout of a handshake, for both inbound and outbound connections.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn refused(why: String) -> io::Error {
     io::Error::new(io::ErrorKind::PermissionDenied, why)
 }
 
-/// Has the event loop do a step.
+/// Sends a handshake step to the event loop, and waits for its result.
 async fn ask<T>(
     transport: &Transport,
     step: impl FnOnce(oneshot::Sender<T>) -> HandshakeStep,
 ) -> io::Result<T> {
     let (reply, response) = oneshot::channel();
-    // If the event loop has ended, the step is dropped with its sender.
+    // If the event loop has ended, the step is dropped with its reply sender, and the wait below
+    // fails.
     let _ = transport.inputs.send(Input::Handshake(Box::new(step(reply)))).await;
     response.await.map_err(|_| io::Error::other("this member is stopping"))
 }
 
-/// Connects to a peer. Both sides have accepted the returned connection, and the peer is pinned.
+/// Connects to a peer, and runs the handshake. On success, both sides have accepted the connection,
+/// and the peer's pin is durable.
 pub(crate) async fn connect(
     peer: NodeId,
     lane: Lane,
@@ -51,8 +53,9 @@ pub(crate) async fn connect(
         let found = reply.hello.as_ref().map(|hello| (hello.from, hello.to));
         let result = ask(transport, |done| HandshakeStep::Replied { peer, reply, done }).await?;
         if let Some((other, _)) = found.filter(|&(other, own)| other != peer && other != own) {
-            // It may be a wiped member that was replaced, and knows no address of this cluster. It
-            // is told what is known of it.
+            // Another member has responded. It may be a wiped member that was replaced, and that
+            // knows no address of this cluster. Send it a hello with what this member knows about
+            // it, so that it can learn that it must stop.
             exchange(other, lane, url, transport).await?;
         }
         result.map(|()| stream).map_err(refused)
@@ -62,7 +65,7 @@ pub(crate) async fn connect(
         .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }
 
-/// Sends the hello for `to` on a new connection, and reads the reply.
+/// Opens a connection to `url`, sends the hello for the member `to`, and reads the reply.
 async fn exchange(
     to: NodeId,
     lane: Lane,
@@ -86,7 +89,7 @@ async fn exchange(
     }
 }
 
-/// The peer that has connected, and the address that it reports.
+/// The identity, lane and URLs that a connecting peer has reported in its handshake.
 pub(crate) struct RemotePeer {
     pub(crate) from: NodeId,
     pub(crate) directory_id: u64,
@@ -103,7 +106,8 @@ fn check_versions(theirs: Versions) -> Result<(), String> {
     VERSIONS.common(theirs).map(drop).ok_or_else(why)
 }
 
-/// Reads the other side's handshake, and responds. `None` if it only asked for the member list.
+/// Reads the handshake of an inbound connection, and responds to it. Returns `None` if the client
+/// only requested the member list.
 pub(crate) async fn respond(
     stream: &mut Stream,
     decoder: &mut FrameDecoder,
@@ -134,10 +138,11 @@ pub(crate) async fn respond(
         return Err(refused(why));
     }
     let urls = peer_urls.iter().filter_map(|url| url.parse().ok());
-    // Anybody can say so: that must not lead to another service of this machine.
+    // Anybody can report any URL. Ignore Unix sockets, which could point to another service on this
+    // machine.
     let urls: Arc<[Url]> = urls.filter(|url: &Url| url.socket().is_none()).collect();
     if transport.is_member(from) {
-        // A member that is stopping does not need this any more.
+        // Sending fails only if this member is stopping.
         let _ = transport.inputs.send(Input::Advertised { peer: from, urls: urls.clone() }).await;
     }
     Ok(Some(RemotePeer { from, directory_id, lane, urls }))

@@ -1,4 +1,5 @@
-//! What the tasks of the transport know of the cluster, and how they reach the event loop.
+//! The state that the transport's tasks share: their view of the membership, and their channel to
+//! the event loop.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,26 +16,27 @@ use crate::host::Host;
 use crate::input::Input;
 use crate::view::Leadership;
 
-/// How long a removed member may continue to receive and send: so that it learns of its removal,
+/// The time for which a removed member may still send and receive, so that it learns of its removal
 /// and can send its last messages.
 pub(crate) const REMOVAL_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
-/// The members of the newest configuration in the log and of the last one applied: entries must
-/// reach the members of both.
+/// The transport's view of the membership. It combines the newest configuration in the log with the
+/// last applied configuration, because entries must reach the members of both.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct MemberList {
     pub(crate) members: BTreeMap<NodeId, MemberInfo>,
-    /// The members that were removed by a configuration that is applied here.
+    /// The members whose removal this member has applied.
     pub(crate) removed: BTreeSet<NodeId>,
-    /// The addresses of this member: the cluster's list is newer than any flag.
+    /// This member's peer URLs according to the cluster's member list, which is more current than
+    /// the options.
     pub(crate) own_urls: Vec<String>,
-    /// The response to a server that is about to join.
+    /// The member list that is returned to a joining server.
     pub(crate) for_joiners: Members,
 }
 
 impl MemberList {
-    /// The members in the log. A server that joins uses its contacts until its log contains a
-    /// configuration.
+    /// Builds the list from the replica's configurations. Until its log contains a configuration, a
+    /// joining member uses the list that it received when it joined.
     pub(crate) fn of<M: StateMachine>(replica: &Replica<M>) -> MemberList {
         let record = replica.record();
         let applied = replica.applied_configuration();
@@ -48,10 +50,12 @@ impl MemberList {
         }
         let own_id = record.identity.member_id;
         let own = members.get(&own_id).or(record.contacts.get(&own_id));
-        // A server writes down which member it is. So one whose addition may still be lost with its
-        // leader is left out, and so is one whose removal is in the log: after a restart the
-        // applied members are those of a checkpoint. Without a history nobody is listed: a wiped
-        // member could join a founder that has never run, and the two would be a second cluster.
+        // A joining server stores its member id permanently, so list only members that are certain.
+        // Omit a member whose addition is not applied, since the entry may be lost with its leader.
+        // Also omit a member whose removal is in the log: after a restart, the applied
+        // configuration is that of a checkpoint. Without a history id, list no members at all: a
+        // wiped member could otherwise join a founder that has never run, and the two would form a
+        // second cluster.
         let is_certain = |id| applied.is_member(id) && replica.node().configuration().is_member(id);
         let listed =
             members.iter().filter(|(id, _)| record.history_id.is_some() && is_certain(**id));
@@ -74,23 +78,24 @@ impl MemberList {
     }
 }
 
-/// What all tasks of a member's transport share.
+/// The state that all tasks of a member's transport share.
 pub(crate) struct Transport {
     pub(crate) host: Host,
     pub(crate) inputs: mpsc::Sender<Input>,
     pub(crate) member_list: watch::Receiver<MemberList>,
     pub(crate) leadership: watch::Receiver<Leadership>,
-    /// How this member connects to encrypted ports.
+    /// The TLS configuration for outbound connections to encrypted peer URLs.
     pub(crate) tls: Arc<Tls>,
 }
 
 impl Transport {
-    /// Whether an id is a member, as far as this member knows.
+    /// Whether `id` is a member of the cluster, as far as this member knows.
     pub(crate) fn is_member(&self, id: NodeId) -> bool {
         self.member_list.borrow().members.contains_key(&id)
     }
 
-    /// Whether this member follows a peer, which it may not know as a member yet.
+    /// Whether `id` is this member's current leader. The leader may be missing from the member list
+    /// if this member is behind.
     pub(crate) fn is_leader(&self, id: NodeId) -> bool {
         self.leadership.borrow().leader_id == Some(id)
     }
@@ -102,8 +107,9 @@ impl Transport {
         urls.filter_map(|url| Some(url.parse::<Url>().ok()?.host().to_owned())).collect()
     }
 
-    /// Resolves when the log shows that a peer which was accepted with this directory must not be.
-    /// It is told when it connects again.
+    /// Resolves one grace period after the log shows that a connected peer is no longer valid: it
+    /// was removed, or its published directory id differs from `directory_id`. The peer learns the
+    /// reason in its next handshake.
     pub(crate) async fn outdated(&self, peer: NodeId, directory_id: u64) {
         let is_outdated = |list: &MemberList| {
             let published = list.members.get(&peer).and_then(|member| member.directory_id);

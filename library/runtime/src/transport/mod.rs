@@ -1,9 +1,10 @@
 //! The connections between members: one TCP connection per direction, peer and lane.
 //!
-//! A sender task for each connection takes the messages that gathered in its queue, encodes them
-//! into one buffer and writes it; a receiver task for each accepted connection turns each read into
-//! one input for the event loop. The event loop never waits for either: a full queue returns
-//! messages. A broken connection is reported, since that is the first sign of a dead leader.
+//! For each outbound connection, a sender task takes the queued messages, encodes them into one
+//! buffer and writes it. For each inbound connection, a receiver task turns each read into one
+//! input for the event loop. The event loop never waits for either task: a full queue rejects the
+//! message. A broken connection is reported to the event loop, since it is the first sign of a
+//! failed leader.
 //!
 //! The handshake identifies the sender before anything else is read; see [`handshake`].
 

@@ -16,31 +16,33 @@ use super::sender::Sender;
 use crate::metrics::{Link, PeerMetrics, RoundTrips};
 use crate::transport::member_list::{MemberList, Transport};
 
-/// How many peers that are not members here get replies at the addresses that they report.
+/// Maximum number of non-member peers to which this member sends replies, at the URLs that they
+/// report.
 const MAX_UNKNOWN_PEERS: usize = 4;
-/// How many addresses of such a peer are tried.
+/// Maximum number of a peer's self-reported URLs that are used.
 const MAX_REPORTED_URLS: usize = 8;
 
-/// The senders to all peers, and their queues.
+/// The outbound side of the transport: a queue and a sender task for each peer and lane.
 pub(crate) struct Peers {
     transport: Arc<Transport>,
     known: BTreeMap<NodeId, Peer>,
-    /// The other members that are not removed, and their addresses in the cluster's member list.
+    /// The other current members, with their URLs from the cluster's member list.
     members: BTreeMap<NodeId, Vec<Url>>,
-    /// The addresses that members report themselves, which may be newer.
+    /// The URLs that members have reported in their handshakes, which may be newer than the member
+    /// list.
     reported: BTreeMap<NodeId, Vec<Url>>,
-    /// Peers that are not members here, but whose messages are accepted, and the addresses that
-    /// they report; the newest last.
+    /// The non-member peers whose messages the replica accepts, with their reported URLs, oldest
+    /// first.
     unknown: VecDeque<(NodeId, Vec<Url>)>,
-    /// Tasks that end when this is dropped.
+    /// The sender tasks, which are aborted when this value is dropped.
     tasks: JoinSet<()>,
-    /// Runs the senders of the bulk lanes. Encoding, encrypting and writing take time in proportion
-    /// to the bytes.
+    /// The runtime for the senders of the bulk lanes. They do not run on the event loop's thread,
+    /// because encoding, encrypting and writing take time in proportion to the message size.
     bulk_executor: Handle,
     metrics: PeerMetrics,
 }
 
-/// One peer: its queues and its addresses.
+/// The queues, URLs and metrics of one peer.
 struct Peer {
     urgent: QueueSender,
     bulk: QueueSender,
@@ -67,7 +69,8 @@ impl Peers {
         }
     }
 
-    /// Puts a message into its queue, or returns it if the queue is full, which Raft tolerates.
+    /// Queues a message for the peer `to`. Returns the message if the peer is unknown or its queue
+    /// is full; Raft tolerates the loss.
     pub(crate) fn send(
         &mut self,
         now: Time,
@@ -87,7 +90,7 @@ impl Peers {
         Some(refused)
     }
 
-    /// Messages have arrived, of so many bytes.
+    /// Updates a peer's metrics for received `messages`, whose encoded size is `bytes`.
     pub(crate) fn count_received(
         &mut self,
         now: Time,
@@ -102,13 +105,13 @@ impl Peers {
         }
     }
 
-    /// Whether there is a connection to a peer.
+    /// Whether `peer` has send queues. The connections to the peer may still be down.
     pub(crate) fn is_known(&self, peer: NodeId) -> bool {
         self.known.contains_key(&peer)
     }
 
-    /// A peer has reported its address. If it is not a member, that alone does not make this member
-    /// connect to it.
+    /// Records the URLs that a member has reported. The report of a non-member is ignored: a
+    /// handshake alone does not make this member connect to it.
     pub(crate) fn on_advertised(&mut self, peer: NodeId, urls: &[Url]) {
         let urls = first_of(urls);
         if self.members.contains_key(&peer) && self.reported.get(&peer) != Some(&urls) {
@@ -117,7 +120,8 @@ impl Peers {
         }
     }
 
-    /// Messages of a peer are accepted though it is not a member here, and it needs replies.
+    /// Starts senders for a non-member peer whose messages the replica accepts, so that the peer
+    /// gets replies. At `MAX_UNKNOWN_PEERS`, the oldest such peer is evicted.
     pub(crate) fn add_unknown(&mut self, peer: NodeId, urls: &[Url]) {
         if self.members.contains_key(&peer) {
             return self.on_advertised(peer, urls);
@@ -130,10 +134,12 @@ impl Peers {
         self.sync_senders();
     }
 
-    /// Updates the members: some may have been added, removed, or moved.
+    /// Updates the peers after a membership change: members may have been added or removed, or have
+    /// new URLs.
     pub(crate) fn update(&mut self, own_id: NodeId, member_list: &MemberList) {
         let is_other = |id: &NodeId| *id != own_id && !member_list.removed.contains(id);
-        // An older configuration can list a member that this one has replaced at the same address.
+        // Skip this member's own URLs: an older configuration can list a member that this one has
+        // replaced at the same address.
         let is_foreign = |url: &&String| !member_list.own_urls.contains(url);
         let urls = |urls: &[String]| {
             urls.iter().filter(is_foreign).filter_map(|url| url.parse().ok()).collect()
@@ -151,7 +157,8 @@ impl Peers {
         self.sync_senders();
     }
 
-    /// Makes sure that there is a sender for every peer that is to be reached, and no other.
+    /// Starts and stops senders so that exactly the required peers have them, and updates their
+    /// URLs.
     fn sync_senders(&mut self) {
         let mut wanted = self.members.clone();
         for (id, urls) in
@@ -166,7 +173,7 @@ impl Peers {
         for (id, _) in self.known.extract_if(.., |id, _| !wanted.contains_key(id)) {
             self.metrics.remove(id);
         }
-        // Those of removed peers have ended.
+        // Reap the finished sender tasks of removed peers.
         while self.tasks.try_join_next().is_some() {}
         for (id, urls) in wanted {
             let Some(peer) = self.known.get(&id) else {

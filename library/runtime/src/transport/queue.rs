@@ -1,5 +1,5 @@
-//! One lane to one peer, shared by two tasks: the event loop puts messages in and never waits, the
-//! sender takes them out.
+//! The send queue of one lane to one peer. The event loop pushes messages without ever waiting, and
+//! the sender task takes them out.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -7,10 +7,11 @@ use tenure_raft::Time;
 use tenure_replica::{Lane, LaneBounds, PeerMessage};
 use tokio::sync::Notify;
 
-/// How many bytes the sender takes at a time: what it has taken no longer counts as waiting.
+/// The number of bytes after which the sender stops taking messages for one write. The limit
+/// matters because taken messages no longer count towards the queue's bounds.
 const MAX_TAKEN_BYTES: usize = 256 << 10;
 
-/// A queue and the two ends of it.
+/// Creates a send queue with the given bounds, and returns its two ends.
 pub(crate) fn queue(bounds: LaneBounds) -> (QueueSender, QueueReceiver) {
     let lane = Waiting { lane: Lane::new(bounds), is_closed: false };
     let shared = Arc::new(Shared { waiting: Mutex::new(lane), changed: Notify::new() });
@@ -19,7 +20,7 @@ pub(crate) fn queue(bounds: LaneBounds) -> (QueueSender, QueueReceiver) {
 
 struct Shared {
     waiting: Mutex<Waiting>,
-    /// Notified when there is a message, or when there will be no more.
+    /// Notified when a message is pushed, or the queue is closed.
     changed: Notify,
 }
 
@@ -29,19 +30,20 @@ struct Waiting {
 }
 
 impl Shared {
-    /// The lock is held only for a moment.
+    /// Locks the queue. The lock is only held briefly, so the event loop may take it.
     fn waiting(&self) -> MutexGuard<'_, Waiting> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The event loop's end. When it is dropped, queued messages are still sent.
+/// The event loop's end of a send queue. Dropping it closes the queue, but the queued messages are
+/// still sent.
 pub(crate) struct QueueSender {
     shared: Arc<Shared>,
 }
 
 impl QueueSender {
-    /// Takes a message, or returns it if there is no space.
+    /// Queues a message, or returns it if the queue is full.
     pub(crate) fn push(&self, now: Time, message: PeerMessage) -> Option<PeerMessage> {
         let refused = self.shared.waiting().lane.push(now, message);
         self.shared.changed.notify_one();
@@ -56,14 +58,14 @@ impl Drop for QueueSender {
     }
 }
 
-/// The sender's end.
+/// The sender task's end of a send queue.
 pub(crate) struct QueueReceiver {
     shared: Arc<Shared>,
 }
 
 impl QueueReceiver {
-    /// Waits until there are messages, and takes some of them. Returns false when there will be no
-    /// more.
+    /// Waits for messages, and moves up to about `MAX_TAKEN_BYTES` of them into `messages`. Returns
+    /// false once the queue is closed and empty.
     pub(crate) async fn take(&mut self, messages: &mut Vec<PeerMessage>) -> bool {
         loop {
             let is_closed = {

@@ -1,4 +1,5 @@
-//! One lane to one peer: connects, sends the messages in its queue, and reconnects.
+//! The sender task of one lane to one peer, which connects, sends the queued messages, and
+//! reconnects after a failure.
 
 use std::io;
 use std::sync::Arc;
@@ -20,19 +21,20 @@ use super::queue::QueueReceiver;
 use crate::input::Input;
 use crate::metrics::Link;
 
-/// How long messages wait for a connection.
+/// The time for which queued messages are kept while a connection is being established.
 const CONNECT_WAIT: Duration = Duration::from_millis(100);
-/// The first wait before a connection is tried again; doubled each time.
+/// The initial backoff before reconnecting. The backoff doubles after each attempt.
 const FIRST_RETRY: Duration = Duration::from_millis(10);
-/// The longest wait.
+/// The maximum backoff before reconnecting.
 const LAST_RETRY: Duration = Duration::from_millis(500);
-/// The longest wait while nothing listens at the peer's address, as in etcd. A peer that restarts
-/// must be reached before it campaigns, and before it ends its bootstrap if it has lost its data.
+/// The maximum backoff while the peer refuses connections, as in etcd. The backoff is short because
+/// a restarted peer must be reached before it campaigns and, if it has lost its data, before it
+/// finishes bootstrapping.
 const LAST_RETRY_IF_DOWN: Duration = Duration::from_millis(100);
-/// How many different errors are logged while a peer cannot be reached.
+/// Maximum distinct errors that are logged while a peer is unreachable.
 const MAX_LOGGED_ERRORS: usize = 4;
 
-/// One lane to one peer.
+/// The state of the sender task for one lane to one peer.
 pub(crate) struct Sender {
     pub(crate) peer: NodeId,
     pub(crate) lane: Lane,
@@ -43,7 +45,7 @@ pub(crate) struct Sender {
 }
 
 impl Sender {
-    /// Sends until there will be no more messages.
+    /// Connects, sends and reconnects, until the queue is closed or the event loop has ended.
     pub(crate) async fn run(mut self) {
         let mut retry = FIRST_RETRY;
         let mut logged_errors = Vec::new();
@@ -63,7 +65,7 @@ impl Sender {
                 Ok(stream) => {
                     tracing::debug!(peer = %format_args!("{:x}", self.peer.as_u64()), lane = ?self.lane, %url, "connected");
                     if self.lane == Lane::Urgent {
-                        // Scripts wait for this line of etcd.
+                        // This is etcd's wording, because scripts wait for this line.
                         tracing::info!(peer = %format_args!("{:x}", self.peer.as_u64()), "established TCP streaming connection with remote peer");
                     }
                     (retry, logged_errors) = (FIRST_RETRY, Vec::new());
@@ -82,7 +84,7 @@ impl Sender {
                         return;
                     }
                 }
-                // Once for each new reason: a peer that was down may now reject this member's
+                // Log each distinct error once: a peer that was down may now reject this member's
                 // certificate.
                 Err(error) => {
                     let error = tenure_net::tls::in_words(error).to_string();
@@ -99,15 +101,17 @@ impl Sender {
         }
     }
 
-    /// The lane of the heartbeats stands for both.
+    /// Updates the peer's connection gauge. The gauge follows only the urgent lane, which carries
+    /// the heartbeats.
     fn show_connected(&self, is_connected: bool) {
         if self.lane == Lane::Urgent {
             self.link.is_connected.set(is_connected.into());
         }
     }
 
-    /// Connects. Messages wait a moment for the connection; then they are outdated, and are
-    /// returned. `None` if there will be no more messages.
+    /// Connects to `url`. If that takes longer than `CONNECT_WAIT`, queued messages are discarded
+    /// as stale and reported as not sent. Returns `None` if the queue is closed or the event loop
+    /// has ended.
     async fn connect(&mut self, url: &Url) -> Option<io::Result<Stream>> {
         let transport = self.transport.clone();
         let connecting = handshake::connect(self.peer, self.lane, url, &transport);
@@ -128,7 +132,8 @@ impl Sender {
         }
     }
 
-    /// Sends until the connection breaks; `None` if there will be no more messages.
+    /// Sends queued messages until the connection breaks, and returns the error. Returns `None` if
+    /// the queue is closed.
     async fn pump(&mut self, mut stream: Stream) -> Option<io::Error> {
         let mut messages = Vec::new();
         let mut out = BytesMut::new();
@@ -148,8 +153,8 @@ impl Sender {
         }
     }
 
-    /// Returns the messages that arrive meanwhile, since they would be outdated. Returns whether
-    /// there will be more.
+    /// Waits for `time`, and discards the messages that are queued meanwhile, since they would be
+    /// stale. Returns false if the queue is closed or the event loop has ended.
     async fn discard_for(&mut self, time: Duration) -> bool {
         let until = tokio::time::Instant::now() + time;
         let mut messages = Vec::new();
@@ -166,7 +171,8 @@ impl Sender {
         }
     }
 
-    /// Reports messages as not sent. Returns whether the member still runs.
+    /// Discards `messages`, counts them as not sent, and reports them to the replica if it needs to
+    /// know. Returns false if the event loop has ended.
     async fn give_back(&self, messages: &mut Vec<PeerMessage>) -> bool {
         self.link.not_sent.inc_by(messages.len() as u64);
         for message in messages.drain(..) {
@@ -180,8 +186,8 @@ impl Sender {
     }
 }
 
-/// Whether the replica acts on the report that this message was not sent; all others are repeated
-/// after a timeout.
+/// Whether the replica must be notified if this message is not sent. All other messages are
+/// retransmitted after a timeout.
 fn is_missed(message: &PeerMessage) -> bool {
     match message {
         PeerMessage::Forward(_) => true,
@@ -209,7 +215,8 @@ async fn write_messages(
     out: &mut BytesMut,
     link: &Link,
 ) -> io::Result<()> {
-    /// Frees the additional memory of a buffer that grew in a burst.
+    /// The maximum capacity that the write buffer keeps. A buffer that has grown beyond it in a
+    /// burst is freed.
     const KEPT_BYTES: usize = 1 << 20;
     for message in messages.drain(..) {
         if let Err(error) = encode_frame(&message, out) {
@@ -217,7 +224,7 @@ async fn write_messages(
         }
     }
     stream.write_all(out).await?;
-    // TLS may keep the end of it otherwise.
+    // Without a flush, TLS may keep the last bytes in its buffer.
     stream.flush().await?;
     link.sent_bytes.inc_by(out.len() as u64);
     out.clear();
@@ -227,7 +234,8 @@ async fn write_messages(
     Ok(())
 }
 
-/// Resolves when the other side closes the connection, on which it sends nothing.
+/// Resolves with an error when the peer closes the connection, or sends data, which it never
+/// should.
 async fn closed(stream: &mut Stream) -> io::Error {
     let mut byte = [0];
     match stream.read(&mut byte).await {
