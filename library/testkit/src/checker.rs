@@ -1,8 +1,8 @@
 //! Checks a run against the [references](crate::reference) of its releases.
 //!
-//! The log says in which order the operations took effect, so linearizability needs no search: it
-//! holds if every response is the reference's at its index, and indexes follow the order in real
-//! time (Herlihy and Wing, 1990).
+//! The log gives the order in which the operations took effect, so checking linearizability needs
+//! no search. The history is linearizable if every response equals the reference's at the same
+//! index, and the indexes respect real-time order (Herlihy and Wing, 1990).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,22 +13,24 @@ use tenure_replica::{Codec, ProposalId, command_bytes};
 use crate::reference::{Reference, Subject, Testable, View};
 use crate::report::Violation;
 
-/// The references, and what has been observed.
+/// The checker of one run: the reference of each release, and the history observed so far.
 pub(crate) struct Checker<'a, Old: Testable, New: Testable> {
-    /// Only in a run with an upgrade. It follows the log until the feature level rises.
+    /// The reference of the old release, in a run with an upgrade. It applies the log until the
+    /// feature level rises.
     pub(crate) old: Option<Reference<'a, Old>>,
     pub(crate) new: Reference<'a, New>,
-    /// The members as of the last committed entry.
+    /// The membership as of the last committed entry.
     pub(crate) configuration: Configuration,
-    /// Every entry that a member has written.
+    /// Every entry that any member has written to its log.
     entries: BTreeMap<EntryId, Entry>,
-    /// The [key](Self::key) of each committed command of a client.
+    /// The [key](Self::key) of each committed client command, by log index.
     commands: BTreeMap<Index, Bytes>,
-    /// The latest index that a response has shown.
+    /// The highest log index that any response has reflected.
     pub(crate) acknowledged: Index,
-    /// The entries whose outputs were returned.
+    /// The indexes of the entries whose outputs were returned to a client.
     returned: BTreeSet<Index>,
-    /// How often each command may still be committed.
+    /// The number of times that each command may appear in the log, by key: its proposals, minus
+    /// those that were certainly not executed.
     credit: BTreeMap<Bytes, i64>,
 }
 
@@ -57,12 +59,13 @@ impl<'a, Old: Testable, New: Testable> Checker<'a, Old, New> {
         self.new.last_index()
     }
 
-    /// The reference of the old release, while the cluster has its level.
+    /// The reference of the old release, as long as the cluster's feature level has not risen above
+    /// that release's.
     pub(crate) fn current_old(&self) -> Option<&Reference<'a, Old>> {
         self.old.as_ref().filter(|_| self.new.feature_level() <= Old::FEATURE_LEVEL)
     }
 
-    /// Identifies a command, whichever release has encoded it.
+    /// Returns a key that identifies an encoded command, regardless of which release encoded it.
     fn key(&self, command: &Bytes) -> Bytes {
         let mut bytes = Vec::new();
         if self.old.is_none()
@@ -70,7 +73,7 @@ impl<'a, Old: Testable, New: Testable> Checker<'a, Old, New> {
         {
             return command.clone();
         }
-        // A hash map has another order each time that it is decoded.
+        // Sort the bytes, because a hash map has a different order each time that it is decoded.
         bytes.sort_unstable();
         bytes.into()
     }
@@ -79,7 +82,7 @@ impl<'a, Old: Testable, New: Testable> Checker<'a, Old, New> {
         self.entries.extend(entries.iter().map(|entry| (entry.id, entry.clone())));
     }
 
-    /// Applies what a member knows to be committed.
+    /// Applies the entries that a member's `log` has newly committed to the references.
     pub(crate) fn follow(&mut self, log: &RaftLog) -> Result<(), Violation> {
         while self.commit_index() < log.commit_index() {
             let index = self.commit_index().next();
@@ -90,7 +93,8 @@ impl<'a, Old: Testable, New: Testable> Checker<'a, Old, New> {
                 self.follow_with_old(entry.clone())?;
             }
             match entry.payload {
-                // Those that a leader proposes by itself, for timers, have the attempt 0.
+                // Only clients' commands are recorded. A timer's command, which the leader proposes
+                // itself, has the attempt 0.
                 Payload::Command(bytes)
                     if ProposalId::of(&bytes).is_some_and(|id| id.attempt > 0) =>
                 {
@@ -104,7 +108,9 @@ impl<'a, Old: Testable, New: Testable> Checker<'a, Old, New> {
         Ok(())
     }
 
-    /// Until the level rises, a member may get the state from either release.
+    /// Applies an entry to the old release's reference, and checks that the two releases are
+    /// compatible. Until the feature level rises, a member of either release may get its state from
+    /// a snapshot of the other.
     fn follow_with_old(&mut self, entry: Entry) -> Result<(), Violation> {
         let old = self.old.as_mut().expect("it is current");
         let new = &self.new;
@@ -123,7 +129,8 @@ impl<'a, Old: Testable, New: Testable> Checker<'a, Old, New> {
             let rule = "timers do not fire while the new release leads: until the level rises, `on_timer` must return an old command";
             return Err(broken(rule, format!("{command:?}")));
         }
-        // Before that, no member takes a snapshot that depends on the schema.
+        // Until the first leader has set the level, no member takes a snapshot that depends on the
+        // schema.
         if !new.has_feature_level() {
             return Ok(());
         }
@@ -135,13 +142,15 @@ impl<'a, Old: Testable, New: Testable> Checker<'a, Old, New> {
         new.check_snapshot_of(old).map_err(|detail| broken(rule, detail))
     }
 
-    /// A command is proposed (1), or was certainly not executed (-1).
+    /// Adjusts the number of times that a command may be committed. `times` is 1 when the command
+    /// is proposed, and -1 when a proposal was certainly not executed.
     pub(crate) fn count(&mut self, command: &Bytes, times: i64) {
         *self.credit.entry(self.key(command)).or_default() += times;
     }
 
-    /// A proposal that began when `floor` was acknowledged has returned the output of the entry at
-    /// `index`.
+    /// Checks a proposal that has returned the output of the entry at `index`. `floor` is the
+    /// highest index that was acknowledged when the proposal began. The entry must be later than
+    /// `floor`, contain `command`, and not have been returned before.
     pub(crate) fn on_output(
         &mut self,
         floor: Index,
@@ -161,7 +170,8 @@ impl<'a, Old: Testable, New: Testable> Checker<'a, Old, New> {
         Ok(())
     }
 
-    /// A read that began when `floor` was acknowledged has seen the state at `index`.
+    /// Checks a read that has seen the state at `index`, which must be at least `floor`, the
+    /// highest index that was acknowledged when the read began.
     pub(crate) fn on_read(&mut self, floor: Index, index: Index) -> Result<(), Violation> {
         self.acknowledged = self.acknowledged.max(index);
         if index < floor {
@@ -171,7 +181,8 @@ impl<'a, Old: Testable, New: Testable> Checker<'a, Old, New> {
         }
     }
 
-    /// Checks the end of a run, and returns the last state.
+    /// Checks that no command was committed more often than it was proposed, and returns the view
+    /// of the final state.
     pub(crate) fn finish(mut self) -> Result<Box<dyn View>, Violation> {
         for (&index, command) in &self.commands {
             let credit = self.credit.entry(command.clone()).or_default();

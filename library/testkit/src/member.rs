@@ -13,20 +13,23 @@ use tenure_replica::{
 
 use crate::random::Random;
 
-/// A machine.
+/// A simulated machine, with its disks and its current process.
 pub(crate) struct Host<Old: StateMachine, New: StateMachine> {
-    /// The configuration that it begins with; empty if it joins.
+    /// The member's initial configuration; empty if the member joins an existing cluster.
     first: Configuration,
-    /// For the identity, the log and the checkpoints.
+    /// The disks of the member record, the log and the checkpoints, in that order.
     pub(crate) disks: [MemoryDisk; 3],
     pub(crate) process: Option<Either<Process<Old>, Process<New>>>,
-    /// Whether its last process had the old release.
+    /// Whether the machine's most recent process ran the old release; `None` before the first
+    /// start.
     pub(crate) was_old: Option<bool>,
-    /// How often it has crashed. Events for an earlier process are dropped.
+    /// The number of crashes of this machine. Worker events that were scheduled before the latest
+    /// crash are ignored.
     pub(crate) crashes: u64,
 }
 
-/// Something of the old release or of the new one. A run without an upgrade has only the new one.
+/// A value that belongs to either the old release or the new release. A run without an upgrade has
+/// only the new release.
 pub(crate) enum Either<Old, New> {
     Old(Old),
     New(New),
@@ -47,25 +50,26 @@ pub(crate) use either;
 pub(crate) struct Process<M: StateMachine> {
     pub(crate) started: Started<M, MemoryDisk>,
     pub(crate) log_jobs: VecDeque<LogJob>,
-    /// A write that is not synced yet.
+    /// The log job that has begun, and is not synced yet.
     pub(crate) log_running: Option<Begun>,
     pub(crate) checkpoint_jobs: VecDeque<CheckpointJob<M>>,
     pub(crate) apply_job: Option<ApplyJob<M>>,
     pub(crate) requests: BTreeMap<RequestId, Pending>,
-    /// For each peer that it has connected to, how often that one had crashed by then.
+    /// The peers that this process has connected to, each with the peer's crash count at the time.
+    /// A higher count means that the connection is broken.
     pub(crate) connections: BTreeMap<NodeId, u64>,
-    /// The index at which its state was last compared.
+    /// The applied index at which this process's state was last compared with the reference.
     pub(crate) compared: Option<Index>,
 }
 
-/// A proposal or a read without a response.
+/// A proposal or a read that is waiting for its response.
 pub(crate) struct Pending {
-    /// What had been acknowledged when it began.
+    /// The highest log index that had been acknowledged to any client when the request began.
     pub(crate) floor: Index,
     /// The encoded command; empty for a read.
     pub(crate) command: Bytes,
     pub(crate) is_of_session: bool,
-    /// The old release has made the command.
+    /// Whether the old release generated the command.
     pub(crate) is_old: bool,
 }
 
@@ -74,7 +78,7 @@ impl<Old: StateMachine, New: StateMachine> Host<Old, New> {
         Host { first, disks: Default::default(), process: None, was_old: None, crashes: 0 }
     }
 
-    /// Recovers from the disks.
+    /// Starts a process with the state machine `machine`, and recovers its data from the disks.
     pub(crate) fn boot<M: StateMachine>(
         &self,
         id: NodeId,
@@ -107,7 +111,7 @@ impl<Old: StateMachine, New: StateMachine> Host<Old, New> {
         })
     }
 
-    /// Ends the process. If the power fails, any part of what was not synced is lost.
+    /// Kills the process. After a power failure, any part of the unsynced data may be lost.
     pub(crate) fn crash(&mut self, crash: Crash, random: &mut Random) {
         (self.process, self.crashes) = (None, self.crashes + 1);
         for disk in &self.disks {

@@ -3,10 +3,12 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-/// Future events. Those at the same time are in the order in which they were added.
+/// A queue of future events, ordered by time. Events with the same time keep the order in which
+/// they were added.
 #[derive(Clone, Debug)]
 pub struct Queue<E> {
-    /// Time, number, slot: small, because a heap moves its elements.
+    /// The time, sequence number and slot of each event. The events themselves are in `slots`,
+    /// because a heap moves its elements often.
     heap: BinaryHeap<Reverse<(u64, u64, u32)>>,
     slots: Vec<Option<E>>,
     free: Vec<u32>,
@@ -20,7 +22,7 @@ impl<E> Default for Queue<E> {
 }
 
 impl<E> Queue<E> {
-    /// Schedules `event` at `at_us`.
+    /// Schedules `event` for the simulated time `at_us`, in microseconds.
     pub fn add(&mut self, at_us: u64, event: E) {
         let slot = if let Some(slot) = self.free.pop() {
             self.slots[slot as usize] = Some(event);
@@ -38,7 +40,7 @@ impl<E> Queue<E> {
         self.heap.peek().map(|Reverse((at_us, _, _))| *at_us)
     }
 
-    /// The next event and its time.
+    /// Removes the earliest event, and returns it with its time.
     pub fn pop(&mut self) -> Option<(u64, E)> {
         let Reverse((at_us, _, slot)) = self.heap.pop()?;
         self.free.push(slot);

@@ -1,15 +1,15 @@
-//! The only source of randomness: a small generator that is a value.
+//! The simulators' only source of randomness: a small generator without any global state.
 //!
-//! SplitMix64 (Steele, Lea and Flood, "Fast splittable pseudorandom number generators", OOPSLA
-//! 2014). Only integers are used, so that a seed means the same on every machine. Each part of the
-//! world has its own generator, split off at the start: an additional draw in one part does not
-//! affect the others.
+//! The algorithm is SplitMix64 (Steele, Lea and Flood, "Fast splittable pseudorandom number
+//! generators", OOPSLA 2014). Only integer arithmetic is used, so that a seed gives the same values
+//! on every machine. Each part of a simulation can have its own generator, split off at the start,
+//! so that an additional draw in one part does not affect the other parts.
 
-/// A seeded generator.
+/// A deterministic, seeded random number generator.
 #[derive(Clone, Debug)]
 pub struct Random(u64);
 
-/// A probability in millionths.
+/// The probability 1, in parts per million.
 pub const CERTAIN_PPM: u32 = 1_000_000;
 
 impl Random {
@@ -18,13 +18,13 @@ impl Random {
         Random(seed)
     }
 
-    /// Splits off a separate generator.
+    /// Returns a new, independent generator, seeded from this generator.
     #[must_use]
     pub fn split(&mut self) -> Random {
         Random(self.next_u64())
     }
 
-    /// A uniformly distributed number.
+    /// Returns a uniformly distributed number.
     #[inline]
     pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -34,14 +34,14 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below `bound`; zero when `bound` is zero.
+    /// Returns a random number below `bound`, or zero if `bound` is zero.
     #[inline]
     pub fn below(&mut self, bound: u64) -> u64 {
         // The high half of the product is as good as a remainder and needs no division.
         ((u128::from(self.next_u64()) * u128::from(bound)) >> 64) as u64
     }
 
-    /// A number from `low` to `high`, both included.
+    /// Returns a random number from `low` to `high`, inclusive.
     #[inline]
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         assert!(low <= high, "a range has a number in it");
@@ -54,15 +54,15 @@ impl Random {
         ppm > 0 && self.below(u64::from(CERTAIN_PPM)) < u64::from(ppm)
     }
 
-    /// Picks a random element.
+    /// Returns a random element of a slice, which must not be empty.
     #[inline]
     pub fn pick<T: Copy>(&mut self, of: &[T]) -> T {
         of[self.below(of.len() as u64) as usize]
     }
 
-    /// The time to the next event, if events are `mean` apart: exponentially distributed, to within
-    /// a few percent. −ln u is computed as −log₂ u · ln 2, with the logarithm's fraction taken as
-    /// linear.
+    /// Returns an exponentially distributed value with the given mean, such as the time until the
+    /// next random event. The distribution is accurate to within a few percent: −ln u is computed
+    /// as −log₂ u · ln 2, with a linear approximation of the logarithm's fractional part.
     #[inline]
     pub fn exponential(&mut self, mean: u64) -> u64 {
         const LN_2_Q16: u128 = 45_426;

@@ -1,4 +1,5 @@
-//! The reference of one release: one more machine, which applies the committed log without faults.
+//! The reference of one release: an additional instance of the state machine, which applies the
+//! committed log without faults.
 
 use std::any::Any;
 use std::fmt::Debug;
@@ -11,16 +12,17 @@ use tenure_replica::{Codec, SnapshotReader, State, StateMachine, command_bytes};
 use crate::random::Random;
 use crate::report::{Violation, diff};
 
-/// After every so many entries the reference is saved and loaded.
+/// The number of entries between two checks that the reference's state survives `save` and `load`.
 const ROUND_TRIP_ENTRIES: u64 = 16;
 
-/// A state machine with `Debug` commands and outputs, and comparable outputs. Implemented
-/// automatically.
+/// A state machine that the simulator can test: its commands and outputs implement `Debug`, and its
+/// outputs `PartialEq`. The trait is implemented automatically.
 pub trait Testable: StateMachine<Command: Debug, Output: PartialEq + Debug> {}
 
 impl<M: StateMachine<Command: Debug, Output: PartialEq + Debug>> Testable for M {}
 
-/// What is compared of a state.
+/// A comparable, type-erased value that is extracted from a state. Two states count as equal if
+/// their views are equal.
 pub(crate) trait View: Any + Debug {
     fn equals(&self, other: &dyn View) -> bool;
 }
@@ -34,7 +36,7 @@ impl<V: PartialEq + Debug + 'static> View for V {
 type Function<M, T> = Box<dyn Fn(&M) -> T>;
 type Generate<M> = dyn Fn(&mut Random, &M) -> <M as StateMachine>::Command;
 
-/// What is tested.
+/// The state machine under test: its constructor, command generator, view function and invariants.
 pub(crate) struct Subject<M: StateMachine> {
     pub(crate) new: Box<dyn Fn() -> M>,
     pub(crate) generate: Box<Generate<M>>,
@@ -42,14 +44,17 @@ pub(crate) struct Subject<M: StateMachine> {
     pub(crate) invariants: Vec<(&'static str, Function<M, bool>)>,
 }
 
+/// An instance of the state machine that applies the committed log without faults, and records the
+/// expected output and state after each entry.
 pub(crate) struct Reference<'a, M: StateMachine> {
     pub(crate) subject: &'a Subject<M>,
     state: State<M>,
-    /// By index, from 0.
+    /// The result of each applied entry, by log index. Element 0 has the initial state.
     steps: Vec<Step<M::Output>>,
 }
 
-/// A committed entry at the reference.
+/// The command and time of one committed entry, with the reference's output and view after applying
+/// it.
 struct Step<O> {
     command: Option<Bytes>,
     time: ClusterTime,
@@ -81,7 +86,7 @@ impl<'a, M: Testable> Reference<'a, M> {
         self.state.has_feature_level()
     }
 
-    /// A random command for the current state, encoded.
+    /// Generates a random command for the current state, and encodes it.
     pub(crate) fn generate(&self, random: &mut Random) -> io::Result<Bytes> {
         let mut bytes = Vec::new();
         (self.subject.generate)(random, self.state.machine())
@@ -89,7 +94,7 @@ impl<'a, M: Testable> Reference<'a, M> {
             .map(|()| bytes.into())
     }
 
-    /// An entry in words.
+    /// Describes an entry for a failure report, by its index and its command.
     pub(crate) fn describe(&self, Index(index): Index) -> String {
         match self.steps[index as usize].command.as_ref().map(M::Command::decode) {
             Some(Ok(command)) => format!("entry {index} ({command:?})"),
@@ -97,7 +102,8 @@ impl<'a, M: Testable> Reference<'a, M> {
         }
     }
 
-    /// Applies the next entry. `before` is the configuration in force.
+    /// Applies the next entry, and checks the invariants and, periodically, the snapshot. `before`
+    /// is the configuration in force before the entry.
     pub(crate) fn apply(&mut self, entry: Entry, before: &Configuration) -> Result<(), Violation> {
         let index = entry.id.index;
         let time = entry.time;
@@ -115,7 +121,8 @@ impl<'a, M: Testable> Reference<'a, M> {
             let diff = diff(("before", &self.view(index.previous())), ("after", &self.view(index)));
             return Err(Violation::Invariant { name, entry: self.describe(index), diff });
         }
-        // Below its own level, the snapshots of a release are checked against the previous one.
+        // While the cluster is below this release's level, the checker tests its snapshots against
+        // the previous release instead.
         let is_due = index.0.is_multiple_of(ROUND_TRIP_ENTRIES) || index.0 < ROUND_TRIP_ENTRIES;
         if is_due && self.feature_level() == M::FEATURE_LEVEL {
             self.check_snapshot_of(self)
@@ -128,8 +135,8 @@ impl<'a, M: Testable> Reference<'a, M> {
         &*self.steps[index.0 as usize].view
     }
 
-    /// Whether a snapshot of `writer` gives the state of this reference. The error is a diff, or
-    /// that of `save` or `load`.
+    /// Checks that loading a snapshot of `writer` gives this reference's current state. The error
+    /// is a diff of the states, or the error of `save` or `load`.
     pub(crate) fn check_snapshot_of<W: Testable>(
         &self,
         writer: &Reference<'_, W>,
@@ -151,14 +158,16 @@ impl<'a, M: Testable> Reference<'a, M> {
         }
     }
 
-    /// A member has this state after the entry at `index`.
+    /// Checks that `machine`, a member's state after the entry at `index`, equals the reference's
+    /// state at that index.
     pub(crate) fn check_state(
         &self,
         member: NodeId,
         index: Index,
         machine: &M,
     ) -> Result<(), Violation> {
-        // Past its last entry, a member of the old release stops, which is reported.
+        // The old release's reference ends where the level rises. An old member that gets further
+        // stops, which is reported separately.
         if index > self.last_index() {
             return Ok(());
         }
@@ -171,7 +180,7 @@ impl<'a, M: Testable> Reference<'a, M> {
         }
     }
 
-    /// A member has this output for the entry at `index`.
+    /// Checks that a member's output for the entry at `index` equals the reference's output.
     pub(crate) fn check_output(
         &self,
         member: NodeId,
@@ -198,7 +207,8 @@ impl<'a, M: Testable> Reference<'a, M> {
         Violation::Diverged { entry: self.describe(index), diff }
     }
 
-    /// Whether the timer had expired before the last entry, and is still there.
+    /// Whether the state machine has a timer that had already expired at the time of the last
+    /// entry.
     pub(crate) fn is_timer_due(&self) -> bool {
         self.state
             .machine()
@@ -206,8 +216,8 @@ impl<'a, M: Testable> Reference<'a, M> {
             .is_some_and(|at| self.steps.last().is_some_and(|last| at <= last.time))
     }
 
-    /// The command for the timer of `newer`, if this release has a timer too and could not get that
-    /// command.
+    /// Returns the timer command of the newer release if this release could not accept that
+    /// command. Returns `None` unless both releases have a timer set.
     pub(crate) fn refused_timer_of<N: Testable>(
         &self,
         newer: &Reference<'_, N>,

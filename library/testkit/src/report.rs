@@ -1,4 +1,4 @@
-//! What a run reports: how much has happened, or which rule was broken.
+//! The results of a run: statistics if it passes, and otherwise the violated rule.
 
 use std::fmt::Debug;
 
@@ -6,25 +6,25 @@ use std::fmt::Debug;
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
 pub struct Report {
-    /// Proposals that returned an output.
+    /// The number of proposals that returned an output.
     pub outputs: u64,
-    /// Linearizable reads.
+    /// The number of successful linearizable reads.
     pub reads: u64,
-    /// Processes that crashed.
+    /// The number of process crashes, not counting power losses.
     pub crashes: u64,
-    /// Machines that lost power.
+    /// The number of times that a machine lost power.
     pub power_losses: u64,
-    /// Network partitions.
+    /// The number of network partitions.
     pub partitions: u64,
-    /// Members that were added or removed.
+    /// The number of members that were added or removed.
     pub membership_changes: u64,
-    /// Snapshots that a follower received and installed.
+    /// The number of snapshots that followers received and installed.
     pub snapshots_installed: u64,
-    /// Commands of a session that were proposed again.
+    /// The number of retries of session commands.
     pub retries: u64,
-    /// Members that were restarted with the new release.
+    /// The number of restarts that switched a member from the old release to the new release.
     pub upgrades: u64,
-    /// Members that were restarted with the old release after the new one.
+    /// The number of restarts that switched a member from the new release back to the old release.
     pub rollbacks: u64,
 }
 
@@ -43,44 +43,44 @@ impl Report {
     }
 }
 
-/// A rule that a run has broken. An `entry` gives its index and its command; a `diff` is a unified
-/// diff of two values.
+/// A violation of a rule, found in a run. Each field `entry` describes a log entry by its index and
+/// command, and each field `diff` is a unified diff of two values.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Violation {
-    /// Two machines have different states or outputs after the same entries.
+    /// A member and the reference have different states or outputs after the same entries.
     #[error(
         "replicas disagree after {entry}, so `apply` is not deterministic (the order of a hash table? a clock? randomness?) or a snapshot \
          has lost something\n{diff}"
     )]
     Diverged {
-        /// The last entry.
+        /// The entry after which the difference was found.
         entry: String,
-        /// From the reference to the member.
+        /// The diff from the reference's state or output to the member's.
         diff: String,
     },
-    /// `load` does not restore what `save` was called on.
+    /// `load` does not restore the state that `save` was called on.
     #[error("`save` and `load` do not restore the state after {entry}\n{diff}")]
     Snapshot {
-        /// The last entry.
+        /// The last entry that was applied before the snapshot.
         entry: String,
-        /// From the saved state to the loaded one, or the error.
+        /// The diff from the saved state to the loaded state, or the error of `save` or `load`.
         diff: String,
     },
     /// An [invariant](crate::Simulation::invariant) does not hold.
     #[error("the invariant {name:?} does not hold after {entry}\n{diff}")]
     Invariant {
-        /// Its name.
+        /// The name of the invariant.
         name: &'static str,
-        /// The entry that has broken it.
+        /// The entry that broke the invariant.
         entry: String,
-        /// What that entry has changed.
+        /// The diff of the state before and after that entry.
         diff: String,
     },
     /// A timer stays expired, so the leader would propose its command forever.
     #[error("the timer does not advance: `next_timer` is still in the past after {entry}")]
     Timer {
-        /// The last entry.
+        /// The last committed entry.
         entry: String,
     },
     /// The [two releases](crate::Simulation::upgrade_to) cannot run side by side.
@@ -91,13 +91,14 @@ pub enum Violation {
         "the same seed gave a different state one second later: does the state machine read a clock?\n{diff}"
     )]
     NotRepeatable {
-        /// From the last state of the first run to that of the second.
+        /// The diff from the final state of the first run to the final state of the second run.
         diff: String,
     },
-    /// A response contradicts the log or the order in real time.
+    /// A response contradicts the log or the real-time order of the requests.
     #[error("the history is not linearizable: {0}")]
     NotLinearizable(String),
-    /// A member has panicked, had to stop or did not start, or a command cannot be encoded.
+    /// A member panicked, had to stop or failed to start, or a command could not be encoded or
+    /// decoded.
     #[error("{0}")]
     Stopped(String),
     /// The cluster did not recover after the faults.
@@ -105,7 +106,7 @@ pub enum Violation {
     Stuck,
 }
 
-/// A unified diff of two named values.
+/// Returns a unified diff of the `Debug` output of two named values.
 pub(crate) fn diff(
     (first_name, first): (&str, &dyn Debug),
     (second_name, second): (&str, &dyn Debug),

@@ -1,4 +1,5 @@
-//! The entry point: a state machine, a source of commands, and seeds.
+//! The crate's entry point, which runs a state machine with generated commands for a range of
+//! seeds.
 
 use std::fmt::Debug;
 use std::ops::Range;
@@ -12,16 +13,16 @@ use crate::random::Random;
 use crate::reference::{Subject, Testable, View};
 use crate::report::{Report, Violation, diff};
 
-/// Simulated runs of the state machine `M`; after [`upgrade_to`](Self::upgrade_to), of an upgrade
-/// from `Old` to it.
+/// A simulation test of the state machine `M`. After [`upgrade_to`](Self::upgrade_to), the test
+/// covers a rolling upgrade from the release `Old` to `M`.
 pub struct Simulation<M: StateMachine, Old: StateMachine = M> {
     subject: Subject<M>,
     old: Option<Subject<Old>>,
 }
 
 impl<M: Testable> Simulation<M> {
-    /// `new` makes a machine in its initial state. `generate` makes a command, given the latest
-    /// committed state.
+    /// Creates a simulation. `new` returns a state machine in its initial state. `generate` returns
+    /// a random command, given the latest committed state.
     pub fn new(
         new: impl Fn() -> M + 'static,
         generate: impl Fn(&mut Random, &M) -> M::Command + 'static,
@@ -32,7 +33,8 @@ impl<M: Testable> Simulation<M> {
         Simulation::with_view(new, generate, M::clone)
     }
 
-    /// Like [`Self::new`], for a machine whose states are equal if their `view`s are.
+    /// Like [`Self::new`], but compares states by the value that `view` extracts from them, so the
+    /// state machine need not implement `Clone` or `PartialEq`.
     pub fn with_view<V: PartialEq + Debug + 'static>(
         new: impl Fn() -> M + 'static,
         generate: impl Fn(&mut Random, &M) -> M::Command + 'static,
@@ -48,11 +50,12 @@ impl<M: Testable> Simulation<M> {
         Simulation { subject, old: None }
     }
 
-    /// A rolling upgrade from this release to the `next` one, under the same faults.
+    /// Returns a simulation of a rolling upgrade from this release to the release `next`, under the
+    /// same faults.
     ///
-    /// The cluster begins with this release. Members are upgraded and rolled back at random while
-    /// `max_feature_level` holds the level down. Then all are upgraded, one after the other, and
-    /// the level rises.
+    /// The cluster starts with this release. Members are upgraded and rolled back at random while
+    /// `max_feature_level` keeps the level from rising. Then all members are upgraded, one after
+    /// the other, and the level rises.
     pub fn upgrade_to<New: Testable>(self, next: Simulation<New>) -> Simulation<New, M> {
         Simulation { subject: next.subject, old: Some(self.subject) }
     }
@@ -66,8 +69,9 @@ impl<M: Testable, Old: Testable> Simulation<M, Old> {
         self
     }
 
-    /// Runs these seeds, or the one in the environment variable `TENURE_SEED`. Panics at the first
-    /// violation, with its seed.
+    /// Runs the simulation for each of `seeds`, or only for the seed in the environment variable
+    /// `TENURE_SEED` if that is set. Returns the sum of the reports. Panics at the first violation,
+    /// with a message that names its seed.
     #[track_caller]
     pub fn run(&self, seeds: Range<u64>) -> Report {
         let chosen = std::env::var("TENURE_SEED")
@@ -81,7 +85,12 @@ impl<M: Testable, Old: Testable> Simulation<M, Old> {
         }
     }
 
-    /// Runs these seeds. Returns the sum of their reports, or the first violation and its seed.
+    /// Runs the simulation for each of `seeds`, and returns the sum of the reports. The first seed
+    /// is then repeated after a one-second sleep, to detect a state machine that reads a clock.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first violation, with its seed.
     pub fn check(&self, seeds: Range<u64>) -> Result<Report, (u64, Violation)> {
         let mut sum = Report::default();
         let mut first = None;
@@ -91,7 +100,8 @@ impl<M: Testable, Old: Testable> Simulation<M, Old> {
             first.get_or_insert((seed, last_state));
         }
         if let Some((seed, before)) = first {
-            // A run takes milliseconds, in which a clock that counts seconds may not move.
+            // A run takes only milliseconds, during which a clock that counts seconds may not
+            // advance.
             std::thread::sleep(Duration::from_secs(1));
             let (_, after) = self.run_seed(seed)?;
             if !before.equals(&*after) {

@@ -1,4 +1,4 @@
-//! The HTTP service of both releases.
+//! The HTTP service, which both releases share.
 
 use std::{env, error::Error, time::Duration};
 
@@ -45,8 +45,8 @@ pub async fn main() -> Fallible<()> {
     Ok(member.shutdown().await?)
 }
 
-/// Keeps one report in the queue. No other leader can enqueue one between this read and this
-/// proposal.
+/// Periodically enqueues a report job, unless the queue already has one. The proposal is valid only
+/// in this leader's term, so no other leader can enqueue a report after the read.
 async fn schedule_reports(leader: Leader<Queue>) {
     let period = env::var("REPORT_SECONDS").ok().and_then(|it| it.parse().ok()).unwrap_or(3600);
     loop {
@@ -74,10 +74,10 @@ async fn propose_once(
     json(timeout(Duration::from_secs(10), proposal).await.map_err(unavailable)?)
 }
 
-/// Claims a job for some seconds, and waits up to 30 s for one.
+/// Claims a job for `seconds`. If no job is available, waits up to 30 s for one.
 async fn claim(member: Queues, Path(seconds): Path<u32>) -> Response {
     let deadline = Instant::now() + Duration::from_secs(30);
-    // First, so that a job that arrives after the attempt wakes this request.
+    // Subscribe first, so that a job that arrives after a failed claim wakes this request.
     let ((), mut updates) = member.subscribe::<(), ()>(|_| ()).await.map_err(unavailable)?;
     loop {
         let claimed = member.propose(Command::Claim { seconds }).await;
@@ -87,7 +87,7 @@ async fn claim(member: Queues, Path(seconds): Path<u32>) -> Response {
     }
 }
 
-/// A backup that fails ends early, and `restore` refuses it.
+/// Streams a backup. If the backup fails, the body is truncated, and `restore` rejects it.
 async fn backup(State(member): Queues) -> Body {
     let (writer, reader) = tokio::io::duplex(1 << 20);
     tokio::spawn(async move { member.backup(writer).await.map_err(|error| eprintln!("{error}")) });

@@ -10,7 +10,7 @@ use tenure_runtime::{Capabilities, ClusterTime, Context, StateMachine};
 
 #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
 pub struct Queue {
-    /// By the index of the entry that has enqueued them.
+    /// The jobs by id. A job's id is the index of the log entry that enqueued it.
     pub jobs: BTreeMap<u64, Job>,
 }
 
@@ -30,7 +30,7 @@ pub enum Command {
 
 impl StateMachine for Queue {
     type Command = Command;
-    /// The job that was enqueued, claimed or acknowledged, and its id.
+    /// The id and content of the job that was enqueued, claimed or acknowledged, if any.
     type Output = Option<(u64, Job)>;
     const CAPABILITIES: Capabilities<Self> = Capabilities::new().with_sessions();
 

@@ -1,5 +1,5 @@
 //! The second release: jobs have priorities, and claims are counted. `diff v1.rs v2.rs` shows all
-//! that an upgrade needs.
+//! the changes that an upgrade needs.
 
 #[cfg(not(test))]
 mod service;
@@ -11,7 +11,7 @@ use tenure_runtime::{Capabilities, ClusterTime, Context, StateMachine};
 
 #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
 pub struct Queue {
-    /// By the index of the entry that has enqueued them.
+    /// The jobs by id. A job's id is the index of the log entry that enqueued it.
     pub jobs: BTreeMap<u64, Job>,
     #[serde(default)]
     pub claims: u64,
@@ -43,7 +43,7 @@ pub enum Command {
 
 impl StateMachine for Queue {
     type Command = Command;
-    /// The job that was enqueued, claimed or acknowledged, and its id.
+    /// The id and content of the job that was enqueued, claimed or acknowledged, if any.
     type Output = Option<(u64, Job)>;
     const FEATURE_LEVEL: u8 = 2;
     const CAPABILITIES: Capabilities<Self> = Capabilities::new().with_sessions();
@@ -58,8 +58,7 @@ impl StateMachine for Queue {
                 Some((id, self.jobs.entry(id).or_insert(job).clone()))
             }
             Command::Claim { seconds } => {
-                // Below level 2 all priorities are 0, so this is the job that the first release
-                // picks.
+                // Below level 2 all priorities are 0, so both releases pick the same job.
                 let ready = self.jobs.iter_mut().filter(|(_, job)| job.claimed_until_us.is_none());
                 let (&id, job) = ready.min_by_key(|(_, job)| u8::MAX - job.priority)?;
                 self.claims += u64::from(context.feature_level >= 2);

@@ -1,4 +1,4 @@
-//! Both releases in the simulator, and as three processes.
+//! Tests of both releases, in the simulator and as three real processes.
 
 #[path = "../src/v1.rs"]
 mod v1;
@@ -52,7 +52,7 @@ struct Process {
 }
 
 impl Process {
-    /// None if it does not start.
+    /// Starts a member process. Returns `None` if the process exits before it listens for HTTP.
     fn try_start(
         directory: &TempDir,
         program: &str,
@@ -68,7 +68,8 @@ impl Process {
         Some(process)
     }
 
-    /// Returns when it serves, if there is a quorum.
+    /// Kills the process, starts `program` in its place, and waits until it serves a read, which
+    /// needs a quorum.
     fn restart(
         &mut self,
         directory: &TempDir,
@@ -85,7 +86,7 @@ impl Process {
         self.child.kill().and_then(|()| self.child.wait()).unwrap();
     }
 
-    /// The body of the response; an error if its status is not 200.
+    /// Sends an HTTP request, and returns the response body: as an error if the status is not 200.
     fn send(&self, request: &str, body: &str) -> Result<Vec<u8>, String> {
         let mut stream = TcpStream::connect(&self.address).unwrap();
         let mut response = Vec::new();
@@ -105,7 +106,8 @@ impl Process {
         eventually(|| self.call("GET /", &Value::Null).ok())
     }
 
-    /// The request that proposes the first command of a new session.
+    /// Opens a session, and returns the HTTP method and path that propose the session's first
+    /// command.
     fn session(&self) -> String {
         let id = self.send("POST /sessions", "").unwrap();
         format!("POST /sessions/{}/1", serde_json::from_slice::<String>(&id).unwrap())

@@ -13,11 +13,11 @@ use tempfile::NamedTempFile;
 use tenure_runtime::capability::{OwnStorage, SlowCommands};
 use tenure_runtime::{Capabilities, Context, Index, SnapshotReader, SnapshotWriter, StateMachine};
 
-/// Functions whose results would differ between members, or between a connection and its successor
-/// after a restart.
+/// The SQL functions that are disabled, because their results would differ between members, or
+/// before and after a restart.
 const NONDETERMINISTIC: &str = "random randomblob date time datetime julianday unixepoch strftime timediff current_date \
                                 current_time current_timestamp changes total_changes last_insert_rowid";
-/// The limit for one statement, in instructions of SQLite's virtual machine.
+/// The maximum number of instructions of SQLite's virtual machine that one statement may execute.
 const MAX_STEPS: i32 = 100_000_000;
 
 /// The database of one member.
@@ -28,17 +28,17 @@ pub struct Database {
 }
 
 impl Database {
-    /// Opens the file, or creates it.
+    /// Opens the database file, and creates it if it does not exist.
     pub fn open(path: &Path) -> rusqlite::Result<Database> {
         let connection = Connection::open(path)?;
-        // A power loss may undo the last transactions, but does not corrupt the file. They are
-        // applied again from the log.
+        // With these settings, a power loss may undo the last transactions, but does not corrupt
+        // the file. The lost transactions are applied again from the Raft log.
         connection.execute_batch(
             "PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL;
              CREATE TABLE IF NOT EXISTS _raft AS SELECT 0 AS applied",
         )?;
-        // Replacing the functions, unlike an authorizer, also covers their use in the default of a
-        // column.
+        // Replace the functions instead of denying them in the authorizer, which would not cover
+        // their use in a column default.
         for name in NONDETERMINISTIC.split_whitespace() {
             connection.create_scalar_function(name, -1, FunctionFlags::SQLITE_UTF8, move |_| {
                 Err::<i64, _>(Error::UserFunctionError(
@@ -50,8 +50,8 @@ impl Database {
         Ok(Database { connection, directory: path.parent().unwrap_or(path).to_owned(), applied })
     }
 
-    /// Runs `sql`, and stores `index`, in one transaction. The inner error is the fault of the SQL,
-    /// and the same on all members.
+    /// Runs `sql` and stores `index`, in one transaction. The inner error is caused by the SQL, and
+    /// is the same on all members. The outer error is a local failure, such as a full disk.
     fn execute(&mut self, index: Index, sql: &str) -> rusqlite::Result<Result<(), String>> {
         let connection = &self.connection;
         connection.execute_batch("BEGIN IMMEDIATE")?;
@@ -81,7 +81,7 @@ impl StateMachine for Database {
         tenure_runtime::capabilities!(Database: SlowCommands, OwnStorage);
 
     fn apply(&mut self, context: &mut Context, sql: &String) -> Result<(), String> {
-        // The other members have applied the command. This one must not go on without it.
+        // The other members have applied the command, so this member must stop rather than skip it.
         let output = self.execute(context.index, sql).expect("the database can be written");
         self.applied = context.index;
         output
@@ -97,7 +97,8 @@ impl StateMachine for Database {
         let mut copy = NamedTempFile::new_in(&self.directory)?;
         io::copy(input, &mut copy)?;
         let mut restore = || {
-            // One transaction: a crash leaves the old state or the new one.
+            // The copy is a single transaction, so a crash leaves either the old state or the new
+            // state.
             let source = Connection::open(copy.path())?;
             Backup::new(&source, &mut self.connection)?.run_to_completion(
                 i32::MAX,
@@ -154,8 +155,8 @@ fn stored_index(connection: &Connection) -> rusqlite::Result<Index> {
     connection.query_row("SELECT applied FROM _raft", [], |row| row.get(0).map(Index))
 }
 
-/// Refuses what would leave the transaction, touch the stored index, or create state outside the
-/// file.
+/// Denies statements that would end the transaction, modify the stored index, or create state
+/// outside the database file.
 fn authorize(context: AuthContext) -> Authorization {
     use AuthAction::{
         AlterTable, Attach, CreateIndex, CreateTrigger, Delete, DropTable, Insert, Pragma,
@@ -179,6 +180,7 @@ fn authorize(context: AuthContext) -> Authorization {
     }
 }
 
+/// Whether an error was caused by this member's machine or file, and not by the SQL.
 fn is_local_fault(error: &Error) -> bool {
     use ErrorCode::{
         CannotOpen, DatabaseBusy, DatabaseCorrupt, DiskFull, OutOfMemory, ReadOnly, SystemIoFailure,

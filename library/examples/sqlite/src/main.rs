@@ -37,7 +37,7 @@ async fn run(member: &Member<Database>, path: &Path, sql: String) -> Result<(), 
     if !sql.trim_start().to_uppercase().starts_with("SELECT") {
         return Ok(member.propose(sql).await??);
     }
-    // Afterwards the file contains every write that has completed on any member.
+    // After a linearizable read, the file contains every write that has completed on any member.
     member.read(|_| ()).await?;
     database::query(path, &sql)?.iter().for_each(|row| println!("{row}"));
     Ok(())

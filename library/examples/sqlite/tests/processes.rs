@@ -1,4 +1,4 @@
-//! Three processes, which are killed with SIGKILL.
+//! Runs three members as real processes, and kills them with SIGKILL.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::path::Path;
@@ -32,7 +32,7 @@ impl Process {
         panic!("it has exited");
     }
 
-    /// Waits through an election.
+    /// Runs `sql`, with up to five attempts to outlast an election.
     fn query(&mut self, sql: &str) -> Vec<String> {
         (0..5).find_map(|_| self.run(sql).ok()).expect("there is a leader")
     }
@@ -54,7 +54,8 @@ fn no_row_is_lost_or_doubled() {
     processes[0].query("CREATE TABLE IF NOT EXISTS t (n)");
     processes[2].query(COUNT);
     let mut rows = 0;
-    // The first one continues from its own file. The others miss so much that they need a snapshot.
+    // The first victim recovers from its own file and the log. The other two miss so many writes
+    // that they need a snapshot.
     for (victim, missed) in [(0, 5), (1, 300), (2, 300)] {
         drop(processes.remove(0));
         processes[0].query(COUNT);

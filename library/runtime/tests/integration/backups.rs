@@ -1,4 +1,4 @@
-//! Backups, and the clusters that are restored from them.
+//! Tests of backups, and of the clusters that are restored from them.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::cluster::{Counter, in_time, propose, propose_until_compacted, read};
 
-/// Keeps texts, and returns the index, the term and the time of each.
+/// A state machine that stores texts. Each command returns the index, term and time of its entry.
 #[derive(Default, Serialize, Deserialize)]
 struct Texts(Vec<String>);
 

@@ -1,4 +1,4 @@
-//! Members in this process, on Unix sockets and a real disk.
+//! Test helpers that run members in this process, on Unix sockets and a real disk.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 use tenure_runtime::{Capabilities, Context, Member, Options, ProposeError, StateMachine};
 
-/// Only a failing test waits this long.
+/// The timeout for anything that a test waits for. Only a failing test reaches it.
 pub(crate) const TIMEOUT: Duration = Duration::from_mins(1);
 
 #[derive(Default, Serialize, Deserialize)]
@@ -25,7 +25,7 @@ impl StateMachine for Counter {
     tenure_runtime::serde_snapshots!();
 }
 
-/// The directories and addresses of the members `m0`, `m1`, and so on.
+/// A test cluster: the directories and addresses of the members `m0`, `m1`, and so on.
 pub(crate) struct Cluster {
     pub(crate) directory: TempDir,
     pub(crate) size: usize,
@@ -37,7 +37,8 @@ impl Cluster {
         Cluster { directory: TempDir::new().unwrap(), size, snapshot_entries: 10_000 }
     }
 
-    /// A cluster whose members take snapshots often, and send them to a follower that lags.
+    /// Creates a cluster whose members take a snapshot about every 8 entries, so that a lagging
+    /// follower needs a snapshot to catch up.
     pub(crate) fn with_snapshots(size: usize) -> Cluster {
         Cluster { snapshot_entries: 8, ..Cluster::new(size) }
     }
@@ -71,7 +72,7 @@ pub(crate) async fn in_time<T>(future: impl Future<Output = T>) -> T {
     tokio::time::timeout(TIMEOUT, future).await.expect("it ends in time")
 }
 
-/// Repeats `attempt` until it has a result.
+/// Retries `attempt` until it returns `Some`. Panics after `TIMEOUT`.
 pub(crate) async fn eventually<T>(mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
     in_time(async {
         loop {
@@ -84,7 +85,7 @@ pub(crate) async fn eventually<T>(mut attempt: impl AsyncFnMut() -> Option<T>) -
     .await
 }
 
-/// Proposes a command, and retries while that is safe.
+/// Proposes a command, and retries as long as the command was certainly not executed.
 pub(crate) async fn propose<M: StateMachine<Command: Clone>>(
     member: &Member<M>,
     command: M::Command,
@@ -103,13 +104,14 @@ pub(crate) async fn read<M: StateMachine, T: Send + 'static>(
     eventually(async || member.read(view).await.ok()).await
 }
 
-/// The position of the leader.
+/// Waits for a leader, and returns its position in `members`.
 pub(crate) async fn leader<M: StateMachine>(members: &[Member<M>]) -> usize {
     eventually(async || members.iter().position(|member| member.leadership().borrow().is_leader))
         .await
 }
 
-/// Proposes until a snapshot is durable and the log is compacted. Returns how often.
+/// Proposes `command` repeatedly, until a snapshot is durable and the log is compacted. Returns the
+/// number of proposals.
 pub(crate) async fn propose_until_compacted<M: StateMachine<Command: Clone>>(
     member: &Member<M>,
     command: M::Command,

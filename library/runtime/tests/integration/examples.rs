@@ -1,4 +1,4 @@
-//! The examples as real processes, which are killed with SIGKILL.
+//! Runs the examples as real processes, and kills them with SIGKILL.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -93,7 +93,7 @@ async fn every_file_counts_once_though_the_leader_and_a_worker_are_killed() {
     std::fs::write(path("1"), "one fish, two fish").unwrap();
     std::fs::write(path("3"), "One more").unwrap();
     std::fs::write(path("4"), "more fish").unwrap();
-    // A worker that reads a FIFO waits for its writer.
+    // A worker that reads a FIFO blocks until the FIFO has a writer.
     assert!(
         Command::new("mkfifo").args([path("2"), path("3-slow")]).status().await.unwrap().success()
     );
@@ -109,7 +109,7 @@ async fn every_file_counts_once_though_the_leader_and_a_worker_are_killed() {
         std::fs::rename(path("new"), path(name)).unwrap();
     };
     replace("2", "red fish");
-    // Another one is slow, and reports after a third has done its task.
+    // A second worker is slow, and reports only after a third has finished the same task.
     let mut slow = start(&["worker", &addresses]);
     while !slow.line().await.ends_with("/3-slow") {}
     let pipe = path("pipe");

@@ -1,4 +1,5 @@
-//! A state machine with a bug, or of another version, gets a clear error, and no data is lost.
+//! Tests that a state machine with a bug, or of another version, causes a clear error and no data
+//! loss.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -23,7 +24,7 @@ enum Bug {
     CannotLoad,
 }
 
-/// A counter that may have a bug.
+/// A counter with an optional, deliberate bug.
 #[derive(Default)]
 struct Sum(u64, Bug);
 
@@ -124,7 +125,7 @@ async fn a_member_that_diverges_stops_and_the_others_continue() {
     assert_stops(&faulty, &["differs from the one that a quorum agrees on"]).await;
     assert_eq!(read(&sound[1], |sum| sum.0).await, 40);
 
-    // An operator may still decide that its state is the right one.
+    // An operator may still decide that the diverged member has the right state.
     for member in &sound {
         member.stop(None).await.unwrap();
     }
@@ -146,7 +147,7 @@ async fn another_state_machine_is_refused_as_a_peer_and_on_the_disk() {
     assert!(matches!(error, StartError::OtherStateMachine { .. }), "{error}");
 }
 
-/// Serde can write it without its first element, but not read that.
+/// A command that serde can serialize without its first element, but cannot then deserialize.
 #[derive(Serialize, Deserialize)]
 struct Sparse(#[serde(skip_serializing_if = "Option::is_none")] Option<u8>, u8);
 

@@ -1,4 +1,4 @@
-//! The application's own transport, and several groups in one process.
+//! Tests of an application's own transport, and of several Raft groups in one process.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,7 +12,7 @@ use tokio::sync::{Mutex, mpsc};
 
 use crate::cluster::{Cluster, Counter, propose, read};
 
-/// Channels in this process, by host name.
+/// A transport over in-memory channels, which finds each peer by its host name.
 struct Channels {
     peers: Arc<BTreeMap<String, mpsc::Sender<DuplexStream>>>,
     dialed: Mutex<mpsc::Receiver<DuplexStream>>,
@@ -110,7 +110,7 @@ fn allocated_bytes(path: &Path) -> u64 {
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fifty_groups_take_one_port_sixteen_threads_and_250_mebibytes() {
-    // Threads are counted in a process that runs nothing else.
+    // Rerun this test in a child process, so that the threads of other tests are not counted.
     if std::env::var_os("IS_ALONE").is_none() {
         let mut command = tokio::process::Command::new(std::env::current_exe().unwrap());
         let output = command

@@ -1,4 +1,5 @@
-//! The runtime as an embedder uses it: members in one process, and the examples as processes.
+//! Tests of the runtime as an application uses it: members in one process, and the examples as
+//! separate processes.
 
 mod backups;
 mod cluster;

@@ -1,4 +1,5 @@
-//! Adding, promoting and removing members; leadership transfer; recovery from a lost quorum.
+//! Tests of adding, promoting and removing members, of leadership transfer, and of recovery from a
+//! lost quorum.
 
 use tenure_runtime::{Change, Member, StopError};
 
@@ -31,7 +32,7 @@ async fn a_cluster_grows_from_one_member_and_outlives_it() {
     assert_eq!(read(&second, |counter| counter.0).await, sum);
     assert!(second.metrics().snapshots_installed.get() > 0);
 
-    // Through the follower.
+    // These changes are requested on the follower, which forwards them.
     let id = eventually(async || second.add_learner(&cluster.url(2)).await.ok()).await;
     let third = join(&mut cluster).await;
     assert_eq!(read(&third, |counter| counter.0).await, sum);

@@ -1,4 +1,5 @@
-//! Upgrades of types that are hard to trace: behind dates, and in tagged enums.
+//! Tests of upgrades with types whose schema is hard to discover: fields that follow a date, and
+//! tagged enums.
 
 use std::collections::HashMap;
 
@@ -10,7 +11,8 @@ use tenure_runtime::{Context, Member, StateMachine};
 use crate::cluster::{eventually, in_time, propose, propose_until_compacted, read};
 use crate::upgrades::{options, start, start_all};
 
-/// Defines a release with these fields of `Sample`, variants of `Event`, and methods.
+/// Defines a module for one release, given its feature level, the fields of `Sample`, the variants
+/// of `Event`, and additional methods of the state machine.
 macro_rules! release {
     ($name:ident $level:literal {$($fields:tt)*} {$($variants:tt)*} {$($methods:tt)*}) => {
         mod $name {
@@ -69,7 +71,8 @@ release!(renamed_event 2 { value: u64 } { Add { #[serde(default)] sum: u64 } } {
 
 const ADD: v1::Command = v1::Command::Event(v1::Event::Add { amount: 7 });
 
-/// A leader of the second release, and a follower of the first.
+/// Starts a cluster in the middle of an upgrade. Returns the leader, which runs `v2`, and a
+/// follower that runs `v1`.
 async fn mixed(cluster: &Cluster) -> (Member<v2::Journal>, Member<v1::Journal>) {
     let old = start_all::<v1::Journal>(cluster).await;
     eventually(async || (old[0].feature_level() == 1).then_some(())).await;

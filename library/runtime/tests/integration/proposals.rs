@@ -1,4 +1,4 @@
-//! Proposals, reads and sessions.
+//! Tests of proposals, reads and sessions.
 
 use std::time::Duration;
 
@@ -52,8 +52,8 @@ async fn a_failure_says_whether_the_command_may_have_been_applied() {
         Err(ProposeError::NotExecuted(Failure::Stopped))
     );
 
-    // The leader appends one command before it notices that it has lost its quorum, and none
-    // afterwards.
+    // The leader may append one command before it notices that it has lost its quorum, but appends
+    // none afterwards.
     let appended = matches!(members[leader].propose(10).await, Err(ProposeError::Unknown(_)));
     assert_eq!(
         members[leader].propose(100).await,

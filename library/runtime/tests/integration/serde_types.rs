@@ -1,4 +1,5 @@
-//! Serde's representations, with types from the usual crates, in commands, snapshots and backups.
+//! Tests that serde's enum and struct representations, and types from common crates, survive
+//! commands, snapshots and backups.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ffi::CString;
@@ -22,7 +23,7 @@ struct Device {
     page: Url,
     by_day: HashMap<NaiveDate, HashSet<Uuid>>,
     by_slot: BTreeMap<(u8, Option<i64>), f64>,
-    /// Serde writes this type as bytes.
+    /// A field that serde serializes as bytes.
     serial: CString,
 }
 
@@ -30,7 +31,8 @@ struct Device {
 #[serde(tag = "kind")]
 enum Internal {
     Wired(Box<Device>),
-    /// Serde can write a `u128` in a tagged type, but not read it.
+    /// A variant that cannot be read back: serde can serialize a `u128` in a tagged enum, but not
+    /// deserialize it.
     Metered {
         bytes: u128,
     },

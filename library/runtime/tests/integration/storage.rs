@@ -1,4 +1,4 @@
-//! State machines that are slow, large, or on their own disk.
+//! Tests of state machines that are slow or large, or that have their own storage.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
@@ -12,10 +12,10 @@ use tenure_runtime::{
 
 use crate::cluster::{Cluster, eventually, in_time, propose, propose_until_compacted, read};
 
-/// What outlives a member, in place of a database.
+/// A stand-in for a database, whose content survives a restart of the member.
 #[derive(Default)]
 struct Disk {
-    /// The index of the last command, and the sum.
+    /// The index of the last applied command, and the sum of all commands.
     stored: Mutex<(u64, u64)>,
     is_unreadable: AtomicBool,
     failed_reads: AtomicU64,
@@ -160,7 +160,8 @@ async fn incremental_snapshots_restore_a_member_and_reach_a_follower() {
     let increments = Arc::new(AtomicU64::new(0));
     let journal = || Journal { lines: Vec::new(), increments: increments.clone() };
     let members = [cluster.start(0, journal()).await, cluster.start(1, journal()).await];
-    // New members wait some seconds for a founder that is missing.
+    // Start all three members at first, because a new cluster waits several seconds for a missing
+    // founder.
     let lagging = cluster.start(2, journal()).await;
     for member in members.iter().chain([&lagging]) {
         read(member, |_| ()).await;

@@ -1,4 +1,4 @@
-//! Leader tasks and subscriptions.
+//! Tests of leader tasks and subscriptions.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -10,7 +10,8 @@ use tokio::time::{sleep, timeout};
 
 use crate::cluster::{eventually, in_time, leader, propose, propose_until_compacted, read};
 
-/// Keeps numbers with the terms of their entries. Each is an event, and its output is its index.
+/// A state machine that stores numbers with the terms of their entries. Each command emits the new
+/// count as an event, and returns its entry's index.
 #[derive(Default, Serialize, Deserialize)]
 struct Numbers(Vec<(u64, u64)>);
 
@@ -30,8 +31,8 @@ impl StateMachine for Numbers {
 
 #[tokio::test(start_paused = true)]
 async fn leader_tasks_count_without_gap_or_repeat_through_partitions_and_crashes() {
-    /// It reads only once, and not linearizably: it relies on having seen all that its predecessors
-    /// did.
+    /// A leader task that proposes consecutive numbers. It reads the next number only once, with a
+    /// local read, so it relies on the member having applied all proposals of earlier leaders.
     async fn count(leader: Leader<Numbers>, running: Arc<tokio::sync::Mutex<()>>) {
         let _running = running.try_lock().expect("the previous run has ended");
         let Ok(mut next) = leader.member().read_local(|numbers| numbers.0.len() as u64).await

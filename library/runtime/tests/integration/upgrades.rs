@@ -1,4 +1,4 @@
-//! Two releases of a state machine in one cluster.
+//! Tests of rolling upgrades, with two releases of a state machine in one cluster.
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use tenure_runtime::{
 
 use crate::cluster::{eventually, in_time, propose, propose_until_compacted, read};
 
-/// Defines a release of an account, with these further fields in its state, its command and its
-/// output.
+/// Defines a module for one release of an account, given its feature level, the additional fields
+/// of its state, command and output, additional methods, and an extra step for `apply`.
 macro_rules! release {
     ($name:ident $level:literal {$($state:tt)*} {$($command:tt)*} {$($output:tt)*} {$($methods:tt)*} $apply:expr) => {
         mod $name {
@@ -49,8 +49,8 @@ macro_rules! release {
 }
 
 release!(v1 1 {} {} {} { fn state_hash(&self) -> Option<u64> { Some(self.total) } } |_| ());
-// As it is written without a thought for the old members: it counts from whenever it runs, and
-// hashes the count.
+// This release ignores the old members: it counts commands from the moment that it runs, before the
+// level has risen, and includes the count in its state hash.
 release!(v2 2 { #[serde(default)] pub(super) count: u64, #[serde(default)] pub(super) opening: u64 }
     { #[serde(default)] pub(super) note: String } { pub(super) fee: u64 }
     {
@@ -63,7 +63,7 @@ release!(other_v2 2 {} { #[serde(default)] tag: String } {} {} |_| ());
 release!(same_level 1 { #[serde(default)] count: u64 } {} {} {} |_| ());
 release!(no_default 2 {} { note: String } {} {} |_| ());
 
-/// Kills a member, and gives the options for its next start.
+/// Kills a member, and returns the options for its next start.
 pub(crate) fn options(cluster: &Cluster, number: u8) -> Options {
     let mut options = cluster.options(number);
     (options.snapshot_entries, options.catch_up_entries) = (16, 0);
@@ -78,7 +78,7 @@ pub(crate) async fn start_all<M: StateMachine + Default>(cluster: &Cluster) -> [
     [start(cluster, 0).await, start(cluster, 1).await, start(cluster, 2).await]
 }
 
-/// A cluster that the first release has founded.
+/// Bootstraps a cluster with the release `v1`, and waits until all members have feature level 1.
 async fn found(cluster: &Cluster) -> [Member<v1::Account>; 3] {
     let members = start_all(cluster).await;
     eventually(async || members.iter().all(|member| member.feature_level() == 1).then_some(()))
@@ -103,7 +103,7 @@ async fn old_members_execute_the_commands_and_load_the_snapshots_of_a_new_leader
     let [_, old, lagging] = found(&cluster).await;
     let mut total = propose(&old, ONE).await.total;
     let new = start::<v2::Account>(&cluster, 0).await;
-    // At once: the member has yet to replay the entry that set the level.
+    // Propose immediately, before the member has replayed the entry that set the level.
     let (refused, applied) = tokio::join!(new.propose(one("new")), new.propose(one("")));
     assert_eq!(refused, Err(note_is_new()));
     total += 1;

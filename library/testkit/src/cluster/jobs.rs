@@ -1,5 +1,5 @@
-//! The jobs of the members: the network and the workers. After each job the member's state is
-//! compared with its reference.
+//! Executes the members' jobs on the simulated network and workers. After each job, the member's
+//! state is compared with the reference of its release.
 
 use tenure_raft::{Event as RaftEvent, Index, NodeId, Time};
 use tenure_replica::identity::{Hello, Verdict};
@@ -11,7 +11,7 @@ use crate::member::{Either, Pending, Process, either};
 use crate::reference::{Reference, Testable};
 use crate::report::Violation;
 
-/// A worker of a member.
+/// The kind of a member's simulated worker.
 #[derive(Clone, Copy)]
 pub(super) enum Work {
     Log,
@@ -19,7 +19,8 @@ pub(super) enum Work {
     Apply,
 }
 
-/// What is left of a job for the cluster to do. It does not depend on the release.
+/// The part of a replica's job that the cluster must carry out. Unlike `Job`, this type does not
+/// depend on the release's state machine.
 enum Task {
     Nothing,
     Send(NodeId, PeerMessage),
@@ -30,7 +31,7 @@ enum Task {
 }
 
 impl<Old: Testable, New: Testable> Cluster<'_, Old, New> {
-    /// Does the jobs of a member.
+    /// Executes all pending jobs of the member `id`.
     pub(super) fn drain(&mut self, id: NodeId) -> Result<(), Violation> {
         while let Some(host) = self.hosts.get_mut(&id)
             && let Some(process) = &mut host.process
@@ -62,7 +63,8 @@ impl<Old: Testable, New: Testable> Cluster<'_, Old, New> {
         Ok(())
     }
 
-    /// A worker is done.
+    /// Completes the job that one of a member's workers is running, and then executes the resulting
+    /// jobs.
     pub(super) fn on_work(&mut self, id: NodeId, work: Work) -> Result<(), Violation> {
         let now = self.now;
         either!(self.process(id).expect("it has not crashed"), it => finish(it, work, now))
@@ -70,14 +72,15 @@ impl<Old: Testable, New: Testable> Cluster<'_, Old, New> {
         self.drain(id)
     }
 
-    /// Runs the handshake if `from` is not connected to the current process of `to`. None if it
-    /// fails, or `to` is down.
+    /// Runs the handshake, unless `from` is already connected to the current process of `to`.
+    /// Returns `None` if the handshake fails, or `to` is down.
     fn connect(&mut self, from: NodeId, to: NodeId) -> Option<()> {
         let crashes = self.hosts.get(&to)?.crashes;
         if either!(self.process(from)?, it => it.connections.get(&to)) == Some(&crashes) {
             return Some(());
         }
-        // A removed member runs on here, as a server does until it is told.
+        // Hide removals, so that a removed member keeps running, as a real server does until it
+        // learns of its removal.
         let mut hello = |from, to| {
             Some(Hello {
                 is_removed: false,
@@ -109,7 +112,8 @@ impl<Old: Testable, New: Testable> Cluster<'_, Old, New> {
     }
 }
 
-/// Takes the next job of a process, and checks its state. None if there is nothing to do.
+/// Takes the next job of a process, and compares the process's state with the reference. Returns
+/// `None` if there is nothing to do.
 fn poll<'a, M: Testable, Old: Testable, New: Testable>(
     process: &mut Process<M>,
     checker: &mut Checker<'a, Old, New>,
@@ -129,7 +133,8 @@ fn poll<'a, M: Testable, Old: Testable, New: Testable>(
     }
     replica.halt().map_or(Ok(()), Err).map_err(stopped(id))?;
     let Some(job) = job else {
-        // A write reaches the page cache now, and is synced later: a crash may come in between.
+        // A write reaches the page cache now, and is synced later, so that a crash can occur in
+        // between.
         let Some(job) =
             process.log_running.is_none().then(|| process.log_jobs.pop_front()).flatten()
         else {
@@ -154,8 +159,8 @@ fn poll<'a, M: Testable, Old: Testable, New: Testable>(
         }
         Job::Reply { request, reply, index } => {
             let pending = process.requests.remove(&request);
-            // The output of a retry may be that of the other release, with defaults for what that
-            // lacks.
+            // In an upgrade, the outputs of session commands are not compared: a retry may return
+            // the output that the other release stored, with defaults for the fields that it lacks.
             let is_comparable =
                 checker.old.is_none() || pending.as_ref().is_some_and(|it| !it.is_of_session);
             let reply = match reply {

@@ -1,4 +1,4 @@
-//! One run: members, a network, clients and faults, driven by one event queue.
+//! One simulated run: the members, the network, clients and faults, all driven by one event queue.
 
 mod jobs;
 mod requests;
@@ -21,13 +21,16 @@ use crate::report::{Report, Violation};
 
 const TICK_US: u64 = 5_000;
 const ELECTION_TIMEOUT_US: u64 = 100_000;
-/// How long faults happen, and how long the cluster then has to recover.
+/// The duration of the phase in which faults are injected.
 const FAULTS_US: u64 = 5_000_000;
+/// The time that the cluster has to recover after the faults end.
 const RECOVERY_US: u64 = 30_000_000;
-/// The mean times between two requests, and between two faults.
+/// The mean time between two client requests.
 const REQUEST_US: u64 = 10_000;
+/// The mean time between two faults.
 const FAULT_US: u64 = 300_000;
-/// Until this time members are upgraded and rolled back. Then all are upgraded.
+/// The end of the phase in which members are upgraded and rolled back at random. Afterwards, all
+/// members are upgraded.
 const ROLLBACKS_US: u64 = FAULTS_US / 2;
 
 enum Event {
@@ -36,14 +39,16 @@ enum Event {
     Fault,
     Heal,
     Boot(NodeId),
-    /// Restarts this member, and then the one below it.
+    /// Restarts the member with this id on the new release, and schedules the same for the next
+    /// lower id.
     Upgrade(u64),
     Message {
         from: NodeId,
         to: NodeId,
         message: PeerMessage,
     },
-    /// A worker is done, if the member has still crashed this often.
+    /// The completion of a worker's job. The number is the member's crash count when the job began;
+    /// the event is ignored if the member has crashed since.
     Worker(NodeId, u64, Work),
 }
 
@@ -54,9 +59,9 @@ pub(crate) struct Cluster<'a, Old: Testable, New: Testable> {
     now: Time,
     queue: Queue<Event>,
     hosts: BTreeMap<NodeId, Host<Old, New>>,
-    /// What may be proposed again.
+    /// The commands that were proposed in a session, and so may be retried.
     session_commands: Vec<SessionCommand>,
-    /// One side of a partition.
+    /// The members on one side of the current partition; empty if there is no partition.
     isolated: BTreeSet<NodeId>,
     loss_ppm: u32,
     report: Report,
@@ -94,7 +99,8 @@ impl<'a, Old: Testable, New: Testable> Cluster<'a, Old, New> {
         }
     }
 
-    /// Returns what has happened, and the last state.
+    /// Runs the simulation until the cluster has recovered from the faults. Returns the statistics
+    /// of the run, and the view of the final state.
     pub(crate) fn run(mut self) -> Result<(Report, Box<dyn View>), Violation> {
         let boots = self.hosts.keys().copied().map(Event::Boot);
         boots
@@ -123,7 +129,8 @@ impl<'a, Old: Testable, New: Testable> Cluster<'a, Old, New> {
         self.now.0 < FAULTS_US
     }
 
-    /// Whether all members have applied all that is committed, after the faults.
+    /// Whether the run may end: the cluster has recovered and reached the new feature level, no
+    /// timer is overdue, and all members have applied every committed entry.
     fn is_settled(&self) -> bool {
         let compared = |id| {
             self.hosts[&id].process.as_ref().and_then(|it| either!(it, process => process.compared))
@@ -160,7 +167,7 @@ impl<'a, Old: Testable, New: Testable> Cluster<'a, Old, New> {
             Event::Fault if self.is_faulty() => self.fault()?,
             Event::Fault | Event::Heal => self.isolated.clear(),
             Event::Boot(id) => self.boot(id)?,
-            // The newest first: it may be about to become a member.
+            // Start with the newest host, which may be about to become a member.
             Event::Upgrade(number) => {
                 if let Some(id) = NodeId::new(number.min(self.hosts.len() as u64)) {
                     self.crash(id, Crash::Process);
@@ -188,7 +195,8 @@ impl<'a, Old: Testable, New: Testable> Cluster<'a, Old, New> {
         if old.is_some() {
             options.feature_level = FeatureLevel(Old::FEATURE_LEVEL);
         }
-        // The old release founds the cluster. Then most restarts change the release.
+        // The old release bootstraps the cluster. After that, four restarts in five switch to the
+        // other release.
         let wants_old =
             |random: &mut Random| (random.below(5) == 0) == (self.hosts[&id].was_old == Some(true));
         let old =

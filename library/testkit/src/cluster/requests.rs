@@ -1,4 +1,4 @@
-//! The clients: they propose, read, and repeat the commands of sessions.
+//! The simulated clients, which propose commands, read, and retry session commands.
 
 use bytes::Bytes;
 use tenure_raft::{Index, NodeId, Time};
@@ -10,11 +10,11 @@ use crate::random::CERTAIN_PPM;
 use crate::reference::Testable;
 use crate::report::Violation;
 
-/// The only command of a session.
+/// A session id, and the one encoded command that is proposed in that session.
 pub(super) type SessionCommand = (SessionId, Bytes);
 
 impl<Old: Testable, New: Testable> Cluster<'_, Old, New> {
-    /// A client proposes or reads at any member.
+    /// Sends a random proposal or read to a random member, and schedules the next request.
     pub(super) fn request(&mut self) -> Result<(), Violation> {
         self.schedule(REQUEST_US, Event::Request);
         let id = self.any_member();
@@ -46,7 +46,7 @@ impl<Old: Testable, New: Testable> Cluster<'_, Old, New> {
                 .clone();
             self.report.retries += 1;
         } else {
-            // The clients of the old release also reach members of the new one.
+            // Clients of the old release also send commands to members of the new release.
             let old = self.checker.current_old().filter(|_| is_at_old || random.below(2) == 0);
             pending.is_old = old.is_some();
             let command = match old {

@@ -1,4 +1,4 @@
-//! Correct state machines pass, and the usual mistakes are found.
+//! Tests that correct state machines pass the simulation, and that common mistakes are found.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io::{self, Write};
@@ -14,7 +14,7 @@ use tenure_replica::{
 };
 use tenure_testkit::{Random, Report, Simulation, Violation};
 
-/// Defines a machine whose commands are numbers.
+/// Defines a state machine whose commands are numbers, given its fields and the body of `apply`.
 macro_rules! machine {
     ($name:ident { $($fields:tt)* } |$this:ident, $number:ident| $apply:block) => {
         #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
@@ -194,17 +194,18 @@ fn a_timer_that_does_not_advance_is_found() {
     assert!(matches!(violation::<Alarm>(), Violation::Timer { .. }));
 }
 
-/// Uses the optional methods: values that expire, slow commands, incremental snapshots, a hash;
-/// with `FORKS` a fork, and otherwise the index of a machine with its own storage.
+/// A state machine that uses the optional methods: a timer, slow commands, incremental snapshots
+/// and a state hash. With `FORKS` it implements `fork`; otherwise it reports its applied index,
+/// like a state machine with its own storage.
 #[derive(Clone, PartialEq, Default, Debug)]
 struct Journal<const FORKS: bool> {
-    /// By the index of their entries.
+    /// The value of each command, by the index of its entry.
     values: BTreeMap<u64, u64>,
     expires_us: Option<u64>,
 }
 
 impl<const FORKS: bool> StateMachine for Journal<FORKS> {
-    /// None is the timer's.
+    /// A value to store, or `None` for the timer's command.
     type Command = Option<u64>;
     type Output = usize;
     const CAPABILITIES: Capabilities<Self> = if FORKS {
@@ -291,13 +292,13 @@ fn the_optional_methods_work_with_and_without_a_fork() {
         .expect("without");
 }
 
-/// An append-only list in files, each of which ends at the position that is its cursor. A snapshot
-/// has only the length.
+/// An append-only list of numbers that is stored in files. The cursor of each file is the list
+/// position at which the file ends. The snapshot itself contains only the list's length.
 #[derive(Clone, Default)]
 struct Ledger {
     len: u64,
     unsaved: BTreeMap<u64, u64>,
-    /// By first position.
+    /// The files, by the list position of their first number.
     files: BTreeMap<u64, Arc<dyn SharedFile>>,
     saved_len: u64,
 }
@@ -319,7 +320,7 @@ impl StateMachine for Ledger {
     type Output = u64;
     const CAPABILITIES: Capabilities<Self> = capabilities!(Ledger: Files);
 
-    /// Appends a number, and returns an earlier one.
+    /// Appends a number, and returns the element at a position that is derived from the number.
     fn apply(&mut self, _: &mut Context<'_>, &number: &u64) -> u64 {
         self.unsaved.insert(self.len, number);
         self.len += 1;

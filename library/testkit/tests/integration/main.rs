@@ -1,4 +1,4 @@
-//! State machines with and without mistakes, in the simulator.
+//! Tests of the simulator, with correct and faulty state machines.
 
 mod machines;
 mod upgrades;

@@ -1,4 +1,5 @@
-//! A safe upgrade passes, and the usual mistakes in a second release are found.
+//! Tests that a safe upgrade passes the simulation, and that common mistakes in a second release
+//! are found.
 
 use std::io::{self, Read, Write};
 
@@ -10,8 +11,8 @@ use tenure_replica::{
 };
 use tenure_testkit::{Random, Simulation, Testable};
 
-/// Defines a release of an account, with these further fields in its state, its command and its
-/// output.
+/// Defines a module for one release of an account, given its feature level, the additional fields
+/// of its state, command and output, and an extra step for `apply`.
 macro_rules! release {
     ($name:ident $level:literal {$($state:tt)*} {$($command:tt)*} {$($output:tt)*} |$this:ident, $context:ident, $deposit:ident| $apply:block) => {
         mod $name {
@@ -120,8 +121,8 @@ fn an_output_that_a_retry_cannot_decode_is_found() {
     );
 }
 
-/// A sum that is encoded by hand. Its second release widens the command and the state from one byte
-/// to two.
+/// A sum with a handwritten encoding. The second release (`LEVEL` 2) widens the command and the
+/// state from one byte to two. `BUG` selects a deliberate mistake.
 #[derive(Clone, PartialEq, Default, Debug)]
 struct Sum<const LEVEL: u8, const BUG: u8 = 0>(u16);
 
@@ -195,7 +196,8 @@ fn types_that_are_encoded_by_hand_follow_the_level_themselves() {
     mistake(sum::<1, 0>(), sum::<2, UNGATED_SNAPSHOT>(), "`save` must write the old format");
 }
 
-/// Defines a release with a timer, whose command is `$fired`.
+/// Defines a module for one release of a state machine with a timer, whose command is the variant
+/// `$fired`.
 macro_rules! alarm {
     ($name:ident $level:literal $($variant:ident)* => $fired:ident) => {
         mod $name {
@@ -237,7 +239,8 @@ fn a_timer_must_not_need_the_new_level() {
     mistake(first::simulation(), hasty::simulation(), "`on_timer` must return an old command");
 }
 
-/// Defines a release whose command is a tagged enum with these fields, and its level.
+/// Defines a module for one release whose command is a tagged enum, given the command's fields and
+/// the body of `command_level`.
 macro_rules! tagged {
     ($name:ident $level:literal $($field:ident)* => $command_level:expr) => {
         mod $name {
