@@ -7,7 +7,10 @@ use std::path::PathBuf;
 #[derive(Debug, thiserror::Error)]
 pub enum DiskError {
     /// Another process holds the lock on the directory.
-    #[error("{} is in use by another process: two processes must never write to one log", path.display())]
+    #[error(
+        "{} is in use by another process: two processes must never write to one log",
+        path.display()
+    )]
     InUse {
         /// The directory.
         path: PathBuf,

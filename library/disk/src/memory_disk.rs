@@ -372,8 +372,8 @@ impl State {
     fn lose_unsynced(&mut self, choose: &mut dyn FnMut(u64) -> u64) {
         let mut lost: Vec<String> = Vec::new();
         for change in std::mem::take(&mut self.unsynced_names) {
-            let hangs_on_lost = change.names().any(|name| lost.iter().any(|lost| lost == name));
-            if !hangs_on_lost && choose(2) == 1 {
+            let depends_on_lost = change.names().any(|name| lost.iter().any(|lost| lost == name));
+            if !depends_on_lost && choose(2) == 1 {
                 change.apply(&mut self.durable_names);
             } else {
                 lost.extend(change.names().map(str::to_owned));

@@ -36,7 +36,8 @@ pub enum FrameError {
     Damaged,
     /// The file is intact, but its format version is not supported.
     #[error(
-        "its format version {found} is not known to this version of Tenure, which knows version {supported}"
+        "its format version {found} is not known to this version of Tenure, which knows \
+         version {supported}"
     )]
     UnknownVersion {
         /// The version in the file.

@@ -77,8 +77,9 @@ impl Violation {
         let placed = self.longest.len();
         let all = self.operations.len();
         format!(
-            "{what} of client {client}, called at {called} and completed at {returned}, cannot be linearized: \
-             at best {placed} operations of {all} can be ordered, and then the state is {state}"
+            "{what} of client {client}, called at {called} and completed at {returned}, cannot \
+             be linearized: at best {placed} operations of {all} can be ordered, and then the \
+             state is {state}"
         )
     }
 

@@ -67,11 +67,11 @@ impl ConnectionLimiter {
         self: &Arc<Self>,
         host: Option<IpAddr>,
     ) -> (Arc<ConnectionSlot>, impl Future<Output = ()> + use<>) {
-        let (tells, told) = oneshot::channel();
-        let number = self.lock().add(host, tells).into();
+        let (sender, receiver) = oneshot::channel();
+        let number = self.lock().add(host, sender).into();
         let evicted = async {
             // The slot was dropped without an eviction.
-            if told.await.is_err() {
+            if receiver.await.is_err() {
                 std::future::pending::<()>().await;
             }
         };
@@ -123,16 +123,16 @@ impl ConnectionLimiter {
         };
         let hosts = slots.hosts.iter_mut().filter_map(|(host, it)| Some((rank(host, it)?, it)));
         let Some((_, host)) = hosts.max_by_key(|(rank, _)| *rank) else { return false };
-        let told = host.idle.pop_first().or_else(|| host.established.pop_last());
+        let victim = host.idle.pop_first().or_else(|| host.established.pop_last());
         // Sending fails only if the connection has just ended, which also makes room.
-        told.map(|(_, tells)| tells.send(())).is_some()
+        victim.map(|(_, sender)| sender.send(())).is_some()
     }
 }
 
 impl Slots {
-    fn add(&mut self, host: Option<IpAddr>, tells: oneshot::Sender<()>) -> u64 {
+    fn add(&mut self, host: Option<IpAddr>, sender: oneshot::Sender<()>) -> u64 {
         self.last_number += 1;
-        self.hosts.entry(host).or_default().idle.insert(self.last_number, tells);
+        self.hosts.entry(host).or_default().idle.insert(self.last_number, sender);
         self.last_number
     }
 }
@@ -156,11 +156,11 @@ impl ConnectionSlot {
         let number = self.number.load(Ordering::Relaxed);
         let Some(host) = slots.hosts.get_mut(&self.host) else { return };
         // A connection that is not in the map has already been evicted.
-        let Some(tells) = host.idle.remove(&number) else { return };
+        let Some(sender) = host.idle.remove(&number) else { return };
         if self.limiter.is_for_probes {
-            self.number.store(slots.add(self.host, tells), Ordering::Relaxed);
+            self.number.store(slots.add(self.host, sender), Ordering::Relaxed);
         } else {
-            host.established.insert(number, tells);
+            host.established.insert(number, sender);
             self.is_established.store(true, Ordering::Relaxed);
         }
     }
@@ -222,8 +222,8 @@ mod tests {
     /// Returns the positions of the connections that have been evicted.
     fn gone(connections: &mut [Connection]) -> Vec<usize> {
         let mut cx = Context::from_waker(Waker::noop());
-        let told = connections.iter_mut().map(|it| it.evicted.as_mut().poll(&mut cx).is_ready());
-        told.enumerate().filter_map(|(number, is_told)| is_told.then_some(number)).collect()
+        let ready = connections.iter_mut().map(|it| it.evicted.as_mut().poll(&mut cx).is_ready());
+        ready.enumerate().filter_map(|(number, is_evicted)| is_evicted.then_some(number)).collect()
     }
 
     #[test]

@@ -19,19 +19,15 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Listens at `url`, and uses `tls` if the URL's scheme is encrypted. `reuses_port` sets
+    /// Listens at `url`, and uses `tls` if the URL's scheme is encrypted. `reuse_port` sets
     /// `SO_REUSEPORT`.
-    pub async fn bind(
-        url: &Url,
-        tls: Option<&Arc<Tls>>,
-        reuses_port: bool,
-    ) -> io::Result<Listener> {
-        Ok(Listener::new(SocketListener::open(url, reuses_port).await?, url, tls))
+    pub async fn bind(url: &Url, tls: Option<&Arc<Tls>>, reuse_port: bool) -> io::Result<Listener> {
+        Ok(Listener::new(SocketListener::open(url, reuse_port).await?, url, tls))
     }
 
     /// Wraps a socket that already listens at `url`. Uses `tls` if the URL's scheme is encrypted.
     pub fn new(socket: SocketListener, url: &Url, tls: Option<&Arc<Tls>>) -> Listener {
-        let tls = tls.filter(|_| url.is_encrypted()).cloned();
+        let tls = if url.is_encrypted() { tls.cloned() } else { None };
         Listener { socket, tls, accepts_plain_text: !url.is_encrypted() }
     }
 }

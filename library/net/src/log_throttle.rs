@@ -15,24 +15,24 @@ const MAX_REASONS: usize = 64;
 /// A rate limit for a log message: at most one per minute.
 #[derive(Default)]
 pub struct LogThrottle {
-    said_at: Option<Instant>,
-    unsaid: u64,
+    logged_at: Option<Instant>,
+    count_since_logged: u64,
 }
 
 impl LogThrottle {
     /// Records an occurrence of the event. If a message should be logged now, returns the number of
     /// occurrences since the last message, including this one.
     pub fn again(&mut self) -> Option<u64> {
-        self.unsaid += 1;
+        self.count_since_logged += 1;
         if self.is_silent() {
             return None;
         }
-        self.said_at = Some(Instant::now());
-        Some(std::mem::take(&mut self.unsaid))
+        self.logged_at = Some(Instant::now());
+        Some(std::mem::take(&mut self.count_since_logged))
     }
 
     fn is_silent(&self) -> bool {
-        self.said_at.is_some_and(|said_at| said_at.elapsed() < SILENCE)
+        self.logged_at.is_some_and(|logged_at| logged_at.elapsed() < SILENCE)
     }
 }
 

@@ -103,12 +103,12 @@ pub async fn peek(socket: &Socket) -> io::Result<Option<u8>> {
 }
 
 impl SocketListener {
-    /// Listens at the address of a URL. With `reuses_port`, a TCP port can be shared with other
+    /// Listens at the address of a URL. With `reuse_port`, a TCP port can be shared with other
     /// processes that also set `SO_REUSEPORT`.
-    pub async fn open(url: &Url, reuses_port: bool) -> io::Result<SocketListener> {
+    pub async fn open(url: &Url, reuse_port: bool) -> io::Result<SocketListener> {
         match url.socket() {
             Some(path) => UnixSocket::open(path).await.map(SocketListener::File),
-            None => listen(url.resolve().await?, reuses_port).map(SocketListener::Tcp),
+            None => listen(url.resolve().await?, reuse_port).map(SocketListener::Tcp),
         }
     }
 
@@ -170,11 +170,11 @@ impl fmt::Display for SocketListener {
 }
 
 /// Binds a TCP listener with a backlog of `BACKLOG` connections.
-fn listen(address: SocketAddr, reuses_port: bool) -> io::Result<TcpListener> {
+fn listen(address: SocketAddr, reuse_port: bool) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     // A restarted member must not have to wait until its old connections have left `TIME_WAIT`.
     socket.set_reuseaddr(true)?;
-    socket.set_reuseport(reuses_port)?;
+    socket.set_reuseport(reuse_port)?;
     socket.bind(address)?;
     socket.listen(BACKLOG)
 }

@@ -22,7 +22,7 @@ use self::members::{parse_change_members, parse_members, parse_members_changed};
 use crate::{Frame, MAX_ITEMS, Versions, pb};
 
 /// The largest log index or snapshot offset that is accepted, so that arithmetic cannot overflow.
-const POSITION_LIMIT: u64 = 1 << 62;
+const MAX_POSITION: u64 = 1 << 62;
 
 /// The repeated fields that can be small on the wire but large in memory. Each has a name for error
 /// messages, and the path of field numbers that leads to it from `Frame` (`proto/peer.proto`).
@@ -95,8 +95,8 @@ pub fn decode_frame(frame: Bytes) -> Result<Frame, DecodeError> {
         pb::frame::Body::ForwardProbe(probe) => {
             Frame::Message(PeerMessage::ForwardProbe(parse_forward_probe(probe)?))
         }
-        pb::frame::Body::ForwardMissing(lacked) => {
-            Frame::Message(PeerMessage::ForwardMissing(parse_forward_lacked(lacked)?))
+        pb::frame::Body::ForwardMissing(missing) => {
+            Frame::Message(PeerMessage::ForwardMissing(parse_forward_missing(missing)?))
         }
         pb::frame::Body::MembersRequest(pb::MembersRequest { oldest_version, newest_version }) => {
             Frame::MembersRequest {
@@ -340,8 +340,8 @@ fn parse_forward_probe(probe: pb::ForwardProbe) -> Result<ForwardProbe, DecodeEr
     })
 }
 
-fn parse_forward_lacked(lacked: pb::ForwardMissing) -> Result<ForwardMissing, DecodeError> {
-    let pb::ForwardMissing { term: number, boot, attempts } = lacked;
+fn parse_forward_missing(missing: pb::ForwardMissing) -> Result<ForwardMissing, DecodeError> {
+    let pb::ForwardMissing { term: number, boot, attempts } = missing;
     Ok(ForwardMissing { term: term(number)?, boot, attempts: parse_attempts(attempts)? })
 }
 
@@ -359,7 +359,7 @@ pub(crate) fn term(term: u64) -> Result<Term, DecodeError> {
 }
 
 pub(crate) fn index(index: u64) -> Result<Index, DecodeError> {
-    if index > POSITION_LIMIT { Err(DecodeError::OutOfRange("an index")) } else { Ok(Index(index)) }
+    if index > MAX_POSITION { Err(DecodeError::OutOfRange("an index")) } else { Ok(Index(index)) }
 }
 
 fn cluster_time(time: u64) -> Result<ClusterTime, DecodeError> {
@@ -368,7 +368,7 @@ fn cluster_time(time: u64) -> Result<ClusterTime, DecodeError> {
 }
 
 fn offset(offset: u64) -> Result<u64, DecodeError> {
-    if offset > POSITION_LIMIT { Err(DecodeError::OutOfRange("an offset")) } else { Ok(offset) }
+    if offset > MAX_POSITION { Err(DecodeError::OutOfRange("an offset")) } else { Ok(offset) }
 }
 
 /// Parses the id of an entry. An absent id stands for the position before the first entry.
@@ -410,7 +410,9 @@ fn count(mut message: &[u8], path: &[usize]) -> Result<usize, DecodeError> {
             FIXED_32 => 4,
             LENGTH_DELIMITED => {
                 let length = prost::decode_length_delimiter(&mut message)?;
-                if let Some(inside) = message.get(..length).filter(|_| key >> 3 == field) {
+                if key >> 3 == field
+                    && let Some(inside) = message.get(..length)
+                {
                     total += count(inside, rest)?;
                 }
                 length

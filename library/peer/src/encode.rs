@@ -313,6 +313,10 @@ fn forward_probe(probe: &ForwardProbe) -> pb::ForwardProbe {
     }
 }
 
-fn forward_missing(lacked: &ForwardMissing) -> pb::ForwardMissing {
-    pb::ForwardMissing { term: lacked.term.0, boot: lacked.boot, attempts: lacked.attempts.clone() }
+fn forward_missing(missing: &ForwardMissing) -> pb::ForwardMissing {
+    pb::ForwardMissing {
+        term: missing.term.0,
+        boot: missing.boot,
+        attempts: missing.attempts.clone(),
+    }
 }

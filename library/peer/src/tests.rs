@@ -476,7 +476,8 @@ proptest! {
                 received.push(decode_frame(frame));
             }
         }
-        let sent: Vec<_> = messages.into_iter().map(|message| Ok(Frame::Message(message))).collect();
+        let sent: Vec<_> =
+            messages.into_iter().map(|message| Ok(Frame::Message(message))).collect();
         prop_assert_eq!(received, sent);
     }
 
@@ -572,12 +573,16 @@ proptest! {
         let short = "http://h:1".to_owned();
         let long = "é".repeat(MAX_HANDSHAKE_BYTES);
         let mut out = BytesMut::new();
-        encode_handshake(&Handshake { peer_urls: vec![short.clone(), long.clone(), short.clone()], ..handshake.clone() }, &mut out);
-        encode_handshake_reply(&HandshakeReply { versions: VERSIONS, hello: Some(handshake.hello.clone()), refusal: Some(long) }, &mut out);
+        let peer_urls = vec![short.clone(), long.clone(), short.clone()];
+        encode_handshake(&Handshake { peer_urls, ..handshake.clone() }, &mut out);
+        let hello = Some(handshake.hello.clone());
+        let reply = HandshakeReply { versions: VERSIONS, hello, refusal: Some(long) };
+        encode_handshake_reply(&reply, &mut out);
         let mut decoder = FrameDecoder::new();
         decoder.push(&out);
         let mut next = || decode_frame(decoder.next_frame().expect("short").expect("whole"));
-        prop_assert_eq!(next(), Ok(Frame::Handshake(Handshake { peer_urls: vec![short], ..handshake })));
+        let truncated = Handshake { peer_urls: vec![short], ..handshake };
+        prop_assert_eq!(next(), Ok(Frame::Handshake(truncated)));
         prop_assert!(next().is_ok());
     }
 }

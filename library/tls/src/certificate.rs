@@ -190,10 +190,12 @@ impl Extensions {
         let mut seen = BTreeSet::new();
         for extension in all {
             let id = extension.oid.to_id_string();
-            let is_understood = found.take(&id, extension.parsed_extension());
-            let Some(is_understood) = is_understood.filter(|_| seen.insert(id.clone())) else {
-                return Err(format!("the certificate's extension {id} is invalid or repeated"));
-            };
+            let invalid = || format!("the certificate's extension {id} is invalid or repeated");
+            let is_understood =
+                found.take(&id, extension.parsed_extension()).ok_or_else(invalid)?;
+            if !seen.insert(id.clone()) {
+                return Err(invalid());
+            }
             if extension.critical && !is_understood {
                 found.unhandled = Some(id);
             }

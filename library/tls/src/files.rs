@@ -47,7 +47,8 @@ pub fn read_private_key(file: &Path) -> Result<(Arc<dyn SigningKey>, PublicKey),
     let why = if text.contains("Proc-Type: 4,ENCRYPTED") || block.label.starts_with("ENCRYPTED") {
         "the key in it is encrypted with a password"
     } else {
-        "invalid or unsupported key: expected RSA (two primes, 2048 to 8192 bits), P-256, P-384, P-521 or Ed25519"
+        "invalid or unsupported key: expected RSA (two primes, 2048 to 8192 bits), P-256, P-384, \
+         P-521 or Ed25519"
     };
     let key = load_private_key(&block.contents).ok_or_else(|| TlsError::new(file, &why))?;
     let public = PublicKey::parse(&key.public_key().expect("all our keys have one"));

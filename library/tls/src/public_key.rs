@@ -156,8 +156,8 @@ impl PublicKey {
     /// Whether this key [matches](Self::is_for) the scheme, and the signature is valid. ECDSA
     /// signatures are in DER.
     pub fn verifies(&self, scheme: SignatureScheme, message: &[u8], signature: &[u8]) -> bool {
-        let algorithm = Algorithm::of_scheme(scheme).filter(|_| self.is_for(scheme));
-        algorithm.is_some_and(|algorithm| self.has_signed(algorithm, message, signature))
+        let Some(algorithm) = Algorithm::of_scheme(scheme) else { return false };
+        self.is_for(scheme) && self.has_signed(algorithm, message, signature)
     }
 
     pub(crate) fn has_signed(

@@ -13,8 +13,10 @@ pub enum WalError {
     /// found.
     #[error(
         "{} is damaged at byte {offset}: {why}. Nothing was changed. This member may have lost \
-         acknowledged entries, so it must not start from this log: move its data directory away, remove the member \
-         from the cluster and add it as a new one, and it will be sent the state by its peers", segment.display()
+         acknowledged entries, so it must not start from this log: move its data directory away, \
+         remove the member from the cluster and add it as a new one, and it will be sent the state \
+         by its peers",
+        segment.display()
     )]
     Corrupt {
         /// The path of the corrupt segment.
@@ -26,8 +28,9 @@ pub enum WalError {
     },
     /// A segment has a format version that this release cannot read.
     #[error(
-        "{} has log format version {found}, and this program knows none newer than {supported}: start the \
-         version of Tenure that wrote it, or a later one", segment.display()
+        "{} has log format version {found}, and this program knows none newer than {supported}: \
+         start the version of Tenure that wrote it, or a later one",
+        segment.display()
     )]
     UnsupportedVersion {
         /// The path of the segment.
@@ -51,7 +54,8 @@ pub enum WalError {
     /// There is no disk space for the next segment, or too many files are open. Nothing was written
     /// and nothing is lost: the call can be retried later.
     #[error(
-        "no space for the next log segment {} of {needed_bytes} bytes ({source}): free some space on its volume",
+        "no space for the next log segment {} of {needed_bytes} bytes ({source}): free some \
+         space on its volume",
         path.display()
     )]
     NoSpace {

@@ -22,7 +22,7 @@ struct OldSector {
     bytes: [u8; SECTOR_BYTES],
     /// Whether a sync failed after this version was overwritten. The simulated kernel then
     /// considers the sector clean, and later syncs skip it until it is written again.
-    taken_for_clean: bool,
+    is_marked_clean: bool,
 }
 
 impl Inode {
@@ -51,7 +51,7 @@ impl Inode {
             self.unsynced
                 .entry(sector)
                 .or_default()
-                .push(OldSector { bytes, taken_for_clean: false });
+                .push(OldSector { bytes, is_marked_clean: false });
         }
         self.content[offset..end].copy_from_slice(data);
     }
@@ -60,12 +60,12 @@ impl Inode {
         self.durable_len = self.content.len();
         // A sector that was written again since a failed sync becomes durable. Any other sector of
         // the failed sync stays unsynced.
-        self.unsynced.retain(|_, versions| versions.iter().all(|version| version.taken_for_clean));
+        self.unsynced.retain(|_, versions| versions.iter().all(|version| version.is_marked_clean));
     }
 
     pub(super) fn fail_sync(&mut self) {
         for version in self.unsynced.values_mut().flatten() {
-            version.taken_for_clean = true;
+            version.is_marked_clean = true;
         }
     }
 

@@ -45,7 +45,8 @@ proptest! {
 
     #[test]
     fn equality_does_not_depend_on_insertion_order(
-        numbers in filling().prop_flat_map(|numbers| (Just(numbers.clone()), Just(numbers).prop_shuffle())),
+        numbers in filling()
+            .prop_flat_map(|numbers| (Just(numbers.clone()), Just(numbers).prop_shuffle())),
     ) {
         prop_assert_eq!(set(&numbers.0), set(&numbers.1));
         prop_assert!(set(&numbers.0).is_subset(&set(&numbers.1)));

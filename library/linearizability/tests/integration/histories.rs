@@ -492,7 +492,7 @@ B                 [rk1]
     assert_eq!(longest, ["wk1", "wk2", "wk3"], "an order of as many as can be had");
     assert_eq!(
         violation.explain(&NUMBERS, &history),
-        "Read('k') → Seen(1) of client 1, called at 18 and completed at 22, cannot be linearized: at best 3 operations \
-         of 4 can be ordered, and then the state is {'k': 3}"
+        "Read('k') → Seen(1) of client 1, called at 18 and completed at 22, cannot be linearized: \
+         at best 3 operations of 4 can be ordered, and then the state is {'k': 3}"
     );
 }

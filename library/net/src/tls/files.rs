@@ -66,7 +66,11 @@ pub(super) fn self_signed(
     if let Some(directory) = directory
         && let Err(error) = keep(directory, certificate.der(), &key.serialize_der())
     {
-        tracing::warn!(directory = %directory.display(), %error, "cannot write the self-signed certificate");
+        tracing::warn!(
+            directory = %directory.display(),
+            %error,
+            "cannot write the self-signed certificate"
+        );
     }
     let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
     let key = tenure_tls::provider()

@@ -130,7 +130,10 @@ impl Tls {
                     loaded.stamps.clear();
                     if stamps != loaded.failed {
                         loaded.failed = stamps;
-                        tracing::warn!(%error, "cannot reload TLS certificates; keeping the previous ones");
+                        tracing::warn!(
+                            %error,
+                            "cannot reload TLS certificates; keeping the previous ones"
+                        );
                     }
                 }
             }

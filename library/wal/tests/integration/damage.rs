@@ -427,7 +427,11 @@ fn scribble(which: usize, offset: usize, noise: &[u8]) -> Result<(), TestCaseErr
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 500, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 500,
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn random_corruption_causes_no_panic_or_silent_loss(
@@ -444,7 +448,9 @@ proptest! {
     }
 
     #[test]
-    fn segment_with_random_content_is_rejected(content in prop::collection::vec(any::<u8>(), 0..9000)) {
+    fn segment_with_random_content_is_rejected(
+        content in prop::collection::vec(any::<u8>(), 0..9000),
+    ) {
         let disk = MemoryDisk::new();
         disk.place(&segment(1), &content);
         prop_assert!(open(&disk).is_err());

@@ -24,7 +24,9 @@ fn op() -> impl Strategy<Value = Op> {
     );
     prop_oneof![
         10 => append,
-        1 => (5000..20_000usize).prop_map(|data_bytes| Op::Append { back: 0, count: 1, data_bytes, next_term: false, vote: false }),
+        1 => (5000..20_000usize).prop_map(|data_bytes| {
+            Op::Append { back: 0, count: 1, data_bytes, next_term: false, vote: false }
+        }),
         1 => Just(Op::HardState),
         5 => Just(Op::Sync),
         2 => (0..17u64).prop_map(|sixteenths| Op::Compact { sixteenths }),
@@ -47,7 +49,11 @@ fn options() -> impl Strategy<Value = Options> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 600, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 600,
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn wal_matches_the_in_memory_model(
@@ -55,14 +61,16 @@ proptest! {
         steps in prop::collection::vec(step(), 1..60),
     ) {
         let disk = MemoryDisk::new();
-        let mut pair = Pair::open(disk.clone(), options, Model::default()).map_err(|(_, error)| error)?;
+        let mut pair =
+            Pair::open(disk.clone(), options, Model::default()).map_err(|(_, error)| error)?;
         for step in steps {
             match step {
                 Step::Op(op) => pair.apply(&op)?,
                 Step::Close => {
                     pair.wal.close()?;
                     pair.model.sync();
-                    pair = Pair::open(disk.clone(), options, pair.model).map_err(|(_, error)| error)?;
+                    pair = Pair::open(disk.clone(), options, pair.model)
+                        .map_err(|(_, error)| error)?;
                 }
                 Step::Crash(crash, seed) => {
                     disk.crash(crash, seed);
@@ -70,7 +78,8 @@ proptest! {
                         // The page cache survives the process: nothing may be missing.
                         pair.model.sync();
                     }
-                    pair = Pair::open(disk.clone(), options, pair.model).map_err(|(_, error)| error)?;
+                    pair = Pair::open(disk.clone(), options, pair.model)
+                        .map_err(|(_, error)| error)?;
                 }
             }
         }
@@ -83,12 +92,17 @@ proptest! {
         seeds in prop::collection::vec(any::<u64>(), 4),
     ) {
         let disk = MemoryDisk::new();
-        let mut pair = Pair::open(disk.clone(), options, Model::default()).map_err(|(_, error)| error)?;
+        let mut pair =
+            Pair::open(disk.clone(), options, Model::default()).map_err(|(_, error)| error)?;
         for op in ops {
             pair.apply(&op)?;
             for seed in &seeds {
                 let found = after_power_loss(&disk, options, *seed)?;
-                prop_assert!(pair.model.states.contains(&found), "{found:?} is none of {:#?}", pair.model.states);
+                prop_assert!(
+                    pair.model.states.contains(&found),
+                    "{found:?} is none of {:#?}",
+                    pair.model.states
+                );
             }
         }
     }
@@ -104,17 +118,21 @@ proptest! {
             pair.apply(&op)?;
         }
         let (first_index, count, max_bytes) = wanted;
-        let (first_index, last_index) = (first_index, first_index + count);
+        let last_index = first_index + count;
         let held = pair.wal.first_index()..=pair.wal.last().index;
         let result = pair.wal.read(first_index, last_index, max_bytes);
         if held.contains(&first_index) && held.contains(&last_index) {
             let entries = result?;
             let all = &pair.model.now().entries[(first_index - held.start()) as usize..];
             prop_assert_eq!(&entries[..], &all[..entries.len()]);
-            let size = |count: usize| all[..count].iter().map(|entry| entry.data.len()).sum::<usize>();
+            let size =
+                |count: usize| all[..count].iter().map(|entry| entry.data.len()).sum::<usize>();
             prop_assert!(entries.len() == 1 || size(entries.len()) <= max_bytes);
             let is_complete = entries.len() as u64 == count + 1;
-            prop_assert!(is_complete || size(entries.len() + 1) > max_bytes, "more would have fitted");
+            prop_assert!(
+                is_complete || size(entries.len() + 1) > max_bytes,
+                "more would have fitted"
+            );
         } else {
             prop_assert!(result.is_err());
         }

@@ -261,7 +261,9 @@ impl Runner for Story {
                 assert!(model.states.contains(&found), "{found:?} is none of {:#?}", model.states);
             }
         }
-        if let Some(pair) = self.pair.as_ref().filter(|_| self.is_healthy()) {
+        if let Some(pair) = &self.pair
+            && self.is_healthy()
+        {
             pair.check();
         }
         Ok(String::new())
@@ -337,7 +339,8 @@ macro_rules! scripts {
         #[expect(clippy::disallowed_methods, reason = "it looks at the scripts, which are files")]
         fn every_wal_script_is_run() {
             let entries = std::fs::read_dir("tests/scripts").expect("there are scripts");
-            let mut names: Vec<_> = entries.map(|entry| entry.expect("an entry").file_name()).collect();
+            let mut names: Vec<_> =
+                entries.map(|entry| entry.expect("an entry").file_name()).collect();
             names.sort();
             let mut played = [$(stringify!($script)),*];
             played.sort_unstable();

@@ -101,7 +101,8 @@ impl Model {
         let state = Contents::from(recovered);
         assert!(
             self.states.contains(&state),
-            "the log was found in a state that it was never in, or is no longer allowed to be in:\n{state:?}\nallowed: {:#?}",
+            "the log was found in a state that it was never in, or is no longer allowed to be \
+             in:\n{state:?}\nallowed: {:#?}",
             self.states
         );
         self.states = vec![state];
