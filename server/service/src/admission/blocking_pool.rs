@@ -1,14 +1,15 @@
-//! Long reads: a few at a time, on their own threads, with a bounded queue before them.
+//! Runs expensive reads on dedicated threads, a few at a time, behind bounded queues.
 //!
-//! A list of a million keys or a hash of everything keeps a core busy for a second. Unlimited
-//! numbers of them would leave no time for heartbeats, and each waiting one that held a snapshot
-//! would keep memory from being freed. Here a queued read holds nothing, and the threads have a low
-//! priority (`nice`): with few processor cores a list becomes slower, but the cluster does not.
+//! Listing a million keys or hashing the whole store keeps a core busy for a second. An unlimited
+//! number of such reads would leave no CPU time for heartbeats, and each waiting read that held a
+//! snapshot would keep memory from being freed. Here a queued read holds no snapshot, and the
+//! threads have a low priority (`nice`): with few cores, a list slows down, but the cluster does
+//! not.
 //!
-//! Hashes of everything and passwords have queues of their own: a list never waits for them. In
-//! each queue the clients have their turns one after another ([`crate::admission::fair_queue`]).
-//! The threads for passwords have the normal priority: beside one busy process, a login would
-//! otherwise take ten times as long.
+//! Hashes of the store and password checks have their own queues, so a list never waits behind
+//! them. Each queue is fair among clients ([`crate::admission::fair_queue`]). The password threads
+//! have normal priority, because next to one busy process a login would otherwise take ten times as
+//! long.
 
 use std::io;
 use std::num::NonZero;
@@ -25,25 +26,28 @@ use tokio::sync::oneshot;
 use super::fair_queue::{FairQueue, Permit, Policy};
 use crate::error::{Error, Limit};
 
-/// How many large responses may be sent at the same time; each keeps the data that it has still to
-/// send.
+/// Maximum number of large responses that are sent concurrently. Each keeps its unsent data alive.
 const MAX_RESPONSES: usize = 64;
-/// How many snapshots may be sent at a time; each keeps an old state in memory.
+/// Maximum number of backup snapshots that are sent concurrently. Each keeps an old state in
+/// memory.
 const MAX_BACKUPS: usize = 8;
-/// How many may wait in each of the queues below; further requests are refused.
+/// Maximum number of waiting requests in each of the queues for reads, responses and passwords.
+/// Further requests are rejected.
 const MAX_WAITING: usize = 1024;
 const MAX_WAITING_HASHES: usize = 256;
-/// How much CPU time a read may take that consists of many.
+/// Maximum CPU time for work that can be interrupted, such as a transaction with many reads.
 const MAX_WORK: Duration = Duration::from_secs(5);
-/// The niceness of the threads.
+/// The `nice` value of the threads for reads and hashes.
 const NICENESS: i32 = 10;
 
 type Work = Box<dyn FnOnce() + Send>;
 
-/// Runs work, or drops it at shutdown.
+/// A function that submits work to a set of threads. After the threads have ended, it drops the
+/// work.
 type Executor = Box<dyn Fn(Work) + Send + Sync>;
 
-/// The threads, and the permits to use them.
+/// Threads for expensive reads, hashes and password checks, with the queues that hand out permits
+/// for this work.
 pub struct BlockingPool {
     work: Executor,
     password_work: Executor,
@@ -52,18 +56,25 @@ pub struct BlockingPool {
     passwords: FairQueue,
     responses: FairQueue,
     backups: FairQueue,
-    /// What the state no longer needs, since the start.
+    /// The total size of the data that the state has dropped since the member started.
     dropped_bytes: AtomicU64,
 }
 
 impl BlockingPool {
-    /// Starts the threads: one less than there are cores for reads, as many for passwords, and one
-    /// for hashes. They end when this is dropped.
+    /// Starts the pool's threads, which end when the pool is dropped.
+    ///
+    /// Reads get one thread fewer than there are cores (at least one), passwords get the same
+    /// number, and hashes get one thread.
+    ///
+    /// # Errors
+    ///
+    /// If a thread cannot be spawned.
     pub fn start() -> io::Result<Arc<BlockingPool>> {
         BlockingPool::on(&Host::default())
     }
 
-    /// Starts the threads on a host. A simulated one has two cores.
+    /// Starts the pool on `host`. A simulated host counts as having two cores, and runs the work in
+    /// tasks.
     pub(crate) fn on(host: &Host) -> io::Result<Arc<BlockingPool>> {
         let cores = if host.is_simulated() {
             2
@@ -85,42 +96,46 @@ impl BlockingPool {
         }))
     }
 
-    /// Waits for a permit for a large read.
+    /// Waits for a permit for a large read. Fails with [`Error::Overloaded`] if the queue is full.
     pub async fn read_permit(&self) -> Result<Permit, Error> {
         self.reads.acquire(1).await
     }
 
-    /// A permit for a large read, if one is free.
+    /// Returns a permit for a large read if one is available without waiting.
     pub fn try_read_permit(&self) -> Option<Permit> {
         self.reads.try_acquire(1)
     }
 
-    /// Waits for a permit to hash everything.
+    /// Waits for a permit to hash the whole store. Fails with [`Error::Overloaded`] if the queue is
+    /// full.
     pub async fn hash_permit(&self) -> Result<Permit, Error> {
         self.hashes.acquire(1).await
     }
 
-    /// Waits for a permit to hash or check a password.
+    /// Waits for a permit to hash or check a password. Fails with [`Error::Overloaded`] if the
+    /// queue is full.
     pub async fn password_permit(&self) -> Result<Permit, Error> {
         self.passwords.acquire(1).await
     }
 
-    /// Waits for a permit to send a large response.
+    /// Waits for a permit to send a large response. Fails with [`Error::Overloaded`] if the queue
+    /// is full.
     pub async fn response_permit(&self) -> Result<Permit, Error> {
         self.responses.acquire(1).await
     }
 
-    /// A permit to send a large response, if one is free.
+    /// Returns a permit to send a large response if one is available without waiting.
     pub fn try_response_permit(&self) -> Option<Permit> {
         self.responses.try_acquire(1)
     }
 
-    /// How many large responses are being sent.
+    /// The number of large responses that are being sent.
     pub fn responses_in_flight(&self) -> usize {
         self.responses.usage().used
     }
 
-    /// A permit to send a snapshot of the whole state. Nobody waits for one.
+    /// Returns a permit to send a snapshot of the whole state. There is no queue: this fails with
+    /// [`Error::Overloaded`] if no permit is available to the client.
     pub fn backup_permit(&self) -> Result<Permit, Error> {
         self.backups.try_acquire(1).ok_or_else(|| self.backups.refuse())
     }
@@ -129,16 +144,21 @@ impl BlockingPool {
         [&self.reads, &self.responses, &self.hashes, &self.passwords, &self.backups]
     }
 
-    /// Waits for the permits to read and send the response of a request that was already executed,
-    /// and so cannot be refused any more.
+    /// Waits for a read permit and a response permit, returned in that order, regardless of the
+    /// length of the queues.
+    ///
+    /// This is for the response to a request that was already executed, and so can no longer be
+    /// rejected.
     pub async fn permits_for_executed(&self) -> Result<(Permit, Permit), Error> {
         let response = self.responses.acquire_unbounded().await?;
         Ok((self.reads.acquire_unbounded().await?, response))
     }
 
-    /// Runs `work` on one of the threads, unless the caller has given up. The permits that `work`
-    /// owns are held until it is done: so there is never more work than permits, however many
-    /// clients give up.
+    /// Runs `work` on a pool thread, unless the returned receiver is dropped before the work
+    /// starts.
+    ///
+    /// Move the permits into `work`, so that they are held until it finishes. Then there is never
+    /// more work than permits, no matter how many clients cancel their requests.
     pub fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -146,7 +166,7 @@ impl BlockingPool {
         self.run_in_steps(|_| work())
     }
 
-    /// Like [`Self::run`], on the threads for passwords.
+    /// Runs `work` like [`Self::run`], but on the password threads, which have normal priority.
     pub fn run_for_password<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -154,8 +174,10 @@ impl BlockingPool {
         run_on(&self.password_work, MAX_WORK, |_| work())
     }
 
-    /// Like [`Self::run`], for work that can end early: it is told whether to do so, because the
-    /// caller has given up, or because it has taken too long.
+    /// Runs interruptible `work` like [`Self::run`].
+    ///
+    /// `work` receives a function to call between its steps. That function returns true if the work
+    /// should stop, because the receiver was dropped or the limit on CPU time was exceeded.
     pub fn run_in_steps<T: Send + 'static>(
         &self,
         work: impl FnOnce(&dyn Fn() -> bool) -> T + Send + 'static,
@@ -163,25 +185,26 @@ impl BlockingPool {
         run_on(&self.work, MAX_WORK, work)
     }
 
-    /// The state has dropped so much of what it contained. Responses that are being sent may still
-    /// need it.
+    /// Records that the state has dropped `bytes` of data, which responses in flight may still keep
+    /// alive.
     pub fn on_dropped(&self, bytes: u64) {
         self.dropped_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// How much the state has dropped since the member was started.
+    /// The total size in bytes of the data that the state has dropped since the member started.
     pub fn dropped_bytes(&self) -> u64 {
         self.dropped_bytes.load(Ordering::Relaxed)
     }
 
-    /// Drops something large on one of the threads.
+    /// Drops a large value on a pool thread, so that freeing it does not block the caller.
     pub fn discard(&self, garbage: impl Send + 'static) {
-        // Without threads, at shutdown, it is dropped here.
+        // If the threads have ended at shutdown, the value is dropped on this thread.
         (self.work)(Box::new(move || drop(garbage)));
     }
 }
 
-/// Starts threads that share a queue. They end when its sender is dropped.
+/// Starts `threads` threads that share one work queue. They end when the returned executor is
+/// dropped.
 fn start_pool(host: &Host, name: &str, threads: usize, niceness: i32) -> io::Result<Executor> {
     if host.is_simulated() {
         let host = host.clone();
@@ -210,20 +233,24 @@ fn run_on<T: Send + 'static>(
     work: impl FnOnce(&dyn Fn() -> bool) -> T + Send + 'static,
 ) -> oneshot::Receiver<T> {
     let (done, result) = oneshot::channel();
-    // Without threads, at shutdown, nobody waits for a result any more.
+    // If the threads have ended at shutdown, the job is dropped, which closes the channel.
     pool(Box::new(move || {
         if !done.is_closed() {
             let until = processor_time() + max_work;
             let result = work(&|| done.is_closed() || processor_time() > until);
-            // The caller may have given up by now; then the result is dropped here.
+            // If the caller has cancelled by now, the result is dropped on this thread.
             let _ = done.send(result);
         }
     }));
     result
 }
 
-/// Runs `work`, which may have to wait for a client again and again, on a thread of its own, with
-/// the same low priority.
+/// Runs `work` on a new thread with the pool's low priority. This is for work that repeatedly
+/// blocks on a client, and would otherwise tie up a pool thread.
+///
+/// # Errors
+///
+/// If the thread cannot be spawned.
 pub fn run_alone(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
     let thread = thread::Builder::new().name(name.to_owned());
     thread.spawn(|| {
@@ -233,22 +260,22 @@ pub fn run_alone(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result
     Ok(())
 }
 
-/// How long this thread has worked.
+/// The CPU time that the current thread has consumed.
 fn processor_time() -> Duration {
     clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
 
 fn serve(queue: &Mutex<mpsc::Receiver<Work>>, niceness: i32) {
-    // Best effort: if it is refused, reads run with normal priority.
+    // Best effort: if the system refuses, reads run with normal priority.
     let _ = rustix::process::nice(niceness);
     loop {
         let work = match queue.lock() {
             Ok(queue) => queue.recv(),
-            // Another thread has panicked while it took its work, which cannot happen.
+            // The lock is poisoned only if another thread panicked in `recv`, which cannot happen.
             Err(_) => return,
         };
         let Ok(work) = work else { return };
-        // A panic, which is logged, costs the request its response and not the member its thread.
+        // A panic is logged and fails its request, but must not end the thread.
         let _ = panic::catch_unwind(AssertUnwindSafe(work));
     }
 }
@@ -293,7 +320,7 @@ mod tests {
         assert_eq!(pool.run(|| 1).await, Ok(1));
     }
 
-    /// Both wait for each other: with one thread there would be a deadlock.
+    /// The two jobs wait for each other, so the test would deadlock if they shared one thread.
     #[tokio::test]
     async fn a_read_does_not_wait_for_a_hash() {
         let pool = BlockingPool::start().expect("threads");

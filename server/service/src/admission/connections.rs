@@ -1,8 +1,8 @@
-//! Accepts the connections of clients, of any protocol.
+//! Accepts client connections for any protocol.
 //!
-//! There are so many descriptors for clients. After that a new connection takes the place of
-//! another one ([`ConnectionLimiter`]), or has to wait. A connection is closed if the client's
-//! machine is gone, or if it takes too much memory.
+//! Clients have a limited number of file descriptors. At the limit, a new connection either evicts
+//! another connection ([`ConnectionLimiter`]) or waits. A connection is also closed if the client's
+//! machine stops responding, or if the connection uses too much memory.
 
 use std::collections::VecDeque;
 use std::io;
@@ -20,47 +20,52 @@ use tokio::time::{sleep, timeout};
 use super::memory_budget::{Client, MemoryBudget};
 use crate::metrics::ConnectionMetrics;
 
-/// A new connection must send its first bytes within this time.
+/// The time within which a new connection must send its first bytes.
 pub const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a connection may be silent before TCP sends keep-alive probes, and their interval: Go's
-/// values.
+/// The idle time before TCP sends keep-alive probes, and the interval between probes. This is Go's
+/// default.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
-/// After this many unanswered probes the connection is closed.
+/// Number of unanswered keep-alive probes after which a connection is closed.
 const KEEPALIVE_PROBES: u32 = 9;
-/// How much may wait in a socket's send buffer, beyond what is in flight. Otherwise the kernel
-/// copies megabytes for each client that is slow to read, outside the memory budget, although the
-/// responses may share their bytes (ADR 48).
+/// Limit on the unsent data in a socket's send buffer, not counting data in flight
+/// (`TCP_NOTSENT_LOWAT`).
+///
+/// Without it, the kernel would copy megabytes for each slow client, outside the memory budget,
+/// even if the responses share their bytes (ADR 48).
 #[cfg(target_os = "linux")]
 const MAX_UNSENT_BYTES: u32 = 32 << 10;
-/// How long to wait for the slot of an evicted connection, before another one is evicted.
+/// Time to wait for an evicted connection to release its permit before another connection is
+/// evicted.
 const EVICTION_RETRY: Duration = Duration::from_millis(100);
-/// How many connections may wait for a place. Further ones are closed, so that their clients try
-/// another member, and so that nobody holds up those that find a place.
+/// Maximum number of connections that wait for a permit at one listener.
+///
+/// Further connections are closed, so that their clients try another member, and so that they do
+/// not block new connections that can get a permit.
 const MAX_WAITING: usize = 8;
-/// The wait after a connection could not be accepted, for lack of any resource.
+/// Backoff after a failure to accept a connection, for example for lack of descriptors or memory.
 const RETRY: Duration = Duration::from_millis(50);
-/// How many scrapers and probes may be connected to a port of their own.
+/// Connection limit of a separate port for metrics scrapers and health probes.
 const PROBES: usize = 16;
 
-/// The limits that all listeners for clients share. Clones are the same limits.
+/// The connection limits that all client listeners share. Clones share the same limits.
 #[derive(Clone)]
 pub struct Connections {
-    /// One permit per connection.
+    /// A semaphore with one permit for each connection that may be open.
     descriptors: Arc<Semaphore>,
     limit: usize,
     metrics: ConnectionMetrics,
-    /// The connections that can be evicted when all permits are taken.
+    /// Chooses the connection to evict when all permits are taken.
     limiter: Arc<ConnectionLimiter>,
     evictions: Arc<Mutex<LogThrottle>>,
     memory: Arc<MemoryBudget>,
     failed_handshakes: Arc<Mutex<ReasonThrottle>>,
 }
 
-/// One listener.
+/// Accepts connections from one listener, within the shared connection limits.
 pub struct Acceptor {
     connections: Connections,
     listener: Listener,
-    /// Those for which there is no permit yet.
+    /// Accepted connections that wait for a permit, oldest first.
     waiting: VecDeque<(Socket, RemoteAddr)>,
     full: LogThrottle,
     failed: LogThrottle,
@@ -76,15 +81,17 @@ pub struct Incoming {
     accepts_plain_text: bool,
 }
 
-/// A connection that is ready for its protocol.
+/// A connection that has completed its TLS handshake, if any, and is ready for a front end to
+/// serve.
 pub struct Accepted {
-    /// Its bytes.
+    /// The connection's byte stream.
     pub stream: Stream,
     /// The client's address.
     pub remote: RemoteAddr,
-    /// Until it has reported a request, the connection is among the first to be evicted.
+    /// The connection's entry in the limiter. The front end reports requests to it; until the first
+    /// request, the connection is among the first to be evicted.
     pub slot: Arc<ConnectionSlot>,
-    /// Its share of the memory.
+    /// The connection's account in the memory budget.
     pub client: Arc<Client>,
 }
 
@@ -100,7 +107,8 @@ impl Connections {
         Connections { descriptors, limit, metrics, limiter, evictions, memory, failed_handshakes }
     }
 
-    /// Separate limits: clients cannot crowd out scrapers and probes at a port of their own.
+    /// Returns separate limits for a port that serves only metrics scrapers and health probes, so
+    /// that clients cannot crowd them out.
     #[must_use]
     pub fn for_probes(&self) -> Connections {
         Connections {
@@ -112,13 +120,14 @@ impl Connections {
         }
     }
 
-    /// Accepts at a listener.
+    /// Creates an acceptor for `listener` that is subject to these limits.
     pub fn listen(&self, listener: Listener) -> Acceptor {
         let (waiting, full, failed) = Default::default();
         Acceptor { connections: self.clone(), listener, waiting, full, failed }
     }
 
-    /// A permit for a new connection, if need be at the expense of another one.
+    /// Acquires a permit for a new connection, evicting other connections if necessary. Returns
+    /// `None` if no connection can be evicted for this host.
     async fn find_permit(&self, remote: RemoteAddr) -> Option<OwnedSemaphorePermit> {
         if let Ok(permit) = self.descriptors.clone().try_acquire_owned() {
             return Some(permit);
@@ -148,7 +157,7 @@ impl Connections {
         }
     }
 
-    /// The TLS handshake with a client; `None` if it failed.
+    /// Performs the TLS handshake with a client. Logs a failure, and returns `None` for it.
     async fn handshake(&self, tls: &Tls, stream: Socket, remote: RemoteAddr) -> Option<Stream> {
         let error = match timeout(FIRST_BYTES_TIMEOUT, tls.accept(stream)).await {
             Ok(Ok(stream)) => return Some(stream),
@@ -156,7 +165,7 @@ impl Connections {
             Err(_) => io::ErrorKind::TimedOut.into(),
         };
         if error.kind() == io::ErrorKind::UnexpectedEof {
-            // Probes only check whether the port is open.
+            // This is normal for health probes, which only check whether the port is open.
             tracing::debug!(address = %remote, "a connection ended before its TLS handshake");
             return None;
         }
@@ -173,7 +182,9 @@ impl Connections {
 }
 
 impl Acceptor {
-    /// The next connection that gets a permit. If the future is dropped, a connection may be lost.
+    /// Waits for the next connection that gets a permit.
+    ///
+    /// This is not cancel safe: dropping the future may lose a connection.
     pub async fn next(&mut self) -> Incoming {
         let Acceptor { connections, listener, waiting, full, failed } = self;
         let (socket, remote, permit) = loop {
@@ -224,8 +235,8 @@ impl Acceptor {
 }
 
 impl Incoming {
-    /// Starts a task that does the TLS handshake and then runs `serve`, until that ends or the
-    /// connection is evicted.
+    /// Spawns a task that performs the TLS handshake, if any, and then runs `serve` until it
+    /// returns or the connection is evicted.
     pub fn spawn<F: Future<Output = ()> + Send>(
         self,
         serve: impl FnOnce(Accepted) -> F + Send + 'static,
@@ -258,7 +269,7 @@ impl Incoming {
     }
 }
 
-/// Counts a connection until it is dropped.
+/// A guard that counts a connection in the gauge of open connections until it is dropped.
 struct Open(Gauge);
 
 impl Open {
@@ -274,13 +285,15 @@ impl Drop for Open {
     }
 }
 
-/// Whether the client begins with something else than a TLS handshake record (RFC 8446 §5.1).
+/// Whether the client's first byte is something other than the start of a TLS handshake record (RFC
+/// 8446 §5.1).
 async fn is_plain_text(stream: &Socket) -> bool {
     const HANDSHAKE: u8 = 22;
     matches!(timeout(FIRST_BYTES_TIMEOUT, socket::peek(stream)).await, Ok(Ok(Some(byte))) if byte != HANDSHAKE)
 }
 
-/// Small responses are sent at once, and a client that vanished is detected.
+/// Sets the TCP options of a client socket, so that small responses are sent immediately, dead
+/// peers are detected, and little unsent data is buffered. Does nothing for a Unix socket.
 fn prepare(socket: &Socket) -> io::Result<()> {
     let Socket::Left(stream) = socket else { return Ok(()) };
     stream.set_nodelay(true)?;
@@ -288,8 +301,8 @@ fn prepare(socket: &Socket) -> io::Result<()> {
     let keepalive =
         TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL).with_interval(KEEPALIVE_INTERVAL);
     socket.set_tcp_keepalive(&keepalive.with_retries(KEEPALIVE_PROBES))?;
-    // Unacknowledged data is given up after the same time. On other systems the system's own,
-    // longer timeout applies.
+    // Unacknowledged data times out after the same total time as the keep-alive probes. Systems
+    // other than Linux use their own, longer timeout.
     #[cfg(target_os = "linux")]
     socket.set_tcp_user_timeout(Some(KEEPALIVE_INTERVAL * (KEEPALIVE_PROBES + 1)))?;
     #[cfg(target_os = "linux")]

@@ -1,5 +1,5 @@
-//! A limited capacity, and a queue in front of it that is fair among clients: one that asks a
-//! thousand times delays only itself.
+//! A semaphore whose queue is fair among clients: a client that sends a thousand requests delays
+//! only itself.
 
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicU64, AtomicUsize};
@@ -13,26 +13,28 @@ use super::memory_budget::{ClientId, Usage};
 use super::scheduler::{Scheduler, Shares, Ticket};
 use crate::error::{Error, Limit};
 
-/// The settings of a queue.
+/// The settings of a [`FairQueue`].
 #[derive(Clone, Copy)]
 pub(crate) struct Policy {
     pub(crate) limit: Limit,
-    /// The total cost of the permits. A single one may cost more.
+    /// Maximum total cost of the outstanding permits. A single permit may cost more if it is the
+    /// only one.
     pub(crate) capacity: usize,
-    /// How many requests may wait, if each costs 1. No client gets more places than it leaves to
-    /// others.
+    /// Maximum number of waiting requests, assuming that each costs 1. No client may take more
+    /// places in the queue than it leaves free for other clients.
     pub(crate) max_waiting: usize,
-    /// A request is refused after this time.
+    /// Maximum time that a request waits before it is rejected.
     pub(crate) max_wait: Duration,
-    /// How far a client may be ahead of the others.
+    /// The cost by which a client may run ahead of other clients without losing priority.
     pub(crate) credit: u64,
-    /// Clients decide how long they keep a permit, so none gets more permits than it leaves to
-    /// others.
+    /// Whether clients control how long a permit is held. If so, no client gets more permits than
+    /// it leaves free for other clients.
     pub(crate) is_long_lived: bool,
 }
 
 impl Policy {
-    /// A number of permits, for which `max_waiting` requests may wait for any time.
+    /// Creates a policy with `capacity` permits of cost 1, for which up to `max_waiting` requests
+    /// may wait without a timeout.
     pub(crate) fn permits(limit: Limit, capacity: usize, max_waiting: usize) -> Policy {
         Policy {
             limit,
@@ -49,15 +51,16 @@ impl Policy {
     }
 }
 
-/// Hands out permits. Clones are the same queue.
+/// A semaphore that hands out permits fairly among clients. Clones share the same queue.
 #[derive(Clone)]
 pub(crate) struct FairQueue(Arc<Shared>);
 
-/// As long as nobody waits, a short-lived permit costs a few atomic operations and no lock.
+/// The shared state of a [`FairQueue`]. While no request waits, a short-lived permit takes only a
+/// few atomic operations and no lock.
 struct Shared {
     policy: Policy,
     used: AtomicUsize,
-    /// The length of the scheduler. It is changed with the lock.
+    /// The number of requests in the scheduler. It is written under the lock, and read without it.
     waiting: AtomicUsize,
     refusals: AtomicU64,
     state: Mutex<State>,
@@ -65,15 +68,15 @@ struct Shared {
 
 struct State {
     scheduler: Scheduler<oneshot::Sender<Permit>>,
-    /// The clients with long-lived permits.
+    /// The holder of each outstanding long-lived permit. A client appears once per permit.
     holders: Vec<ClientId>,
 }
 
-/// A part of the capacity, until it is dropped.
+/// A share of a queue's capacity, which is released when the permit is dropped.
 pub struct Permit {
     queue: FairQueue,
     cost: usize,
-    /// Set if it is long-lived.
+    /// The client that holds the permit, if the permit is long-lived.
     holder: Option<ClientId>,
 }
 
@@ -94,44 +97,46 @@ impl FairQueue {
         Usage { used: self.0.used.load(SeqCst), limit: self.0.policy.capacity }
     }
 
-    /// How many requests it has refused.
+    /// Returns the limit that this queue enforces, and the number of requests that it has rejected.
     pub(crate) fn refusals(&self) -> (Limit, u64) {
         (self.0.policy.limit, self.0.refusals.load(Relaxed))
     }
 
-    /// Counts a refusal, and returns its error.
+    /// Counts a rejected request, and returns the error for it.
     pub(crate) fn refuse(&self) -> Error {
         self.0.refusals.fetch_add(1, Relaxed);
         Error::Overloaded(self.0.policy.limit)
     }
 
-    /// A permit for the current client, if it does not have to wait.
+    /// Returns a permit for the current client if one is available without waiting.
     pub(crate) fn try_acquire(&self, cost: usize) -> Option<Permit> {
         if !self.0.policy.is_long_lived {
             return if self.0.waiting.load(SeqCst) == 0 { self.take(cost) } else { None };
         }
-        // If capacity is free, those that wait are not eligible.
+        // This does not jump the queue: if capacity is free, the waiting clients are all at their
+        // share.
         let client = ClientId::current();
         let holders = &mut self.lock().holders;
         self.is_eligible(holders, client).then(|| self.take_for(holders, client, cost))?
     }
 
-    /// Waits for a permit, unless the queue is too long or the wait would be.
+    /// Waits for a permit. Fails if the queue is full, the request is shed, or the wait times out.
     pub(crate) async fn acquire(&self, cost: usize) -> Result<Permit, Error> {
         match self.try_acquire(cost) {
             Some(permit) => Ok(permit),
-            // Boxed, to keep the future of the usual request small.
+            // Boxed, to keep the future small for the usual request that does not wait.
             None => Box::pin(self.wait(cost, self.0.policy.max_waiting)).await,
         }
     }
 
-    /// Waits for a permit, however many already wait.
+    /// Waits for a permit of cost 1, regardless of the number of waiting requests.
     pub(crate) async fn acquire_unbounded(&self) -> Result<Permit, Error> {
         self.wait(1, usize::MAX).await
     }
 
-    /// Whether the current client's request would be shed now. With `only_behind_own`, only if
-    /// others of its connection wait.
+    /// Whether a request of the current client with this cost would be shed now. If
+    /// `only_behind_own` is set, the result is true only if other requests of the same connection
+    /// are waiting.
     pub(crate) fn would_shed(&self, cost: usize, only_behind_own: bool) -> bool {
         if self.0.waiting.load(SeqCst) == 0 {
             return false;
@@ -193,8 +198,8 @@ impl FairQueue {
 
     /// Admits requests in the scheduler's order, as long as they fit.
     fn hand_out(&self, State { scheduler, holders }: &mut State) {
-        // Before capacity is looked for: if there is none, the next permit that is dropped finds
-        // that somebody waits.
+        // Publish the number of waiters before looking for capacity. If there is no capacity, the
+        // next permit to be dropped then sees that a request is waiting.
         self.0.waiting.store(scheduler.len(), SeqCst);
         while let Some(next) = scheduler.peek(|client| self.is_eligible(holders, client))
             && let Some(permit) = self.take_for(holders, next.client(), next.cost())
@@ -221,7 +226,7 @@ impl Drop for Permit {
     }
 }
 
-/// A request in the queue, which it leaves however the wait ends.
+/// A waiting request. Dropping it removes the request from the queue.
 struct Waiter {
     queue: FairQueue,
     ticket: Ticket,
@@ -229,11 +234,12 @@ struct Waiter {
 }
 
 impl Drop for Waiter {
-    /// The receiver is dropped after this, and with it a permit that has come too late.
+    /// Removes the request from the queue. The receiver is dropped afterwards, which releases a
+    /// permit that arrived too late.
     fn drop(&mut self) {
         let mut state = self.queue.lock();
         state.scheduler.remove(self.ticket);
-        // It may have been too large for what is free.
+        // This request may have been blocking smaller requests that fit into the free capacity.
         self.queue.hand_out(&mut state);
     }
 }

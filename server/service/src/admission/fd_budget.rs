@@ -1,28 +1,32 @@
-//! How many files and sockets this process may open, and how they are shared out.
+//! Divides the process's limit on open file descriptors among its uses.
 //!
-//! A member that cannot open a segment of its log has to stop, so clients and unknown peers must
-//! not be able to take the last descriptor: each use has its share of the limit, and connections
-//! above it wait in the backlog.
+//! A member that cannot open a log segment has to stop, so clients and unknown peers must not be
+//! able to take the last descriptor. Each use has its share of the limit, and connections beyond
+//! their share wait in the backlog.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// For checkpoints, the directory, listeners, the runtime, standard streams, name lookups, clients
-/// that wait for a place.
+/// Descriptors reserved for the member itself: checkpoints, the data directory, listeners, the
+/// async runtime, standard streams, DNS lookups, and client connections that wait for a permit.
 const OWN: u64 = 64;
-/// For value files and the segments of the log, which are all open: several hundred gibibytes.
+/// Maximum descriptors for value files and log segments, which are all kept open. This is enough
+/// for several hundred gibibytes.
 const MOST_DATA_FILES: u64 = 16_384;
-/// With fewer than this nothing is left for clients.
+/// Minimum descriptor limit with which a member starts. A lower limit would leave too few
+/// descriptors for clients.
 const LEAST: u64 = 192;
-/// Twice as many as members ever need: two lanes from every member to every other.
+/// Maximum descriptors for incoming peer connections. This is twice what a cluster ever needs, with
+/// two lanes from each other member.
 const MOST_PEERS: u64 = 256;
-/// How many connections may be open at the peer port that have not completed the handshake.
+/// Maximum descriptors for connections at the peer port that have not completed the handshake.
 const MOST_UNKNOWN_PEERS: u64 = 128;
-/// How many connections to the others there may be.
+/// Maximum descriptors for outgoing connections to peers.
 const MOST_OUTGOING: u64 = 128;
-/// The number used if there is no limit.
+/// The descriptor limit that is assumed if the system sets none, and the maximum number of client
+/// connections.
 const ENOUGH: u64 = 1 << 20;
 
-/// The limit is too low.
+/// The error when the process's limit on open files is too low to run a member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
     "this process may open {limit} files and sockets, and a member needs at least {LEAST}: raise the limit \
@@ -32,7 +36,8 @@ pub struct TooFewDescriptors {
     limit: u64,
 }
 
-/// How many descriptors this process has open, and may have. None on a system without `/dev/fd`.
+/// Returns the number of descriptors that this process has open, and its limit. Returns `None` on a
+/// system without `/dev/fd`.
 pub fn descriptors() -> Option<(usize, u64)> {
     Some((
         std::fs::read_dir("/dev/fd").ok()?.count(),
@@ -40,25 +45,30 @@ pub fn descriptors() -> Option<(usize, u64)> {
     ))
 }
 
-/// The shares of the limit.
+/// The number of file descriptors that each use may take.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FdBudget {
-    /// Connections of clients.
+    /// Maximum client connections.
     pub clients: usize,
-    /// Connections that members have opened.
+    /// Maximum incoming connections from other members.
     pub peers: usize,
-    /// Connections at the peer port that have not completed the handshake.
+    /// Maximum connections at the peer port that have not completed the handshake.
     pub unknown_peers: usize,
-    /// Value files. As many again are left for the log, and for deleted files that are still read.
+    /// Maximum value files. The same number again is reserved for log segments, and for deleted
+    /// files that are still being read.
     pub value_files: usize,
 }
 
 impl FdBudget {
-    /// Raises the limit as far as this process may, and divides it.
+    /// Raises the process's soft limit on open files to the hard limit, and divides it.
+    ///
+    /// # Errors
+    ///
+    /// If the resulting limit is too low to run a member.
     pub fn raise() -> Result<FdBudget, TooFewDescriptors> {
         let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
         let wanted = maximum.unwrap_or(ENOUGH);
-        // If it cannot be raised, it stays as it was.
+        // Best effort: if the limit cannot be raised, the current limit is divided.
         if current.is_some_and(|current| current < wanted) {
             let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum });
         }
@@ -67,7 +77,11 @@ impl FdBudget {
         Ok(shares)
     }
 
-    /// Divides a limit.
+    /// Divides `limit` descriptors among their uses.
+    ///
+    /// # Errors
+    ///
+    /// If `limit` is too low to run a member.
     pub fn share(limit: u64) -> Result<FdBudget, TooFewDescriptors> {
         if limit < LEAST {
             return Err(TooFewDescriptors { limit });
@@ -77,7 +91,7 @@ impl FdBudget {
         let outgoing = (limit / 16).min(MOST_OUTGOING);
         let data_files = (limit / 8).min(MOST_DATA_FILES);
         let clients = limit - OWN - data_files - peers - unknown_peers - outgoing;
-        // The largest number that a semaphore can count.
+        // Keep the number within what a semaphore can count.
         let clients = clients.min(ENOUGH);
         Ok(FdBudget {
             clients: clients as usize,

@@ -1,49 +1,52 @@
-//! How much of a host's writes may wait: as much as it gets done in two seconds (ADR 28).
+//! Load shedding: limits a host's waiting writes to the amount that the host gets admitted in two
+//! seconds (ADR 28).
 //!
-//! A write that would wait for longer is better refused at once. No fixed number of bytes would do:
-//! a burst that one cluster takes in a moment keeps another busy for a minute. So there is no limit
-//! until writes have waited for one period without a break, and from then on it is what began in
-//! the last period.
+//! A write that would wait longer is better rejected immediately. No fixed number of bytes would
+//! work, because a burst that one cluster absorbs in a moment keeps another busy for a minute. So
+//! there is no limit until the host has had writes waiting for one whole period. From then on, the
+//! limit is the number of bytes that were admitted in the previous period.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How long a write is meant to wait at most.
+/// The target for the longest queueing delay of a write, and the period over which throughput is
+/// measured.
 pub(crate) const PERIOD: Duration = Duration::from_secs(2);
-/// So much may wait even if nothing gets done, as during an election.
+/// Minimum limit on a host's backlog. It applies even if no write is admitted, as during an
+/// election.
 const MIN_BYTES: usize = 4 << 20;
-/// So much of each connection may wait, however many there are.
+/// The backlog that each connection may always have, regardless of the number of connections.
 const MIN_SHARE_BYTES: usize = 16 << 10;
 
-/// The waiting writes of one host.
+/// The size of one host's waiting writes, and the adaptive limit on that size.
 #[derive(Default)]
 pub(crate) struct Backlog {
     bytes: usize,
     bytes_by_connection: BTreeMap<u64, usize>,
-    /// When the current period began.
+    /// The start of the current measurement period.
     since: Option<Instant>,
-    /// What had its turn since then.
+    /// The cost of the writes that left the queue to be executed in the current period.
     begun_bytes: usize,
     max_bytes: Option<usize>,
 }
 
 impl Backlog {
-    /// Whether there is too much, and with such a write its connection would have more than an
-    /// equal share.
+    /// Whether a write of this size would be shed: the backlog is over its limit, and the write
+    /// would give its connection more than an equal share of the limit.
     pub(crate) fn refuses(&self, connection: u64, bytes: usize) -> bool {
         let own_bytes = self.cost_of(connection) + bytes;
         let share_of = |max: usize| (max / self.bytes_by_connection.len()).max(MIN_SHARE_BYTES);
         self.max_bytes.is_some_and(|max| self.bytes > max && own_bytes > share_of(max))
     }
 
-    /// The cost of what waits for this connection.
+    /// The total cost of the waiting writes of `connection`.
     pub(crate) fn cost_of(&self, connection: u64) -> usize {
         self.bytes_by_connection.get(&connection).copied().unwrap_or(0)
     }
 
-    /// Adds a write, unless it is refused. Returns whether it did.
+    /// Adds a write to the backlog, unless it is shed. Returns whether the write was added.
     pub(crate) fn admit(&mut self, now: Instant, connection: u64, bytes: usize) -> bool {
         self.observe(now);
         if self.refuses(connection, bytes) {
@@ -54,14 +57,14 @@ impl Backlog {
         true
     }
 
-    /// A write has its turn.
+    /// Removes a write that leaves the queue to be executed, and counts it towards the throughput.
     pub(crate) fn begin(&mut self, now: Instant, connection: u64, bytes: usize) {
         self.observe(now);
         self.begun_bytes += bytes;
         self.remove(connection, bytes);
     }
 
-    /// A write waits no longer.
+    /// Removes a write from the backlog without counting it towards the throughput.
     pub(crate) fn remove(&mut self, connection: u64, bytes: usize) {
         let own_bytes = self.bytes_by_connection.get_mut(&connection).expect("it was admitted");
         *own_bytes -= bytes;
@@ -70,7 +73,8 @@ impl Backlog {
         }
         self.bytes -= bytes;
         if self.bytes == 0 {
-            // From now on less gets done than could be.
+            // Without a backlog, the throughput would measure demand instead of capacity, so start
+            // over.
             *self = Backlog::default();
         }
     }
@@ -97,7 +101,7 @@ mod tests {
             let start = Instant::now();
             let mut backlog = Backlog::default();
             let mut queue = VecDeque::new();
-            // Five are offered for each that begins.
+            // Five writes arrive for each write that is executed.
             for number in 0..5 * per_s * 30 {
                 let now = start + Duration::from_micros(number * 200_000 / per_s);
                 if backlog.admit(now, number % connections, LARGE) {

@@ -1,14 +1,15 @@
-//! The clients that are connected, and the memory that is taken for each of them.
+//! Accounts for the memory that the member holds for each connected client.
 //!
-//! Anybody may send the first half of any number of requests, leave any number of responses unread,
-//! or open any number of streams. So whatever is kept for a client is counted, with a few atomic
-//! additions for each request. When all of the memory is taken, connections are closed: of the host
-//! that takes the most, those that take the most. (If requests were refused instead, a client that
-//! has filled the memory could keep it; and fixed shares would be too small for honest clients.)
+//! Any client can send the first half of any number of requests, leave any number of responses
+//! unread, or open any number of streams. So all memory that is held for a client is counted, at
+//! the cost of a few atomic additions per request. When the budget is exhausted, the largest
+//! connections of the host that uses the most memory are closed. (Rejecting new requests instead
+//! would let a client that has filled the budget keep it, and fixed shares would be too small for
+//! well-behaved clients.)
 //!
-//! What a connection needs in any case is not part of that memory: ten thousand honest clients are
-//! served, if there are descriptors for them. Only if there are even more connections, the further
-//! ones count whole.
+//! Each connection has a small free allowance that does not count against the budget, so ten
+//! thousand well-behaved clients are served if there are enough descriptors. Connections beyond a
+//! maximum number get no allowance, and count in full.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -26,40 +27,46 @@ use tokio::time::Instant;
 
 use crate::error::{Error, Limit};
 
-/// The most memory for all clients together, besides [`FREE_BYTES`] for each connection.
+/// Maximum budget for all clients together, not counting [`FREE_BYTES`] for each connection.
 const MAX_BYTES: usize = 512 << 20;
-/// Enough for a connection with a small request.
+/// The free allowance of a connection, which does not count against the budget. It covers the
+/// connection and one small request.
 const FREE_BYTES: usize = 64 << 10;
-/// How many connections have free bytes.
+/// Maximum number of connections that get the free allowance.
 const MAX_FREE: usize = 16 << 10;
-/// Every connection may take this much, if need be at the expense of those that take the most.
-/// Until these are closed, others may take this much in addition to the limit.
+/// The memory that any connection may use, if necessary by evicting the largest connections.
+///
+/// Until the evicted connections have closed, the total may exceed the budget by this amount. This
+/// is also the minimum budget.
 const RESERVED_BYTES: usize = 64 << 20;
-/// So much is free when connections have been closed for lack of memory.
+/// The amount of memory that one round of evictions aims to free.
 const FREED_BYTES: usize = 16 << 20;
-/// After this time others are closed, even if what was kept for the last ones is still needed.
+/// Time after which another round of evictions may start, even if the connections of the previous
+/// round have not released their memory.
 const FREED_AFTER: Duration = Duration::from_secs(1);
-/// How much unread request data a request may have in flight.
+/// The flow control window of a request stream: the number of bytes that a client may send before
+/// the server reads them.
 pub const STREAM_WINDOW_BYTES: u32 = 1 << 20;
-/// The cost of a connection: its buffers, its task.
+/// Estimated memory of a connection itself: its buffers and its task.
 const CONNECTION_BYTES: usize = 36 << 10;
-/// The cost of a request in addition to its headers and messages: its tasks, what the libraries
-/// remember of it.
+/// Estimated memory of a request apart from its headers and messages: its tasks, and its state in
+/// the protocol libraries.
 const REQUEST_BYTES: usize = 24 << 10;
-/// The cost of a header in addition to its name and value.
+/// Estimated memory of a header apart from its name and value.
 const HEADER_BYTES: usize = 128;
 
-/// Where something comes from.
+/// The host and connection that a request comes from, for fair queueing and memory accounting.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ClientId {
-    /// The client's machine; none if it is this one, through a Unix socket.
+    /// The client's host address; `None` for a Unix socket and for the member itself.
     pub host: Option<IpAddr>,
-    /// The number of the connection.
+    /// The connection's number, which is unique within this process; 0 for the member itself.
     pub connection: u64,
 }
 
 impl ClientId {
-    /// The current client, or the member itself if there is none.
+    /// Returns the id of the client that the current task serves, or the id of the member itself if
+    /// the task serves no client.
     pub fn current() -> ClientId {
         CURRENT_CLIENT
             .try_with(|client| client.origin)
@@ -68,13 +75,13 @@ impl ClientId {
 }
 
 tokio::task_local! {
-    /// The client that is served. That is known where a request arrives, and needed only deep
-    /// below.
+    /// The client that the current task serves. This is a task-local value because the client is
+    /// known where a request arrives, but needed only many calls deeper.
     static CURRENT_CLIENT: Arc<Client>;
 }
 
-/// Starts a task in the name of the client that is served, if this is called for one. The task may
-/// outlast the request.
+/// Spawns a task that inherits the current task's client, if there is one. The new task may outlive
+/// the request.
 pub fn spawn(task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
     match CURRENT_CLIENT.try_with(Arc::clone) {
         Ok(client) => tokio::spawn(CURRENT_CLIENT.scope(client, task)),
@@ -82,8 +89,15 @@ pub fn spawn(task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> 
     }
 }
 
-/// Counts what the client that is served may send of a request while nobody reads it, which the
-/// library keeps. Needed wherever a stream of requests is held up.
+/// Reserves a flow control window ([`STREAM_WINDOW_BYTES`]) for the current client. Returns `None`
+/// if there is no current client.
+///
+/// Hold the reservation while a request stream is not being read, because the HTTP/2 library
+/// buffers what the client sends in the meantime.
+///
+/// # Errors
+///
+/// [`Error::Overloaded`] if the client may not use that much more memory.
 pub fn unread() -> Result<Option<Reservation>, Error> {
     let reserved = Reservation::for_current_client();
     reserved.as_ref().map_or(Ok(()), |reserved| reserved.take(STREAM_WINDOW_BYTES as usize))?;
@@ -92,16 +106,16 @@ pub fn unread() -> Result<Option<Reservation>, Error> {
 
 /// The usage of a limited resource.
 pub struct Usage {
-    /// What is in use.
+    /// The amount in use.
     pub used: usize,
-    /// The limit.
+    /// The limit on the amount in use, in the same unit.
     pub limit: usize,
 }
 
-/// All clients.
+/// The memory budget that all clients share, and the registry of their connections.
 pub struct MemoryBudget {
     max_bytes: usize,
-    /// What connections have taken beyond their [`FREE_BYTES`].
+    /// The total memory that connections have reserved beyond their [`FREE_BYTES`].
     reserved_bytes: AtomicUsize,
     connected: Mutex<Connected>,
     refusals: AtomicU64,
@@ -112,13 +126,13 @@ pub struct MemoryBudget {
 struct Connected {
     last_number: u64,
     clients: BTreeMap<u64, Arc<Client>>,
-    /// Those that were told to go.
+    /// The clients that the last round of evictions has signalled to close.
     leaving: Vec<Weak<Client>>,
     last_told: Option<Instant>,
     told: LogThrottle,
 }
 
-/// A connection.
+/// The memory account of one client connection.
 pub struct Client {
     all: Arc<MemoryBudget>,
     origin: ClientId,
@@ -134,7 +148,8 @@ impl Default for MemoryBudget {
 }
 
 impl MemoryBudget {
-    /// A budget of at most this size, unless that is too small for the largest requests.
+    /// Creates a budget of `bytes`, clamped to between 64 MiB, which the largest requests need, and
+    /// 512 MiB.
     pub fn within(bytes: usize) -> MemoryBudget {
         let (reserved_bytes, connected, refusals, stalls) = Default::default();
         MemoryBudget {
@@ -150,19 +165,20 @@ impl MemoryBudget {
         self.connected.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The memory that all of them take.
+    /// The memory that all clients use beyond their free allowance, and the limit on it, in bytes.
     pub fn usage(&self) -> Usage {
         Usage { used: self.reserved_bytes.load(Ordering::Relaxed), limit: self.max_bytes }
     }
 
-    /// How many reservations were refused, and how many stalled transfers were ended.
+    /// Returns the number of reservations that were rejected, and the number of transfers that were
+    /// aborted because they stalled.
     pub(crate) fn refusals(&self) -> [(Limit, u64); 2] {
         [(Limit::ClientMemory, &self.refusals), (Limit::Stall, &self.stalls)]
             .map(|(limit, count)| (limit, count.load(Ordering::Relaxed)))
     }
 
-    /// Serves a client until its connection ends, or has to be closed because it takes too much
-    /// memory. Returns whether it was evicted for that.
+    /// Registers a connection, and runs `serve` until it returns or the connection is evicted for
+    /// using too much memory. Returns whether the connection was evicted.
     pub async fn serve_connection<F>(
         self: &Arc<Self>,
         remote: RemoteAddr,
@@ -179,7 +195,8 @@ impl MemoryBudget {
         }
     }
 
-    /// A client without a connection, which cannot be evicted: for callers in the same process.
+    /// Creates a client that has no connection and cannot be evicted, for callers in the same
+    /// process.
     pub fn client(self: &Arc<Self>, host: Option<IpAddr>) -> Arc<Client> {
         self.connect(host).0.clone()
     }
@@ -203,7 +220,8 @@ impl MemoryBudget {
         Connection(client)
     }
 
-    /// Has connections closed, unless some are being closed already.
+    /// Evicts the largest connections of the host that uses the most memory, unless recently
+    /// evicted connections are still closing.
     fn evict(&self, now: Instant) {
         let mut connected = self.lock();
         let is_recent = connected.last_told.is_some_and(|told| now - told < FREED_AFTER);
@@ -221,7 +239,8 @@ impl MemoryBudget {
         let mut clients: Vec<_> = of_largest
             .map(|client| (client.beyond_free(0, client.reserved()), client.clone()))
             .collect();
-        // Of those that take the same, the newest go: who was there before is not to blame.
+        // Among connections of equal size, evict the newest: the older ones did not cause the
+        // overload.
         clients.sort_unstable_by_key(|(bytes, client)| Reverse((*bytes, client.origin.connection)));
         let mut bytes = 0;
         connected.leaving.clear();
@@ -241,7 +260,7 @@ impl MemoryBudget {
     }
 }
 
-/// An open connection.
+/// A guard that keeps a client registered in the budget while its connection is open.
 struct Connection(Arc<Client>);
 
 impl Drop for Connection {
@@ -253,21 +272,23 @@ impl Drop for Connection {
 }
 
 impl Client {
-    /// Calls a function with this client as the current client.
+    /// Calls `work` with this client as the current client, to which reservations and queued
+    /// requests are attributed.
     pub fn serve<T>(self: &Arc<Self>, work: impl FnOnce() -> T) -> T {
         CURRENT_CLIENT.sync_scope(self.clone(), work)
     }
 
-    /// The bytes that are reserved for it.
+    /// The number of bytes that are reserved for this client.
     pub fn reserved(&self) -> usize {
         self.reserved_bytes.load(Ordering::Relaxed)
     }
 
-    /// Takes this many more bytes, if there are enough, or will be in a moment.
+    /// Reserves `bytes` more for this client. This succeeds if the budget has room, or will have
+    /// room once other connections have been evicted.
     fn take(&self, bytes: usize) -> Result<(), Error> {
         let (own, all) = self.count(bytes);
         let max_bytes = self.all.max_bytes;
-        // A client with much may have no more than it leaves to others.
+        // Beyond `RESERVED_BYTES`, a client may use no more memory than it leaves free for others.
         if own + all <= max_bytes || own <= RESERVED_BYTES && all <= max_bytes {
             return Ok(());
         }
@@ -280,7 +301,8 @@ impl Client {
         Err(Error::Overloaded(Limit::ClientMemory))
     }
 
-    /// Adds this many bytes, and returns the sums for this client and for all.
+    /// Adds `bytes` without checking any limit. Returns the new totals of this client and of the
+    /// budget.
     fn count(&self, bytes: usize) -> (usize, usize) {
         let before = self.reserved_bytes.fetch_add(bytes, Ordering::Relaxed);
         let own = before + bytes;
@@ -295,30 +317,36 @@ impl Client {
             .fetch_sub(self.beyond_free(before - bytes, before), Ordering::Relaxed);
     }
 
-    /// How many of the bytes between these two counts are beyond the free ones.
+    /// Returns the part of the usage between `from` and `to` bytes that exceeds this client's free
+    /// allowance.
     fn beyond_free(&self, from: usize, to: usize) -> usize {
         to.max(self.free_bytes) - from.max(self.free_bytes)
     }
 }
 
-/// Memory reserved for one purpose; released on drop.
+/// Memory that is charged to a client for one purpose, and released on drop.
 pub struct Reservation {
     client: Arc<Client>,
     bytes: AtomicUsize,
 }
 
 impl Reservation {
-    /// An empty reservation.
+    /// Creates an empty reservation for `client`.
     pub fn new(client: Arc<Client>) -> Reservation {
         Reservation { client, bytes: AtomicUsize::new(0) }
     }
 
-    /// An empty reservation for the client that the current task serves, if any.
+    /// Creates an empty reservation for the client that the current task serves, if there is one.
     pub fn for_current_client() -> Option<Reservation> {
         CURRENT_CLIENT.try_with(|client| Reservation::new(client.clone())).ok()
     }
 
-    /// A request begins, with headers of these lengths.
+    /// Creates the reservation for a new request, which covers its fixed overhead and its headers.
+    /// `headers` yields the length of each header in bytes.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Overloaded`] if the client may not use that much more memory.
     pub fn begin(
         client: &Arc<Client>,
         headers: impl IntoIterator<Item = usize>,
@@ -330,7 +358,7 @@ impl Reservation {
         Ok(Arc::new(reserved))
     }
 
-    /// Counts that a transfer of this client was ended by its
+    /// Records in the metrics that a transfer of this client was aborted by its
     /// [`StallTimeout`](super::stall_timeout::StallTimeout).
     pub fn on_stall(&self) {
         self.client.all.stalls.fetch_add(1, Ordering::Relaxed);
@@ -341,20 +369,21 @@ impl Reservation {
         &self.client
     }
 
-    /// Grows the reservation by this many bytes.
+    /// Grows the reservation by `bytes`. Fails with [`Error::Overloaded`] if the client may not use
+    /// that much more memory.
     pub fn take(&self, bytes: usize) -> Result<(), Error> {
         self.client.take(bytes)?;
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
         Ok(())
     }
 
-    /// Releases this many reserved bytes.
+    /// Shrinks the reservation by `bytes`.
     pub fn release(&self, bytes: usize) {
         self.bytes.fetch_sub(bytes, Ordering::Relaxed);
         self.client.release(bytes);
     }
 
-    /// Grows or shrinks the reservation to this size.
+    /// Grows or shrinks the reservation to `bytes`. Growing fails like [`Self::take`].
     pub fn set(&mut self, bytes: usize) -> Result<(), Error> {
         let before = *self.bytes.get_mut();
         if bytes > before {
@@ -364,8 +393,10 @@ impl Reservation {
         Ok(())
     }
 
-    /// Data that counts as this many bytes until it is dropped, and keeps the rest from being given
-    /// back.
+    /// Wraps `data` in a buffer that adds `bytes` to this reservation until the buffer is dropped.
+    /// Fails like [`Self::take`].
+    ///
+    /// The buffer also keeps the reservation itself alive, so the rest of it stays charged too.
     pub fn hold<T>(self: &Arc<Self>, data: T, bytes: usize) -> Result<Bytes, Error>
     where
         T: AsRef<[u8]> + Send + 'static,
@@ -383,7 +414,7 @@ impl Drop for Reservation {
     }
 }
 
-/// See [`Reservation::hold`].
+/// The owner of a buffer from [`Reservation::hold`], which releases its bytes on drop.
 struct Held<T> {
     data: T,
     reserved: Arc<Reservation>,
@@ -413,7 +444,7 @@ pub(crate) mod tests {
 
     const MIB: usize = 1 << 20;
 
-    /// A connection from the host 10.0.0.`host`, which is never closed.
+    /// Creates a client from the host 10.0.0.`host` that is never evicted.
     pub(crate) fn client(all: &Arc<MemoryBudget>, host: u8) -> Arc<Client> {
         all.client(Some([10, 0, 0, host].into()))
     }
@@ -422,7 +453,7 @@ pub(crate) mod tests {
         all.reserved_bytes.load(Ordering::Relaxed)
     }
 
-    /// Takes so many mebibytes, one at a time.
+    /// Reserves up to `count` mebibytes, one at a time, until a reservation is rejected.
     fn hold(client: &Arc<Client>, count: usize) -> Vec<Reservation> {
         let reserved = std::iter::repeat_with(|| Reservation::new(client.clone())).take(count);
         reserved.take_while(|reserved| reserved.take(MIB).is_ok()).collect()
@@ -437,7 +468,7 @@ pub(crate) mod tests {
     fn exhausted_budget_evicts_the_largest_connections_of_the_largest_host() {
         let all = Arc::new(MemoryBudget::default());
         let connect = |host: u8| all.connect(Some([10, 0, 0, host].into()));
-        // The largest connection is not one of the largest host.
+        // The largest single connection does not belong to the host that uses the most memory.
         let honest = connect(1);
         let other = connect(2);
         let greedy: Vec<Connection> = (0..9).map(|_| connect(3)).collect();

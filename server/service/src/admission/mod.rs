@@ -1,12 +1,12 @@
 //! Admission control and backpressure, in four mechanisms:
 //!
 //! - [`connections`] chooses the connection to evict when the [`fd_budget`] is used up;
-//! - [`memory_budget`] counts what is held for each client;
-//! - [`fair_queue`] orders who waits for [`write_admission`], the [`blocking_pool`] or a lease
-//!   renewal;
+//! - [`memory_budget`] counts the memory that is held for each client;
+//! - [`fair_queue`] orders the requests that wait for [`write_admission`], the [`blocking_pool`] or
+//!   a lease renewal;
 //! - [`stall_timeout`] ends requests and responses that make no progress.
 //!
-//! Each refusal names its [`Limit`](crate::Limit).
+//! The error for a rejected request names the [`Limit`](crate::Limit) that was reached.
 
 pub mod blocking_pool;
 pub mod connections;

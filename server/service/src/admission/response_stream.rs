@@ -1,9 +1,10 @@
-//! What is sent in chunks, as fast as its client reads them: each is made while the one before it
-//! is being sent.
+//! Sends a response in chunks, as fast as its client reads them. Each chunk is produced while the
+//! previous chunk is being sent.
 //!
-//! Until a client has read its response, the rest of it keeps a part of the state as it was. That
-//! costs nothing while the state has it, too. What the state has dropped since counts as memory of
-//! the client. A client that reads nothing for a while is given up.
+//! Until the client has read the response, the unsent remainder keeps part of an old state alive.
+//! That costs no memory while the current state shares the data. Data that the state has dropped
+//! since is charged to the client's memory. If the client reads nothing for too long, the response
+//! is aborted.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,38 +18,42 @@ use crate::admission::memory_budget::Reservation;
 use crate::admission::stall_timeout::StallTimeout;
 use crate::error::Error;
 
-/// How often a response that is not read is measured.
+/// Interval at which the memory of a response is measured again while its client is not reading.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A response that is produced in chunks.
 pub trait Source: Send + 'static {
-    /// One chunk.
+    /// The type of one chunk of the response.
     type Chunk: Send + 'static;
 
-    /// The next chunk; none at the end.
+    /// Produces the next chunk, or returns `None` at the end. An error ends the stream.
     fn next_chunk(&mut self) -> Result<Option<Self::Chunk>, Error>;
 
-    /// Whether the next chunk takes no time to make.
+    /// Whether the next chunk can be produced immediately, without the blocking pool.
     fn is_ready(&self) -> bool {
         false
     }
 
-    /// The approximate size of the rest.
+    /// The approximate size of the chunks that have not been produced yet, in bytes.
     fn left_bytes(&self) -> usize;
 }
 
-/// The chunks as they come. They end with an error if the client is given up.
+/// The receiver of a response's chunks. If the response is aborted, the last item is an error.
 pub type ResponseStream<P> = mpsc::Receiver<Result<P, Error>>;
 
-/// Makes the chunks for the client that is served. With a permit to send a large response they are
-/// made by the threads for heavy reads; without one, `source` must not block.
+/// Spawns a task that produces the chunks of `source` for the current client, and returns their
+/// stream.
+///
+/// With a `permit` for a large response, the chunks are produced on the blocking pool; without one,
+/// `source` must not block. The stream ends with [`Error::Stalled`] if the client reads nothing for
+/// `stall_timeout`, and with [`Error::Overloaded`] if the response keeps too much old state alive.
 pub fn send<S: Source>(
     source: S,
     pool: &Arc<BlockingPool>,
     permit: Option<Permit>,
     stall_timeout: Duration,
 ) -> ResponseStream<S::Chunk> {
-    // One chunk, and the reason for an early end.
+    // One slot is for a chunk, and the other is reserved for the error that aborts the response.
     let (sender, chunks) = mpsc::channel(2);
     let reserved = Reservation::for_current_client();
     let kept = Kept { reserved, bytes: 0, dropped_before: pool.dropped_bytes() };
@@ -57,19 +62,19 @@ pub fn send<S: Source>(
     chunks
 }
 
-/// What is still to be sent.
+/// The unsent remainder of a response, with the permit and the memory that it holds.
 struct Rest<S> {
     source: S,
     permit: Option<Permit>,
     kept: Kept,
 }
 
-/// The memory that is needed for this response alone.
+/// The accounting of the old state that only this response keeps alive.
 struct Kept {
-    /// None if the member itself asks.
+    /// The reservation with the client; `None` if the member itself made the request.
     reserved: Option<Reservation>,
     bytes: usize,
-    /// How much the state had dropped when the response began.
+    /// The value of `BlockingPool::dropped_bytes` when the response began.
     dropped_before: u64,
 }
 
@@ -116,13 +121,13 @@ async fn deliver<S: Source>(
                 let chunk = rest.source.next_chunk();
                 (rest, chunk)
             });
-            // The threads have ended, or one of them has panicked.
+            // The pool has shut down, or producing the chunk has panicked.
             let Ok(made) = made.await else { return };
             (rest, chunk) = made;
         } else {
             chunk = rest.source.next_chunk();
         }
-        // What it kept of an old state may take a while to be freed.
+        // Discard the remainder on the pool, because freeing an old state may take a while.
         match chunk {
             Ok(Some(chunk)) => slot.send(Ok(chunk)),
             Ok(None) => return pool.discard(rest),
@@ -134,7 +139,10 @@ async fn deliver<S: Source>(
     }
 }
 
-/// Waits until the client has taken the chunks before; none if it is gone.
+/// Waits until the client has taken the previous chunk, and returns the slot for the next chunk.
+/// Returns `None` if the client has dropped the stream.
+///
+/// Fails if the client stalls, or if the response keeps too much memory alive in the meantime.
 async fn slot<'a, S: Source>(
     sender: &'a mpsc::Sender<Result<S::Chunk, Error>>,
     rest: &mut Rest<S>,
@@ -166,7 +174,7 @@ mod tests {
 
     const MIB: usize = 1 << 20;
 
-    /// So many chunks of a mebibyte each.
+    /// A source with this number of chunks left, each of which counts as one mebibyte.
     struct Mebibytes(usize);
 
     impl Source for Mebibytes {

@@ -1,6 +1,6 @@
-//! The order in which waiting requests are admitted: start-time fair queueing (Goyal et al., 1996)
-//! among hosts, and among the connections of each host. A client that has cost little is next,
-//! however much others have queued.
+//! Decides the order in which waiting requests are admitted, by start-time fair queueing (Goyal et
+//! al., 1996) on two levels: among hosts, and among the connections of each host. A client that has
+//! used little capacity is admitted next, no matter how much other clients have queued.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -10,13 +10,13 @@ use tokio::time::Instant;
 use super::load_shedding::Backlog;
 use super::memory_budget::ClientId;
 
-/// How many flows are remembered before those are dropped that no longer matter.
+/// Number of flows (hosts or connections) up to which a virtual clock does not prune idle flows.
 const FEW_FLOWS: usize = 1024;
 
-/// The waiting requests, each with a `T`.
+/// A fair queue of waiting requests, each of which carries a `T`.
 pub(super) struct Scheduler<T> {
-    /// How far a flow may be ahead of the others, so that a client with cheap requests is not
-    /// delayed by its own.
+    /// The cost by which a flow may run ahead of other flows without losing priority, so that a
+    /// client with cheap requests is not delayed by its own earlier requests.
     credit: u64,
     last_number: u64,
     len: usize,
@@ -24,15 +24,15 @@ pub(super) struct Scheduler<T> {
     hosts: BTreeMap<Option<IpAddr>, Host<T>>,
 }
 
-/// A host whose requests wait, or did a moment ago.
+/// The queue of one host that has waiting requests, or had some recently.
 struct Host<T> {
-    /// By connection.
+    /// The virtual clock whose flows are this host's connections.
     clock: VirtualClock<u64>,
     waiting: BTreeMap<Position, T>,
     backlog: Backlog,
 }
 
-/// The order within a host: of requests with the same start time, the cheapest is first.
+/// The sort key of a request within its host: by virtual start time, then by cost, then by arrival.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Position {
     start: u64,
@@ -41,7 +41,7 @@ struct Position {
     connection: u64,
 }
 
-/// Names a waiting request.
+/// A handle that identifies a waiting request.
 #[derive(Clone, Copy)]
 pub(super) struct Ticket {
     host: Option<IpAddr>,
@@ -58,7 +58,8 @@ impl Ticket {
     }
 }
 
-/// How much of something is in use: by all clients, by a client's host, and by the client itself.
+/// The amount of a resource that is in use by all clients, by one client's host, and by that client
+/// itself.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Shares {
     pub(super) all: usize,
@@ -67,8 +68,11 @@ pub(super) struct Shares {
 }
 
 impl Shares {
-    /// Whether the client may have one more, without having more than it leaves to others. The
-    /// connection counts twice, so that it does not take all that its host may have.
+    /// Whether the client may take one more unit without holding more than it leaves free for
+    /// others.
+    ///
+    /// The connection's own usage counts twice, so that one connection cannot take its host's whole
+    /// share.
     pub(super) fn allow_more(self, limit: usize) -> bool {
         self.of_host + self.own < limit.saturating_sub(self.all)
     }
@@ -89,7 +93,8 @@ impl<T> Scheduler<T> {
         self.len
     }
 
-    /// The waiting requests, if each costs 1.
+    /// Counts the waiting requests of all clients, of `client`'s host and of `client` itself. The
+    /// last count assumes that each request costs 1.
     pub(super) fn shares(&self, client: ClientId) -> Shares {
         let count = |host: &Host<T>| (host.waiting.len(), host.backlog.cost_of(client.connection));
         let (of_host, own) = self.hosts.get(&client.host).map_or((0, 0), count);
@@ -100,7 +105,7 @@ impl<T> Scheduler<T> {
         self.hosts.get(&host).map(|host| &host.backlog)
     }
 
-    /// Queues a request, unless it is shed.
+    /// Queues a request and returns its ticket, or returns `None` if the request is shed.
     pub(super) fn push(
         &mut self,
         now: Instant,
@@ -126,7 +131,8 @@ impl<T> Scheduler<T> {
         Some(Ticket { host: client.host, position })
     }
 
-    /// The next request of an eligible client.
+    /// Returns the request to admit next, considering only the clients for which `is_eligible` is
+    /// true.
     pub(super) fn peek(&self, is_eligible: impl Fn(ClientId) -> bool) -> Option<Ticket> {
         let firsts = self.hosts.iter().filter_map(|(&host, it)| {
             it.waiting
@@ -139,7 +145,8 @@ impl<T> Scheduler<T> {
         })
     }
 
-    /// Admits the request that [`Scheduler::peek`] has returned.
+    /// Removes the request that [`Scheduler::peek`] has returned, charges its cost to its host, and
+    /// returns its item.
     pub(super) fn pop(&mut self, now: Instant, Ticket { host: address, position }: Ticket) -> T {
         let host = self.hosts.get_mut(&address).expect("it is the next");
         let item = host.waiting.remove(&position).expect("it is the next");
@@ -156,8 +163,7 @@ impl<T> Scheduler<T> {
         item
     }
 
-    /// Removes a request that was cancelled, if it still waits. It does not count against its
-    /// connection.
+    /// Removes a cancelled request if it is still waiting, and refunds its cost to its connection.
     pub(super) fn remove(&mut self, Ticket { host, position }: Ticket) {
         if let Some(host) = self.hosts.get_mut(&host)
             && host.waiting.remove(&position).is_some()
@@ -176,9 +182,10 @@ impl<T> Scheduler<T> {
     }
 }
 
-/// The virtual finish time of each flow, in units of cost.
+/// The virtual time of start-time fair queueing, with the virtual finish time of each flow. Time is
+/// measured in units of cost.
 struct VirtualClock<K> {
-    /// The start time of the last request that was admitted.
+    /// The current virtual time, which is the latest start time of an admitted request.
     now: u64,
     finishes: BTreeMap<K, u64>,
     max_flows: usize,
@@ -189,7 +196,7 @@ impl<K: Ord> VirtualClock<K> {
         VirtualClock { now: 0, finishes: BTreeMap::new(), max_flows: FEW_FLOWS }
     }
 
-    /// The start time of the flow's next request.
+    /// Returns the virtual start time of the flow's next request.
     fn start_of(&self, flow: &K, credit: u64) -> u64 {
         self.finishes
             .get(flow)
@@ -207,7 +214,8 @@ impl<K: Ord> VirtualClock<K> {
         }
     }
 
-    /// Returns whether flows were forgotten that no longer matter.
+    /// Advances the virtual time to `start`, and prunes idle flows if there are many flows. Returns
+    /// whether it has pruned.
     fn advance(&mut self, start: u64) -> bool {
         self.now = self.now.max(start);
         let are_many = self.finishes.len() > self.max_flows;

@@ -1,46 +1,48 @@
-//! Ends transfers that make no progress. A stalled request keeps memory, and a stalled response
-//! keeps an old state.
+//! Aborts transfers that make no progress. A stalled request holds memory, and a stalled response
+//! keeps an old state alive.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How long a client may send nothing of a request, or read nothing of a response.
+/// Maximum time for which a client may send nothing of a request, or read nothing of a response.
 pub const MAX_STALL: Duration = Duration::from_secs(30);
-/// A transfer with a minimum rate may take this long in any case.
+/// The time that a transfer with a minimum rate may take regardless of its size.
 const GRACE_PERIOD: Duration = Duration::from_mins(5);
-/// After that, it must have moved this much for each further second.
+/// The minimum rate: each further second after the grace period requires this many transferred
+/// bytes.
 const MIN_BYTES_PER_S: usize = 1 << 20;
 
-/// The progress of one transfer.
+/// Tracks the progress of one transfer, and computes the deadline at which it is aborted.
 #[derive(Clone, Copy, Debug)]
 pub struct StallTimeout {
     max_stall: Duration,
     last_progress: Instant,
-    /// When it began, if it has a minimum rate.
+    /// The start of the transfer; set only if a minimum rate is enforced.
     began: Option<Instant>,
     bytes: usize,
 }
 
 impl StallTimeout {
-    /// A transfer that begins `now`.
+    /// Starts tracking a transfer that begins at `now`, and may go without progress for
+    /// `max_stall`.
     pub fn new(now: Instant, max_stall: Duration) -> StallTimeout {
         StallTimeout { max_stall, last_progress: now, began: None, bytes: 0 }
     }
 
-    /// Also requires a minimum rate. A client that takes a little from time to time could otherwise
-    /// go on forever.
+    /// Enforces a minimum rate too. Otherwise a client could keep a transfer open forever by moving
+    /// a few bytes from time to time.
     #[must_use]
     pub fn with_min_rate(self) -> StallTimeout {
         StallTimeout { began: Some(self.last_progress), ..self }
     }
 
-    /// More bytes were transferred.
+    /// Records that `bytes` more were transferred at `now`.
     pub fn on_progress(&mut self, now: Instant, bytes: usize) {
         (self.last_progress, self.bytes) = (now, self.bytes + bytes);
     }
 
-    /// When the transfer is ended, unless it makes progress before.
+    /// The time at which the transfer is to be aborted, unless it makes progress first.
     pub fn deadline(&self) -> Instant {
         let earned = GRACE_PERIOD + Duration::from_secs((self.bytes / MIN_BYTES_PER_S) as u64);
         let stalled = self.last_progress + self.max_stall;

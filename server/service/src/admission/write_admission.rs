@@ -1,8 +1,9 @@
-//! Bounds the writes in flight.
+//! Admission control for writes, which bounds the bytes in flight.
 //!
-//! Writes are executed in the order of the leader's log, and the leader accepts only so many bytes
-//! at a time. A client with many large writes would take all of that. So each member has only a
-//! little in flight, and the rest waits in a fair queue by bytes.
+//! Writes are executed in the order of the leader's log, and the leader accepts only a limited
+//! number of uncommitted bytes. A client with many large writes could take all of that capacity. So
+//! each member keeps only a small amount in flight, and the remaining writes wait in a queue that
+//! is fair by bytes.
 
 use std::time::Duration;
 
@@ -12,17 +13,19 @@ use super::fair_queue::{FairQueue, Permit, Policy};
 use super::memory_budget::Usage;
 use crate::error::{Error, Limit};
 
-/// How much may be in flight; one write may be larger. Eight members together stay below the
-/// leader's limit for uncommitted entries.
+/// Maximum total cost of a member's writes in flight; a single write may be larger. Eight members
+/// together stay below the leader's limit on uncommitted entries.
 pub(super) const MAX_BYTES: usize = 15 << 19;
-/// The cost of a write in addition to its bytes.
+/// The fixed cost of a write, in addition to its size.
 const WRITE_BYTES: usize = 1 << 10;
-/// The cost of a range that a write compares or deletes: it may have many keys, and meanwhile no
-/// other write is executed.
+/// The cost of each key range that a write compares or deletes. A range may have many keys, and no
+/// other write is applied while it is processed.
 const RANGE_BYTES: usize = 64 << 10;
-/// After this time a write is refused: it is certainly not executed.
+/// Maximum time that a write waits for admission. It is then rejected, and is certainly not
+/// executed.
 pub(super) const MAX_WAIT: Duration = Duration::from_secs(5);
-/// A transaction of this size is taken for a write before that can be known.
+/// The size from which a transaction that is still arriving is assumed to be a write, and may be
+/// shed before it is decoded.
 const LARGE_BYTES: usize = 256 << 10;
 
 pub(super) const POLICY: Policy = Policy {
@@ -35,7 +38,7 @@ pub(super) const POLICY: Policy = Policy {
     is_long_lived: false,
 };
 
-/// What a command costs that took so many bytes on the wire.
+/// Returns the admission cost of a command whose request was `size_bytes` long on the wire.
 pub(crate) fn cost(command: &Command, size_bytes: usize) -> usize {
     let ranges = match command {
         Command::Keys(KeyCommand::Txn(txn)) => ranges(txn),
@@ -45,8 +48,8 @@ pub(crate) fn cost(command: &Command, size_bytes: usize) -> usize {
     WRITE_BYTES + size_bytes + (ranges * RANGE_BYTES).min(MAX_BYTES / 2)
 }
 
-/// How many ranges a transaction compares or deletes. (What it reads is read later, and holds up
-/// nobody.)
+/// Counts the key ranges that a transaction compares or deletes. Ranges that it reads do not count,
+/// because they are read later and delay no other write.
 fn ranges(txn: &TxnRequest) -> usize {
     let compared = txn.compare.iter().filter(|compare| !compare.range_end.is_empty()).count();
     let in_operation = |operation: &RequestOp| match operation {
@@ -57,7 +60,7 @@ fn ranges(txn: &TxnRequest) -> usize {
     compared + txn.success.iter().chain(&txn.failure).map(in_operation).sum::<usize>()
 }
 
-/// The writes of all clients.
+/// The fair queue that admits the writes of all clients. Clones share the same queue.
 #[derive(Clone)]
 pub struct WriteAdmission(pub(crate) FairQueue);
 
@@ -66,17 +69,20 @@ impl WriteAdmission {
         WriteAdmission(FairQueue::new(POLICY))
     }
 
-    /// The bytes in flight.
+    /// The total cost of the writes in flight, and the limit on it, in bytes.
     pub fn usage(&self) -> Usage {
         self.0.usage()
     }
 
-    /// Refuses a large request that is still arriving, if as a write it would be shed now.
-    /// Receiving all of them whole would take all CPU time, and a refusal would then take seconds
-    /// (ADR 28).
+    /// Rejects a large request that is still arriving with [`Error::Overloaded`] if a write of its
+    /// size would be shed now.
     ///
-    /// After its first chunk it is refused only if other writes of its connection wait: an
-    /// overloaded host is over its limit at some moment of every slow upload.
+    /// Under overload, receiving every request in full would use all CPU time, and a rejection
+    /// would then take seconds (ADR 28).
+    ///
+    /// After its first chunk, the request is rejected only if other writes of its connection are
+    /// waiting. Otherwise every slow upload from an overloaded host would fail, because that host
+    /// is over its limit at some point during the upload.
     pub fn check_arriving(&self, size_bytes: usize, is_first_chunk: bool) -> Result<(), Error> {
         let is_shed = size_bytes >= LARGE_BYTES && self.0.would_shed(size_bytes, !is_first_chunk);
         if is_shed { Err(self.0.refuse()) } else { Ok(()) }

@@ -1,4 +1,4 @@
-//! Fairness by cost, as for writes, and by count, as for the blocking pool.
+//! Tests of fairness by cost, as used for writes, and by count, as used for the blocking pool.
 
 use super::*;
 use crate::admission::load_shedding::PERIOD;
@@ -18,8 +18,8 @@ fn join(writes: &FairQueue, origin: ClientId, bytes: usize) -> Waiter {
     writes.enqueue(origin, bytes, writes.0.policy.max_waiting).expect("it may wait")
 }
 
-/// Lets writes end, the first first, until the one of this waiter begins. Returns how many bytes
-/// have begun until then.
+/// Completes the writes in flight, oldest first, until `waiter` is admitted. Returns the total cost
+/// of the `others` that were admitted before it.
 fn bytes_before(waiter: &mut Waiter, in_flight: &mut Vec<Permit>, others: &mut [Waiter]) -> usize {
     let mut bytes = 0;
     loop {
@@ -36,7 +36,8 @@ fn bytes_before(waiter: &mut Waiter, in_flight: &mut Vec<Permit>, others: &mut [
     }
 }
 
-/// A greedy host has filled everything: so many connections with so many writes each wait.
+/// Makes one host fill the capacity with large writes, and then queue `each` more on each of its
+/// `connections`. Returns the permits and the waiting requests.
 fn flood(writes: &FairQueue, connections: u64, each: usize) -> (Vec<Permit>, Vec<Waiter>) {
     let in_flight = std::iter::from_fn(|| writes.try_acquire(LARGE)).collect();
     let requests = (0..connections).flat_map(|connection| std::iter::repeat_n(connection, each));
