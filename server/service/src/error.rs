@@ -1,34 +1,35 @@
-//! Why a request fails.
+//! The errors of the service, which a front end translates into those of its protocol.
 
 use tenure_replica::{ChangeFailure, ChangeRefusal, Failure};
 use tenure_store::{Rejection, UserRejection};
 use tokio::sync::oneshot;
 
-/// Why a request has failed.
+/// The reason why a request has failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Error {
-    /// The store rejects it, on every member alike.
+    /// The store has rejected the request. Every member reaches the same decision.
     #[error("rejected: {0:?}")]
     Rejected(Rejection),
-    /// The cluster could not serve it. The failure says whether it may have been executed.
+    /// The cluster could not serve the request. The [`Failure`] says whether the request may have
+    /// been executed.
     #[error(transparent)]
     Failed(#[from] Failure),
-    /// The leader refuses a membership change.
+    /// The leader has rejected a membership change.
     #[error(transparent)]
     ChangeRefused(ChangeRefusal),
     /// Authentication has failed.
     #[error(transparent)]
     Auth(#[from] AuthError),
-    /// Admission control has refused it. It was not executed.
+    /// Admission control has rejected the request at this limit. The request was not executed.
     #[error("too many requests: {}", .0.name())]
     Overloaded(Limit),
-    /// The client has stopped reading the response.
+    /// The client did not read the response in time.
     #[error("the response was not read in time")]
     Stalled,
-    /// The client no longer waits for it.
+    /// The client has cancelled the request.
     #[error("canceled")]
     Canceled,
-    /// The lease of a client expired while it waited for a lock.
+    /// The client's lease expired while the client was waiting for a lock.
     #[error("the lease has expired")]
     LockExpired,
     /// A call to the operating system has failed.
@@ -36,53 +37,55 @@ pub enum Error {
     Internal(String),
 }
 
-/// Why a password or a login is refused.
+/// The reason why a login or a new password is rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum AuthError {
     /// Authentication is disabled.
     #[error("authentication is not enabled")]
     NotEnabled,
-    /// The user does not exist, or has another password.
+    /// The user does not exist, or the password is wrong.
     #[error("invalid user or password")]
     WrongPassword,
-    /// The user can only authenticate with a certificate.
+    /// The user has no password, and can authenticate only with a client certificate.
     #[error("the user has no password")]
     NoPassword,
-    /// bcrypt would ignore a part of it.
+    /// The password is longer than the 72 bytes that bcrypt uses.
     #[error("the password is longer than 72 bytes")]
     PasswordTooLong,
-    /// This member has only the public key for JWTs.
+    /// This member cannot issue a JWT, because it has only the public key.
     #[error("this member cannot sign tokens")]
     VerifyOnlyKey,
 }
 
-/// A limit of admission control.
+/// A limit that admission control enforces. It identifies the cause of an [`Error::Overloaded`],
+/// and labels the metrics.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Limit {
-    /// The memory for clients.
+    /// The memory budget for clients.
     ClientMemory,
-    /// The writes in flight.
+    /// The limit on the size of the writes in flight.
     Writes,
-    /// The pending proposals of this member, or the uncommitted entries of the leader.
+    /// The limit on this member's pending proposals, or on the leader's uncommitted entries.
     Proposals,
-    /// Large reads.
+    /// The limit on large reads that run on the blocking pool or wait for it.
     Reads,
-    /// Large responses.
+    /// The limit on large responses that are being sent or wait to be sent.
     Responses,
-    /// Hashes of the whole store.
+    /// The limit on running and waiting hash computations over the whole store.
     Hashes,
-    /// Password checks.
+    /// The limit on running and waiting password checks.
     Passwords,
-    /// Snapshots for backups.
+    /// The limit on backup snapshots that are being sent.
     Backups,
-    /// Lease renewals.
+    /// The limit on pipelined lease renewals.
     Renewals,
-    /// The time for which a client may stall in a request or a response.
+    /// The limit on the time for which a client may stall while sending a request or reading a
+    /// response.
     Stall,
 }
 
 impl Limit {
-    /// Its label in the metrics.
+    /// The limit's name, as used in metric labels and error messages.
     pub fn name(self) -> &'static str {
         match self {
             Limit::ClientMemory => "client_memory",
@@ -100,9 +103,9 @@ impl Limit {
 }
 
 impl Error {
-    /// The member is shutting down.
+    /// The error for a request to a member that is shutting down.
     pub const STOPPED: Error = Error::Failed(Failure::Stopped);
-    /// The token is malformed, forged or expired.
+    /// The error for a token that is malformed, forged or expired.
     pub const INVALID_TOKEN: Error = Error::Rejected(Rejection::User(UserRejection::InvalidToken));
 }
 
@@ -121,7 +124,8 @@ impl From<ChangeFailure> for Error {
     }
 }
 
-/// The task or thread that was to respond has ended with the member.
+/// Converts a dropped reply channel to [`Error::STOPPED`]: the task or thread that should have
+/// responded has ended with the member.
 impl From<oneshot::error::RecvError> for Error {
     fn from(_: oneshot::error::RecvError) -> Error {
         Error::STOPPED

@@ -1,12 +1,12 @@
-//! The key-value service, for any client protocol. It runs [`tenure_kv::Kv`] on [`tenure_runtime`],
-//! as any embedder would, and adds admission control, authentication, watches, lease renewals and
-//! locks.
+//! The key-value service, independent of any client protocol. It runs [`tenure_kv::Kv`] on
+//! [`tenure_runtime`] as any embedder would, and adds admission control, authentication, watches,
+//! lease renewals and locks.
 //!
-//! [`Running`] starts it. A front end makes requests through [`Service`], and translates [`Error`]
-//! into its own errors.
+//! [`Running`] starts the service. A front end makes requests through [`Service`], and translates
+//! [`Error`] into the errors of its protocol.
 //!
-//! What this crate does not know: gRPC, protobuf, HTTP, etcd's error texts; how entries are
-//! replicated; what a file contains.
+//! This crate knows nothing of gRPC, protobuf, HTTP, etcd's error texts, how entries are
+//! replicated, or the formats of files.
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 

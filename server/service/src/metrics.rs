@@ -1,4 +1,4 @@
-//! What the service counts. A front end exports it under its own names.
+//! The metrics of the service. A front end exports them under its own names.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
@@ -8,51 +8,53 @@ use tenure_store::znodes::Tree;
 /// The metrics of the service. Clones share their values.
 #[derive(Clone, Default)]
 pub struct Metrics {
-    /// The watches.
+    /// The gauges of the watch dispatcher.
     pub watches: WatchGauges,
-    /// Lease renewals that have succeeded.
+    /// The number of successful lease renewals.
     pub renewals: Counter,
-    /// Ranges that did not go through the log.
+    /// The number of range reads that were served without going through the log.
     pub local_ranges: Counter,
-    /// The connections of clients.
+    /// The metrics of client connections.
     pub connections: ConnectionMetrics,
-    /// The znodes, and their clients.
+    /// The metrics of the znodes and of ZooKeeper clients.
     pub zookeeper: ZooKeeperMetrics,
 }
 
-/// The connections of all front ends.
+/// The metrics of client connections, across all front ends.
 #[derive(Clone, Default)]
 pub struct ConnectionMetrics {
-    /// How many are open.
+    /// The number of open connections.
     pub open: Gauge,
-    /// How many may be.
+    /// The maximum number of open connections.
     pub limit: Gauge,
-    /// Those that were queued or refused at that limit.
+    /// The number of connections that had to wait or were closed because the connection limit was
+    /// reached.
     pub over_limit: Counter,
-    /// Those that were closed at the memory limit.
+    /// The number of connections that were evicted because the memory budget was exhausted.
     pub memory_evictions: Counter,
 }
 
-/// The tree, on every member; and what the ZooKeeper front end counts.
+/// The metrics of the znode tree, which every member maintains, and of this member's ZooKeeper
+/// front end.
 #[derive(Clone, Default)]
 pub struct ZooKeeperMetrics {
-    /// The znodes; 0 while the tree was never used.
+    /// The number of znodes; 0 as long as the tree has never been used.
     pub znodes: Gauge,
-    /// The ephemeral ones.
+    /// The number of ephemeral znodes.
     pub ephemerals: Gauge,
-    /// The sessions.
+    /// The number of ZooKeeper sessions in the cluster.
     pub sessions: Gauge,
-    /// The size of all these.
+    /// The total size of the znodes and sessions.
     pub size_bytes: Gauge,
-    /// The last transaction.
+    /// The zxid of the last applied transaction.
     pub zxid: Gauge,
-    /// The connections with a handshake.
+    /// The number of ZooKeeper connections to this member that have sent a handshake.
     pub connections: Gauge,
-    /// Their watches.
+    /// The number of watches of this member's ZooKeeper connections.
     pub watches: Gauge,
-    /// Their requests.
+    /// The number of requests received from ZooKeeper clients.
     pub requests: Counter,
-    /// Their responses and events.
+    /// The number of responses and watch events sent to ZooKeeper clients.
     pub responses: Counter,
 }
 
@@ -66,30 +68,30 @@ impl ZooKeeperMetrics {
     }
 }
 
-/// What the watch dispatcher has last reported.
+/// The gauges that the watch dispatcher updates.
 #[derive(Clone, Default)]
 pub struct WatchGauges {
-    /// All watches.
+    /// The number of watches.
     pub watches: Gauge,
-    /// Their streams.
+    /// The number of watch streams.
     pub streams: Gauge,
-    /// Watches that read from the history.
+    /// The number of watches that are catching up by reading the history.
     pub cursors: Gauge,
-    /// The size of the queued events.
+    /// The total size of the events that are queued for sending.
     pub queued_bytes: Gauge,
-    /// The size of the deleted value files that unsent events keep open.
+    /// The total size of the deleted value files that unsent events keep open.
     pub deleted_file_bytes: Gauge,
 }
 
 impl WatchGauges {
-    /// Sets those that cost nothing.
+    /// Updates the gauges that are cheap to compute.
     pub(crate) fn set(&self, watches: &Watches) {
         self.watches.set(watches.len() as i64);
         self.streams.set(watches.streams() as i64);
         self.queued_bytes.set(watches.queued_bytes() as i64);
     }
 
-    /// Sets the one that costs a look at every stream.
+    /// Updates the `cursors` gauge, which takes a pass over all streams.
     pub(crate) fn count_cursors(&self, watches: &Watches) {
         self.cursors.set(watches.cursors() as i64);
     }

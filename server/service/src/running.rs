@@ -38,41 +38,43 @@ use crate::tasks::readiness::{self, OnPhase};
 use crate::tasks::{auth_ready, lost_values, memory_budget, scrub, secret};
 use crate::watch::dispatcher::Dispatcher;
 
-/// How many renewals may be in flight, besides the first of each stream.
+/// Maximum lease renewals in flight, not counting the first renewal of each stream.
 const MAX_PIPELINED_RENEWALS: usize = 16 << 10;
 
-/// The page cache is behind the cache of values, which only saves system calls and decompression.
+/// Maximum size of the value cache. It can be small, because the page cache backs it, and a hit
+/// saves only a system call and decompression.
 const MAX_CACHE_BYTES: usize = 64 << 20;
 
-/// The settings of the service. The defaults are etcd's.
+/// The settings of the service. Where etcd has the same setting, the default is etcd's.
 pub struct Options {
-    /// How many clients may be connected, at all listeners together.
+    /// Maximum number of client connections, across all listeners.
     pub max_connections: usize,
-    /// The largest request, in bytes.
+    /// Maximum size of a request, in bytes.
     pub max_request_bytes: usize,
-    /// The most operations of a transaction.
+    /// Maximum number of operations in a transaction.
     pub max_txn_ops: usize,
-    /// The member's election timeout. The shortest lease follows from it.
+    /// The member's election timeout, from which the minimum lease TTL is derived.
     pub election_timeout: Duration,
-    /// The memory that this member may use, in bytes; none for no limit. Two thirds are for the
-    /// index, at most an eighth for clients, and a thirty-second for the cache of values.
+    /// The memory that this member may use, in bytes; `None` for no limit. Two thirds are for the
+    /// index, up to an eighth for clients, and up to a thirty-second for the value cache.
     pub memory_budget_bytes: Option<u64>,
-    /// How much history the leader keeps when it compacts by itself.
+    /// The amount of history that automatic compaction retains.
     pub auto_compaction: AutoCompaction,
-    /// How often the whole state is checked for damaged memory; never if it is zero.
+    /// Interval between checks of the whole state for memory corruption; zero disables the checks.
     pub corrupt_check_interval: Duration,
-    /// The cost of hashing a password; each step doubles the time.
+    /// The bcrypt cost for hashing passwords. Each increment doubles the time.
     pub bcrypt_cost: u32,
-    /// How long an unused token lasts.
+    /// The time after which an unused token expires. It does not apply to JWTs.
     pub auth_token_ttl: Duration,
-    /// Signs tokens, instead of the cluster's secret.
+    /// The signer of JWTs, if JWTs are used instead of tokens that are signed with the cluster's
+    /// secret.
     pub jwt: Option<Jwt>,
-    /// Whether passwords and tokens are accepted. If not, users are known only by their
+    /// Whether passwords and tokens are accepted. If not, users can authenticate only with client
     /// certificates.
     pub uses_tokens: bool,
-    /// How often idle watches that asked for it get progress notifications.
+    /// Interval between progress notifications to idle watches that have requested them.
     pub watch_progress_notify_interval: Duration,
-    /// The cluster that the member follows, during a migration.
+    /// The etcd cluster that the member follows during a migration.
     pub predecessor: Option<Arc<dyn Predecessor>>,
 }
 
@@ -96,7 +98,7 @@ impl Default for Options {
     }
 }
 
-/// The running service. Its background tasks end when this is dropped.
+/// The owner of a running service. Dropping it aborts the service's background tasks.
 pub struct Running {
     service: Service,
     faults: mpsc::UnboundedReceiver<String>,
@@ -106,7 +108,11 @@ pub struct Running {
 }
 
 impl Running {
-    /// Starts a member that has recovered from its data directory.
+    /// Starts the member that was recovered from its data directory, and the service on top of it.
+    ///
+    /// # Errors
+    ///
+    /// If a thread or the member cannot be started.
     pub fn start(options: Options, recovered: Recovered<Kv>) -> Result<Running, StartError> {
         let changes_users =
             |Proposal(command)| matches!(command.without_caller(), Command::Users(_));
@@ -187,7 +193,7 @@ impl Running {
             compaction_hashes,
             watches,
             lease_ids: LeaseIds::start(&host),
-            // As in etcd: one and a half election timeouts, in whole seconds.
+            // As in etcd: one and a half election timeouts, rounded up to whole seconds.
             min_lease_ttl_s: (3 * options.election_timeout.as_millis()).div_ceil(2000) as i64,
             stopping: stopping.subscribe(),
         });
@@ -207,33 +213,39 @@ impl Running {
         Ok(Running { service, faults, tasks, stopping, tree_updates: Some(tree_updates) })
     }
 
-    /// The service, for an anonymous caller.
+    /// The handle for making requests, with an anonymous caller.
     pub fn service(&self) -> &Service {
         &self.service
     }
 
-    /// Everything that is applied to the znodes from the start on. It queues up until it is taken,
-    /// once; drop it if it is not needed.
+    /// Returns the receiver of all znode changes that are applied since the start. Updates queue up
+    /// without a limit, so take the receiver and drop it if they are not needed.
+    ///
+    /// # Panics
+    ///
+    /// If called more than once.
     pub fn take_tree_updates(&mut self) -> mpsc::UnboundedReceiver<TreeUpdate> {
         self.tree_updates.take().expect("there is one reader")
     }
 
-    /// Reports the member's progress until it is ready. `client_urls` is for the log.
+    /// Spawns a task that reports the member's progress to `on_phase` and in the log, until the
+    /// member is ready. `client_urls` appears in the log message.
     pub fn announce(&mut self, client_urls: String, on_phase: OnPhase) {
         self.tasks.spawn(readiness::announce(self.service.clone(), client_urls, on_phase));
     }
 
-    /// Runs another background task.
+    /// Spawns an additional background task, which is aborted when this value is dropped.
     pub fn spawn(&mut self, task: Pin<Box<dyn Future<Output = ()> + Send>>) {
         self.tasks.spawn(task);
     }
 
-    /// Resolves if a background task finds that the member must stop, with the reason.
+    /// Waits until a background task detects a fault that must stop the member, and returns the
+    /// reason.
     pub async fn fault(&mut self) -> Option<String> {
         self.faults.recv().await
     }
 
-    /// Ends the watches, and tells the front ends to stop: see [`Service::stopping`].
+    /// Ends all watches, and signals the front ends to stop through [`Service::stopping`].
     pub fn stop_clients(&self) {
         self.stopping.send_replace(true);
     }

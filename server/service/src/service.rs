@@ -1,4 +1,4 @@
-//! How a front end calls the member, in the name of a client.
+//! [`Service`], through which a front end makes requests to the member on behalf of a client.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -33,18 +33,19 @@ use crate::metrics::Metrics;
 use crate::predecessor::Predecessor;
 use crate::watch::Hub;
 
-/// A request's own task looks at this many keys to find that a command needs no values from files.
+/// Maximum number of keys that a request's own task examines to establish that a command needs no
+/// values from files. A larger command is checked on a blocking thread.
 const MAX_CHECKED_KEYS: usize = 1024;
 
-/// The service, as one caller uses it. Cheap to clone.
+/// A handle to the service that makes requests on behalf of one caller. Cheap to clone.
 #[derive(Clone)]
 pub struct Service {
     pub(crate) shared: Arc<Shared>,
-    /// In whose name requests are made, if the client has authenticated.
+    /// The caller on whose behalf requests are made; `None` if the client has not authenticated.
     caller: Option<Arc<Caller>>,
 }
 
-/// Immutable values, and state that every task may read.
+/// The settings and components that all clones of a [`Service`] share.
 pub(crate) struct Shared {
     pub(crate) member: Member<Kv>,
     pub(crate) limits: Limits,
@@ -53,7 +54,8 @@ pub(crate) struct Shared {
     pub(crate) state: PublishedState,
     pub(crate) reads: ReadBatches,
     pub(crate) renewals: mpsc::Sender<Renewal>,
-    /// For all renewals but the first of each stream.
+    /// The permits for pipelined lease renewals. The first renewal in flight on a stream needs no
+    /// permit.
     pub(crate) renewal_permits: FairQueue,
     pub(crate) metrics: Metrics,
     pub(crate) pool: Arc<BlockingPool>,
@@ -69,39 +71,43 @@ pub(crate) struct Shared {
     pub(crate) users: watch::Receiver<Users>,
     pub(crate) auth_readiness: watch::Receiver<AuthReadiness>,
     pub(crate) tokens: AcceptedTokens,
-    /// Signs and checks tokens instead of the secret in the state, if there are keys for it.
+    /// Signs and verifies JWTs, if they are configured instead of tokens that are signed with the
+    /// cluster's secret.
     pub(crate) jwt: Option<Jwt>,
     pub(crate) uses_tokens: bool,
     pub(crate) predecessor: Option<Arc<dyn Predecessor>>,
     pub(crate) passwords: Passwords,
     pub(crate) lease_ids: LeaseIds,
-    /// The shortest lease that is granted.
+    /// Minimum TTL of a lease. A shorter requested TTL is raised to this value.
     pub(crate) min_lease_ttl_s: i64,
     pub(crate) stopping: watch::Receiver<bool>,
 }
 
-/// Whether a member knows the users well enough to authorize its callers.
+/// Whether a member's users and roles are recent enough to authorize requests after its start.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AuthReadiness {
-    /// It has just started, and calls wait.
+    /// The member has not caught up since its start. Requests wait.
     NotYet,
-    /// It has no leader, and calls are refused.
+    /// The member has no leader or has lost values, and may not have applied all changes to users
+    /// in its own log. Requests are rejected.
     NotWhileAlone,
-    /// It has no leader, and knows all users that its own log has. The cluster may have enabled
-    /// authentication since.
+    /// The member has no leader, but has applied all changes to users in its own log. The cluster
+    /// may have enabled authentication since.
     OfOwnLog,
-    /// It knows all users that its own log has, and may never catch up, because it has lost values.
+    /// The member has applied all changes to users in its own log, but may never catch up, because
+    /// it has lost values.
     Blocked,
-    /// It has caught up.
+    /// The member has caught up, and can authorize any request.
     Yes,
 }
 
-/// Names a write of a session, so that it is executed exactly once.
+/// Identifies a write within a client session, so that the write is executed exactly once even if
+/// it is retried.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Serial {
-    /// The lease of the session.
+    /// The id of the session's lease.
     pub session: i64,
-    /// The number of the write, from 1.
+    /// The sequence number of the write within the session, starting at 1.
     pub serial: u64,
 }
 
@@ -110,7 +116,7 @@ pub struct Serial {
 pub struct Executed<T> {
     /// The store's response.
     pub response: T,
-    /// The store's revision after it.
+    /// The store's revision after the request.
     pub revision: i64,
 }
 
@@ -121,13 +127,13 @@ impl Service {
 
     // ---- Callers --------------------------------------------------------------------------------
 
-    /// The same service, in the name of another caller.
+    /// Returns a handle to the same service that makes requests on behalf of `caller`.
     #[must_use]
     pub fn with_caller(&self, caller: Option<Arc<Caller>>) -> Service {
         Service { shared: self.shared.clone(), caller }
     }
 
-    /// This service with the member itself as the caller, which may do everything.
+    /// Returns a handle whose caller is the member itself, which has all permissions.
     pub(crate) fn as_member(&self) -> Service {
         self.with_caller(self.is_auth_enabled().then(|| Arc::new(Caller::Member)))
     }
@@ -142,12 +148,14 @@ impl Service {
         self.shared.users.borrow().is_enabled()
     }
 
-    /// Checks that the caller is authorized, by a state.
+    /// Checks the caller's permission for `access` against the users and roles in `state`. Fails
+    /// with [`Error::Rejected`] if permission is denied.
     pub fn permit(&self, state: &Snapshot, access: Access<'_>) -> Result<(), Error> {
         Ok(state.permit(self.caller(), access)?)
     }
 
-    /// Checks that the caller is authorized, by this member's current state.
+    /// Checks the caller's permission like [`Self::permit`], against this member's current state,
+    /// which may be stale.
     pub async fn permit_here(&self, access: Access<'_>) -> Result<(), Error> {
         if self.is_auth_enabled() { self.permit(&self.state().await?.0, access) } else { Ok(()) }
     }
@@ -159,7 +167,15 @@ impl Service {
 
     // ---- Requests -------------------------------------------------------------------------------
 
-    /// Checks a request that took `size_bytes` on the wire, and has the cluster execute it.
+    /// Validates a request, replicates it through the log, and returns the result of applying it.
+    /// `size_bytes` is the request's size on the wire.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::Rejected`] if the request is invalid, or the store rejects it.
+    /// - [`Error::Overloaded`] if admission control rejects it.
+    /// - [`Error::Failed`] if it is too large, or the cluster cannot execute it. The [`Failure`]
+    ///   says whether it may have been executed.
     pub fn execute<R: Operation>(
         &self,
         request: R,
@@ -168,20 +184,21 @@ impl Service {
         self.execute_once(request, size_bytes, None)
     }
 
-    /// Like [`Self::execute`]. A request with a serial number is executed once, however often it is
-    /// repeated.
+    /// Executes a request like [`Self::execute`]. A request with a `serial` is executed only once,
+    /// no matter how often it is retried.
     pub fn execute_once<R: Operation>(
         &self,
         request: R,
         size_bytes: usize,
         serial: Option<Serial>,
     ) -> impl Future<Output = Result<Executed<R::Output>, Error>> {
-        // Outside the future, which would otherwise keep space for each form of the request.
+        // Check outside the future, which would otherwise have space for each representation of the
+        // request.
         self.propose(
             self.check(request.into(), size_bytes, serial),
             |Written { result, revision }| {
-                // A session that gives two requests one serial number gets the response to the
-                // first of them.
+                // If a session reuses a serial number, it gets the response to the first request,
+                // which may be of another type.
                 Ok(Executed {
                     response: R::output(result?).ok_or(Rejection::InvalidSerial)?,
                     revision,
@@ -190,8 +207,8 @@ impl Service {
         )
     }
 
-    /// Has the cluster execute a command on znodes, of about `size_bytes`. Its results are in the
-    /// [tree updates](crate::Running::take_tree_updates).
+    /// Replicates a command on znodes, whose approximate size is `size_bytes`, and waits until it
+    /// is applied. Its results arrive in the [tree updates](crate::Running::take_tree_updates).
     pub async fn execute_on_tree(
         &self,
         command: TreeCommand,
@@ -207,8 +224,10 @@ impl Service {
         Ok(())
     }
 
-    /// The one way from a client of any protocol to the log: admission control, the proposal, and
-    /// the NOSPACE alarm.
+    /// Admits and proposes a checked command, and converts its result with `respond`. Raises the
+    /// NOSPACE alarm if the command is rejected for lack of space.
+    ///
+    /// Client writes of every protocol reach the log through this function.
     #[expect(
         clippy::manual_async_fn,
         reason = "the future of an `async fn` has each argument twice"
@@ -239,7 +258,8 @@ impl Service {
         }
     }
 
-    /// The proposal for a command, and its cost.
+    /// Validates a command, and wraps it with its session and caller. Returns the proposal and its
+    /// admission cost.
     fn check(
         &self,
         mut command: Command,
@@ -261,10 +281,11 @@ impl Service {
         Ok((Proposal(command), cost))
     }
 
-    /// Refuses a proposal that needs a value which this member can neither read nor repair. If no
-    /// member has that value, none could apply the entry, or any later one.
+    /// Rejects a proposal that needs a value which this member can neither read nor repair.
+    ///
+    /// If no member had that value, no member could apply the entry, or any later entry.
     async fn check_values(&self, proposal: Proposal) -> Result<Proposal, Error> {
-        // A state that is behind will do: the values that it lacks come with the log.
+        // A stale state suffices: values that it does not have yet arrive intact through the log.
         let state = match self.state().await {
             Ok((state, _)) => state,
             Err(_) => self.shared.member.inspect(|replica| replica.store().snapshot()).await?,
@@ -273,7 +294,7 @@ impl Service {
             return Ok(proposal);
         }
         let verify = move |values: &ValueReader| {
-            // Not from the cache, which apply does not use.
+            // Read from the files and not from the cache, because apply does not use the cache.
             state
                 .needed_values(&proposal.0)
                 .iter()
@@ -284,13 +305,24 @@ impl Service {
         self.shared.values.clone().block(verify).await
     }
 
-    /// A linearizable read: a state that contains everything that was done before this call.
+    /// Performs a linearizable read: returns a snapshot that includes every write that completed
+    /// before this call.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Failed`] if the read cannot be confirmed, for example without a leader, and
+    /// [`Error::Overloaded`] if too many requests are pending.
     pub async fn read(&self) -> Result<ReadPoint, Error> {
         self.shared.reads.read(&self.shared.member).await.map_err(|failure| self.failed(failure))
     }
 
-    /// A serializable read: this member's state and term. It may be stale, but is never older than
-    /// one that it has shown.
+    /// Performs a serializable read: returns this member's current state and term. The state may be
+    /// stale, but is never older than a state that this member has returned before.
+    ///
+    /// # Errors
+    ///
+    /// [`Failure::NotCaughtUp`] until the member has caught up after its start, and
+    /// [`Error::STOPPED`] after it has stopped.
     pub async fn state(&self) -> Result<(Snapshot, u64), Error> {
         if let Some(state) = self.shared.state.get() {
             return Ok(state);
@@ -306,12 +338,19 @@ impl Service {
         Ok(self.shared.member.inspect(publish).await?.ok_or(Failure::NotCaughtUp)?)
     }
 
-    /// This member's status. It also shows that the event loop runs.
+    /// Returns this member's status. The status comes from the event loop, so a response also shows
+    /// that the event loop is running.
     pub async fn status(&self) -> Result<Status, Error> {
         Ok(self.shared.member.inspect(Replica::kv_status).await?)
     }
 
-    /// Has the cluster change its members.
+    /// Requests a membership change on behalf of the caller, and waits for its result. With
+    /// `force`, the leader skips its check that a quorum stays reachable.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::ChangeRefused`] if the leader rejects the change, and [`Error::Failed`] if the
+    /// request fails.
     pub async fn change_members(&self, change: MemberChange, force: bool) -> Result<(), Error> {
         Ok(self
             .shared
@@ -320,7 +359,8 @@ impl Service {
             .await?)
     }
 
-    /// The hash that the compaction at `revision` has computed, if it was one of the last ten.
+    /// Returns the hash of the history as it was before the compaction at `revision`, if that is
+    /// one of the last ten compactions since the member started.
     pub async fn compaction_hash(&self, revision: i64) -> Option<HashKv> {
         self.shared.compaction_hashes.at(revision).await
     }
@@ -335,7 +375,7 @@ impl Service {
 
     // ---- Parts ----------------------------------------------------------------------------------
 
-    /// How many requests each limit has refused.
+    /// Returns the number of requests that were rejected at each limit since the member started.
     pub fn refusals(&self) -> Vec<(Limit, u64)> {
         let Shared { pool, writes, renewal_permits, memory, refused_proposals, .. } = &*self.shared;
         let queues =
@@ -349,23 +389,24 @@ impl Service {
         self.shared.member.identity()
     }
 
-    /// The size of the largest request, in bytes.
+    /// The maximum size of a request, in bytes.
     pub fn max_request_bytes(&self) -> usize {
         self.shared.max_request_bytes
     }
 
-    /// The cluster that the member follows, until it switches to its own protocol.
+    /// The etcd cluster that the member follows during a migration; `None` once the member has
+    /// switched to Tenure's protocol, or if there is no migration.
     pub fn predecessor(&self) -> Option<&dyn Predecessor> {
         self.shared.predecessor.as_deref().filter(|predecessor| predecessor.is_followed())
     }
 
-    /// The Raft member.
+    /// The handle to the Raft member that the service runs on.
     pub fn member(&self) -> &Member<Kv> {
         &self.shared.member
     }
 
-    /// Where the member runs. Front ends take random numbers and the time of day from it, so that
-    /// they can be simulated.
+    /// The real or simulated host that the member runs on. Front ends take random numbers and the
+    /// wall-clock time from the host, so that they can be simulated.
     pub fn host(&self) -> &Host {
         self.member().host()
     }
@@ -380,37 +421,38 @@ impl Service {
         &self.shared.leadership
     }
 
-    /// The users as of the last entry that this member has applied.
+    /// A watch channel with the users and roles as of the last entry that this member has applied.
     pub fn users(&self) -> &watch::Receiver<Users> {
         &self.shared.users
     }
 
-    /// Whether this member's users are recent enough to authorize requests.
+    /// A watch channel that says whether this member's users are recent enough to authorize
+    /// requests.
     pub fn auth_readiness(&self) -> &watch::Receiver<AuthReadiness> {
         &self.shared.auth_readiness
     }
 
-    /// Becomes true when clients are no longer served.
+    /// A watch channel that becomes true when the member stops serving clients.
     pub fn stopping(&self) -> &watch::Receiver<bool> {
         &self.shared.stopping
     }
 
-    /// The watches.
+    /// The hub through which watch streams are opened.
     pub fn watches(&self) -> &Hub {
         &self.shared.watches
     }
 
-    /// The threads for large reads.
+    /// The thread pool for large reads, hashes and password checks.
     pub fn pool(&self) -> &Arc<BlockingPool> {
         &self.shared.pool
     }
 
-    /// Loads the values of responses.
+    /// The reader that loads the values of responses from value files.
     pub fn values(&self) -> &ValueReader {
         &self.shared.values
     }
 
-    /// The writes in flight.
+    /// The admission control for writes.
     pub fn writes(&self) -> &WriteAdmission {
         &self.shared.writes
     }
@@ -420,17 +462,17 @@ impl Service {
         &self.shared.connections
     }
 
-    /// The memory for clients.
+    /// The memory budget for clients.
     pub fn memory(&self) -> &Arc<MemoryBudget> {
         &self.shared.memory
     }
 
-    /// The NOSPACE alarm.
+    /// This member's NOSPACE alarm.
     pub fn no_space(&self) -> &NoSpaceAlarm {
         &self.shared.no_space
     }
 
-    /// The metrics.
+    /// The service's metrics.
     pub fn metrics(&self) -> &Metrics {
         &self.shared.metrics
     }

@@ -1,8 +1,8 @@
-//! The one decision on whom a token identifies.
+//! Decides which user a token identifies, for every kind of token.
 //!
-//! It is made first with the users that this member has, which may be stale. If they cannot decide
-//! it, it is made once more with those of a linearizable read. The request is authorized later, by
-//! the state that it reads or the entry that executes it.
+//! The decision is first attempted with this member's users, which may be stale. If that is
+//! inconclusive, it is repeated with the users from a linearizable read. Authorization happens
+//! later, against the state that the request reads or when its entry is applied.
 
 use std::time::Duration;
 
@@ -11,30 +11,35 @@ use tenure_store::{Caller, Proof, Users};
 use super::jwt::Claims;
 use super::tokens::{Issued, Token, is_signed, secret_of};
 
-/// A token, with what the member knows of it besides its users.
+/// A token that a client has presented, with the results of the checks that do not need the users.
 pub(crate) enum Presented<'a> {
-    /// Tokens are signed with the secret in the state. The caller is known if this one was accepted
-    /// before, and is in use.
+    /// A token in Tenure's own format, signed with the secret in the replicated state. `recalled`
+    /// is its caller if this member has accepted the token before and it has not expired.
     Own { text: &'a str, recalled: Option<Caller> },
-    /// They are signed with a key of the members. None unless this one is, and is valid now.
+    /// A JWT, signed with a key that the members are configured with. The claims are `None` unless
+    /// the signature is correct and the token is currently valid.
     Jwt(Option<Claims>),
-    /// They are made by entries of etcd's log. The user, if such an entry has made this one.
+    /// A token that was issued through etcd's log during a migration. The user name is `None` if no
+    /// applied entry has issued this token.
     Predecessors(Option<String>),
 }
 
-/// Whom a token identifies.
+/// The result of checking a token.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Identified {
-    /// This caller, or nobody because authentication is disabled.
+    /// The token is accepted, and identifies this caller; `None` if authentication is disabled.
     Caller(Option<Caller>),
-    /// Nobody, and the request is refused.
+    /// The token identifies no user, so the request is rejected.
     Invalid,
-    /// The answer depends on changes that this member may not have applied.
+    /// The result depends on changes that this member may not have applied yet. Check again after a
+    /// linearizable read.
     NeedsFreshState,
 }
 
-/// Decides it. `read_at` is the time of the linearizable read that `users` are from, if they are;
-/// then the result is final. An unused token lasts for `idle_time`.
+/// Determines the caller that `token` identifies among `users`.
+///
+/// If `users` come from a linearizable read, `read_at` is the time of that read, and the result is
+/// never `NeedsFreshState`. `idle_time` is the time after which an unused token expires.
 pub(crate) fn authenticate(
     token: Presented<'_>,
     users: &Users,

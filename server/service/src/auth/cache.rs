@@ -1,14 +1,16 @@
-//! A bounded cache of checked tokens that evicts the least recently used ones.
+//! A bounded cache of verified tokens that evicts the least recently used tokens.
 
 use std::collections::HashMap;
 
-/// The number of entries in each of the two generations.
+/// Maximum number of entries in each of the cache's two generations.
 const GENERATION_TOKENS: usize = 50_000;
 
-/// Values by the text of their token. A token that is in use stays, however many others are added.
+/// An approximate LRU cache, keyed by the text of a token. A token that is in regular use stays
+/// cached, no matter how many other tokens are added.
 pub(super) struct TokenCache<T> {
     recent: HashMap<String, T>,
-    /// Not used since `recent` was begun. Dropped when that is full.
+    /// The previous generation: tokens that have not been used since `recent` was started. They are
+    /// evicted when `recent` is full.
     older: HashMap<String, T>,
 }
 

@@ -1,8 +1,8 @@
 //! Passwords and tokens.
 //!
-//! Users and roles are in the store's state, and so are the rules for keys
-//! (`store/tables/access.rs`). A write is authorized by the entry that executes it, on every member
-//! alike; a read by the state that it reads.
+//! Users and roles are part of the store's state, and the store also checks permissions on keys
+//! (`server/store/src/tables/access.rs`). A write is authorized when its entry is applied, with the
+//! same result on every member. A read is authorized against the state that it reads.
 
 pub(crate) mod authenticate;
 mod cache;

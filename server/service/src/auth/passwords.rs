@@ -1,6 +1,8 @@
-//! Passwords: bcrypt, on threads of its own. With the usual cost each takes about 60 ms of a
-//! processor; so the clients have their turns, and one that tries a thousand passwords does not
-//! keep others from logging in.
+//! Hashes and checks passwords with bcrypt, on dedicated threads.
+//!
+//! At the default cost, each operation takes about 60 ms of CPU time. The queue is therefore fair
+//! among clients, so that a client that tries a thousand passwords does not keep other clients from
+//! logging in.
 
 use std::sync::Arc;
 
@@ -9,26 +11,28 @@ use bytes::Bytes;
 use crate::admission::blocking_pool::BlockingPool;
 use crate::error::{AuthError, Error};
 
-/// bcrypt ignores what is longer, so that is refused, as in etcd.
+/// Maximum length of a password. bcrypt ignores any further bytes, so longer passwords are
+/// rejected, as in etcd.
 const MAX_PASSWORD_BYTES: usize = 72;
 
 /// Hashes and checks passwords.
 pub(crate) struct Passwords {
     pool: Arc<BlockingPool>,
     cost: u32,
-    /// The hash of a password that nobody has: a user who does not exist takes as long to check as
-    /// any other.
+    /// A hash that matches no password. It is checked for a user who does not exist, so that the
+    /// response time does not reveal which users exist.
     dummy_hash: Bytes,
 }
 
 impl Passwords {
     pub(crate) fn new(pool: Arc<BlockingPool>, cost: u32) -> Passwords {
-        // Any salt and any hash, in bcrypt's digits: to compute one would delay each start.
+        // An arbitrary salt and digest in bcrypt's alphabet. Computing a real hash would delay
+        // every start.
         let dummy_hash = format!("$2b${cost:02}${:.<53}", "").into();
         Passwords { pool, cost, dummy_hash }
     }
 
-    /// The hash that is kept of a password.
+    /// Computes the bcrypt hash that is stored for a password.
     pub(crate) async fn hash(&self, password: String, salt: [u8; 16]) -> Result<Bytes, Error> {
         if password.len() > MAX_PASSWORD_BYTES {
             return Err(AuthError::PasswordTooLong.into());
@@ -38,7 +42,8 @@ impl Passwords {
         hash.map(|hash| hash.to_string().into()).map_err(|error| Error::Internal(error.to_string()))
     }
 
-    /// Whether this is the password with that hash. Without a hash it is not, after the same time.
+    /// Checks whether `password` matches `hash`. If there is no hash, the result is false, but the
+    /// check takes the usual time.
     pub(crate) async fn matches(
         &self,
         password: String,
@@ -66,13 +71,16 @@ impl Passwords {
     }
 }
 
-/// A hash in the form that the library reads. Clients may supply hashes, and etcd ignores their
-/// minor version, the four unused bits of the salt, and anything after the digest, such as a
-/// newline.
+/// Normalizes a bcrypt hash to the form that the `bcrypt` crate accepts, or returns `None` if the
+/// hash is malformed.
+///
+/// Clients may supply their own hashes. etcd ignores a hash's minor version, the four unused bits
+/// of its salt, and anything after the digest, such as a newline.
 fn canonical(hash: &[u8]) -> Option<String> {
     const DIGITS: &[u8] = b"./ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
-    /// Positions in `cost$salt` and the digest.
+    /// The index of the salt's last character in the text `cost$salt`, which the digest follows.
     const LAST_OF_SALT: usize = 24;
+    /// The length of `cost$salt` together with the digest.
     const END: usize = 56;
     let ([b'$', b'2', b'$', rest @ ..] | [b'$', b'2', _, b'$', rest @ ..]) = hash else {
         return None;

@@ -1,16 +1,18 @@
-//! The tokens that clients get for their passwords, unless the members are given keys
-//! ([`super::jwt`]).
+//! Tenure's own tokens, which a client gets for its password unless the members are configured for
+//! JWTs ([`super::jwt`]).
 //!
-//! A token names its user, and is signed with a secret that all members have in their state. So
-//! every member accepts it, and no member has to remember it: neither a restart nor a change of
-//! leader makes clients log in again. As in etcd, a token ends when it has not been used for some
-//! time. Each member decides that by the use that it has seen itself; a token that it has not seen
-//! before must be as young as that.
+//! A token names its user, and is signed with a secret in the replicated state. Every member
+//! therefore accepts the token without having to remember it, and clients need not log in again
+//! after a restart or a change of leader. As in etcd, a token expires when it has not been used for
+//! some time. Each member decides this from the uses that it has seen itself. A member that has not
+//! seen a token before accepts it only if it was issued within that time.
 //!
 //! ```text
 //! token    = base64(contents) "." base64(HMAC-SHA256(secret password-hash, contents))
-//! contents = CHANGES "." CREDENTIAL "." TERM "." CLUSTER_US "." UNIX_US "." NAME         the numbers in hexadecimal digits
+//! contents = CHANGES "." CREDENTIAL "." TERM "." CLUSTER_US "." UNIX_US "." NAME
 //! ```
+//!
+//! The numbers are hexadecimal.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -25,32 +27,33 @@ use tokio::time::Instant;
 
 use super::cache::TokenCache;
 
-/// What a token says.
+/// The contents of a token, without its signature.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Token {
-    /// How often users and roles had changed when it was given out: a member that has seen fewer
-    /// changes is behind.
+    /// The number of changes to users and roles at the time when the token was issued. A member
+    /// that has applied fewer changes is behind.
     pub(crate) changes: u64,
-    /// The user's credential: it changes with the password.
+    /// The user's credential number, which changes whenever the password changes.
     pub(crate) credential: u64,
-    /// When it was given out.
+    /// The time at which the token was issued.
     pub(crate) issued: Issued,
-    /// The user.
+    /// The user's name.
     pub(crate) name: String,
 }
 
-/// A point in time, by two clocks.
+/// A point in time by both cluster time and the wall clock, with the Raft term at that point.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Issued {
     term: u64,
-    /// By the cluster's clock, in microseconds.
+    /// The cluster time, in microseconds.
     cluster_us: u64,
-    /// By the member's wall clock, in microseconds since 1970.
+    /// The member's wall-clock time, in microseconds since the Unix epoch.
     unix_us: u64,
 }
 
 impl Issued {
-    /// The time of a read that has just returned.
+    /// Returns the time of a linearizable read that has just completed. `unix_time` is the current
+    /// wall-clock time.
     pub(crate) fn at(read: &ReadPoint, unix_time: Duration) -> Issued {
         Issued {
             term: read.raft_term,
@@ -59,10 +62,13 @@ impl Issued {
         }
     }
 
-    /// The time from then until `now`. The cluster's clock needs no synchronization between
-    /// machines, but it stops without a leader, and a restart of all members sets it back to the
-    /// last entry. So across terms the wall clock counts too. A member whose wall clock is wrong
-    /// then rejects old tokens early, but never a new one.
+    /// Returns the time that has passed between `self` and `now`.
+    ///
+    /// Cluster time needs no synchronization between machines, but it stops while there is no
+    /// leader, and a restart of all members sets it back to the last entry. So if the terms differ,
+    /// the larger of the differences in cluster time and wall-clock time counts. A member with a
+    /// wrong wall clock may then reject tokens from earlier terms early, but never a token of the
+    /// current term.
     pub(crate) fn age(self, now: Issued) -> Duration {
         let by_cluster_us = now.cluster_us.saturating_sub(self.cluster_us);
         let by_wall_us = if now.term == self.term { 0 } else { now.unix_us.abs_diff(self.unix_us) };
@@ -77,14 +83,15 @@ impl Token {
         format!("{changes:x}.{credential:x}.{term:x}.{cluster_us:x}.{unix_us:x}.{name}")
     }
 
-    /// The token as clients get it.
+    /// Signs the token with `secret`, and returns the text that is given to the client.
     pub(crate) fn sign(&self, secret: &[u8]) -> String {
         let contents = self.contents();
         let signature = hmac::sign(&key(secret), contents.as_bytes());
         format!("{}.{}", URL_SAFE_NO_PAD.encode(contents), URL_SAFE_NO_PAD.encode(signature))
     }
 
-    /// Reads a token. Nothing that it says can be believed before [`is_signed`] has confirmed it.
+    /// Parses a token without verifying it. Its contents must not be trusted until [`is_signed`]
+    /// has confirmed the signature.
     pub(crate) fn parse(text: &str) -> Option<Token> {
         let contents = URL_SAFE_NO_PAD.decode(text.split_once('.')?.0).ok()?;
         let contents = String::from_utf8(contents).ok()?;
@@ -96,22 +103,24 @@ impl Token {
         Some(Token { changes, credential, issued, name: parts.next()?.to_owned() })
     }
 
-    /// In whose name its requests are made.
+    /// Returns the caller on whose behalf requests with this token are made.
     pub(crate) fn caller(self) -> Caller {
         Caller::User { name: self.name, proof: Proof::Credential(self.credential) }
     }
 }
 
-/// What a user's tokens are signed with; empty if there is no secret. The credential alone would
-/// not tie a token to its password: `--force-new-cluster` may roll back the counter that it is
-/// taken from.
+/// Returns the key that signs the tokens of user `name`: the cluster's secret followed by the
+/// user's password hash. The key is empty if either is missing.
+///
+/// The credential number alone would not tie a token to its password, because `--force-new-cluster`
+/// may roll back the counter that the number comes from.
 pub(crate) fn secret_of(users: &Users, name: &str) -> Vec<u8> {
     let password = users.user(name).and_then(|user| user.password.as_deref());
     let password = password.filter(|_| !users.secret().is_empty());
     password.map(|password| [users.secret(), password].concat()).unwrap_or_default()
 }
 
-/// Whether a token was signed with this secret.
+/// Whether the token `text` was signed with `secret`. Always false for an empty secret.
 pub(crate) fn is_signed(text: &str, secret: &[u8]) -> bool {
     let decode = |part: &str| URL_SAFE_NO_PAD.decode(part).ok();
     let parts = text
@@ -127,16 +136,17 @@ fn key(secret: &[u8]) -> hmac::Key {
     hmac::Key::new(hmac::HMAC_SHA256, secret)
 }
 
-/// The tokens that this member has accepted, and when each was used last.
+/// The tokens that this member has accepted, each with the time of its last use.
 pub(crate) struct AcceptedTokens {
-    /// A token ends when it has not been used for this long.
+    /// The time after which an unused token expires.
     idle_time: Duration,
     by_text: Mutex<TokenCache<Accepted>>,
 }
 
 struct Accepted {
     caller: Caller,
-    /// What it was signed with. There is another secret after users were disabled.
+    /// The cluster's secret when the token was accepted. Disabling and re-enabling authentication
+    /// changes the secret.
     secret: Bytes,
     used_at: Instant,
 }
@@ -150,7 +160,8 @@ impl AcceptedTokens {
         self.idle_time
     }
 
-    /// The caller of a token that was accepted before, and has been used since.
+    /// Returns the caller of a previously accepted token, and records this use. Returns `None` if
+    /// the token is unknown, has been idle for too long, or was accepted under a different secret.
     pub(crate) fn recall(&self, text: &str, secret: &Bytes) -> Option<Caller> {
         let mut by_text = self.by_text.lock().unwrap_or_else(PoisonError::into_inner);
         let accepted = by_text.get(text)?;

@@ -1,9 +1,10 @@
-//! The hashes of the history that the last compactions computed before they removed it.
+//! The hashes of the history as it was before each of the latest compactions.
 //!
-//! etcd answers HashKV at exactly those revisions with these hashes as long as it remembers them,
-//! and so does Tenure: a client that compares members' hashes at the last compact revision gets the
-//! same from both. They are not part of the state, cost a walk over all of it, and are lost when
-//! the member stops. While one is being computed, requests for it wait.
+//! etcd responds to a HashKV request for exactly a compact revision with such a hash, as long as it
+//! remembers the hash. Tenure does the same, so a client that compares members' hashes at the last
+//! compact revision gets the same result from both. The hashes are not part of the replicated
+//! state, take a scan of the whole state to compute, and are lost when the member stops. A request
+//! for a hash that is still being computed waits.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -13,15 +14,16 @@ use tokio::sync::watch;
 
 use crate::admission::blocking_pool::BlockingPool;
 
-/// How many etcd remembers.
+/// Number of compaction hashes that are kept, as in etcd.
 const KEPT: usize = 10;
 
-/// The hashes, finished or being computed, by compact revision.
+/// The hashes of the latest compactions by compact revision, including hashes that are still being
+/// computed.
 pub(crate) struct CompactionHashes {
     pool: Arc<BlockingPool>,
     known: Mutex<BTreeMap<i64, watch::Receiver<Option<HashKv>>>>,
-    /// One is computed at a time: however many compactions there are, only one thread is busy with
-    /// them.
+    /// A lock that lets only one hash be computed at a time, so that any number of compactions
+    /// occupies only one thread.
     turn: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -30,10 +32,11 @@ impl CompactionHashes {
         CompactionHashes { pool, known: Mutex::default(), turn: Arc::default() }
     }
 
-    /// The history was compacted up to `revision`; `before` is the state before the compaction.
+    /// Starts computing the hash for a compaction up to `revision`. `before` is the state before
+    /// that compaction.
     pub(crate) fn begin(&self, before: Snapshot, revision: i64) {
-        // A request for revision 0 means the latest. (etcd returns its hash of a compaction at 0
-        // for it.)
+        // In a request, revision 0 means the latest revision, so keep no hash for it. (After a
+        // compaction at 0, etcd returns that compaction's hash instead.)
         if revision <= 0 {
             return;
         }
@@ -50,17 +53,19 @@ impl CompactionHashes {
         tokio::spawn(async move {
             let _permit = turn.lock().await;
             let make = move || {
-                // It was dropped before its turn: nobody can ask for it any more.
+                // Skip a hash that was evicted while it waited, because it can no longer be
+                // requested.
                 if !sender.is_closed() {
                     sender.send_replace(Some(before.hash_kv_at_compaction(revision)));
                 }
             };
-            // The threads stop only with the member.
+            // This fails only when the member stops.
             let _ = pool.run(make).await;
         });
     }
 
-    /// The hash computed by the compaction at `revision`, if it was one of the last.
+    /// Returns the hash of the compaction at `revision`, waiting for it to be computed if
+    /// necessary. Returns `None` unless that compaction is among the latest.
     pub(crate) async fn at(&self, revision: i64) -> Option<HashKv> {
         let mut receiver =
             self.known.lock().expect("nobody panics with the lock").get(&revision)?.clone();

@@ -1,18 +1,19 @@
-//! Ids for leases to which their clients give none.
+//! Generates ids for leases whose clients do not choose an id.
 //!
-//! The ids of one member ascend, as etcd's do. Clients name their claim to a lock after their
-//! lease, so the claims are nearly in the order in which they came, and the one before another is
-//! found without looking at all of them.
+//! The ids from one member increase, as etcd's do. A claim to a lock is named after its lease, so
+//! claims are sorted roughly by arrival, and a claim's predecessor is found without scanning all
+//! claims.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tenure_runtime::Host;
 
-/// The bits of an id that are counted: they begin with the time of the start in milliseconds, of
-/// which each allows 256 leases.
+/// Number of low bits of an id that form a counter. The counter starts at the member's start time
+/// in milliseconds times 256, which allows for 256 leases per millisecond.
 const COUNTED_BITS: u32 = 48;
 
-/// Practically unique in the cluster, since each start of a member has 15 random bits of its own.
+/// A generator of lease ids. The ids are unique in the cluster with high probability, because each
+/// start of a member chooses 15 random high bits.
 pub(crate) struct LeaseIds {
     next: AtomicU64,
 }
@@ -23,7 +24,7 @@ impl LeaseIds {
         LeaseIds { next: AtomicU64::new(host.random() << COUNTED_BITS | counted) }
     }
 
-    /// Positive.
+    /// Returns the next id, which is always positive.
     pub(crate) fn next(&self) -> i64 {
         let next = self.next.fetch_add(1, Ordering::Relaxed) as i64;
         (next & i64::MAX).max(1)

@@ -1,4 +1,5 @@
-//! What the service keeps beside the replicated state, and what the event loop publishes to it.
+//! A member's local state besides the replicated state, and the data that the event loop publishes
+//! to the service.
 
 pub(crate) mod compaction_hashes;
 pub(crate) mod lease_ids;

@@ -1,11 +1,14 @@
-//! The NOSPACE alarm as a member shows it.
+//! The NOSPACE alarm, as one member reports it to its clients.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tenure_raft::NodeId;
 
-/// How this member shows a lack of space. After it has refused a put, the alarm stays until it is
-/// disarmed or a put succeeds. Once it is disarmed, it stays off until the next refusal.
+/// This member's view of the NOSPACE alarm, which is not part of the replicated state.
+///
+/// Normally the alarm lists the members that are short of space. After this member has rejected a
+/// write for lack of space, the alarm stays raised until it is disarmed or a put is applied. After
+/// it is disarmed, it stays off until the next rejection or the next put.
 #[derive(Default)]
 pub struct NoSpaceAlarm(Mutex<Latch>);
 
@@ -13,7 +16,8 @@ pub struct NoSpaceAlarm(Mutex<Latch>);
 enum Latch {
     #[default]
     Unset,
-    /// With the number of puts that had been applied then.
+    /// A write was rejected. The number is the count of applied puts at that time; the latch holds
+    /// until that count changes.
     Raised(u64),
     Disarmed(u64),
 }
@@ -23,13 +27,14 @@ impl NoSpaceAlarm {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A write was refused for lack of space.
+    /// Raises the alarm, because a write was rejected for lack of space.
     pub fn raise(&self, status: &tenure_kv::Status) {
         *self.lock() = Latch::Raised(status.operations.puts);
     }
 
-    /// A write to znodes was accepted. Those do not count as puts, and ZooKeeper's clients know of
-    /// no alarm to disarm.
+    /// Clears a raised alarm, because a write to znodes that needs space has succeeded.
+    ///
+    /// Such writes do not count as puts, and ZooKeeper clients have no way to disarm an alarm.
     pub fn lower(&self) {
         let mut latch = self.lock();
         if matches!(*latch, Latch::Raised(_)) {
@@ -37,12 +42,12 @@ impl NoSpaceAlarm {
         }
     }
 
-    /// An operator has disarmed it.
+    /// Disarms the alarm at an operator's request.
     pub fn disarm(&self, status: &tenure_kv::Status) {
         *self.lock() = Latch::Disarmed(status.operations.puts);
     }
 
-    /// The members for which the alarm is shown.
+    /// Returns the members for which the alarm is currently reported.
     pub fn members(&self, status: &tenure_kv::Status) -> Vec<NodeId> {
         match *self.lock() {
             Latch::Disarmed(puts) if puts == status.operations.puts => Vec::new(),

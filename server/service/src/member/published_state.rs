@@ -1,15 +1,16 @@
-//! The state for serializable reads, while the event loop waits.
+//! A snapshot for serializable reads that is available while the event loop is idle.
 //!
-//! A read that asks the event loop for the state wakes two threads. So the event loop leaves the
-//! state here when it has been asked, and takes it back before it does anything else: no reader
-//! finds an older state than the event loop has, and no write has to copy what it changes for a
-//! state that nobody reads.
+//! Requesting a snapshot from the event loop wakes two threads. So after such a request, the event
+//! loop leaves the snapshot here for later reads, and withdraws it before processing its next
+//! batch. A reader thus never sees an older state than the event loop has, and a write never pays
+//! for copy-on-write because of a snapshot that no reader uses.
 
 use std::sync::{Arc, PoisonError, RwLock};
 
 use tenure_store::Snapshot;
 
-/// The member's current state and term, or nothing. A clone is the same place.
+/// A slot with the member's current state and term, which is empty unless the event loop has
+/// published them since its last batch began. Clones share the slot.
 #[derive(Clone, Default)]
 pub(crate) struct PublishedState(Arc<RwLock<Option<(Snapshot, u64)>>>);
 

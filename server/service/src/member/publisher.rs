@@ -1,5 +1,5 @@
-//! Passes what the event loop has applied to the other tasks: changes to the watches, znodes to
-//! their front end, users to authentication.
+//! Publishes the results of the event loop to other tasks: key changes to the watch dispatcher,
+//! znode changes to the ZooKeeper front end, and users to authentication.
 
 use std::sync::Arc;
 
@@ -15,30 +15,32 @@ use crate::member::published_state::PublishedState;
 use crate::member::tree_feed::TreeFeed;
 use crate::watch::ChangesSlot;
 
-/// The server's part of the event loop.
+/// The service's observer in the event loop. After each batch it publishes the applied changes, and
+/// logs warnings about storage.
 pub(crate) struct Publisher {
     state: PublishedState,
     changes: ChangesSlot,
     tree: TreeFeed,
     users: watch::Sender<Users>,
-    /// How many values are lost.
+    /// Publishes the number of lost values: damaged values whose repair is overdue.
     lost_values: watch::Sender<usize>,
     compaction_hashes: Arc<CompactionHashes>,
     pool: Arc<BlockingPool>,
-    /// What was last logged about the quota.
+    /// The level of quota usage that was last logged.
     last_quota: QuotaUse,
-    /// What was last logged about the index.
+    /// Whether the index has been logged as over its memory limit, and has not shrunk well below
+    /// the limit since.
     is_over_budget: bool,
-    /// The value files as they were last logged.
+    /// The status of the value files after the previous batch, for logging changes.
     last_values: ValueStatus,
-    /// The revision, the compact revision and the version of the value files that the watches were
-    /// last given.
+    /// The revision, compact revision and value file version that were last published to the watch
+    /// dispatcher.
     last_changes: (i64, i64, u64),
-    /// The size of the index at that time.
+    /// The size of the index when changes were last published.
     last_bytes: u64,
 }
 
-/// How much of its quota the state takes.
+/// The level of the state's size relative to its quota, for logging.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum QuotaUse {
     Low,
@@ -59,7 +61,7 @@ impl Observer<Kv> for Publisher {
         if let Some(surplus) = self.changes.keep(before.history()) {
             dropper.drop_in_background(surplus.into_garbage());
         }
-        // Like etcd, it does not know the hashes of compactions from before its start.
+        // Like etcd, a member has no hashes for compactions from before its start.
         if !is_replay {
             tracing::info!("compact-revision" = revision, "finished scheduled compaction");
             self.compaction_hashes.begin(before.clone(), *revision);
@@ -81,7 +83,7 @@ impl Observer<Kv> for Publisher {
     }
 }
 
-/// A member that has stopped serves no reads.
+/// Withdraws the published state, so that a stopped member serves no reads.
 impl Drop for Publisher {
     fn drop(&mut self) {
         self.state.set(None);
@@ -114,7 +116,7 @@ impl Publisher {
         }
     }
 
-    /// Passes the latest changes to the watches.
+    /// Publishes the store's latest changes to the watch dispatcher, if anything has changed.
     fn publish_changes(&mut self, store: &Store, version: u64, dropper: &Dropper) {
         let latest = (store.revision(), store.compact_revision(), version);
         let last = std::mem::replace(&mut self.last_changes, latest);
@@ -124,14 +126,14 @@ impl Publisher {
         let before_bytes = std::mem::replace(&mut self.last_bytes, store.index_bytes());
         self.pool.on_dropped(before_bytes.saturating_sub(self.last_bytes));
         let before = self.changes.publish(store.changes());
-        // Freeing what a compaction has dropped, values that were saved, or the history of a
-        // replaced state takes a while.
+        // The previous changes may be the last reference to compacted history, to values that were
+        // moved to files, or to a replaced state. Freeing those takes a while.
         if (last.1, last.2) != (latest.1, latest.2) {
             dropper.drop_in_background(before.into_garbage());
         }
     }
 
-    /// Tells the other tasks of changes of users and roles.
+    /// Publishes the users and roles to other tasks if they have changed.
     fn publish_users(&self, users: &Users) {
         self.users.send_if_modified(|shown| {
             let changed = shown.changes() != users.changes();
@@ -153,7 +155,7 @@ impl Publisher {
             tracing::info!(repaired = values.repaired, "no damaged values are left");
         }
         let limit_bytes = store.index_limit_bytes().unwrap_or(u64::MAX);
-        // Not again for each little change around the limit.
+        // Hysteresis, so that small changes around the limit do not repeat the warning.
         let is_over = store.index_bytes()
             > limit_bytes - if self.is_over_budget { limit_bytes / 16 } else { 0 };
         if !std::mem::replace(&mut self.is_over_budget, is_over) && is_over {
@@ -164,11 +166,12 @@ impl Publisher {
         }
     }
 
-    /// Warns long before puts are refused.
+    /// Logs changes in the level of quota usage, so that the operator is warned long before puts
+    /// are rejected.
     fn publish_quota(&mut self, percent: u64) {
         let quota_use = match percent {
             0..=70 => QuotaUse::Low,
-            // Not again for each little change around the bound.
+            // Hysteresis, so that small changes around the threshold do not repeat the warning.
             71..=80 if self.last_quota != QuotaUse::Exceeded => self.last_quota,
             71..=100 => QuotaUse::High,
             _ => QuotaUse::Exceeded,

@@ -1,8 +1,8 @@
-//! Linearizable reads in batches: those of one scheduler turn share one request to the event loop,
-//! and one copy of the state.
+//! Batches linearizable reads: the reads of one scheduler turn share one request to the event loop,
+//! and one snapshot of the state.
 //!
-//! A batch is closed before its request is made, so the state is at least as new as the start of
-//! every read in it.
+//! A batch is closed before its request is sent, so the snapshot includes every write that
+//! completed before any read of the batch began.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -14,11 +14,12 @@ use tokio::sync::oneshot;
 
 type Reader = oneshot::Sender<Result<ReadPoint, Failure>>;
 
-/// Collects the reads.
+/// Collects concurrent linearizable reads into batches.
 pub(crate) struct ReadBatches {
     /// The batch that new reads join.
     open: Arc<Mutex<Vec<Reader>>>,
-    /// The service's. The first reader may be on another one, which the others must not wait for.
+    /// The service's runtime, on which batches are served. A batch's first reader may be on another
+    /// runtime, which must not delay the other readers.
     runtime: Handle,
 }
 
@@ -27,7 +28,8 @@ impl ReadBatches {
         ReadBatches { open: Arc::default(), runtime: Handle::current() }
     }
 
-    /// A state that contains everything that was done before this call.
+    /// Performs a linearizable read: returns a snapshot that includes every write that completed
+    /// before this call.
     pub(crate) async fn read(&self, member: &Member<Kv>) -> Result<ReadPoint, Failure> {
         let (reader, result) = oneshot::channel();
         let is_first = {
@@ -36,7 +38,7 @@ impl ReadBatches {
             open.len() == 1
         };
         if is_first {
-            // A task of its own, since the first reader may be cancelled.
+            // Serve the batch in its own task, because the first reader may be cancelled.
             self.runtime.spawn(serve(self.open.clone(), member.clone()));
         }
         result.await.unwrap_or(Err(Failure::Stopped))
@@ -44,7 +46,7 @@ impl ReadBatches {
 }
 
 async fn serve(open: Arc<Mutex<Vec<Reader>>>, member: Member<Kv>) {
-    // The other requests that have arrived run first.
+    // Yield, so that other requests that have already arrived can join the batch.
     tokio::task::yield_now().await;
     let readers = std::mem::take(&mut *lock(&open));
     let result = member.read_replica(Replica::read_point).await;

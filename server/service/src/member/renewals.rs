@@ -1,4 +1,4 @@
-//! The task that proposes lease renewals, in the batches that [`Renewals`] makes.
+//! The task that proposes lease renewals, batched by [`Renewals`].
 
 use std::sync::Arc;
 
@@ -15,22 +15,24 @@ use tokio::time::{Duration, Instant, sleep_until};
 use crate::admission::fair_queue::Permit;
 use crate::predecessor::Predecessor;
 
-/// How many renewals may wait for the next batch.
+/// Maximum number of renewals that wait for the next batch, and the capacity of the channel in
+/// front of them.
 const MAX_QUEUED: usize = 1 << 16;
 
-/// How many renewals are in flight to a predecessor, which takes one per request.
+/// Maximum concurrent renewal requests to etcd's leader during a migration. Each request renews one
+/// lease.
 const MAX_FORWARDED: usize = 8;
 
 /// A client's request to renew a lease.
 pub(crate) struct Renewal {
     pub(crate) lease: i64,
     pub(crate) reply: oneshot::Sender<Result<KeptAlive, Failure>>,
-    /// Held until the renewal has ended, also if its client is gone. The only renewal of a stream
-    /// needs none.
+    /// The permit of a pipelined renewal, held until the renewal completes even if its client has
+    /// disconnected. `None` if the renewal is the only one in flight on its stream.
     pub(crate) _permit: Option<Permit>,
 }
 
-/// Starts the task, and returns its queue.
+/// Spawns the renewal task into `tasks`, and returns the sender for its queue.
 pub(crate) fn start(
     member: Member<Kv>,
     predecessor: Option<Arc<dyn Predecessor>>,
@@ -81,13 +83,14 @@ async fn run(
         };
         for (renewal, result) in renewals.finish(written) {
             renewed.inc_by(result.is_ok().into());
-            // Its client may be gone.
+            // The client may have disconnected.
             let _ = renewal.reply.send(result);
         }
     }
 }
 
-/// Has the predecessor's leader renew a batch; none if the member has switched meanwhile.
+/// Forwards a batch of renewals to etcd's leader during a migration. Returns `None` if the member
+/// has switched to Tenure's protocol in the meantime.
 async fn forward(
     member: &Member<Kv>,
     predecessor: &dyn Predecessor,

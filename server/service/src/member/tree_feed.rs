@@ -1,4 +1,5 @@
-//! Passes what the event loop has applied to the znodes to a front end, in order and without gaps.
+//! Sends the znode changes that the event loop has applied to the ZooKeeper front end, in order and
+//! without gaps.
 
 use tenure_runtime::unstable::Notice;
 use tenure_store::znodes::{Outcome, Tree};
@@ -6,22 +7,24 @@ use tokio::sync::mpsc;
 
 use crate::metrics::ZooKeeperMetrics;
 
-/// What one batch of the event loop has done to the znodes.
+/// The effect of one batch of the event loop on the znodes.
 pub struct TreeUpdate {
     notices: Vec<Notice>,
-    /// The tree afterwards.
+    /// The tree after the batch.
     pub tree: Tree,
 }
 
 impl TreeUpdate {
-    /// The outcomes of its entries.
+    /// Returns the outcomes of the batch's entries, in log order.
     pub fn outcomes(&self) -> impl Iterator<Item = &Outcome> {
         self.notices.iter().filter_map(Notice::get)
     }
 }
 
-/// The event loop's end. The channel is unbounded: the reader never waits for a client, and
-/// disconnects watchers before it falls far behind.
+/// The event loop's end of the channel of [`TreeUpdate`]s.
+///
+/// The channel can be unbounded because its reader never waits for a client, and disconnects
+/// watchers before it falls far behind.
 pub(crate) struct TreeFeed {
     updates: mpsc::UnboundedSender<TreeUpdate>,
     notices: Vec<Notice>,
@@ -40,18 +43,19 @@ impl TreeFeed {
         )
     }
 
-    /// Takes the notice of an outcome.
+    /// Adds a notice that contains an `Outcome` to the current batch.
     pub(crate) fn push(&mut self, notice: Notice) {
         self.notices.push(notice);
     }
 
-    /// Ends a batch. A snapshot changes the tree without an outcome.
+    /// Sends the update for the current batch, if it has outcomes or the tree has changed.
+    /// Installing a snapshot changes the tree without any outcome.
     pub(crate) fn publish(&mut self, tree: &Tree) {
         if std::mem::replace(&mut self.last_zxid, tree.zxid()) != tree.zxid()
             || !self.notices.is_empty()
         {
             self.metrics.set(tree);
-            // There may be no front end.
+            // There is no receiver if the ZooKeeper front end is disabled.
             let _ = self.updates.send(TreeUpdate {
                 notices: std::mem::take(&mut self.notices),
                 tree: tree.clone(),

@@ -1,8 +1,8 @@
-//! Loads the values of responses: from the cache, from the page cache without blocking, or on a
-//! thread that may wait for the disk.
+//! Loads the values that responses refer to: from the value cache, from the page cache without
+//! blocking, or on a thread that may wait for the disk.
 //!
-//! A value that cannot be read is reported to the member, which repairs it from the others. The
-//! request waits for that.
+//! A value that cannot be read is reported to the member, which repairs it from other members. The
+//! request waits a short time for that repair.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,15 +18,15 @@ use tokio::sync::Semaphore;
 
 use crate::error::Error;
 
-/// How many small responses wait for the disk at a time.
+/// Maximum number of requests that block a thread at the same time to read values from disk.
 const MAX_BLOCKED: usize = 16;
-/// How long a request waits for a repair.
+/// Maximum time that a request waits for the repair of a value.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// The error of a read from files that a slow watcher has had to release.
+/// The error kind of a read from value files that were released because a watcher was too slow.
 pub(crate) const RELEASED: io::ErrorKind = io::ErrorKind::TimedOut;
 
-/// Reads values from a member's files. Cheap to clone.
+/// Reads values from a member's value files, through a cache. Cheap to clone.
 #[derive(Clone)]
 pub struct ValueReader(Arc<Shared>);
 
@@ -55,12 +55,16 @@ impl ValueReader {
         self.0.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The size of the cache in bytes.
+    /// The current size of the value cache in bytes.
     pub fn cached_bytes(&self) -> usize {
         self.cache().size_bytes()
     }
 
-    /// Loads the values of a small response, and caches them.
+    /// Loads the values that a small response refers to, and caches them.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Self::read`].
     pub async fn load<T: HasValues + Send + 'static>(&self, mut response: T) -> Result<T, Error> {
         if self.try_load(&mut response) {
             return Ok(response);
@@ -69,7 +73,8 @@ impl ValueReader {
         Box::pin(self.clone().load_from_disk(response)).await
     }
 
-    /// Loads the values that need no waiting. Returns whether all values are loaded.
+    /// Loads values of `response` from the value cache or the page cache, without blocking. Returns
+    /// whether all values are loaded.
     pub fn try_load(&self, response: &mut impl HasValues) -> bool {
         let read = |stored: &StoredValue| {
             let cached = self.cache().get(stored.reference);
@@ -90,7 +95,7 @@ impl ValueReader {
         self.block(load).await
     }
 
-    /// Runs `work` on a thread where it may [read](Self::read).
+    /// Runs `work` on a thread that may block, so that it can call [`Self::read`].
     pub(crate) async fn block<T: Send + 'static>(
         self,
         work: impl FnOnce(&ValueReader) -> Result<T, Error> + Send + 'static,
@@ -113,23 +118,33 @@ impl ValueReader {
         value
     }
 
-    /// Reads a value for a scan, which would only displace what is in the cache. It blocks, so it
-    /// must not be called by a task.
+    /// Reads a value from its file without using the cache, whose contents a scan would only evict.
+    /// If the value is damaged, this waits up to two seconds for its repair.
+    ///
+    /// This blocks, so it must not be called from an async task.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::Rejected`] if the value is damaged and was not repaired in time.
+    /// - [`Error::Stalled`] if the value belongs to an event for a slow watcher, and is no longer
+    ///   available.
+    /// - [`Error::STOPPED`] if the member has stopped.
     pub fn read(&self, stored: &StoredValue) -> Result<Bytes, Error> {
         stored.read().or_else(|first| {
             if self.0.member.host().is_simulated() {
-                // The only thread must not block.
+                // A simulation has only one thread, which must not block waiting for a repair.
                 return Err(if first.kind == RELEASED {
                     Error::Stalled
                 } else {
                     self.on_unreadable(first)
                 });
             }
-            // The response may be older than the repair.
+            // Try the value's current location: it may have been repaired or moved since the
+            // response was built.
             let result = self.locate(stored)?.read();
             if first.kind == RELEASED && first.errno.is_none() {
-                // It was compacted meanwhile. If it is damaged instead, the resumed watch finds
-                // that out.
+                // A failure here most likely means that the value was compacted. If it is damaged
+                // instead, the resumed watch detects that.
                 return result.map_err(|_| Error::Stalled);
             }
             let mut result = result.map_err(|error| self.on_unreadable(error));
@@ -142,20 +157,22 @@ impl ValueReader {
         })
     }
 
-    /// Has the member repair a value that could not be read. Returns the error for the client.
+    /// Reports an unreadable value to the member so that it is repaired, and returns the error for
+    /// the client.
     pub fn on_unreadable(&self, error: ValueError) -> Error {
         if let Some(times) = self.0.failures.lock().unwrap_or_else(PoisonError::into_inner).again()
         {
             tracing::warn!(error = %UnreadableValue(error), times, "found a damaged value; repairing it from the other members");
         }
-        // Without a file, the member knows already.
+        // If the value is in no file, the member already knows that it is missing.
         if let Some(id) = error.file {
             self.0.member.report_damage(FileId(id));
         }
         Error::Rejected(error.into())
     }
 
-    /// Where the current state has a value.
+    /// Looks up the value's location in the member's current state. Blocks until the event loop
+    /// responds.
     fn locate(&self, stored: &StoredValue) -> Result<Value, Error> {
         let reference = stored.reference;
         let locate = move |replica: &Replica| replica.store().values().get(reference);

@@ -1,4 +1,4 @@
-//! Authentication: passwords become tokens, and tokens become callers.
+//! Authentication requests: exchanging a password for a token, and resolving a token to its caller.
 
 use std::time::Duration;
 
@@ -15,10 +15,12 @@ use crate::service::{Executed, Service, Shared};
 
 /// The length of the secret that signs tokens.
 const SECRET_BYTES: usize = 32;
-/// How long a login waits for the first leader of a restored cluster to generate that secret.
+/// Maximum time that a login waits for the first leader of a restored cluster to generate the
+/// secret that signs tokens.
 const SECRET_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Whether the users were restored from a backup, and the cluster has not generated a secret since.
+/// Whether authentication is enabled without a secret to sign tokens, as is the case after a
+/// restore from a backup.
 pub(crate) fn needs_secret(users: &Users) -> bool {
     users.is_enabled() && users.secret().is_empty()
 }
@@ -28,23 +30,34 @@ impl Service {
         Bytes::copy_from_slice(&self.host().random_bytes::<SECRET_BYTES>())
     }
 
-    /// Enables authentication, with a new secret.
+    /// Enables authentication with a newly generated secret for signing tokens. Returns the store's
+    /// revision.
     pub async fn enable_auth(&self) -> Result<i64, Error> {
         Ok(self.execute(UserCommand::Enable { secret: self.random_secret() }, 0).await?.revision)
     }
 
-    /// Gives a restored cluster the secret that signs its tokens.
+    /// Generates and proposes the secret that signs the tokens of a restored cluster.
     pub(crate) async fn set_secret(&self) -> Result<(), Error> {
         self.execute(UserCommand::SetSecret { secret: self.random_secret() }, 0).await.map(drop)
     }
 
-    /// The hash to be stored for a password. It takes tens of milliseconds of CPU time: authorize
-    /// the caller first.
+    /// Computes the bcrypt hash to store for a password. This takes tens of milliseconds of CPU
+    /// time, so authorize the caller first.
+    ///
+    /// # Errors
+    ///
+    /// [`AuthError::PasswordTooLong`], or [`Error::Overloaded`] if too many password operations are
+    /// waiting.
     pub async fn hash_password(&self, password: String) -> Result<Bytes, Error> {
         self.shared.passwords.hash(password, self.host().random_bytes()).await
     }
 
-    /// Checks a password, and returns a token.
+    /// Checks a user's password, and returns a new token.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Auth`] if the login is rejected, [`Error::Overloaded`] if a limit is reached, and
+    /// [`Error::Failed`] if the cluster is unavailable.
     pub async fn authenticate(
         &self,
         name: String,
@@ -56,7 +69,7 @@ impl Service {
         }
         let user = state.users().user(&name).map(|user| (user.password.clone(), user.credential));
         let revision = state.users().revision();
-        // No old state is kept in memory while the password is checked.
+        // Do not keep an old state alive during the slow password check.
         drop(state);
         if let Some((None, _)) = user {
             return Err(AuthError::NoPassword.into());
@@ -89,7 +102,7 @@ impl Service {
         } else if let Some(token) = forwarded {
             token
         } else if users.secret().is_empty() {
-            // The wait has timed out. Clients retry this error.
+            // The wait for the secret has timed out. Return an error that clients retry.
             return Err(Failure::LeaderChanged.into());
         } else {
             let secret = secret_of(users, &name);
@@ -104,7 +117,12 @@ impl Service {
         Ok(Executed { response: token, revision: now.state.revision() })
     }
 
-    /// The caller that a token identifies now; none if authentication is disabled.
+    /// Returns the caller that `token` identifies, or `None` if authentication is disabled.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::INVALID_TOKEN`], or the error of the linearizable read that is needed if this
+    /// member's users may be stale.
     pub async fn caller_of_token(&self, token: &str) -> Result<Option<Caller>, Error> {
         let mut identified = self.identify(token, None);
         if identified == Identified::NeedsFreshState {
@@ -117,10 +135,11 @@ impl Service {
         }
     }
 
-    /// Decides it by the users of a linearizable read, or else by this member's.
+    /// Checks a token against the users of `read`, or against this member's possibly stale users if
+    /// `read` is `None`.
     fn identify(&self, text: &str, read: Option<&ReadPoint>) -> Identified {
         let Shared { jwt, tokens, uses_tokens, users, .. } = &*self.shared;
-        // Before the users are locked: a signature takes time.
+        // Do this before locking the users, because verifying a JWT's signature is slow.
         let foreign = match (jwt, self.predecessor()) {
             (Some(jwt), _) => Some(Presented::Jwt(jwt.check(text))),
             (None, _) if !uses_tokens && self.is_auth_enabled() => return Identified::Invalid,

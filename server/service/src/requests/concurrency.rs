@@ -1,4 +1,5 @@
-//! Waits for locks and elections: executes the steps of [`tenure_kv::lock`] for a client.
+//! Acquires locks and wins elections on behalf of a client, by executing the steps of
+//! [`tenure_kv::lock`].
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -18,35 +19,38 @@ use crate::admission::memory_budget::{self, Reservation};
 use crate::error::Error;
 use crate::service::{Executed, Service};
 
-/// The TTL of the lease that is granted to a client without one, as in etcd.
+/// The TTL of the lease that is granted for a lock request without a lease, as in etcd.
 const OWN_LEASE_TTL_S: i64 = 60;
-/// How often such a lease is renewed while its claim waits.
+/// Interval at which a lease that was granted for a lock request is renewed while the request
+/// waits.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(OWN_LEASE_TTL_S as u64 / 3);
-/// The cost of a claim in addition to its name and value: its task, what it watches. It may outlast
-/// its request.
+/// Estimated memory of a waiting claim apart from its name and value: its task and its watches.
+/// This is reserved separately, because the task may outlive the request.
 const CLAIM_BYTES: usize = 8 << 10;
 
-/// What is claimed, and for which client.
+/// One client's attempt to acquire a lock or win an election.
 struct LockWaiter {
     service: Service,
     name: Bytes,
     lease: i64,
-    /// The lease was granted for this claim, and is revoked with it.
+    /// Whether the lease is granted just for this claim, and so is revoked when the claim is
+    /// withdrawn.
     has_own_lease: bool,
-    /// The value of the claim.
+    /// The value to store under the claim's key.
     value: Bytes,
 }
 
-/// A claim that holds its lock.
+/// A lock that a client has acquired.
 pub struct Held {
-    /// Its key, lease and fencing token.
+    /// The claim that holds the lock, with its key, lease and fencing token.
     pub claim: Claim,
-    /// The revision at which it became the holder.
+    /// The revision at which the claim became the holder.
     pub revision: i64,
 }
 
 impl Service {
-    /// Executes a transaction of [`tenure_kv::lock`], unless it is larger than a request may be.
+    /// Executes a transaction that [`tenure_kv::lock`] has built. The size of its keys and values
+    /// counts against the limit on request size.
     pub async fn execute_for_lock(
         &self,
         request: TxnRequest,
@@ -55,8 +59,15 @@ impl Service {
         self.execute(request, size_bytes).await
     }
 
-    /// Creates a claim and waits until it is the holder. The claim is withdrawn if the caller gives
-    /// up before. Without a lease (0) the claim gets one of its own.
+    /// Queues a claim to the lock `name`, and waits until the claim holds the lock. The claim is
+    /// withdrawn if the future is dropped earlier.
+    ///
+    /// If `lease` is 0, a lease is granted for the claim.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::LockExpired`] if the lease ends during the wait, or the error of a write or read
+    /// that has failed.
     pub async fn lock(&self, name: Bytes, lease: i64, value: Bytes) -> Result<Held, Error> {
         let has_own_lease = lease == 0;
         let (response, outcome) = oneshot::channel();
@@ -65,8 +76,8 @@ impl Service {
             reserved.take(CLAIM_BYTES + name.len() + value.len())?;
         }
         let mut waiter = LockWaiter { service: self.clone(), name, lease, has_own_lease, value };
-        // In a task: if the caller gives up while the claim is being written, the claim must still
-        // be removed.
+        // Use a separate task, so that the claim is removed even if the caller cancels while the
+        // claim is being written.
         memory_budget::spawn(async move {
             let _taken = reserved;
             let mut response = response;
@@ -90,7 +101,7 @@ impl LockWaiter {
         let mut claim = match self.claim_surely().await {
             Ok(claim) => claim,
             Err(error) => {
-                // It may have been written all the same.
+                // The claim may have been written in spite of the error.
                 self.end_own_lease().await;
                 return Err(error);
             }
@@ -103,8 +114,8 @@ impl LockWaiter {
             };
             match turn {
                 Ok(true) => return Ok(claim),
-                // Its lease has ended; or an earlier call for it was given up, and has withdrawn
-                // it.
+                // The claim is gone: its lease has ended, or an earlier, cancelled call with the
+                // same lease has withdrawn it.
                 Ok(false) => claim = self.claim().await.map_err(as_expired)?,
                 Err(error) => {
                     self.withdraw(&claim.claim).await;
@@ -114,8 +125,8 @@ impl LockWaiter {
         }
     }
 
-    /// Writes the claim. If it is unknown whether that was done, it is written again: the client
-    /// must not leave behind a claim of which it knows nothing.
+    /// Writes the claim, and retries if the outcome is unknown, so that the client does not leave
+    /// behind a claim that it does not know about.
     async fn claim_surely(&self) -> Result<Held, Error> {
         match self.claim().await {
             Err(error) if is_unknown(&error) => self.with_retries(|| self.claim()).await,
@@ -123,7 +134,7 @@ impl LockWaiter {
         }
     }
 
-    /// Writes the claim. If it exists, it keeps its place.
+    /// Writes the claim once. An existing claim keeps its position in the queue.
     async fn claim(&self) -> Result<Held, Error> {
         let written = self
             .service
@@ -133,18 +144,18 @@ impl LockWaiter {
         Ok(Held { claim: Claim::of(written.response, revision), revision })
     }
 
-    /// Waits until no older claim is left, and makes sure that no other call can withdraw this one.
+    /// Waits until no older claim is left, and ensures that no other call can withdraw this claim.
     /// Returns false if the claim itself is gone.
     async fn turn(&self, Held { claim, revision }: &mut Held) -> Result<bool, Error> {
-        // This member has applied the claim: if there was no older one then, it has been the holder
-        // from the beginning.
+        // A serializable read suffices at first, because this member has applied the claim. If
+        // there was no older claim then, this claim has been the holder from the start.
         let (mut state, _) = self.service.state().await?;
         loop {
             let own = RangeRequest { key: claim.key.clone(), ..RangeRequest::default() };
             let own = self.service.first(&state, own).await?;
             let predecessor = self.predecessor(claim, &state).await?;
             let after = state.revision();
-            // No old state is kept in memory while it waits.
+            // Do not keep an old state alive during the wait.
             drop(state);
             match claim.next_step(own, predecessor) {
                 Step::Enqueue => return Ok(false),
@@ -160,7 +171,8 @@ impl LockWaiter {
                     *revision = self.deletion([&claim.key, &key], after).await?.unwrap_or(after);
                 }
             }
-            // Whatever this member has seen, the claim may have ended since.
+            // Read linearizably: the claim may have ended since the last entry that this member has
+            // applied.
             state = self.with_retries(|| self.read()).await?;
         }
     }
@@ -173,8 +185,8 @@ impl LockWaiter {
         self.service.first(state, lock::predecessor(&self.name, claim.fencing_token)).await
     }
 
-    /// Waits until one of the keys is deleted after a revision. Returns the revision of the delete,
-    /// if it is known.
+    /// Waits until one of `keys` is deleted after revision `after`. Returns the revision of the
+    /// deletion, or `None` if the watch was ended by a compaction.
     async fn deletion(&self, keys: [&Bytes; 2], after: i64) -> Result<Option<i64>, Error> {
         let deletes = keys.map(|key| WatchRequest {
             key: key.clone(),
@@ -197,13 +209,13 @@ impl LockWaiter {
         }
     }
 
-    /// A state that contains everything that was done before this call.
+    /// Returns the state from a linearizable read.
     async fn read(&self) -> Result<Snapshot, Error> {
         Ok(self.service.read().await?.state)
     }
 
-    /// Repeats a request that may be executed twice until a leader has answered it. While there is
-    /// none, the claim keeps its place.
+    /// Retries an idempotent request as long as it times out or fails for lack of a leader. The
+    /// claim keeps its position while there is no leader.
     async fn with_retries<T, F>(&self, request: impl Fn() -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
@@ -229,19 +241,21 @@ impl LockWaiter {
         loop {
             sleep(RENEWAL_INTERVAL).await;
             if let Ok(renewed) = self.service.keep_alive(self.lease, false).await {
-                // Failed renewals are tried again.
+                // Ignore a failure: the next interval tries again.
                 let _ = renewed.await;
             }
         }
     }
 
-    /// Withdraws a claim that no client waits for any more. On a member that stops the claim stays:
-    /// the client may continue on another member, with its place kept.
+    /// Withdraws a claim for which no client is waiting any more.
+    ///
+    /// If the member is stopping, the claim is left in place, so that the client can continue on
+    /// another member and keep its position.
     async fn withdraw(&self, claim: &Claim) {
         if *self.service.shared.stopping.borrow() {
             return;
         }
-        // If it fails, the claim ends with its lease.
+        // Ignore failures: the claim then ends with its lease.
         if self.has_own_lease {
             self.end_own_lease().await;
         } else if claim.is_unheld() || self.waits(claim).await {
@@ -249,8 +263,8 @@ impl LockWaiter {
         }
     }
 
-    /// Whether an older claim is left, so that nobody can have been told that this one is the
-    /// holder.
+    /// Whether a linearizable read finds an older claim, which proves that the lock has not been
+    /// granted for this claim.
     async fn waits(&self, claim: &Claim) -> bool {
         let Ok(state) = self.read().await else { return false };
         matches!(self.predecessor(claim, &state).await, Ok(Some(_)))
@@ -263,22 +277,25 @@ impl LockWaiter {
     }
 }
 
-/// Whether it is unknown if the request was executed.
+/// Whether `error` leaves it unknown if the request was executed.
 fn is_unknown(error: &Error) -> bool {
     matches!(error, Error::Failed(Failure::TimedOut | Failure::TimedOutLeaderFailed))
 }
 
-/// Whether the request was not executed, since there was no leader.
+/// Whether `error` means that the request was not executed, because there was no leader or the
+/// leader changed.
 fn is_undone(error: &Error) -> bool {
     matches!(error, Error::Failed(Failure::NoLeader | Failure::LeaderChanged))
 }
 
-/// The error of a claim that cannot be written again.
+/// Converts the `LeaseNotFound` rejection of a rewritten claim to `LockExpired`. Other errors are
+/// returned unchanged.
 fn as_expired(error: Error) -> Error {
     if error == Error::Rejected(Rejection::LeaseNotFound) { Error::LockExpired } else { error }
 }
 
-/// The keys and values of a transaction without nested ones: the rest is small.
+/// Estimates the size of a transaction from its keys and values. Nested transactions are ignored,
+/// because locks do not use them.
 fn size_bytes(request: &TxnRequest) -> usize {
     let of_operation = |operation: &RequestOp| match operation {
         RequestOp::Put(put) => put.key.len() + put.value.len(),

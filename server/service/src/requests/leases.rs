@@ -11,7 +11,10 @@ use crate::member::renewals::Renewal;
 use crate::service::{Executed, Serial, Service};
 
 impl Service {
-    /// Grants a lease; with the id 0, one with a free id. Returns the id, and the TTL in seconds.
+    /// Grants a lease, and returns its id and its TTL in seconds.
+    ///
+    /// If `id` is 0, the member generates an id. A TTL below the minimum is raised to the minimum.
+    /// Fails like [`Self::execute_once`].
     pub async fn grant(
         &self,
         id: i64,
@@ -22,16 +25,20 @@ impl Service {
         let id = if id == 0 { self.shared.lease_ids.next() } else { id };
         let Executed { response, revision } =
             self.execute_once(LeaseCommand::Grant { id, ttl_s }, 0, serial).await?;
-        // A retry gets the id of the first attempt.
+        // Use the id in the response, because a retry within a session gets the id of the first
+        // attempt.
         let LeaseResponse::Granted { id, ttl_s } = response else {
             return Err(Rejection::InvalidSerial.into());
         };
         Ok(Executed { response: (id, ttl_s), revision })
     }
 
-    /// Queues the renewal of a lease; the result arrives later. The caller authorizes it. If the
-    /// client's stream has other renewals in flight (`is_pipelined`), it waits for a permit: a
-    /// client with many leases cannot delay one with a single lease.
+    /// Queues the renewal of a lease, and returns a receiver for the result. The caller must have
+    /// authorized the renewal.
+    ///
+    /// `is_pipelined` says that the client's stream has other renewals in flight. Such a renewal
+    /// first waits for a permit, so that a client with many leases cannot delay a client with a
+    /// single lease.
     pub async fn keep_alive(
         &self,
         lease: i64,

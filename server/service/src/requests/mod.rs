@@ -1,4 +1,4 @@
-//! Requests that take several steps, as further methods of [`Service`](crate::Service).
+//! Methods of [`Service`](crate::Service) for requests that take several steps.
 
 pub(crate) mod auth;
 pub(crate) mod concurrency;

@@ -1,17 +1,24 @@
-//! Reads that may be too long for the caller's thread.
+//! Reads that may take too long to run on the caller's thread.
 
 use tenure_store::{Access, Budget, KeyValue, RangeRequest, Snapshot};
 
 use crate::error::Error;
 use crate::service::Service;
 
-/// The limit for reads that are done and sent at once. A larger read is queued, runs on the
-/// blocking pool, and is sent in chunks. The request's own limit does not help: all keys of a range
-/// are counted.
+/// The largest read that is executed on the request's own task and sent in one piece.
+///
+/// A larger read is queued, runs on the blocking pool, and is sent in chunks. A request's `limit`
+/// does not make a read small, because all keys in the range still have to be counted.
 pub const AT_ONCE: Budget = Budget { keys: 1024, bytes: 256 << 10 };
 
 impl Service {
-    /// The first key-value of a range, if the caller may read it.
+    /// Returns the first key-value pair that `request` selects in `state`. A large range is read on
+    /// the blocking pool.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Rejected`] if the caller may not read the range or the store rejects the request,
+    /// and [`Error::Overloaded`] if too many large reads are waiting.
     pub async fn first(
         &self,
         state: &Snapshot,

@@ -1,4 +1,4 @@
-//! The algorithms that sign tokens (RFC 7518, section 3.1), and their keys.
+//! The algorithms that sign JWTs (RFC 7518, section 3.1), and their keys.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use tenure_tls::{PublicKey, TlsError, ecdsa, read_private_key, read_public_key};
 
 use super::JwtSettings;
 
-/// How tokens are signed.
+/// An algorithm for signing JWTs, such as `RS256`.
 #[derive(Clone, Copy, Debug)]
 pub struct SignMethod {
     pub(super) name: &'static str,
@@ -18,13 +18,14 @@ pub struct SignMethod {
 
 #[derive(Clone, Copy, Debug)]
 enum Algorithm {
-    /// The key that signs also checks.
+    /// HMAC, where one secret both signs and verifies.
     Secret(hmac::Algorithm),
     Pair(SignatureScheme),
 }
 
 impl SignMethod {
-    /// The method with this name.
+    /// Returns the method with this JWT `alg` name, or `None` if it is not supported. Names are
+    /// case sensitive.
     pub fn named(name: &str) -> Option<SignMethod> {
         use Algorithm::{Pair, Secret};
         let methods = [
@@ -47,14 +48,16 @@ impl SignMethod {
     }
 }
 
-/// What signs tokens and checks them, or only checks them.
+/// The key material that verifies JWTs, and also signs them if it includes a secret or a private
+/// key.
 pub(super) enum Key {
     Secret(hmac::Key),
     Pair { scheme: SignatureScheme, public: PublicKey, signer: Option<Box<dyn Signer>> },
 }
 
 impl Key {
-    /// Reads the files.
+    /// Reads the key files that `settings` names, and checks that they match the signing method and
+    /// each other.
     pub(super) fn read(settings: &JwtSettings) -> Result<Key, TlsError> {
         let JwtSettings { method, public_key, private_key, .. } = settings;
         let missing = |what: &str| TlsError::of_setting("--auth-token", what);
@@ -65,7 +68,7 @@ impl Key {
                     .as_deref()
                     .ok_or_else(|| missing("missing priv-key (the HMAC secret)"))?;
                 let secret = tenure_tls::read(file)?;
-                // Everybody knows the empty secret.
+                // Anyone could sign tokens with an empty secret.
                 return if secret.is_empty() {
                     Err(TlsError::new(file, &"the secret is empty"))
                 } else {
@@ -86,7 +89,7 @@ impl Key {
         Ok(Key::Pair { scheme, public, signer })
     }
 
-    /// The signature of a message; none if this key only checks.
+    /// Signs `message`. Returns `None` if there is no private key, or if signing fails.
     pub(super) fn sign(&self, message: &[u8]) -> Option<Vec<u8>> {
         match self {
             Key::Secret(key) => Some(hmac::sign(key, message).as_ref().to_vec()),
@@ -100,7 +103,7 @@ impl Key {
         }
     }
 
-    /// Whether this key, or its other half, has signed the message.
+    /// Whether `signature` is a valid signature of `message` for this key.
     pub(super) fn has_signed(&self, message: &[u8], signature: &[u8]) -> bool {
         match self {
             Key::Secret(key) => hmac::verify(key, message, signature).is_ok(),
@@ -115,7 +118,8 @@ impl Key {
     }
 }
 
-/// The bytes of each of the two numbers in a signature, if the scheme is one of ECDSA.
+/// The length in bytes of each of the two integers (r and s) in an ECDSA signature; `None` if
+/// `scheme` is not ECDSA.
 fn ecdsa_width(scheme: SignatureScheme) -> Option<usize> {
     match scheme {
         SignatureScheme::ECDSA_NISTP256_SHA256 => Some(32),
@@ -125,7 +129,7 @@ fn ecdsa_width(scheme: SignatureScheme) -> Option<usize> {
     }
 }
 
-/// A private key, and the public one that belongs to it.
+/// Reads a private key, and returns its public key and a signer for `scheme`.
 fn read_private(
     file: &Path,
     scheme: SignatureScheme,

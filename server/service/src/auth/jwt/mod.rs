@@ -1,18 +1,19 @@
-//! The tokens of `--auth-token=jwt`: those of etcd, so that either server accepts what the other
-//! one has signed.
+//! JSON Web Tokens, for `--auth-token=jwt`. The format is etcd's, so each server accepts tokens
+//! that the other has signed.
 //!
-//! Such a token names its user and the auth revision at which it was made. The private key is
-//! needed to make one; a member with only the public key can check it. After any change of users
-//! and roles it is refused for requests on keys
-//! ([`Proof::AuthRevision`](tenure_store::Proof::AuthRevision)), and clients log in again.
+//! A token names its user and the auth revision at which it was issued. Issuing a token needs the
+//! private key; a member with only the public key can still verify tokens. After any change to
+//! users or roles, a token is rejected for requests on keys
+//! ([`Proof::AuthRevision`](tenure_store::Proof::AuthRevision)), and the client logs in again.
 //!
 //! ```text
-//! token  = base64(header) "." base64(claims) "." base64(signature of what is before)        RFC 7519, RFC 7515
+//! token  = base64(header) "." base64(claims) "." base64(signature of the preceding text)
 //! header = {"alg":METHOD,"typ":"JWT"}
 //! claims = {"exp":UNIX_SECONDS,"revision":AUTH_REVISION,"username":NAME}
 //! ```
 //!
-//! The format is a few lines; the libraries for it bring cryptography of their own.
+//! The format (RFC 7519, RFC 7515) is implemented here because it takes only a few lines, whereas
+//! JWT libraries bring their own cryptography.
 
 mod key;
 
@@ -30,48 +31,57 @@ use self::key::Key;
 pub use self::key::SignMethod;
 use super::cache::TokenCache;
 
-/// How tokens are signed, and with which keys (PEM, or the bytes of a secret).
+/// The settings for signing and verifying JWTs. Key files contain PEM, or the raw bytes of an HMAC
+/// secret.
 #[derive(Clone, Debug)]
 pub struct JwtSettings {
-    /// The algorithm. Tokens with another one are refused.
+    /// The signing algorithm. Tokens with a different algorithm are rejected.
     pub method: SignMethod,
-    /// The file of the key that checks; it follows from the other one if that is given.
+    /// The file with the public key, which verifies tokens. It is optional if the private key is
+    /// given.
     pub public_key: Option<PathBuf>,
-    /// The file of the key that signs; without it, this member only checks.
+    /// The file with the private key or HMAC secret, which signs tokens. Without it, this member
+    /// can only verify tokens.
     pub private_key: Option<PathBuf>,
-    /// How long a token lasts.
+    /// The lifetime of a token from the time at which it is issued.
     pub ttl: Duration,
 }
 
-/// What a token says that was signed with the right key.
+/// The claims of a JWT whose signature has been verified.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Claims {
-    /// The user.
+    /// The user's name.
     pub(crate) name: String,
-    /// The auth revision at which it was made.
+    /// The auth revision at which the token was issued.
     pub(crate) revision: u64,
-    /// When it is valid, in seconds since 1970.
+    /// The period in which the token is valid (`nbf` to `exp`), in seconds since the Unix epoch.
     valid_s: Range<f64>,
 }
 
-/// Signs tokens and checks them.
+/// Signs and verifies JWTs.
 pub struct Jwt {
     method: SignMethod,
     key: Key,
     ttl: Duration,
-    /// Tokens that were checked before: a signature costs as much as several reads.
+    /// A cache of verified tokens, because verifying a signature costs as much as several reads.
     checked: Mutex<TokenCache<Claims>>,
 }
 
 impl Jwt {
-    /// Reads the keys.
+    /// Reads the keys that `settings` names.
+    ///
+    /// # Errors
+    ///
+    /// If a required key is missing or unreadable, does not fit the signing method, or does not
+    /// match the other key.
     pub fn new(settings: &JwtSettings) -> Result<Jwt, TlsError> {
         let method = settings.method;
         let ttl = settings.ttl;
         Ok(Jwt { method, key: Key::read(settings)?, ttl, checked: Mutex::default() })
     }
 
-    /// A token for a user; none if this member only checks them.
+    /// Issues a token for the user `name` at auth revision `revision`. Returns `None` if this
+    /// member has no private key.
     pub(crate) fn sign(&self, name: &str, revision: u64) -> Option<String> {
         let expires_s = since_1970().saturating_add(self.ttl).as_secs();
         self.sign_claims(&json!({ "exp": expires_s, "revision": revision, "username": name }))
@@ -86,7 +96,7 @@ impl Jwt {
         Some(format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature)))
     }
 
-    /// What a token says, if it is valid now.
+    /// Verifies a token, and returns its claims if it is currently valid.
     pub(crate) fn check(&self, token: &str) -> Option<Claims> {
         let now_s = since_1970().as_secs_f64();
         let is_valid = |claims: &Claims| claims.valid_s.contains(&now_s);
@@ -100,7 +110,8 @@ impl Jwt {
         Some(claims)
     }
 
-    /// What a token says, if it was signed with our key and method.
+    /// Returns the claims of a token if it was signed with the configured key and method. Does not
+    /// check whether the token has expired.
     fn read(&self, token: &str) -> Option<Claims> {
         let decode = |part: &str| URL_SAFE_NO_PAD.decode(part).ok();
         let (signed, signature) = token.rsplit_once('.')?;
@@ -112,11 +123,11 @@ impl Jwt {
             [header, claims].map(|part| serde_json::from_slice(&decode(part)?).ok());
         let header: Value = header?;
         let claims: Value = claims?;
-        // "crit" names extensions that must be understood.
+        // "crit" lists extensions that a verifier must understand, and none are supported.
         if header["alg"] != self.method.name || header.get("crit").is_some() {
             return None;
         }
-        // As in etcd, a moment may be missing, or zero.
+        // As in etcd, a time claim that is missing or zero sets no bound.
         let moment = |name: &str, default: f64| {
             let Some(moment) = claims.get(name) else { return Some(default) };
             moment.as_f64().map(|moment| if moment == 0.0 { default } else { moment })
@@ -129,7 +140,8 @@ impl Jwt {
     }
 }
 
-/// Tokens of others are valid by the time of the world, not by that of the cluster.
+/// The current Unix time. JWTs expire by the wall clock and not by cluster time, because other
+/// systems may have issued them.
 fn since_1970() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }

@@ -1,15 +1,17 @@
-//! The same tokens as etcd's, with keys of every kind.
+//! Tests that JWTs are compatible with etcd's, for each kind of key, and that invalid tokens and
+//! keys are rejected.
 
 use super::*;
 
-/// A method, the name of its keys, and a token that etcd has signed with them.
+/// Returns the test vectors, each of which is a signing method, the name of a key, and a token that
+/// etcd has signed with that key.
 fn etcds_tokens() -> Vec<[&'static str; 3]> {
     let lines = include_str!("../../../tests/jwt/etcds_tokens").lines().skip(1);
     let words = lines.map(|line| line.split(' ').collect::<Vec<_>>());
     words.map(|words| words.try_into().expect("three words")).collect()
 }
 
-/// Keys are given by the names of their files.
+/// Creates a `Jwt` from key files in `tests/jwt`, which are named without `.pem`.
 fn jwt(method: &str, private_key: Option<&str>, public_key: Option<&str>) -> Result<Jwt, TlsError> {
     let method = SignMethod::named(method).expect("it is supported");
     let file = |name| format!("{}/tests/jwt/{name}.pem", env!("CARGO_MANIFEST_DIR")).into();
