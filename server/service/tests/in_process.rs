@@ -1,4 +1,5 @@
-//! The service in one process, on a disk in memory and a paused clock: hours pass in milliseconds.
+//! Tests of the service in one process, with an in-memory disk and a paused clock, so that hours
+//! pass in milliseconds.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,7 +50,7 @@ async fn grant(service: &Service, ttl_s: i64) -> i64 {
     service.grant(0, ttl_s, None).await.unwrap().response.0
 }
 
-/// A call of `lock` that has been enqueued.
+/// Spawns a call of `lock` with this lease, and waits until its claim is queued.
 async fn contend(service: &Service, lease: i64) -> JoinHandle<Result<Held, Error>> {
     let service = service.clone();
     let call = tokio::spawn(async move { service.lock(LOCK, lease, Bytes::new()).await });
@@ -80,7 +81,8 @@ fn a_lock_passes_on_in_order_and_skips_cancelled_and_expired_waiters() {
         let first = contend(service, grant(service, 600).await).await.await.unwrap().unwrap();
         let cancelled = contend(service, grant(service, 600).await).await;
         let expires = contend(service, grant(service, 5).await).await;
-        // Its own lease of a minute is renewed while it waits.
+        // This call has no lease, so it is granted one for a minute, which is renewed while it
+        // waits.
         let last = contend(service, 0).await;
         assert_eq!(count(service, "lock/").await, 4);
         cancelled.abort();

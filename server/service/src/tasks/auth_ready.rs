@@ -1,8 +1,8 @@
-//! Finds out from when on this member can authorize its callers.
+//! Determines when a member that has just started can authorize requests.
 //!
-//! A member that starts has the users of its last checkpoint, or none if it joins. The entries that
-//! changed them may be in its log, where it cannot apply them yet, or elsewhere. So it authorizes
-//! nobody before it has caught up once.
+//! A starting member has the users of its last checkpoint, or no users if it is joining. Later
+//! changes to the users may be in its log, where it cannot apply them yet, or only on other
+//! members. So the member does not trust its users until it has caught up once.
 
 use std::time::Duration;
 
@@ -11,12 +11,15 @@ use tokio::time::{sleep, timeout};
 
 use crate::service::{AuthReadiness, Service};
 
-/// How long to wait before a read that failed is tried again.
+/// Backoff before a failed linearizable read is retried.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// Sets `known` as soon as this member can authorize its callers. `has_all` says whether the state
-/// at the start had all changes of users in the log, `alone_after` how long a member must be
-/// without a leader to count as alone. `lost_count` is the number of lost values.
+/// Publishes the member's [`AuthReadiness`] to `known`, until a linearizable read shows that the
+/// member has caught up.
+///
+/// `has_all` says whether the state at the start included all changes to users in the member's log.
+/// `alone_after` is the time without a leader after which the member counts as isolated.
+/// `lost_count` is the number of lost values.
 pub(crate) async fn run(
     service: Service,
     known: watch::Sender<AuthReadiness>,
@@ -61,7 +64,7 @@ pub(crate) async fn run(
         () = catches_up => Ok(()),
         alone = is_alone => alone,
     };
-    // Otherwise the member has ended.
+    // An error means that the member has stopped.
     if is_known.is_ok() {
         known.send_replace(AuthReadiness::Yes);
     }

@@ -1,7 +1,8 @@
-//! The leader compacts the history from time to time, in etcd's rhythm.
+//! Automatic compaction: the leader compacts the history periodically, on the same schedule as
+//! etcd.
 //!
-//! Every member remembers when the store had which revision, so that a new leader can go on where
-//! the former one stopped.
+//! Every member samples the store's revision over time, so that a new leader can continue where the
+//! previous leader stopped.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,26 +12,26 @@ use tokio::time::{Instant, sleep};
 
 use crate::service::Service;
 
-/// How much history is kept.
+/// The amount of history that automatic compaction retains.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum AutoCompaction {
-    /// All of it.
+    /// Retains all history: automatic compaction is disabled.
     #[default]
     Off,
-    /// That of this time.
+    /// Retains at least the history of this most recent period.
     Periodic(Duration),
-    /// This many revisions.
+    /// Retains at least this number of the most recent revisions.
     Revisions(u64),
 }
 
-/// How often revisions beyond those to be kept are compacted.
+/// Interval between compactions with `AutoCompaction::Revisions`.
 const REVISIONS_INTERVAL: Duration = Duration::from_mins(5);
-/// The longest time between two compactions that keep the history of some time.
+/// Maximum interval between compactions with `AutoCompaction::Periodic`.
 const MAX_INTERVAL: Duration = Duration::from_hours(1);
-/// How often the revision is looked at between two compactions.
+/// Number of times that the revision is sampled in each compaction interval.
 const SAMPLES: u32 = 10;
 
-/// Compacts as long as the member runs.
+/// Runs automatic compaction for as long as the member runs. Only the leader proposes compactions.
 pub(crate) async fn run(service: Service, settings: AutoCompaction) {
     match settings {
         AutoCompaction::Off => {}
@@ -53,18 +54,20 @@ pub(crate) async fn run(service: Service, settings: AutoCompaction) {
     }
 }
 
-/// The revisions of the last time.
+/// The schedule of periodic compaction, with the revisions that were sampled during the retention
+/// period.
 struct Periods {
     retention: Duration,
     interval: Duration,
-    /// When the store had which revision.
+    /// The sampled revisions with their times, oldest first.
     samples: VecDeque<(Instant, i64)>,
-    /// When to compact next.
+    /// The earliest time for the next compaction; `None` before the first compaction.
     next: Option<Instant>,
 }
 
 impl Periods {
-    /// The store has this revision now. Returns up to where to compact, if it is time.
+    /// Records that the store has `revision` at `now`. Returns the revision to compact to, if a
+    /// compaction is due.
     fn sample(&mut self, now: Instant, revision: i64) -> Option<i64> {
         self.samples.push_back((now, revision));
         let is_old = |sample: Option<&(Instant, i64)>| {
@@ -87,7 +90,7 @@ async fn compact(service: &Service, revision: i64) {
     let command = KeyCommand::Compact { revision, physical: false };
     match service.as_member().execute(command, 0).await {
         Ok(_) => tracing::info!(revision, "completed auto compaction"),
-        // Somebody else has compacted more, or there is no leader now: there will be a next time.
+        // A client has compacted further, or there is no leader now. The next interval tries again.
         Err(error) => tracing::debug!(revision, %error, "skipped auto compaction"),
     }
 }

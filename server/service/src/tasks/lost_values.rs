@@ -1,4 +1,5 @@
-//! Names the keys whose values no member has supplied, in the log and for the alarm.
+//! Finds the keys of lost values, for the log and the CORRUPT alarm. A value is lost if this member
+//! cannot read it and no other member has supplied it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,10 +11,11 @@ use tokio::sync::watch;
 use crate::error::Error;
 use crate::service::Service;
 
-/// How many are named. A missing file may have held a hundred thousand.
+/// Maximum number of lost values that are reported with their keys. One missing file may have held
+/// a hundred thousand values.
 const MAX_NAMED: usize = 100;
 
-/// Looks up the keys whenever the number of lost values changes.
+/// Looks up, logs and publishes the keys of the lost values whenever their number changes.
 pub(crate) async fn run(
     service: Service,
     mut count: watch::Receiver<usize>,
@@ -41,15 +43,20 @@ pub(crate) async fn run(
 }
 
 impl Service {
-    /// The first of the values that this member cannot read and no other has supplied, as of their
-    /// last change in number.
+    /// Returns up to 100 lost values: values that this member cannot read and that no other member
+    /// has supplied.
+    ///
+    /// Current values of keys come first. The list is updated whenever the number of lost values
+    /// changes.
     pub fn lost_values(&self) -> Arc<[LostValue]> {
         self.shared.lost_values.borrow().clone()
     }
 
-    /// A state for a backup: compacted as far as needed to leave out lost values that are only
-    /// history. If keys still have lost values, returns those instead, since a backup must not lack
-    /// keys without the operator's knowledge.
+    /// Prepares `state` for a backup, by compacting it as far as necessary to leave out lost values
+    /// that are only in the history.
+    ///
+    /// If the current values of some keys are lost, the inner result is an error that lists them,
+    /// because a backup must not omit keys without the operator's knowledge.
     pub async fn without_lost_history(
         &self,
         state: Snapshot,

@@ -1,5 +1,6 @@
-//! Publishes this member's memory budget through the log. The smallest budget limits the index on
-//! all members, so that a write is refused everywhere before it exhausts the memory of any.
+//! Publishes this member's memory budget through the log. The smallest budget limits the size of
+//! the index on all members, so that a write is rejected everywhere before it exhausts the memory
+//! of any member.
 
 use std::time::Duration;
 
@@ -9,22 +10,23 @@ use tokio::time::{sleep, timeout};
 
 use crate::service::Service;
 
-/// How long to wait after a failed proposal.
+/// Backoff after a failed read or proposal.
 const RETRY: Duration = Duration::from_millis(500);
-/// How often the budgets are checked although the members have not changed.
+/// Interval at which the budgets are checked even if the membership has not changed.
 const INTERVAL: Duration = Duration::from_mins(1);
 
-/// Keeps the budgets in the state up to date. `bytes` is this member's, or 0 for none.
+/// Keeps the memory budgets in the replicated state up to date. `bytes` is this member's budget, or
+/// 0 for no limit.
 pub(crate) async fn run(service: Service, bytes: u64) {
     let mut changes = service.member().changes();
     loop {
-        // etcd's log has no such command.
+        // During a migration the member follows etcd's log, which has no such command.
         if service.predecessor().is_some() {
             sleep(RETRY).await;
             continue;
         }
-        // A state that is behind may have the right budget from an earlier start, and another one
-        // since.
+        // Read linearizably: a stale state may show the right budget from an earlier start,
+        // although a later entry has changed it.
         match service.member().read_replica(move |replica| correction(replica, bytes)).await {
             Ok(Some(command)) if service.execute(command.clone(), 0).await.is_ok() => {}
             Ok(None) => drop(timeout(INTERVAL, changes.next()).await),
@@ -40,7 +42,7 @@ fn correction(replica: &Replica, bytes: u64) -> Option<ClusterCommand> {
     if is_member(member) && budgets.get(&member).copied().unwrap_or(0) != bytes {
         return Some(ClusterCommand::SetMemoryBudget { member, bytes });
     }
-    // The proposal of a member may have been committed after its removal.
+    // Clear the budgets of removed members: a member's proposal may be committed after its removal.
     budgets
         .keys()
         .find(|&&id| !is_member(id))

@@ -1,4 +1,4 @@
-//! Background tasks.
+//! The background tasks of the service.
 
 pub(crate) mod auth_ready;
 pub(crate) mod auto_compaction;

@@ -1,8 +1,8 @@
-//! When a member is ready to serve, and how it reports that: to its supervisor and in the log.
+//! Detects when a member is ready to serve, and reports that to its supervisor and in the log.
 //!
-//! A member that restarts or joins can be far behind. It is ready when it has completed a
-//! linearizable read, and has a vote unless it waits for a manual promotion: until then its clients
-//! would wait, or be refused.
+//! A member that restarts or joins can be far behind, and its clients would have to wait or be
+//! rejected. The member is ready when it has completed a linearizable read, and is either a voter
+//! or a learner that waits for manual promotion.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,29 +13,29 @@ use tokio::sync::watch;
 
 use crate::service::Service;
 
-/// How long to wait before a read that failed is tried again, if nothing else changes.
+/// Backoff before a failed read is retried, unless the leadership changes earlier.
 const RETRY: Duration = Duration::from_millis(200);
-/// How often a member that is not ready reports its progress.
+/// Interval at which a member that is not ready reports its progress.
 const PROGRESS: Duration = Duration::from_secs(10);
 
-/// The phase of a member's life.
+/// A phase in the lifecycle of a member, as reported to its supervisor.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Phase {
-    /// It is not ready yet. Reported repeatedly as long as that is so.
+    /// The member is not ready yet. This phase is reported repeatedly until the member is ready.
     CatchingUp {
-        /// Its progress, as text.
+        /// A human-readable description of the member's progress.
         progress: String,
     },
-    /// It has caught up, and serves.
+    /// The member has caught up, and serves clients.
     Ready,
-    /// It was told to stop.
+    /// The member has been asked to shut down.
     Stopping,
 }
 
-/// Receives the phase of a member; must not block.
+/// A callback that receives a member's phase. It must not block.
 pub type OnPhase = Arc<dyn Fn(Phase) + Send + Sync>;
 
-/// Waits until the member is ready, and reports it; until then it reports the progress.
+/// Reports the member's progress periodically until it is ready, and then reports that it is ready.
 pub(crate) async fn announce(service: Service, clients: String, on_phase: OnPhase) {
     let mut progress = tokio::time::interval(PROGRESS);
     // The first tick fires at once, which is too early to report a delay.
@@ -62,15 +62,15 @@ pub(crate) async fn announce(service: Service, clients: String, on_phase: OnPhas
     }
 }
 
-/// Resolves when the member has a leader and no vote.
+/// Waits until the member is a learner that knows a leader.
 async fn joins(
     leadership: &mut watch::Receiver<Leadership>,
 ) -> Result<(), watch::error::RecvError> {
     leadership.wait_for(|now| now.is_learner && now.leader_id.is_some()).await.map(drop)
 }
 
-/// Resolves when the member has its role and has applied everything that was written before; false
-/// if it stops.
+/// Waits until the member has completed a linearizable read as a voter, or as a learner that awaits
+/// manual promotion. Returns false if the member stops first.
 async fn catch_up(service: &Service) -> bool {
     let mut leadership = service.shared.leadership.clone();
     loop {
@@ -89,7 +89,8 @@ async fn catch_up(service: &Service) -> bool {
     }
 }
 
-/// Operators promote such a learner when it has reported that it is ready.
+/// Whether the member is a learner that an operator has to promote. Such a learner must become
+/// ready without a vote, because operators wait for that before they promote it.
 async fn awaits_manual_promotion(service: &Service) -> bool {
     let status = service.status().await;
     status.is_ok_and(|status| {
@@ -107,7 +108,8 @@ async fn tell_progress(service: &Service, on_phase: &OnPhase) {
         (Some(_), true) => "joining as a learner, which has no vote yet",
         (Some(_), false) => "catching up with the leader",
     };
-    // If a majority is lost, the operator has to know which log is the most up-to-date.
+    // Log the last entry: if a majority is lost, the operator needs to know which member's log is
+    // the most up to date.
     let last = status.replica.raft.last;
     tracing::info!(applied, committed, %last, "not ready to serve yet: {what}");
     on_phase(Phase::CatchingUp { progress: format!("{what}: {applied} entries applied") });

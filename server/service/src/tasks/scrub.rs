@@ -1,8 +1,9 @@
-//! Looks for damaged memory from time to time: each record of the state must still be what was once
+//! Periodically checks the state for memory corruption: each record must still be exactly as it was
 //! written.
 //!
-//! Members also compare their states all the time (docs/internals/adr/0024-consistency-check.md).
-//! But that compares sums, which do not change when a bit of an old value flips.
+//! Members also compare their state hashes continuously
+//! (docs/internals/adr/0024-consistency-check.md). But those hashes are running sums, which do not
+//! change when a bit of an old value flips.
 
 use std::time::Duration;
 
@@ -12,8 +13,8 @@ use tokio::time::sleep;
 
 use crate::service::Service;
 
-/// Checks all records every `interval` as long as the member runs; never if it is zero. If one is
-/// damaged, the member stops.
+/// Checks all records every `interval` for as long as the member runs, or never if `interval` is
+/// zero. A corrupt record is reported to `faults`, which stops the member.
 pub(crate) async fn run(
     service: Service,
     faults: mpsc::UnboundedSender<String>,

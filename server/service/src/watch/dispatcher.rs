@@ -1,10 +1,10 @@
-//! The thread that holds all watches of this member.
+//! The watch dispatcher: the thread that owns all watches of this member.
 //!
 //! The event loop leaves the latest [`Changes`] in a slot and continues, so watches never delay a
-//! write. This thread takes the changes out (those of many batches at once if it is behind), finds
-//! the watches that they concern, and fills the queues of the streams that have space. What a
-//! compaction has removed is in the slot too, so that no watch ends that only this thread has kept
-//! waiting.
+//! write. The dispatcher takes the changes from the slot (those of many batches at once if it is
+//! behind), matches them with the watches, and fills the outboxes of the streams that have space.
+//! The slot also retains the history that compactions have removed, so a watch is not ended by a
+//! compaction merely because the dispatcher was behind.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -25,31 +25,32 @@ use crate::watch::hub::{Hub, Outgoing, StreamStatus, WatchCommand};
 use crate::watch::pins::Pins;
 use crate::watch::slot::{ChangesSlot, PublishedChanges};
 
-/// No more requests are read from a client with this many waiting answers.
+/// Backpressure limit: above this number of queued responses without events, the dispatcher holds
+/// the permits of a stream's requests, so that the stream stops reading requests.
 const MAX_WAITING_RESPONSES: usize = 256;
-/// How many requests are handled before the thread checks for changes again.
+/// Maximum number of commands that the dispatcher handles before it checks for changes again.
 const MAX_COMMANDS: usize = 256;
-/// How many streams are served before the same. A stream may cost a pass over a part of the
-/// history.
+/// Maximum number of streams that the dispatcher serves before it checks for changes again. Serving
+/// a stream may take a scan of part of the history.
 const MAX_SERVED: usize = 64;
-/// The most that one response counts for, so that a client can receive a full outbox of revisions
-/// of any size.
+/// Maximum memory that is charged to a client for one response, so that a full outbox fits the
+/// client's budget no matter how large the revisions are.
 const MAX_CHARGE_BYTES: usize = 8 << 20;
-/// How old the number of cursors in the metrics may be.
+/// Maximum staleness of the `cursors` gauge, which is expensive to compute.
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A stream, as the hub knows it.
+/// The dispatcher's state for one watch stream.
 struct Subscriber {
     outbox: mpsc::Sender<Outgoing>,
     status: Arc<StreamStatus>,
-    /// The memory of the watches.
+    /// The client's reservation for the memory of the stream's watches.
     reserved: Option<Reservation>,
-    /// Permits of requests whose responses wait: no more requests are read from the client before
-    /// some are delivered.
+    /// The permits of requests whose responses are still queued. Holding them stops the stream from
+    /// reading more requests until enough responses have been delivered.
     held: Vec<OwnedSemaphorePermit>,
 }
 
-/// Holds the watches.
+/// Owns all watches of this member, and delivers their events to the streams.
 pub(crate) struct Dispatcher {
     watches: Watches,
     streams: BTreeMap<StreamId, Subscriber>,
@@ -59,14 +60,15 @@ pub(crate) struct Dispatcher {
     stopping: watch::Receiver<bool>,
     notify_interval: Duration,
     notify_at: Instant,
-    /// How many watches there are, for the metrics.
+    /// The gauges that the dispatcher updates.
     counted: WatchGauges,
-    /// When the cursors are counted next; none if nothing has happened since the last time.
+    /// The time at which the cursors are counted next; `None` if nothing has happened since the
+    /// last count.
     count_at: Option<Instant>,
 }
 
 impl Dispatcher {
-    /// A dispatcher, with its ends for the streams and for the event loop.
+    /// Creates a dispatcher, together with the hub for the streams and the slot for the event loop.
     pub(crate) fn new(
         first: Changes,
         notify_interval: Duration,
@@ -92,7 +94,7 @@ impl Dispatcher {
         (dispatcher, hub, slot)
     }
 
-    /// Runs it on a thread of its own. A panic is reported to `faults`.
+    /// Runs the dispatcher on its own thread. A panic is reported to `faults`.
     pub(crate) fn spawn(
         self,
         host: &Host,
@@ -109,17 +111,17 @@ impl Dispatcher {
         )
     }
 
-    /// Runs until the member stops.
+    /// Runs the dispatcher's loop until the member stops.
     async fn run(mut self) {
         let mut commands = Vec::new();
         let mut has_more = false;
         loop {
             if !has_more && !self.await_input(&mut commands).await {
-                // The streams see that their outboxes are closed.
+                // Dropping the dispatcher closes the outboxes, which ends the streams.
                 return;
             }
-            // Before the requests: a client that has the response to its write and then starts a
-            // watch must not get the write as a new event.
+            // Process changes before commands: a client that gets the response to a write and then
+            // starts a watch must not receive that write as a new event.
             if self.changes.has_more() {
                 self.match_changes();
             }
@@ -130,7 +132,8 @@ impl Dispatcher {
             has_more = self.fill_outboxes();
             self.update_gauges();
             if has_more {
-                // So that other streams are served too.
+                // The next iteration does not wait for input, so collect commands here, or a
+                // backlog of events would starve them.
                 while commands.len() < MAX_COMMANDS
                     && let Ok(command) = self.commands.try_recv()
                 {
@@ -140,7 +143,8 @@ impl Dispatcher {
         }
     }
 
-    /// Waits; false when all senders are gone.
+    /// Waits for commands, changes or a timer, and appends received commands to `commands`. Returns
+    /// false if the member is stopping or a channel has closed.
     async fn await_input(&mut self, commands: &mut Vec<WatchCommand>) -> bool {
         let alarm = self
             .count_at
@@ -158,14 +162,14 @@ impl Dispatcher {
         }
     }
 
-    /// Gives the watches what was published since the last time.
+    /// Matches the changes that were published since the last call with the watches.
     fn match_changes(&mut self) {
         let mut published = self.changes.take();
         while let Some(changes) = published.pop_front() {
             self.watches.on_applied(self.pins.pin(changes, Instant::now()));
             if !published.is_empty() {
-                // A watch whose queue is full reads on in the history, of which the next changes
-                // have less.
+                // Deliver now: a watch whose queue is full continues from the history, and the next
+                // changes have less history because of a compaction.
                 self.fill_outboxes();
             }
         }
@@ -176,7 +180,7 @@ impl Dispatcher {
             WatchCommand::Open { stream, outbox, status, reserved } => {
                 if self.streams.is_empty() {
                     self.changes.set_watched(true);
-                    // Changes that were put there while the thread was not woken.
+                    // Catch up on changes that were published without waking the dispatcher.
                     self.match_changes();
                 }
                 self.watches.open(stream);
@@ -222,8 +226,8 @@ impl Dispatcher {
         }
     }
 
-    /// Counts the watches of a stream as memory of its client. If there is none left for them, the
-    /// stream ends.
+    /// Charges the memory of a stream's watches to its client. Ends the stream if the client's
+    /// budget does not allow that.
     fn count(&mut self, stream: StreamId) {
         let bytes = self.watches.watch_bytes(stream);
         let reserved =
@@ -260,8 +264,8 @@ impl Dispatcher {
         self.close(stream);
     }
 
-    /// Delivers to the streams as much as they have space for; returns whether some need another
-    /// turn.
+    /// Fills the outboxes of up to `MAX_SERVED` streams that have responses ready. Returns whether
+    /// more streams may be ready.
     fn fill_outboxes(&mut self) -> bool {
         for _ in 0..MAX_SERVED {
             let Some(stream) = self.watches.next_ready() else { return false };
@@ -270,8 +274,8 @@ impl Dispatcher {
         true
     }
 
-    /// Delivers to a stream as much as it has space for. If it is full, the stream reports when
-    /// there is space again.
+    /// Moves a stream's responses to its outbox while there is space. If the outbox is full, the
+    /// stream sends `Writable` when there is space again.
     fn fill(&mut self, stream: StreamId) {
         let Some(subscriber) = self.streams.get_mut(&stream) else { return };
         loop {
@@ -279,13 +283,14 @@ impl Dispatcher {
                 Ok(permit) => permit,
                 Err(TrySendError::Full(())) => {
                     subscriber.status.is_full.store(true, Ordering::SeqCst);
-                    // It may have been emptied before it could see the flag.
+                    // Try again: the stream may have emptied the outbox before it could see the
+                    // flag.
                     match subscriber.outbox.try_reserve() {
                         Ok(permit) => permit,
                         Err(_) => return,
                     }
                 }
-                // The stream is gone, and will report that itself.
+                // The stream has been dropped, and sends `Close` itself.
                 Err(TrySendError::Closed(())) => return,
             };
             let Some(response) = self.watches.next_response(stream) else { break };
@@ -303,8 +308,10 @@ impl Dispatcher {
     }
 }
 
-/// Counts a response of a large revision as memory of its client: while the client does not read
-/// it, no compaction frees that revision.
+/// Charges a response with events of a large revision to its client's memory budget. Returns `None`
+/// if there is nothing to charge.
+///
+/// Until the client reads the response, no compaction can free that revision.
 fn charge(
     response: &WatchResponse,
     stream: Option<&Reservation>,
@@ -353,7 +360,7 @@ mod tests {
             if revision % 2 == 0 {
                 continue;
             }
-            // Two puts, both of which are compacted.
+            // Publish only now, when both puts have already been compacted.
             slot.publish(store.changes());
             while told.iter().any(|&last| last < revision) {
                 let response = responses.next().await.expect("a response");

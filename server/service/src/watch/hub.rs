@@ -1,4 +1,5 @@
-//! How watch streams reach the thread that holds all watches of this member.
+//! The channels between watch streams and the dispatcher thread, which owns all watches of this
+//! member.
 
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -12,26 +13,28 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use crate::admission::memory_budget::{self, Reservation};
 use crate::error::Error;
 
-/// How many responses a stream may have ready, in addition to those that wait with its watches.
+/// Capacity of a stream's outbox. Further responses stay queued in the dispatcher.
 const OUTBOX_RESPONSES: usize = 16;
-/// How many requests of a stream may be on their way to the dispatcher.
+/// Maximum number of a stream's requests that the dispatcher has not finished with.
 const MAX_COMMANDS_IN_FLIGHT: usize = 64;
 
-/// A response on its way to a stream.
+/// A watch response in a stream's outbox, with the memory that is charged for it.
 pub struct Outgoing {
-    /// The response.
+    /// The response to send to the client.
     pub response: WatchResponse,
-    /// The client's share of the memory of a large revision.
+    /// The reservation for the client's share of a large revision, if the events belong to one.
+    /// Keep it until the response has been sent.
     pub reserved: Option<Reservation>,
 }
 
-/// What clients' streams ask of the hub.
+/// A command from a watch stream to the dispatcher.
 pub(super) enum WatchCommand {
     Open {
         stream: StreamId,
         outbox: mpsc::Sender<Outgoing>,
         status: Arc<StreamStatus>,
-        /// For the watches of a client.
+        /// The reservation to which the stream's watches are charged; `None` if the stream has no
+        /// client.
         reserved: Option<Reservation>,
     },
     Create {
@@ -39,7 +42,7 @@ pub(super) enum WatchCommand {
         request: WatchRequest,
         permit: OwnedSemaphorePermit,
     },
-    /// The client may not have the watch that it has asked for.
+    /// Responds that the client is not authorized for the watch that it has requested.
     Refuse {
         stream: StreamId,
         why: UserRejection,
@@ -54,12 +57,12 @@ pub(super) enum WatchCommand {
         stream: StreamId,
         permit: OwnedSemaphorePermit,
     },
-    /// The stream ends with an error.
+    /// Ends the stream with an error.
     End {
         stream: StreamId,
         why: Error,
     },
-    /// There is space in the outbox again.
+    /// Signals that the stream's outbox has space again.
     Writable {
         stream: StreamId,
     },
@@ -68,7 +71,7 @@ pub(super) enum WatchCommand {
     },
 }
 
-/// Opens watch streams.
+/// A handle to the watch dispatcher, through which watch streams are opened.
 #[derive(Clone)]
 pub struct Hub {
     commands: mpsc::UnboundedSender<WatchCommand>,
@@ -76,13 +79,14 @@ pub struct Hub {
 }
 
 impl Hub {
-    /// The thread has the other end.
+    /// Creates a hub, and the receiver from which the dispatcher reads its commands.
     pub(super) fn new() -> (Hub, mpsc::UnboundedReceiver<WatchCommand>) {
         let (commands, queue) = mpsc::unbounded_channel();
         (Hub { commands, next_stream: Arc::new(AtomicU64::new(1)) }, queue)
     }
 
-    /// Opens a stream for the current client. It has no watches yet.
+    /// Opens a watch stream for the current client, and returns its two halves. The stream has no
+    /// watches yet.
     pub fn open(&self) -> (Requests, Responses) {
         let responses = self.open_stream();
         let window = Arc::new(Semaphore::new(MAX_COMMANDS_IN_FLIGHT));
@@ -98,7 +102,8 @@ impl Hub {
         Responses { stream, queue, status, hub: self.clone() }
     }
 
-    /// Watches for the member's own use, in a separate stream.
+    /// Opens a stream with a fixed set of watches for the server's internal use, such as waiting
+    /// for a lock.
     pub fn watch(&self, requests: Vec<WatchRequest>) -> Responses {
         let responses = self.open_stream();
         let permits = Arc::new(Semaphore::new(requests.len()));
@@ -109,14 +114,17 @@ impl Hub {
         responses
     }
 
-    /// Permits limit the requests of clients. If the thread has ended, all streams have ended too.
+    /// Sends a command to the dispatcher.
+    ///
+    /// The channel can be unbounded because permits limit the requests of each stream. A failure is
+    /// ignored: if the dispatcher has ended, all streams have ended too.
     pub(super) fn send(&self, command: WatchCommand) {
         let _ = self.commands.send(command);
     }
 }
 
-/// The sending end of a client's stream. Each request needs a call of [`Requests::ready`] before
-/// it.
+/// The request half of a watch stream. [`Requests::ready`] must be awaited before each request, or
+/// the request panics.
 pub struct Requests {
     stream: StreamId,
     hub: Hub,
@@ -125,8 +133,13 @@ pub struct Requests {
 }
 
 impl Requests {
-    /// Waits until the stream may have another request. Not reading from the client meanwhile gives
-    /// it backpressure.
+    /// Waits until the stream may send another request to the dispatcher. The caller applies
+    /// backpressure by not reading from the client in the meantime.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Overloaded`] if the client's memory budget cannot cover its unread requests during
+    /// the wait.
     pub async fn ready(&mut self) -> Result<(), Error> {
         if self.permit.is_none() {
             let _unread =
@@ -142,7 +155,8 @@ impl Requests {
         self.send(|stream, permit| WatchCommand::Create { stream, request, permit });
     }
 
-    /// Responds to a request for a watch that the client may not have.
+    /// Rejects a request to create a watch for which the client is not authorized. The rejection
+    /// keeps its place among the stream's responses.
     pub fn refuse(&mut self, why: UserRejection) {
         self.send(|stream, permit| WatchCommand::Refuse { stream, why, permit });
     }
@@ -167,23 +181,23 @@ impl Requests {
     }
 }
 
-/// What the thread and a stream share in addition to the responses.
+/// The state that the dispatcher and a stream share, besides the outbox.
 #[derive(Default)]
 pub(super) struct StreamStatus {
-    /// The thread has found the outbox full.
+    /// Whether the dispatcher has found the outbox full, and waits for a `Writable` command.
     pub(super) is_full: AtomicBool,
-    /// Why the stream has ended, if not because the member stops.
+    /// The error that ended the stream. It is unset if the stream ends because the member stops.
     why: OnceLock<Error>,
 }
 
 impl StreamStatus {
-    /// Sets why the stream ends.
+    /// Records the error that ends the stream, unless one is recorded already.
     pub(super) fn set_error(&self, error: Error) {
         let _ = self.why.set(error);
     }
 }
 
-/// The receiving end of a stream. Its watches are removed when this is dropped.
+/// The response half of a watch stream. Dropping it removes the stream's watches.
 pub struct Responses {
     stream: StreamId,
     queue: mpsc::Receiver<Outgoing>,
@@ -192,7 +206,7 @@ pub struct Responses {
 }
 
 impl Responses {
-    /// The next response, or why there will be none.
+    /// Polls for the next response. An error means that the stream has ended, and gives the reason.
     pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Result<Outgoing, Error>> {
         let response = ready!(self.queue.poll_recv(context));
         if self.status.is_full.swap(false, Ordering::SeqCst) {
@@ -204,7 +218,7 @@ impl Responses {
         }))
     }
 
-    /// Waits for the next response.
+    /// Waits for the next response. An error means that the stream has ended, and gives the reason.
     pub async fn next(&mut self) -> Result<WatchResponse, Error> {
         poll_fn(|context| self.poll_next(context)).await.map(|outgoing| outgoing.response)
     }

@@ -1,7 +1,7 @@
 //! The watches of this member's clients.
 //!
-//! The dispatcher is the thread that holds them. It receives changes from the event loop through a
-//! slot, and commands from the streams through the [`Hub`].
+//! The dispatcher is the thread that owns the watches. It receives changes from the event loop
+//! through a slot, and commands from the streams through the [`Hub`].
 
 pub(crate) mod dispatcher;
 mod hub;

@@ -1,9 +1,10 @@
-//! Bounds the deleted value files that unsent events keep open.
+//! Limits how long unsent watch events keep deleted value files open.
 //!
-//! An event refers to its value until it is sent, and a watcher may stop reading at any time. So
-//! events reach the files through a *pin*, one for each set of files, which is released some time
-//! after a file of that set was deleted. A value is then read from where it is now. If it was
-//! compacted, the stream is reset, and the client that resumes its watch is told of the compaction.
+//! An event refers to its value until the event is sent, and a watcher may stop reading at any
+//! time. So events access the value files through a *pin*, a revocable reference to one set of
+//! files. A pin is released some time after a file of its set was deleted, and a value is then read
+//! from its current location. If the value has been compacted, the stream is reset, and the client
+//! gets a compaction error when it resumes its watch.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,13 +19,13 @@ use tokio::time::Instant;
 use crate::admission::stall_timeout::MAX_STALL;
 use crate::member::value_reader::RELEASED;
 
-/// While the deleted files take more than this, a pin lasts for [`CHECK_INTERVAL`] instead of
-/// [`MAX_STALL`].
+/// Limit on the total size of the deleted files that pins keep open. Above this size, a pin is
+/// released after [`CHECK_INTERVAL`] instead of [`MAX_STALL`].
 const MAX_BYTES: u64 = 128 << 20;
-/// How often old pins are checked.
+/// Interval at which old pins are checked for release.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A set of files, until it is released.
+/// A revocable reference to a set of value files; `None` once it has been released.
 #[derive(Debug)]
 struct Pin(RwLock<Option<Arc<dyn ValueFiles>>>);
 
@@ -39,7 +40,8 @@ impl Pin {
 }
 
 impl ValueFile for Pin {
-    /// A read that fails is repeated on the member's current files, which name the damaged one.
+    /// Returns a placeholder id. A failed read is repeated on the member's current files, and that
+    /// read identifies the damaged file.
     fn id(&self) -> u64 {
         0
     }
@@ -57,7 +59,7 @@ impl ValueFile for Pin {
     }
 }
 
-/// Finds every value in its pin.
+/// An adapter that routes the read of every value through one pin.
 #[derive(Debug)]
 struct Pinned(Arc<Pin>);
 
@@ -71,18 +73,18 @@ impl ValueFiles for Pinned {
     }
 }
 
-/// The pins of all watches.
+/// The pins through which the events of all watches access value files.
 #[derive(Default)]
 pub(super) struct Pins {
     current: Option<Arc<Pinned>>,
-    /// The earlier ones that events may still have, each with the time at which it was first seen
-    /// to have a deleted file.
+    /// The pins of earlier sets of files, which events may still refer to. Each has the time at
+    /// which it was first seen to include a deleted file.
     old: Vec<(Weak<Pin>, Option<Instant>)>,
     check_at: Option<Instant>,
 }
 
 impl Pins {
-    /// The same changes, whose events will reach their values through a pin.
+    /// Returns `changes`, modified so that its events access their values through a pin.
     pub(super) fn pin(&mut self, mut changes: Changes, now: Instant) -> Changes {
         let Some(files) = changes.values_mut().files() else { return changes };
         let is_old =
@@ -96,13 +98,13 @@ impl Pins {
         changes
     }
 
-    /// When [`Self::release`] has something to do.
+    /// The time at which [`Self::release`] should be called next, if any.
     pub(super) fn next_check(&self) -> Option<Instant> {
         self.check_at
     }
 
-    /// Releases the pins whose time is over. Returns the size of the deleted files that stay open;
-    /// none if no check was due.
+    /// Releases the pins that have expired, if a check is due. Returns the total size of the
+    /// deleted files that remain open, or `None` if no check was due.
     pub(super) fn release(&mut self, now: Instant) -> Option<u64> {
         self.check_at.take_if(|at| *at <= now)?;
         let timeout = if self.deleted_bytes(now) > MAX_BYTES { CHECK_INTERVAL } else { MAX_STALL };
@@ -110,7 +112,7 @@ impl Pins {
             let Some(pin) = pin.upgrade() else { return false };
             let is_over = since.is_some_and(|since| now >= since + timeout);
             if is_over {
-                // Closing a deleted file takes a while, so not under the lock.
+                // Closing a deleted file takes a while, so drop the files after releasing the lock.
                 let files = pin.0.write().unwrap_or_else(PoisonError::into_inner).take();
                 drop(files);
             }
@@ -120,7 +122,8 @@ impl Pins {
         Some(self.deleted_bytes(now))
     }
 
-    /// The size of the files that only old pins have. Notes which pins have any.
+    /// Returns the total size of the deleted files, which are the files that only old pins include.
+    /// Also records `now` for each pin that is first seen to include such a file.
     fn deleted_bytes(&mut self, now: Instant) -> u64 {
         let current = self.current.as_ref().map(|pinned| pinned.sizes()).unwrap_or_default();
         let mut deleted = BTreeMap::new();
@@ -139,7 +142,7 @@ impl Pins {
 mod tests {
     use super::*;
 
-    /// The ids and sizes of files without values.
+    /// A fake set of value files, given as ids and sizes, that contains no values.
     #[derive(Debug)]
     struct Files(Vec<(u64, u64)>);
 
@@ -153,7 +156,8 @@ mod tests {
         }
     }
 
-    /// Changes with these files, and a way to tell whether those are still open.
+    /// Pins changes whose files have these ids and sizes. Returns the changes, and a weak reference
+    /// that shows whether the files are still open.
     fn pin(pins: &mut Pins, sizes: &[(u64, u64)], now: Instant) -> (Changes, Weak<Files>) {
         let mut changes = Changes::default();
         let files = Arc::new(Files(sizes.to_vec()));

@@ -1,8 +1,9 @@
-//! Where the event loop leaves changes for the thread of the watches.
+//! The slot in which the event loop leaves changes for the watch dispatcher.
 //!
-//! The event loop waits for nobody, so the thread may find the changes of many batches at once. The
-//! latest [`Changes`] have them all, except for what was compacted meanwhile. So the slot also has
-//! the changes from before each compaction, until the thread has taken them.
+//! The event loop never waits for the dispatcher, so the dispatcher may find the changes of many
+//! batches at once. The latest [`Changes`] include them all, except for revisions that were
+//! compacted in the meantime. The slot therefore also retains the changes from before each
+//! compaction, until the dispatcher has taken them.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,24 +12,25 @@ use std::sync::{Arc, Mutex};
 use tenure_store::watch::Changes;
 use tokio::sync::watch;
 
-/// How many compactions the thread may be behind. If there are more, watches end that need what the
-/// first one removed.
+/// Maximum number of compactions by which the dispatcher may lag. Beyond this, the oldest retained
+/// history is dropped, and the watches that need it end with a compaction error.
 const MAX_COMPACTIONS: usize = 256;
 
-/// The event loop's side.
+/// The event loop's side of the slot, which publishes changes.
 pub(crate) struct ChangesSlot {
     published: watch::Sender<Mutex<Published>>,
     is_watched: Arc<AtomicBool>,
 }
 
 struct Published {
-    /// From before each compaction that the thread does not know yet, the oldest first.
+    /// The history from before each compaction that the dispatcher has not processed yet, oldest
+    /// first.
     compacted: VecDeque<Changes>,
     latest: Changes,
 }
 
 impl ChangesSlot {
-    /// Both sides. The thread knows the `first` changes.
+    /// Creates both sides of a slot. `first` are the changes that the dispatcher already has.
     pub(super) fn new(first: Changes) -> (ChangesSlot, PublishedChanges) {
         let published = Published { compacted: VecDeque::new(), latest: first };
         let (sender, receiver) = watch::channel(Mutex::new(published));
@@ -37,8 +39,11 @@ impl ChangesSlot {
         (ChangesSlot { published: sender, is_watched }, theirs)
     }
 
-    /// Keeps the changes from before a compaction. They are taken together with the next ones that
-    /// are published. Returns the oldest if there are too many: freeing them may take a while.
+    /// Retains the history from before a compaction. The dispatcher takes it together with the next
+    /// published changes.
+    ///
+    /// If too many histories are retained, returns the oldest, so that the caller can free it in
+    /// the background.
     pub(crate) fn keep(&self, before: Changes) -> Option<Changes> {
         let mut surplus = None;
         self.published.send_if_modified(|published| {
@@ -51,15 +56,15 @@ impl ChangesSlot {
         surplus
     }
 
-    /// Puts the latest changes into the slot, and returns the previous ones: freeing them may take
-    /// a while.
+    /// Replaces the latest changes in the slot. Returns the previous changes, so that the caller
+    /// can free them in the background.
     pub(crate) fn publish(&self, latest: Changes) -> Changes {
         let mut latest = latest;
         self.published.send_if_modified(|published| {
             let changes = &mut published.get_mut().expect("nobody panics with the lock").latest;
             std::mem::swap(changes, &mut latest);
-            // If there are no watches, the thread is only woken to let go of what was compacted,
-            // and of old files.
+            // Without any watches, wake the dispatcher only so that it releases compacted history
+            // and old files.
             self.is_watched.load(Ordering::Acquire)
                 || changes.compact_revision() > latest.compact_revision()
                 || !changes.has_same_files(&latest)
@@ -68,15 +73,15 @@ impl ChangesSlot {
     }
 }
 
-/// The side of the thread that has the watches.
+/// The dispatcher's side of the slot, which takes changes.
 pub(super) struct PublishedChanges {
     published: watch::Receiver<Mutex<Published>>,
     is_watched: Arc<AtomicBool>,
 }
 
 impl PublishedChanges {
-    /// Waits until something is published, which then remains to be taken; false if the event loop
-    /// has ended.
+    /// Waits until changes are published, without taking them. Returns false if the event loop has
+    /// ended.
     pub(super) async fn wait(&mut self) -> bool {
         let changed = self.published.changed().await;
         if changed.is_ok() {
@@ -85,24 +90,24 @@ impl PublishedChanges {
         changed.is_ok()
     }
 
-    /// Whether something was published since the last time.
+    /// Whether the dispatcher has been signalled about changes that it has not taken yet.
     pub(super) fn has_more(&self) -> bool {
         self.published.has_changed().unwrap_or(false)
     }
 
-    /// The changes since the last time: the latest come last, and before them those that have what
-    /// was compacted.
+    /// Takes the published changes, oldest first: the history from before each compaction, followed
+    /// by the latest changes.
     pub(super) fn take(&mut self) -> VecDeque<Changes> {
         let published = self.published.borrow_and_update();
         let mut published = published.lock().expect("nobody panics with the lock");
         let Published { compacted, latest } = &mut *published;
-        // What the event loop has kept since it last published is newer than the latest changes
-        // here, and comes with the next.
+        // History that the event loop has retained since its last publish is newer than `latest`,
+        // so leave it for the next call.
         let known = compacted.partition_point(|before| before.revision() <= latest.revision());
         compacted.drain(..known).chain([latest.clone()]).collect()
     }
 
-    /// Whether there are watches, for which the thread is woken.
+    /// Sets whether any watch stream is open, in which case every publish wakes the dispatcher.
     pub(super) fn set_watched(&self, is_watched: bool) {
         self.is_watched.store(is_watched, Ordering::Release);
     }
