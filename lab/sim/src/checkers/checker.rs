@@ -1,4 +1,4 @@
-//! What a checker is.
+//! The `Checker` trait, and the violations that checkers report.
 
 use std::fmt;
 
@@ -9,14 +9,14 @@ use crate::plan::Plan;
 /// A violation of a rule.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
-    /// The rule, by its short name.
+    /// The short name of the violated rule, such as `election-safety`.
     pub checker: &'static str,
-    /// The observed violation.
+    /// A description of the violation.
     pub cause: String,
 }
 
 impl Violation {
-    /// A failed assertion in the code under test.
+    /// Converts a panic, such as a failed assertion in the code under test, into a violation.
     pub(crate) fn of_panic(panic: &(dyn std::any::Any + Send)) -> Violation {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no text");
@@ -30,11 +30,11 @@ impl fmt::Display for Violation {
     }
 }
 
-/// The result of a checker.
+/// The result of a check: an error if a rule is violated.
 pub(crate) type Verdict<T = ()> = Result<T, Violation>;
 
-/// Returns a violation found by `checker`, unless the rule holds. The cause is only computed if it
-/// does not.
+/// Returns a violation of the rule named `checker` if `holds` is false. `cause` is called only in
+/// that case.
 pub(crate) fn require(
     checker: &'static str,
     holds: bool,
@@ -43,23 +43,23 @@ pub(crate) fn require(
     if holds { Ok(()) } else { Err(Violation { checker, cause: cause() }) }
 }
 
-/// The time of an observation, and what is known by then.
+/// The context in which a checker sees an observation: the time, the plan and the history so far.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Moment<'a> {
-    /// The simulated time.
+    /// The simulated time of the observation, in microseconds.
     pub(crate) at_us: u64,
-    /// What was decided before the run.
+    /// The parameters of the run.
     pub(crate) plan: &'a Plan,
-    /// All that was observed before.
+    /// The state accumulated from all earlier observations.
     pub(crate) history: &'a History,
 }
 
-/// Checks one rule, or a few related ones. A checker sees the current and the past observations,
-/// and nothing else.
+/// A checker of one rule, or of a few related rules. It sees only the plan, the current observation
+/// and the past observations.
 pub(crate) trait Checker {
-    /// The short names of its rules.
+    /// The short names of the rules that this checker enforces.
     const RULES: &'static [&'static str];
 
-    /// Checks an observation. A checker ignores those that do not concern its rules.
+    /// Checks an observation. Observations that do not concern the checker's rules are ignored.
     fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict;
 }

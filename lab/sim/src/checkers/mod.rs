@@ -1,10 +1,10 @@
-//! The checkers: rules that must hold in every run, whatever fails. One file each, named after the
-//! rule.
+//! The checkers, which enforce rules that must hold in every run, whatever fails. Each checker has
+//! a file of its own.
 //!
-//! They look at what the members send, return and report, and at what their disks have synced; only
-//! a few check what a member believes, because it acts on it. All are incremental: a few
-//! comparisons for each observation, no scan of logs. To add a checker, write its file and add it
-//! to the list below.
+//! Checkers look at what the members send, return and report, and at what their disks have synced.
+//! Only a few check a member's internal beliefs, because the member acts on them. All are
+//! incremental: they make a few comparisons for each observation, and do not scan logs. To add a
+//! checker, write its file and add it to the list below.
 
 mod checker;
 mod cluster;
@@ -30,8 +30,8 @@ macro_rules! checkers {
         const RULES: &[&[&str]] = &[$(<$checker>::RULES,)*];
 
         impl Checkers {
-            /// Shows an observation to all checkers, one after the other, until one reports a
-            /// violation.
+            /// Passes an observation to each checker in turn, and returns the first violation of a
+            /// rule that is not switched off.
             pub(crate) fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
                 $(if let Err(violation) = self.$name.observe(moment, observation) {
                     heed(moment, violation)?;
@@ -82,7 +82,7 @@ pub fn rules() -> impl Iterator<Item = &'static str> {
     RULES.iter().flat_map(|rules| rules.iter().copied())
 }
 
-/// Passes on a violation, unless its rule is switched off.
+/// Returns the violation as an error, unless the plan switches its rule off.
 #[cold]
 fn heed(moment: &Moment<'_>, violation: Violation) -> Verdict {
     let is_off = moment.plan.rules_off.contains(&violation.checker);

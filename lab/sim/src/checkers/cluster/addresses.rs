@@ -1,4 +1,4 @@
-//! The members' addresses (behaviour C5): no two members share one.
+//! Checks that no two members share a peer URL (behaviour C5).
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use crate::workload::Content;
 
 const UNIQUE: &str = "addresses-unique";
 
-/// Checks the addresses.
+/// Checks that the peer URLs in every committed configuration are unique.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct AddressesUnique;
 
@@ -29,7 +29,7 @@ impl Checker for AddressesUnique {
     }
 }
 
-/// Checks the new members: no two may share an address.
+/// Checks that no peer URL occurs twice in `configuration`.
 fn check_unique(configuration: &Configuration) -> Verdict {
     let mut seen = BTreeSet::new();
     let mut urls =
@@ -38,7 +38,8 @@ fn check_unique(configuration: &Configuration) -> Verdict {
     require(UNIQUE, twice.is_none(), || format!("two of {configuration} are reached at {twice:?}"))
 }
 
-/// Whether another member has ever had one of these addresses, in the configurations `past`.
+/// Whether a member other than `by_others_than` has one of `urls` in any of the configurations
+/// `past`.
 pub(crate) fn were_taken(
     past: &[(Index, Configuration)],
     urls: &[String],
@@ -62,7 +63,7 @@ mod tests {
         vec![format!("http://2.example:{port}")]
     }
 
-    /// The members, each with the port of its address.
+    /// Builds a configuration of voters from pairs of a member id and the port of its peer URL.
     fn reached_at(members: &[(u64, u64)]) -> Configuration {
         let context = members.iter().map(|&(id, port)| {
             (node(id), MemberInfo { peer_urls: urls(port), ..MemberInfo::default() }.encode())

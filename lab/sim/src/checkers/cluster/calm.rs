@@ -1,6 +1,7 @@
-//! Without faults there is one election (behaviours E7, E10), plus one for each transfer of
-//! leadership (L4), every client gets a response, and there are no unnecessary messages (a message
-//! budget, like the test "RPC byte count" of the MIT 6.824 course).
+//! Checks calm runs, which have no faults. In such a run there is one election (behaviours E7,
+//! E10), plus one for each transfer of leadership (L4), every client gets a response, and there are
+//! no unnecessary messages (a message budget, like the test "RPC byte count" of the MIT 6.824
+//! course).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,35 +14,37 @@ use crate::plan::Plan;
 use crate::workload::{ClientResponse, Response};
 
 const CALM: &str = "calm";
-/// How many entries to one follower may be in flight when leadership is transferred.
+/// The maximum number of entries per follower that may be sent again because of one change of
+/// leader.
 const MAX_HANDED_OVER: u64 = 8;
 
-/// Counts events until the phase of faults is over.
+/// Counts elections, transfers and messages, and checks the counts of a calm run when its first
+/// phase ends.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Calm {
     elections: u64,
     transfers: u64,
-    /// Operations with an outcome that is unknown to their clients.
+    /// The number of operations whose outcome is unknown to their clients.
     unknown: u64,
-    /// A member that started late has got a snapshot. It cannot know whether its clients' writes
-    /// are in it.
+    /// Whether a member has installed a snapshot, as one that starts late may. That member cannot
+    /// know whether the snapshot contains its clients' writes, so unknown outcomes are allowed.
     has_snapshot: bool,
     said: Said,
     reads: u64,
     first_leader: Option<Term>,
-    /// The candidates of each term, up to that of the first leader.
+    /// The candidates of each term, up to the term of the first leader.
     first_candidates: BTreeMap<Term, BTreeSet<NodeId>>,
 }
 
-/// The messages between the members of a run.
+/// Counts of the traffic between the members of a run.
 #[derive(Clone, Copy, Default, Debug)]
 struct Said {
     messages: u64,
-    /// Entries in appends, each time that one is sent.
+    /// The number of entries sent in AppendEntries. An entry counts each time it is sent.
     entries: u64,
 }
 
-/// The work that justifies messages.
+/// The amount of work in a run, from which its message budget is computed.
 #[derive(Clone, Copy, Debug)]
 struct ToSay {
     members: u64,
@@ -105,8 +108,9 @@ impl Calm {
         self.first_leader = Some(self.first_leader.map_or(term, |first| first.min(term)));
     }
 
-    /// Whether the first leader had rivals in its term: they may have started an election for the
-    /// next term, and deposed it, before they learned of it (paper §5.2, split votes).
+    /// Whether the first leader's term had other candidates. They may have started an election for
+    /// the next term before they learned of that leader, and so deposed it (paper §5.2, split
+    /// votes).
     fn is_first_contested(&self) -> bool {
         let candidates = self.first_leader.and_then(|term| self.first_candidates.get(&term));
         candidates.is_some_and(|candidates| candidates.len() > 1)
@@ -114,8 +118,8 @@ impl Calm {
 
     fn check(&self, now_us: u64, plan: &Plan, members: &[MemberView<'_>]) -> Verdict {
         let Calm { elections, transfers, unknown, .. } = *self;
-        // The last transfer may not be over: the leader may not have learned of it yet, or its
-        // successor may not have received the votes.
+        // The last transfer may still be in progress: the old leader may not have learned of the
+        // election yet, or its successor may not have received the votes.
         let hands_over = members.iter().any(|member| member.hands_over) || !has_leader(members);
         let is_deposed = self.is_first_contested() && elections == 2 + transfers;
         let is_in_time = elections == 1 + transfers || (hands_over && elections == transfers);
@@ -139,7 +143,7 @@ impl Calm {
     }
 }
 
-/// Whether the highest term that any member is in has a leader.
+/// Whether one of `members` is the leader of the highest term that any of them has reached.
 fn has_leader(members: &[MemberView<'_>]) -> bool {
     let latest = members.iter().map(|member| member.node().current_term()).max();
     let leads =
@@ -147,7 +151,7 @@ fn has_leader(members: &[MemberView<'_>]) -> bool {
     members.iter().any(|member| leads(member.node()))
 }
 
-/// Checks a run without lost messages and failures.
+/// Checks that the traffic of a run without faults is within its message budget.
 fn check_budget(said: Said, to_say: ToSay) -> Verdict {
     let ToSay { members, heartbeats, entries, reads, elections } = to_say;
     let followers = members - 1;
@@ -160,9 +164,9 @@ fn check_budget(said: Said, to_say: ToSay) -> Verdict {
             said.entries
         )
     })?;
-    // A heartbeat or a read round is a message and its response; an entry is an append, its
-    // response and a notice of the commit. A follower forwards a client's request, and may get a
-    // response. An election is two votes.
+    // A heartbeat or a read round costs a message and its response. An entry costs an append, its
+    // response and a commit notice. A follower forwards a client's request, and may get a response.
+    // An election has two rounds of voting: pre-votes and votes.
     let to_each = 2 * heartbeats + 3 * entries + 2 * reads + 8 * elections;
     let budget = followers * to_each + 2 * (entries + reads);
     require(CALM, said.messages <= budget, || {

@@ -1,9 +1,9 @@
-//! Every membership change was requested. The only exception is the promotion of learners that are
-//! to become voters and have caught up (thesis §4.2.1). A leader does not carry out a request that
-//! it received in another term. Unless a change is forced, the reachable members form a quorum
-//! after it.
+//! Checks that every membership change was requested. The exceptions are the automatic promotion of
+//! learners that have caught up (thesis §4.2.1), and the information that members publish about
+//! themselves. A leader does not carry out a request that it received in another term. Unless a
+//! change is forced, the reachable members form a quorum after it.
 //!
-//! The checker computes the result of a request by itself.
+//! The checker computes the expected result of each request independently of the code under test.
 
 use std::collections::BTreeMap;
 
@@ -18,16 +18,17 @@ const CHECKER: &str = "change-was-requested";
 const REACHABLE: &str = "quorum-stays-reachable";
 const CAUGHT_UP: &str = "new-voter-caught-up";
 
-/// The changes that operators request.
+/// An operator's request for a membership change.
 #[derive(Clone, Debug)]
 enum Wanted {
-    /// One change, as requested by clients of the service.
+    /// A single change, requested through the service as a client would request it.
     Change(MemberChange),
-    /// Exactly these members.
+    /// A complete target configuration, proposed directly to the leader's Raft core.
     Exactly(Configuration),
 }
 
-/// A leader's first step from one configuration to another.
+/// A membership change that a leader has just begun: the configurations before and after its first
+/// entry.
 struct Begun<'a> {
     leader: NodeId,
     term: Term,
@@ -35,17 +36,17 @@ struct Begun<'a> {
     next: &'a Configuration,
 }
 
-/// All requested changes.
+/// Records the requested membership changes, and compares each new configuration with them.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct ChangeProvenance {
-    /// By the term of the leader that received the request, and whether the request is forced.
+    /// The requests that the leader of each term has received, each with its `force` flag.
     in_term: BTreeMap<Term, Vec<(Wanted, bool)>>,
-    /// Requests that members have received and not responded to yet: a member that is elected makes
-    /// these changes itself.
+    /// The requests that members have received and not responded to yet, each with its `force`
+    /// flag. A member that is elected makes its pending changes itself.
     pending: BTreeMap<(NodeId, RequestId), (MemberChange, bool)>,
-    /// The commit index over time.
+    /// Each advance of the cluster's commit index: the time in microseconds, and the new index.
     committed: Vec<(u64, Index)>,
-    /// When each member last received from which other one.
+    /// The time of the last accepted message, by receiver and sender.
     heard_us: BTreeMap<(NodeId, NodeId), u64>,
     /// The information that each member publishes about itself at every start.
     said: BTreeMap<NodeId, MemberInfo>,
@@ -87,12 +88,12 @@ impl Checker for ChangeProvenance {
 }
 
 impl ChangeProvenance {
-    /// The leader of `term` receives a request.
+    /// Records that the leader of `term` has received a request.
     fn on_asked(&mut self, term: Term, wanted: Wanted, force: bool) {
         self.in_term.entry(term).or_default().push((wanted, force));
     }
 
-    /// A member receives a request for a change. It makes the change if it leads.
+    /// Records a request that `member` has received, if that member is the leader.
     fn on_asked_member(&mut self, member: &MemberView<'_>, change: &MemberChange, force: bool) {
         if member.node().role() == RoleKind::Leader {
             self.on_asked(member.node().current_term(), Wanted::Change(change.clone()), force);
@@ -103,7 +104,7 @@ impl ChangeProvenance {
         self.in_term.get(&term).map_or(&[], Vec::as_slice)
     }
 
-    /// The commit index at that time.
+    /// The cluster's commit index at the time `at_us`.
     fn committed_at(&self, at_us: u64) -> Index {
         let later = self.committed.partition_point(|&(us, _)| us <= at_us);
         later.checked_sub(1).map_or(Index(0), |last| self.committed[last].1)
@@ -135,7 +136,7 @@ impl ChangeProvenance {
         Ok(())
     }
 
-    /// A leader uses a configuration that it created itself.
+    /// Checks a configuration that a leader has just created and started to use.
     fn on_begun(&self, moment: &Moment<'_>, member: &MemberView<'_>) -> Verdict {
         let node = member.node();
         let history = moment.history;
@@ -143,11 +144,11 @@ impl ChangeProvenance {
         let before = log.configuration_at(log.configuration_index().previous());
         let next = node.configuration();
         if before.is_joint() {
-            // That change was checked when it began.
+            // This entry completes a change, which was checked when it began.
             return Ok(());
         }
-        // A clock may be slow by a twentieth. If events are handled in batches, an event may have
-        // happened before a pause.
+        // The window is longer than an election timeout because a clock may be 5% slow. With
+        // batching it is unbounded: a message may have arrived before a pause of any length.
         let timeout_us = moment.plan.replica.raft.election_timeout_us;
         let is_prompt = moment.plan.max_batching_us == 0;
         let recent_us = if is_prompt { timeout_us + timeout_us / 10 } else { moment.at_us };
@@ -165,7 +166,9 @@ impl ChangeProvenance {
         })
     }
 
-    /// A leader begins a change; `responds` says which members have responded to it recently.
+    /// Checks that a change which a leader begins was requested, and that it leaves a reachable
+    /// quorum unless it is forced. `responds` returns whether a member has recently responded to
+    /// the leader.
     fn check_begun(
         &self,
         max_learners: usize,
@@ -196,10 +199,13 @@ impl ChangeProvenance {
         })
     }
 
-    /// At `now_us` a leader begins a change. Its new voters must have everything that was committed
-    /// before the last `lag_us`, except for voters that the operator has chosen without asking
-    /// whether they are ready. `has` says whether it is on a voter's disk; if the leader lacks it
-    /// too, the leader has been deposed, and it does not matter.
+    /// Checks that the new voters of a change that begins at `now_us` have every entry that was
+    /// committed at least `lag_us` earlier. `has` returns whether a member holds the committed
+    /// entry at an index.
+    ///
+    /// The check is skipped if an operator proposed the whole configuration, since such a request
+    /// does not wait for learners. It is also skipped if the leader itself lacks the entry, since
+    /// that leader has been deposed.
     fn check_caught_up(
         &self,
         begun: &Begun<'_>,
@@ -224,8 +230,8 @@ impl ChangeProvenance {
         })
     }
 
-    /// Whether the only difference is the information that members publish about themselves. Their
-    /// peer addresses stay the same, and so do their directories.
+    /// Whether `next` differs from `before` only in the information that members publish about
+    /// themselves. Peer URLs and known directory ids must stay the same.
     fn publishes(&self, before: &Configuration, next: &Configuration) -> bool {
         let known = infos(before);
         let is_told = |(id, info): (&NodeId, &MemberInfo)| {
@@ -240,7 +246,7 @@ impl ChangeProvenance {
     }
 }
 
-/// How many learners wait to be promoted.
+/// The number of learners that wait for an operator to promote them.
 pub(crate) fn waiting(configuration: &Configuration) -> usize {
     configuration.learners.values().filter(|learner| **learner == Learner::Waits).count()
 }
@@ -250,7 +256,7 @@ impl Wanted {
         matches!(self, Wanted::Change(MemberChange::Add { learner: Learner::Waits, .. }))
     }
 
-    /// Whether this is a valid step from `before` to `next`.
+    /// Whether carrying out this request on the configuration `before` yields `next`.
     fn makes(&self, before: &Configuration, next: &Configuration) -> bool {
         let mut votes = votes_of(&before.voters);
         let mut learners = before.learners.clone();
@@ -300,14 +306,16 @@ fn votes_of(voters: &Voters) -> BTreeMap<NodeId, u32> {
     voters.iter().collect()
 }
 
-/// The information about the members that remain when the change is over.
+/// The `MemberInfo` of each member that remains when the change is complete: the new voters and the
+/// learners.
 fn infos(configuration: &Configuration) -> BTreeMap<NodeId, MemberInfo> {
     let voters = configuration.voters.iter().map(|(id, _)| id);
     let members = voters.chain(configuration.learners.keys().copied());
     members.map(|id| (id, MemberInfo::of(configuration, id))).collect()
 }
 
-/// Whether the only difference is that learners become the voters that they were added as.
+/// Whether `next` differs from `before` only by automatic promotions: joining learners become
+/// voters, with the votes that they were added with.
 fn promotes(before: &Configuration, next: &Configuration) -> bool {
     let mut votes = votes_of(&before.voters);
     let mut learners = before.learners.clone();

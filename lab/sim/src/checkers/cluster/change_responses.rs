@@ -1,7 +1,7 @@
-//! The responses to operators' requests for membership changes are true. A change that is reported
-//! as done was made, and the reason of a refusal was true at some time since the request.
-//! "Certainly not made" is only reported if no other member was asked to make the change. A request
-//! from one start of a member is not completed by the reply to a request from another start.
+//! Checks that the responses to requests for membership changes are true. A change that is reported
+//! as done was made, and the reason for a refusal held at some time since the request. "Certainly
+//! not made" is reported only if the request was never forwarded. A request from one boot of a
+//! member is not completed by the reply to a request from another boot.
 
 use std::collections::BTreeMap;
 
@@ -28,24 +28,25 @@ const REFUSAL: &str = "refusal-is-true";
 /// The reported outcome of a change.
 type Outcome = Result<Changed, ChangeFailure>;
 
-/// A change that was requested from a member.
+/// A pending request for a membership change, at the member that received it from an operator.
 #[derive(Clone, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 struct Asked {
     change: MemberChange,
     force: bool,
-    /// The request was forwarded to another member.
+    /// Whether the request was forwarded to another member.
     is_sent: bool,
-    /// A leader has replied to the request of this start, or may do so without a message, as it is
-    /// the member itself.
+    /// Whether a leader's decision can have reached the member: a reply to this request of this
+    /// boot has arrived, or the member has itself been the leader since the request.
     is_answered: bool,
-    /// The requested result was already there at the time of the request.
+    /// Whether the committed configuration already had the requested result at the time of the
+    /// request.
     is_stale_noop: bool,
     /// The commit index at the time of the request.
     committed: Index,
 }
 
-/// The changes that were requested and have no response yet.
+/// Tracks the pending requests for membership changes, and checks their responses.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct ChangeResponses {
     asked: BTreeMap<(NodeId, RequestId), Asked>,
@@ -116,7 +117,8 @@ impl Asked {
         }
     }
 
-    /// A leader is asked to make the change.
+    /// Records that the request is forwarded to a leader, and checks that it is forwarded
+    /// unchanged.
     fn on_sent(&mut self, message: &ChangeMembers) -> Verdict {
         self.is_sent = true;
         require(PASSED_ON, message.change == self.change && message.force == self.force, || {
@@ -124,9 +126,10 @@ impl Asked {
         })
     }
 
-    /// Checks the outcome that `id` reports against the messages that it has sent and received.
+    /// Checks the outcome that the member `id` reports against the messages that it has sent and
+    /// received.
     fn check_outcome(&self, id: NodeId, outcome: &Outcome) -> Verdict {
-        // A member may know without asking another that nothing is left to do.
+        // A member may refuse a request that it has not forwarded, based on its own state.
         let is_explained = match outcome {
             Ok(_) => self.is_answered,
             Err(ChangeFailure::Refused(_)) => self.is_answered || !self.is_sent,
@@ -151,8 +154,8 @@ impl Asked {
     }
 }
 
-/// Whether nothing is left to do for a change. A member that is about to lose its vote can be
-/// promoted again.
+/// Whether the configuration `current` already has the result of `change`. A voter that is only in
+/// the old half of a joint configuration is about to lose its vote, and can be promoted again.
 fn is_noop(
     change: &MemberChange,
     current: &Configuration,
@@ -167,7 +170,8 @@ fn is_noop(
     }
 }
 
-/// Checks that the reported state of the members was true at some time since the request.
+/// Checks that a reported success, or the reason for a refusal, was true at some time since the
+/// request.
 fn check_true(
     moment: &Moment<'_>,
     member: &MemberView<'_>,
@@ -191,7 +195,7 @@ fn check_true(
     }
 }
 
-/// Whether another member has, or had, the new address of this one.
+/// Whether another member has, or once had, a peer URL that `change` assigns.
 fn is_taken(past: &[(Index, Configuration)], change: &MemberChange) -> bool {
     match change {
         MemberChange::Add { id, peer_urls, .. } | MemberChange::Update { id, peer_urls } => {
@@ -203,7 +207,7 @@ fn is_taken(past: &[(Index, Configuration)], change: &MemberChange) -> bool {
     }
 }
 
-/// The condition that must have been true at some time if the response is "done".
+/// Returns a predicate that tests whether a configuration has the result of `change`.
 fn holds(change: &MemberChange) -> impl Fn(&Configuration) -> bool + '_ {
     move |configuration| match change {
         MemberChange::Add { id, .. } => configuration.is_member(*id),
@@ -214,14 +218,16 @@ fn holds(change: &MemberChange) -> impl Fn(&Configuration) -> bool + '_ {
         MemberChange::Update { id, peer_urls } => {
             MemberInfo::of(configuration, *id).peer_urls == *peer_urls
         }
-        // No operator asks for it.
+        // Operators never request this change.
         MemberChange::Publish { .. } => false,
     }
 }
 
-/// A member that has applied the log up to `applied` reports that a change is done, which was
-/// requested when the log was committed up to `asked`: the result must have been in force at some
-/// time in between. `past` are all configurations until now.
+/// Checks a change that is reported as done: `holds` must be true of a configuration that was in
+/// force between the indexes `asked` and `applied`.
+///
+/// `asked` is the commit index at the time of the request, `applied` is the applied index of the
+/// responding member, and `past` lists all committed configurations.
 fn check_done(
     past: &[(Index, Configuration)],
     member: NodeId,
@@ -241,8 +247,8 @@ fn check_done(
     })
 }
 
-/// Checks that the reason of a refusal was true at some time since the request: `past` are all
-/// configurations until now, `asked` is the commit index at the time of the request.
+/// Checks that the reason for a refusal was true at some time since the request. `past` lists all
+/// committed configurations, and `asked` is the commit index at the time of the request.
 fn check_refusal(
     past: &[(Index, Configuration)],
     asked: Index,
@@ -283,8 +289,8 @@ fn check_refusal(
         (&ChangeRefusal::WouldLoseQuorum { needed, of, reachable }, _) => {
             !force && reachable < needed && needed <= of
         }
-        // Responses about addresses are checked against the addresses in the log. And configured
-        // quorums must still intersect, whatever members are added or removed.
+        // The caller has already accepted a justified `PeerUrlExists`. `Unsafe` is never justified:
+        // configured quorums must still intersect, whatever members are added or removed.
         (
             ChangeRefusal::PeerUrlExists
             | ChangeRefusal::Unsafe { .. }
@@ -331,7 +337,7 @@ mod tests {
         assert_eq!(done(3, 9, 1).unwrap_err().checker, DONE);
     }
 
-    /// Seed 1500004712.
+    /// Regression test for seed 1500004712.
     #[test]
     fn a_member_that_is_about_to_lose_its_vote_can_be_promoted() {
         let promote = MemberChange::Promote { id: node(2), votes: None, replaces: None };

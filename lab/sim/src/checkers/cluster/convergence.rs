@@ -1,5 +1,5 @@
-//! What a healed cluster must reach (behaviours F2, Q3): the majority acknowledges a write, a
-//! membership change is made, and at the end all members are equal.
+//! Checks the liveness of a healed cluster (behaviours F2, Q3): the majority acknowledges a write,
+//! a membership change completes, and at the end all members have equal states.
 
 use tenure_kv::KvReplica;
 
@@ -11,7 +11,7 @@ const CONVERGENCE: &str = "convergence";
 const CHANGE: &str = "change-completes";
 const WAITING: &str = "waiting-ends";
 
-/// Checks the end of a run.
+/// Reports goals that a healed cluster fails to reach, and compares the members' final states.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Convergence;
 

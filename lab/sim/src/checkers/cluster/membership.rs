@@ -1,5 +1,6 @@
-//! Membership changes (paper §6; behaviours C1–C4): one at a time, each through the joint
-//! configuration, and every member uses the newest configuration in its log, committed or not.
+//! Checks the rules of membership changes (paper §6; behaviours C1–C4): changes happen one at a
+//! time, each through a joint configuration, and every member uses the newest configuration in its
+//! log, committed or not.
 //!
 //! The committed log alone shows that the majorities of consecutive configurations intersect:
 //! C-old, C-old,new with exactly the same old voters, C-new with exactly the same new ones.
@@ -24,10 +25,10 @@ const ONCE: &str = "member-id-unique";
 const IN_FORCE: &str = "newest-configuration-in-force";
 const VOTER: &str = "leader-is-voter";
 
-/// Checks the configurations.
+/// Checks the committed configurations, and the configuration that each member uses.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Membership {
-    /// The configuration of each member that was last compared with its log.
+    /// For each member, the last configuration that was verified against its log.
     in_force: BTreeMap<NodeId, Configuration>,
 }
 
@@ -81,10 +82,11 @@ impl Membership {
     }
 }
 
-/// A leader begins a change only when it has committed an entry of its own term, `first_of_term` or
-/// a later one (Ongaro, raft-dev, 10 July 2015, "bug in single-server membership changes";
-/// behaviour C1). Completing a change whose joint configuration is committed does not count as
-/// beginning one.
+/// Checks that a leader sends a new joint configuration only after an entry of its own term is
+/// committed (Ongaro, raft-dev, 10 July 2015, "bug in single-server membership changes"; behaviour
+/// C1). `first_of_term` is the index of the leader's first entry.
+///
+/// Completing a change whose joint configuration is committed does not count as beginning a change.
 fn check_in_time(envelope: &Envelope, first_of_term: Option<Index>, committed: Index) -> Verdict {
     let Message::AppendEntries { slice, .. } = &envelope.message else { return Ok(()) };
     let begins = |entry: &&Entry| {
@@ -99,7 +101,8 @@ fn check_in_time(envelope: &Envelope, first_of_term: Option<Index>, committed: I
     })
 }
 
-/// A configuration is committed; `history` has all earlier ones.
+/// Checks that the newly committed configuration `next` may follow the earlier configurations in
+/// `history`.
 fn check_committed(
     history: &[(Index, Configuration)],
     id: EntryId,
@@ -127,8 +130,8 @@ fn check_committed(
     })
 }
 
-/// Any two election quorums have a voter in common, and so has each of them with any commit quorum
-/// (behaviour Q5).
+/// Whether any two election quorums intersect, and every election quorum intersects every commit
+/// quorum (behaviour Q5).
 fn quorums_meet(voters: &Voters) -> bool {
     let all: u64 = voters.iter().map(|(_, votes)| u64::from(votes)).sum();
     let apart = |one: u64, other: u64| one + other <= all;
@@ -138,7 +141,7 @@ fn quorums_meet(voters: &Voters) -> bool {
     })
 }
 
-/// A snapshot contains the configuration at its last entry.
+/// Checks that a snapshot contains the configuration that was in force at its last entry.
 fn check_snapshot(history: &History, member: NodeId, snapshot: &Snapshot) -> Verdict {
     let at = snapshot.last_included.index;
     let Some((since, then)) = history.configurations.iter().rfind(|(index, _)| *index <= at) else {
@@ -152,8 +155,10 @@ fn check_snapshot(history: &History, member: NodeId, snapshot: &Snapshot) -> Ver
     })
 }
 
-/// A member uses `configuration`: it must be the newest in its log. Returns whether this could be
-/// checked: a configuration that a leader has just created is unknown before it is sent or written.
+/// Checks that `configuration`, which the node uses, is the newest configuration in its log.
+///
+/// Returns whether the check was possible: the history does not know an entry that a leader has
+/// just created until that entry is sent or written.
 fn check_in_force(history: &History, node: &Node, configuration: &Configuration) -> Verdict<bool> {
     let log = node.log();
     let mut expected = &log.snapshot().configuration;
@@ -174,7 +179,8 @@ fn check_in_force(history: &History, node: &Node, configuration: &Configuration)
     Ok(true)
 }
 
-/// A leader without a vote steps down as soon as it has committed that configuration (paper §6).
+/// Checks that a leader steps down as soon as it has committed a configuration in which it is not a
+/// voter (paper §6).
 fn check_stepped_down(node: &Node) -> Verdict {
     let log = node.log();
     let configuration = node.configuration();
@@ -186,7 +192,8 @@ fn check_stepped_down(node: &Node) -> Verdict {
     })
 }
 
-/// A leader that is no longer a voter steps down when its change is done (paper §6, behaviour C4).
+/// Checks that the leader at the end of a run is a voter in the committed configuration (paper §6,
+/// behaviour C4).
 fn check_leader(history: &History, members: &[MemberView<'_>]) -> Verdict {
     let leaders =
         members.iter().map(MemberView::node).filter(|node| node.role() == RoleKind::Leader);

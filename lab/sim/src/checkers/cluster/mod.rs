@@ -1,4 +1,4 @@
-//! The cluster as a whole: membership, recovery, bounded resources, and liveness.
+//! Checkers of the cluster as a whole: membership, recovery, bounded resources, and liveness.
 
 pub(super) mod addresses;
 pub(super) mod calm;

@@ -1,5 +1,5 @@
-//! A member stops, or fails to start, only for a reason: an injected fault of its disk. A full disk
-//! is not a reason: members tolerate it, and serve reads
+//! Checks that a member stops, or fails to start, only because of an injected disk error. A full
+//! disk is not a valid cause: members tolerate it, and keep serving reads
 //! (`docs/internals/adr/0012-a-full-disk.md`).
 
 use tenure_replica::{CheckpointDone, RecoveryError};
@@ -13,10 +13,11 @@ const FULL: &str = "full-disk-is-borne";
 const EIO: i32 = 5;
 const ENOSPC: i32 = 28;
 
-/// Checks why members stop.
+/// Checks that every stop of a member, and every corrupt snapshot, is explained by an injected
+/// fault.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Recovery {
-    /// A chunk of a checkpoint was read with a flipped bit.
+    /// Whether any member has read a chunk of a checkpoint with a flipped bit in this run.
     has_misread: bool,
 }
 
@@ -30,8 +31,8 @@ impl Checker for Recovery {
                 require(CHECKER, is_planned(error), || {
                     format!("{member} stops without cause: {error}")
                 })?;
-                // A write into allocated space may fail for lack of space: then the disk has
-                // failed.
+                // An injected disk error may be ENOSPC even for a write into allocated space. That
+                // counts as a failed disk, not as a full one.
                 let may_be_a_fault = moment.plan.faults.disk_error_us.is_some();
                 require(FULL, may_be_a_fault || is_for_a_segment(error) || !has_reserve, || {
                     format!("{member} stops because its disk is full: {error}")
@@ -40,7 +41,8 @@ impl Checker for Recovery {
             Observation::CheckpointJobDone { member, done, is_misread, .. } => {
                 self.has_misread |= *is_misread;
                 let CheckpointDone::Damaged { last_included } = done else { return Ok(()) };
-                // The network flips no bits: a chunk arrives as the member has read it.
+                // The network flips no bits, so only a misread by the sender can corrupt a
+                // snapshot.
                 require(CHECKER, self.has_misread, || {
                     format!("what {member} is sent as {last_included} is no checkpoint")
                 })
@@ -50,13 +52,13 @@ impl Checker for Recovery {
     }
 }
 
-/// Whether the error is one that the simulated disks were configured to return.
+/// Whether the error is of a kind that the simulator injects: EIO or ENOSPC.
 fn is_planned(error: &MemberError) -> bool {
     error.io_error().is_some_and(|error| matches!(error.raw_os_error(), Some(EIO | ENOSPC)))
 }
 
-/// A member that starts writes to its log, and no other space can be released for a segment that
-/// this might need.
+/// Whether the error is a lack of space in the log. This may prevent a start: a starting member
+/// writes to its log, and cannot release other space if that write needs a new segment.
 fn is_for_a_segment(error: &MemberError) -> bool {
     matches!(error, MemberError::Data(RecoveryError::Log(WalError::NoSpace { .. })))
 }

@@ -1,5 +1,5 @@
-//! Resources: every queue is bounded, at every moment; a member with idle workers waits for nothing
-//! from them; and in the quiet phase the log is short.
+//! Checks the use of resources: every queue is bounded at all times, a member with idle workers
+//! does not wait for them, and the log is short at the end of a run.
 //!
 //! The invariants of `tenure-raft` bound the queues inside the core.
 
@@ -14,10 +14,11 @@ use crate::observation::Observation;
 
 const CHECKER: &str = "bounded-queues";
 const KEPT: &str = "acknowledged-is-kept";
-/// How many checkpoints may be taken from the durable entries when a disk begins to stall.
+/// The maximum number of queued log compactions. This allows for the checkpoints that a member can
+/// still take from its durable entries after the log's disk begins to stall.
 const MAX_COMPACTIONS: usize = 32;
 
-/// Checks the queues.
+/// Checks the bounds on each member's queues and log, and that no member halts.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Resources;
 
@@ -43,16 +44,17 @@ impl Checker for Resources {
     }
 }
 
-/// The jobs that wait for a member's workers.
+/// Counts of the jobs that are queued for a member's workers.
 #[derive(Clone, Copy, Default, Debug)]
 struct Queued {
     log_jobs: usize,
-    /// In addition, jobs of the log: one after each checkpoint that was taken while the log's disk
-    /// stalled. (There is an end to them, because entries that such a disk has not stored are not
-    /// applied.)
+    /// The number of log compactions, which `log_jobs` does not include: one for each checkpoint
+    /// that was taken while the log's disk stalled. The number is bounded, because entries that the
+    /// stalled disk has not stored are not applied.
     compactions: usize,
     checkpoint_jobs: usize,
-    /// In addition, arriving chunks of a checkpoint.
+    /// The number of received snapshot chunks that wait to be stored, which `checkpoint_jobs` does
+    /// not include.
     chunks: usize,
     chunk_bytes: usize,
 }
@@ -89,7 +91,8 @@ impl Queued {
     }
 }
 
-/// Checks a member among `machines`.
+/// Checks that a member's pending requests and queued jobs are within their bounds. `machines` is
+/// the number of machines in the run.
 fn check(replica: &Replica, queued: Queued, options: &Options, machines: usize) -> Verdict {
     let id = replica.node().id();
     let (pending_writes, pending_reads) = replica.pending();
@@ -112,7 +115,8 @@ fn check(replica: &Replica, queued: Queued, options: &Options, machines: usize) 
     require(CHECKER, within, || format!("the workers of {id} have a queue: {queued:?}"))
 }
 
-/// Checks a member with idle workers: it cannot wait for anything from them.
+/// Checks that a node whose workers are idle does not wait for entries or a snapshot chunk to be
+/// loaded.
 fn check_idle(node: &Node) -> Verdict {
     let waits_for = invariants::loading_for(node).next();
     require(CHECKER, waits_for.is_none(), || {
@@ -121,8 +125,9 @@ fn check_idle(node: &Node) -> Verdict {
     })
 }
 
-/// The log does not grow without limit: a checkpoint replaces it as often as the options say, or a
-/// bounded number of checkpoints later if a follower needs it.
+/// Checks that the log does not grow without limit. A checkpoint must be taken every
+/// `checkpoint_entries` entries, or up to `max_checkpoint_delay` times later while a follower
+/// receives the previous one.
 fn check_log(node: &Node, options: &Options) -> Verdict {
     let bound = options.checkpoint_entries.saturating_mul(options.max_checkpoint_delay);
     let entries = node.log().last_applied().0 - node.log().snapshot().last_included.index.0;

@@ -1,7 +1,7 @@
-//! A process that is not a member cannot harm a cluster
+//! Checks that a process that is not a member cannot harm a cluster
 //! (`docs/internals/adr/0013-unknown-peers.md`). While there is a leader, or was one recently, an
-//! unknown peer's message has no effect. A member without a leader for a long time may have to
-//! accept it, and then the message raises the member's term by a bounded step at most.
+//! unknown peer's message has no effect. A member that has had no leader for a long time may have
+//! to accept the message, which then raises the member's term by at most a bounded step.
 
 use tenure_kv::{KvReplica, Status};
 use tenure_raft::Term;
@@ -12,7 +12,7 @@ use crate::observation::{MemberView, Observation};
 
 const CHECKER: &str = "unknown-peers-change-nothing";
 
-/// Compares members before and after an unknown peer's message.
+/// Compares a member's status before and after it handles an unknown peer's message.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct UnknownPeers {
     before: Option<Status>,
@@ -43,7 +43,8 @@ impl Checker for UnknownPeers {
     }
 }
 
-/// A member accepts an unknown peer's message.
+/// Checks a message that a member accepts from an unknown peer: it must be a Raft message, with a
+/// bounded effect on the term.
 fn check_heard(member: &MemberView<'_>, message: &PeerMessage) -> Verdict {
     let PeerMessage::Raft(envelope) = message else {
         return require(CHECKER, false, || format!("{} listens to {message:?}", member.id()));
@@ -56,9 +57,11 @@ fn check_heard(member: &MemberView<'_>, message: &PeerMessage) -> Verdict {
     )
 }
 
-/// An unknown peer's message raises a member's term by a bounded step, and not at all beyond a term
-/// that no real cluster reaches. The bounds are repeated here, since the members' own constants
-/// must not decide the check.
+/// Checks that an unknown peer's message raises a member's term by a bounded step, and is not
+/// believed at all if it names a term that no real cluster reaches.
+///
+/// The bounds are repeated here, since the constants of the code under test must not decide the
+/// check.
 fn check_believed(current: Term, named: Term, believed: Option<Term>) -> Verdict {
     let jump = named.0.saturating_sub(current.0);
     let within = match believed {

@@ -1,5 +1,4 @@
-//! A second implementation of leases, and of the claims to a lock that are attached to them, as
-//! simple as possible.
+//! A minimal reference model of leases, and of the lock claims that are attached to them.
 
 use std::collections::BTreeMap;
 
@@ -14,25 +13,25 @@ const SECOND_US: u64 = 1_000_000;
 struct Lease {
     lasts_us: u64,
     end_us: u64,
-    /// The user who was granted it.
+    /// The user to whom the lease was granted; `None` if the grant named no user.
     owner: Option<String>,
 }
 
-/// Why a command should not be in the log.
+/// The reason why a command should not be in the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Misplaced {
-    /// No client or member makes such a command.
+    /// No simulated client or member sends such a command.
     NobodySent,
-    /// What the lock protects is written by a client that does not hold it.
+    /// A client that does not hold the lock writes the protected key.
     NotHolder {
         /// The client's fencing token.
         token: i64,
-        /// The token of the holder.
+        /// The fencing token of the lock's holder.
         holder: i64,
     },
 }
 
-/// The leases, and the create revision of the claim of each.
+/// The model's leases, and the create revision of each lease's claim on the lock.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct LeaseModel {
     leases: BTreeMap<i64, Lease>,
@@ -40,8 +39,9 @@ pub(crate) struct LeaseModel {
 }
 
 impl LeaseModel {
-    /// Executes a command in the state of `revision`, at the time of its entry. Returns the
-    /// revision after it.
+    /// Executes a lease command or a step of the lock recipe, and returns the store's new revision.
+    /// `revision` is the revision before the command, and `time_us` is the cluster time of its
+    /// entry.
     pub(crate) fn execute(
         &mut self,
         command: &Command,
@@ -77,7 +77,7 @@ impl LeaseModel {
         Ok(revision + i64::from(is_done))
     }
 
-    /// Returns how many revisions it adds.
+    /// Executes a lease command, and returns the number of revisions that it creates.
     fn execute_lease(
         &mut self,
         command: &LeaseCommand,
@@ -113,14 +113,15 @@ impl LeaseModel {
         }
     }
 
-    /// Whether a lease is another user's.
+    /// Whether the lease exists, and has an owner other than `caller`.
     pub(crate) fn is_foreign(&self, lease: i64, caller: Option<&Caller>) -> bool {
         self.leases
             .get(&lease)
             .is_some_and(|lease| lease.owner.as_deref() != caller.and_then(name_of))
     }
 
-    /// A claim ends with its lease.
+    /// Removes a lease and its claim. Returns the number of revisions that this creates: 1 if there
+    /// was a claim, otherwise 0.
     fn end(&mut self, lease: i64) -> i64 {
         self.leases.remove(&lease);
         i64::from(self.claims.remove(&lease).is_some())

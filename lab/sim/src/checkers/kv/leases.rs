@@ -1,7 +1,9 @@
-//! No lease expires early (behaviour A3). A client knows until when its lease must exist: from its
-//! last request on, for the TTL of the lease, measured by the fastest clock that a member may have.
-//! So no two clients hold a lock at the same time (behaviour Z3): one that was notified that its
-//! claim is the first holds it until it releases it, or its lease may expire.
+//! Checks that no lease expires early (behaviour A3), and that no two clients hold a lock at the
+//! same time (behaviour Z3).
+//!
+//! A lease must last for its TTL from the time when its last successful grant or renewal was
+//! requested, measured by the fastest clock that a member may have. A client that has read that its
+//! claim is the oldest holds the lock until it releases the lock, or until its lease may expire.
 
 use std::collections::BTreeMap;
 
@@ -18,12 +20,12 @@ const EXCLUSIVE: &str = "lock-exclusive";
 const SECOND_US: u64 = 1_000_000;
 const PPM: u64 = 1_000_000;
 
-/// A request to a member.
+/// A pending request about a lease.
 #[derive(Clone, Copy, Debug)]
 struct Asked {
     action: LeaseAction,
     at_us: u64,
-    /// The sum of all jumps of clocks by then.
+    /// The sum of all clock jumps before the request, in microseconds.
     jumped_us: u64,
 }
 
@@ -31,22 +33,24 @@ struct Asked {
 #[derive(Clone, Copy, Default, Debug)]
 struct Held {
     ttl_s: i64,
-    /// When the client knew that it was granted.
+    /// The time at which the client first learned that the lease exists.
     granted_at_us: Option<u64>,
-    /// The time until which it must exist, if no clock had ever jumped ahead.
+    /// The time until which the lease must exist, before the sum of all clock jumps in the run is
+    /// subtracted.
     sure_until_us: u64,
-    /// Its client has the lock, as long as the lease exists.
+    /// Whether the client holds the lock, provided that its lease still exists.
     has_lock: bool,
-    /// When the client last asked to release the lock.
+    /// The time of the client's last request to release the lock.
     released_at_us: u64,
 }
 
-/// The leases that clients hold, or no longer renew.
+/// Tracks the leases that clients hold or have stopped renewing, and checks their expiry and the
+/// lock.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Leases {
     asked: BTreeMap<(NodeId, RequestId), Asked>,
     held: BTreeMap<i64, Held>,
-    /// The sum of all jumps of clocks, by which leases may end earlier.
+    /// The sum of all clock jumps, in microseconds. A lease may expire that much earlier.
     jumped_us: u64,
 }
 
@@ -110,7 +114,8 @@ impl Leases {
         self.asked.insert(request, Asked { action, at_us, jumped_us: self.jumped_us });
     }
 
-    /// The lease existed at some time since this request.
+    /// Records a successful grant or renewal: the lease must now last for its TTL from the time of
+    /// the request `asked`.
     fn was_there(&mut self, asked: Asked, now_us: u64, drift_ppm: u64) {
         let Some(held) = self.held.get_mut(&asked.action.id()) else { return };
         // Measured by the fastest clock allowed.
@@ -119,7 +124,8 @@ impl Leases {
         held.granted_at_us.get_or_insert(now_us);
     }
 
-    /// A client is notified that its claim is the first.
+    /// Records that a client has read that its claim is the oldest, and checks that no other client
+    /// holds the lock.
     fn on_locked(&mut self, asked: Asked, now_us: u64) -> Verdict {
         let id = asked.action.id();
         let jumped_us = self.jumped_us;
@@ -139,7 +145,7 @@ impl Leases {
         })
     }
 
-    /// A renewal did not find the lease.
+    /// Checks that a lease which a renewal did not find was allowed to have expired.
     fn check_ended(&mut self, asked: Asked, now_us: u64) -> Verdict {
         let id = asked.action.id();
         let Some(held) = self.held.remove(&id) else { return Ok(()) };

@@ -1,5 +1,5 @@
-//! The key-value service, against sequential models: operations, watches, leases, permissions,
-//! quota and values on disk.
+//! Checkers of the key-value service, mostly based on sequential models: operations, watches,
+//! leases, permissions, quota and values on disk.
 
 mod lease_model;
 pub(super) mod leases;

@@ -1,5 +1,4 @@
-//! A second implementation of the store, as small and simple as possible: for every key, the list
-//! of all its versions.
+//! A minimal reference model of the store: for every key, the list of all its versions.
 //!
 //! It executes the committed log in order, each entry once, and remembers the revision after each
 //! index. So it knows the correct state at any index, without any of the store's code.
@@ -15,29 +14,29 @@ use crate::workload::{
     self, Action, Content, KeyState, MAX_KEYS, OperationId, Outcome, Seen, View,
 };
 
-/// A key's state from a revision on: a key-value, or deleted.
+/// One version of a key: its state from `revision` on, or `None` if it was deleted.
 #[derive(Clone, Copy, Debug)]
 struct Change {
     revision: i64,
     pair: Option<KeyState>,
 }
 
-/// All states of the store, in order.
+/// A reference model of the store that keeps all past states.
 #[derive(Clone, Debug)]
 pub(crate) struct Model {
     keys: Vec<Vec<Change>>,
-    /// The revision after each index, from 0 on.
+    /// The store's revision after each log index, starting with index 0.
     revisions: Vec<i64>,
-    /// The compactions: at which index, and up to which revision.
+    /// The log index and the compact revision of each effective compaction.
     compactions: Vec<(u64, i64)>,
-    /// The serial numbers of each session that were executed or refused.
+    /// For each session, the serial numbers that were executed or rejected.
     serials: BTreeMap<i64, BTreeSet<u64>>,
     leases: LeaseModel,
     users: UserModel,
 }
 
 impl Default for Model {
-    /// The empty store, at revision 1.
+    /// Creates a model of the empty store, at revision 1.
     fn default() -> Model {
         Model {
             keys: vec![Vec::new(); usize::from(MAX_KEYS)],
@@ -51,7 +50,7 @@ impl Default for Model {
 }
 
 impl Model {
-    /// The last index that was executed.
+    /// The index of the last entry that the model has executed.
     pub(crate) fn last_index(&self) -> u64 {
         self.revisions.len() as u64 - 1
     }
@@ -60,21 +59,22 @@ impl Model {
         self.revisions.last().copied().unwrap_or(1)
     }
 
-    /// The compact revision.
+    /// The revision of the last compaction, or -1 if there was none.
     pub(crate) fn compact_revision(&self) -> i64 {
         self.compactions.last().map_or(-1, |&(_, revision)| revision)
     }
 
-    /// Whether a compaction was the first to remove history up to this revision.
+    /// Whether an effective compaction had exactly this compact revision.
     pub(crate) fn was_compacted_at(&self, revision: i64) -> bool {
         self.compactions.iter().any(|&(_, compacted)| compacted == revision)
     }
 
-    /// Whether the entry at the next index is executed: its caller may do that.
+    /// Whether `caller` is authorized to execute `content` as the next entry. A write in a session
+    /// also requires that the caller owns the session's lease.
     pub(crate) fn allows(&self, caller: Option<&Caller>, content: &Content) -> bool {
         let is_foreign = match content {
             Content::Operation(_, _, Some((session, _))) if self.users.is_enabled() => {
-                // A session without an owner is left to root.
+                // Only root may use a session without an owner.
                 let is_roots =
                     self.users.is_unlimited(caller) && !self.leases.is_foreign(*session, None);
                 self.leases.is_foreign(*session, caller) && !is_roots
@@ -84,32 +84,33 @@ impl Model {
         self.users.allows(caller, content) && !is_foreign
     }
 
-    /// Executes the entry at the next index, which has this time.
+    /// Executes the next entry, whose cluster time is `time_us`.
     pub(crate) fn take(&mut self, caller: Option<&Caller>, content: &Content, time_us: u64) {
         match content {
             _ if !self.allows(caller, content) => self.skip(),
             Content::Operation(_, _, Some(serial)) if !self.is_due(*serial) => self.skip(),
             Content::Operation(id, action, _) => drop(self.execute(*action, *id)),
-            // Another checker looks at what should not be there.
+            // Commands that should not be in the log are reported by the checker `operations`.
             Content::Command(command) => drop(self.execute_command(command, caller, time_us)),
             Content::Nothing | Content::Configuration(_) | Content::Unreadable(_) => self.skip(),
         }
     }
 
-    /// Whether a session's write is executed at the next index: once, and not if it arrives long
-    /// after others.
+    /// Records a session's serial number, and returns whether its write is to be executed. A
+    /// duplicate is not executed, nor is a serial number that lags the session's highest by
+    /// `SESSION_WINDOW` or more.
     pub(crate) fn is_due(&mut self, (session, serial): (i64, u64)) -> bool {
         let serials = self.serials.entry(session).or_default();
         let latest = serials.last().copied().unwrap_or_default();
         serials.insert(serial) && latest.saturating_sub(serial) < SESSION_WINDOW
     }
 
-    /// The entry at the next index has no effect.
+    /// Advances by one entry that leaves the revision unchanged.
     pub(crate) fn skip(&mut self) {
         self.revisions.push(self.revision());
     }
 
-    /// Executes a command that belongs to no operation at the next index.
+    /// Executes, as the next entry, a command that is not one of the clients' unique writes.
     pub(crate) fn execute_command(
         &mut self,
         command: &Command,
@@ -119,7 +120,7 @@ impl Model {
         match command {
             Command::Keys(KeyCommand::Compact { revision, .. }) => self.compact(*revision),
             Command::Cluster(_) | Command::Znodes(_) => self.skip(),
-            // A session's write that found no space.
+            // A session's write that was refused for lack of space.
             Command::Sessions(once)
                 if *once.command == Command::Cluster(ClusterCommand::NoSpace) =>
             {
@@ -138,7 +139,7 @@ impl Model {
         Ok(())
     }
 
-    /// Executes a write at the next index.
+    /// Executes a client's write as the next entry, and returns its expected outcome.
     pub(crate) fn execute(&mut self, action: Action, id: OperationId) -> Outcome {
         let before = self.revision();
         let outcome = match action {
@@ -247,7 +248,8 @@ impl Model {
         outcome
     }
 
-    /// An entry without an operation writes no new value.
+    /// Adds a version of `key` at the next revision. If `writer` is `None`, the key keeps its
+    /// value.
     fn put(&mut self, key: u8, writer: Option<OperationId>) {
         let revision = self.revision() + 1;
         let old = self.latest(key);
@@ -269,7 +271,7 @@ impl Model {
         Some(previous)
     }
 
-    /// Executes a compaction at the next index.
+    /// Executes a compaction as the next entry.
     pub(crate) fn compact(&mut self, revision: i64) {
         self.skip();
         if revision > self.compact_revision() && revision <= self.revision() {
@@ -287,7 +289,7 @@ impl Model {
         changes.get(after.checked_sub(1)?)?.pair
     }
 
-    /// The correct result of a read in the state at `index`.
+    /// The expected result of a read that is served at the log index `index`.
     pub(crate) fn view(&self, action: Action, index: u64) -> View {
         let revision = self.revisions[index as usize];
         let later = self.compactions.partition_point(|(at, _)| *at <= index);
@@ -320,19 +322,21 @@ impl Model {
         }
     }
 
-    /// The state of `revision` shows all keys as they were at `old`.
+    /// The result of reading all keys at the revision `old`, from a store whose current revision is
+    /// `revision`.
     fn all_at(&self, revision: i64, old: i64) -> Seen {
         let at = |key| self.at(key, old).map(|pair| (key, pair));
         let pairs: Vec<(u8, KeyState)> = (0..MAX_KEYS).filter_map(at).collect();
         Seen { revision, count: pairs.len() as i64, pairs, more: false }
     }
 
-    /// Every change after a revision up to an index, by revision and key.
+    /// All changes after the revision `since` and up to the log index `index`, sorted by revision
+    /// and key.
     pub(crate) fn changes_behind(&self, since: i64, index: u64) -> Vec<workload::Change> {
         self.changes(0..=MAX_KEYS - 1, since + 1..=self.revisions[index as usize])
     }
 
-    /// The changes of some keys in some revisions, by revision and key.
+    /// The changes of `keys` within `revisions`, sorted by revision and key.
     pub(crate) fn changes(
         &self,
         keys: RangeInclusive<u8>,

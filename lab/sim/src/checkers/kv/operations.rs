@@ -1,6 +1,6 @@
-//! The responses to clients (behaviours L1, M3, M4): acknowledged writes are present, no write is
-//! executed twice or after it was reported as certainly not executed, and every response is
-//! linearizable (Herlihy and Wing, 1990).
+//! Checks the responses to clients (behaviours L1, M3, M4): acknowledged writes are present, no
+//! write is executed twice or after it was reported as certainly not executed, and every response
+//! is linearizable (Herlihy and Wing, 1990).
 //!
 //! Checking a history for linearizability is hard in general, because the order of the operations
 //! is unknown. Here the log defines it: a write happens at the index of its entry, a read at the
@@ -36,27 +36,30 @@ const FENCED: &str = "lock-fenced";
 /// The state of an operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
-    /// It was sent, and may be executed.
+    /// The operation was sent, and may be executed.
     Open,
-    /// The client was notified that it is certainly not executed.
+    /// The client was notified that the operation is certainly not executed.
     Refused,
 }
 
 #[derive(Clone, Debug)]
 struct Operation {
     action: Action,
-    /// It may come into the log several times, and is executed the first time.
+    /// Whether the operation has a session: it may appear in the log several times, and is executed
+    /// only the first time.
     is_repeatable: bool,
-    /// The latest index that any response had shown when this operation began.
+    /// The highest log index of any operation that had completed when this operation began. This
+    /// operation must not take effect at a lower index.
     floor: u64,
     stage: Stage,
     executed: Option<(u64, Outcome)>,
-    /// Its place in the order of the log, according to the response.
+    /// The log index at which the operation took effect, once a member has responded to it.
     responded_at: Option<u64>,
 }
 
 impl Operation {
-    /// The client was notified that it is certainly not executed.
+    /// Marks the operation as certainly not executed, unless it has a session, in which case an
+    /// earlier attempt may still be executed.
     fn refuse(&mut self) {
         if !self.is_repeatable {
             self.stage = Stage::Refused;
@@ -64,14 +67,14 @@ impl Operation {
     }
 }
 
-/// Every operation of a run.
+/// Records every client operation of a run, and checks its response against the model.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Operations {
     each: Vec<Operation>,
     model: Model,
-    /// The highest index that any response has shown.
+    /// The highest log index of any linearizable operation whose response has reached its client.
     shown: u64,
-    /// The compactions that were acknowledged, by the revision up to which each removed history.
+    /// The acknowledged compactions, by compact revision.
     compacted: BTreeMap<i64, OperationId>,
 }
 
@@ -130,7 +133,7 @@ impl Operations {
 
     // ---- Clients --------------------------------------------------------------------------------
 
-    /// A client begins an operation, or sends again what was certainly not executed.
+    /// Records that a client begins an operation, or retries it.
     fn on_invoked(&mut self, id: OperationId, action: Action, is_repeatable: bool) {
         if let Some(again) = self.each.get_mut(id.0 as usize) {
             again.stage = Stage::Open;
@@ -148,7 +151,8 @@ impl Operations {
         });
     }
 
-    /// A client has received a response: every operation that begins from now on comes after it.
+    /// Records that a client has received a response: every operation that begins from now on must
+    /// be ordered after this one.
     fn on_completed(&mut self, id: OperationId) {
         let operation = self.at(id);
         if let Some(index) = operation.responded_at.filter(|_| operation.action.is_linearizable()) {
@@ -158,7 +162,7 @@ impl Operations {
 
     // ---- The log --------------------------------------------------------------------------------
 
-    /// The entry at the next index is committed.
+    /// Executes a newly committed entry in the model, and checks that the entry may be in the log.
     fn on_committed(
         &mut self,
         index: u64,
@@ -211,7 +215,7 @@ impl Operations {
 
     // ---- Responses ------------------------------------------------------------------------------
 
-    /// A member responds to a write.
+    /// Checks a member's response to a write against the model.
     fn on_written(
         &mut self,
         id: OperationId,
@@ -222,7 +226,7 @@ impl Operations {
         if let Action::Compact { revision: wanted } = operation.action {
             return self.on_compacted(id, wanted, result, revision);
         }
-        // An attempt that was long in flight.
+        // This attempt was in flight for so long that its session's window has moved past it.
         if operation.is_repeatable && *result == Err(Rejection::SerialTooOld) {
             return Ok(());
         }
@@ -231,7 +235,7 @@ impl Operations {
         })?;
         let (index, expected) = operation.executed.expect("just checked");
         let told = match result {
-            // A session learns at least that it was done, and when.
+            // The response was too large to be kept for a retry, but its revision must be right.
             Err(Rejection::ResponseNotKept { revision }) if operation.is_repeatable => {
                 (*revision == expected.revision()).then_some(expected)
             }
@@ -248,7 +252,7 @@ impl Operations {
         check_real_time(id, operation, index)
     }
 
-    /// A member responds to a compaction up to the revision `wanted`.
+    /// Checks a member's response to a compaction at the revision `wanted`.
     fn on_compacted(
         &mut self,
         id: OperationId,
@@ -263,7 +267,7 @@ impl Operations {
         // Both responses mean that older history is removed, by this compaction or by an earlier
         // one.
         let compacted = self.model.compact_revision();
-        // Only one compaction may be acknowledged as the one that did it.
+        // Only one compaction at a given revision may succeed.
         let is_first = result.is_err()
             || (self.model.was_compacted_at(wanted)
                 && *self.compacted.entry(wanted).or_insert(id) == id);
@@ -275,7 +279,7 @@ impl Operations {
         })
     }
 
-    /// A member serves a read from this state.
+    /// Checks the result of a read that a member has served from `state`.
     fn on_read(
         &mut self,
         id: OperationId,
@@ -290,7 +294,7 @@ impl Operations {
         })?;
         let told = result.as_ref().map(view_of).map_err(|rejection| *rejection);
         let expected = self.model.view(action, index).map(Some);
-        // Another checker knows who may read what.
+        // Whether a refusal is justified is verified by the checker `permissions`.
         let is_refused = matches!(told, Err(Rejection::User(_)));
         require(LINEARIZABLE, is_refused || told == expected, || {
             format!("{id} ({action:?}) at {index} is answered {told:?}, not {expected:?}")
@@ -299,15 +303,16 @@ impl Operations {
         if action.is_linearizable() { check_real_time(id, operation, index) } else { Ok(()) }
     }
 
-    /// A member reports that it has no response.
+    /// Checks a failure that a member reports instead of a result.
     fn on_failed(&mut self, id: OperationId, failure: Failure) -> Verdict {
         if failure.is_certainly_not_done() { self.on_not_done(id, &failure) } else { Ok(()) }
     }
 
-    /// A member reports that an operation is certainly not executed.
+    /// Checks that an operation which a member reports as certainly not executed was not executed,
+    /// and marks it as refused.
     fn on_not_done(&mut self, id: OperationId, why: &dyn Debug) -> Verdict {
         let operation = self.at(id);
-        // Of a request that was made before, this says nothing.
+        // In a session, the refusal of this attempt says nothing about earlier attempts.
         if operation.is_repeatable {
             return Ok(());
         }
@@ -325,7 +330,7 @@ impl Operations {
         let since = state.compact_revision().max(1);
         let mut all = state.range(&range);
         let mut changes: Option<Vec<_>> = state.changes(since + 1).ok().map(Iterator::collect);
-        // Which members may have damaged values is up to the checker `values`.
+        // Unreadable values are left to the checker `values`, which knows whose files are damaged.
         let is_loaded = all.iter_mut().all(|all| all.load_with(StoredValue::read).is_ok())
             && changes
                 .iter_mut()
@@ -357,18 +362,19 @@ impl Operations {
     }
 }
 
-/// The changes in a history, by revision and key; `None` if it contains one that no client made, or
-/// if they are out of order.
+/// Converts a store's history into changes sorted by revision and key, leaving out the lock's keys.
+/// Returns `None` if no client made one of the changes, or if the revisions are out of order.
 fn changes_of(events: impl Iterator<Item = Event>) -> Option<Vec<Change>> {
     let of_keys = events.filter(|event| !is_of_lock(&event.kv.key));
     let mut changes = of_keys.map(|event| change_of(&event)).collect::<Option<Vec<_>>>()?;
     let is_in_order = changes.is_sorted_by_key(|&(revision, ..)| revision);
-    // Within a revision they are in the order of the operations, which the model does not know.
+    // Within a revision, the store orders events as the transaction does, and the model by key.
     changes.sort_by_key(|&(revision, key, _)| (revision, key));
     is_in_order.then_some(changes)
 }
 
-/// The one requirement of linearizability beyond a sequential order: the order respects real time.
+/// Checks that an operation which takes effect at `index` is not ordered before any operation that
+/// completed before it began. This is what linearizability requires beyond a sequential order.
 fn check_real_time(id: OperationId, operation: &Operation, index: u64) -> Verdict {
     require(LINEARIZABLE, index >= operation.floor, || {
         format!(

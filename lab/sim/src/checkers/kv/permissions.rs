@@ -1,9 +1,9 @@
-//! No client reads or writes what the committed users and roles forbid, and no permitted request is
-//! refused (ADR 19). A write is decided by the state before its entry, a read by the state that it
-//! reads, on whatever member.
+//! Checks that no client reads or writes what the committed users and roles forbid, and that no
+//! permitted request is refused (ADR 19). A write is authorized by the state before its entry, and
+//! a read by the state from which it is served, on any member.
 //!
-//! Whether what was refused has really had no effect is verified by the checkers of responses and
-//! of watches: their model executes only what this one allows.
+//! The checkers of operations and of watches verify that a refused write has no effect: their model
+//! executes only authorized entries.
 
 use std::collections::BTreeMap;
 
@@ -16,17 +16,18 @@ use crate::workload::{Action, Content, OperationId, Response};
 
 const CHECKER: &str = "permissions";
 
-/// What the entries of an operation have come to. A client with a session may have several.
+/// The authorization results of an operation's log entries. An operation with a session may have
+/// several entries, so both flags may be set.
 #[derive(Clone, Copy, Default, Debug)]
 struct Decided {
     allowed: bool,
     refused: bool,
 }
 
-/// All users and roles that there were, and what they meant for each write.
+/// Tracks the users and roles over time, and checks each response against them.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Permissions {
-    /// After each entry that changed them.
+    /// The users and roles after each authorized user command, with the index of its entry.
     states: Vec<(u64, UserModel)>,
     writes: BTreeMap<OperationId, Decided>,
 }
@@ -74,8 +75,8 @@ impl Permissions {
         let is_allowed = users.allows(caller, content);
         if let Content::Operation(id, ..) = content {
             let decided = self.writes.entry(*id).or_default();
-            // Of a session that belongs to another user, or to none, the checker of the operations
-            // knows.
+            // A write in a session may also be refused because the caller does not own the session.
+            // The checker `operations` models that case, so a refusal is accepted here.
             let has_session = matches!(content, Content::Operation(_, _, Some(_)));
             decided.allowed |= is_allowed;
             decided.refused |= !is_allowed || has_session;
@@ -90,22 +91,22 @@ impl Permissions {
         }
     }
 
-    /// A member responds to a write.
+    /// Checks that the response to a write agrees with the permissions at its entry.
     fn on_written(
         &self,
         id: OperationId,
         action: Action,
         result: &Result<StoreResponse, Rejection>,
     ) -> Verdict {
-        // There is no entry of a session's write that found no space: another command took its
-        // place.
+        // A session's write that was refused for lack of space has no entry of its own: another
+        // command took its place.
         let is_replaced = !self.writes.contains_key(&id);
         let decided = self.writes.get(&id).copied().unwrap_or_default();
         match result {
             Err(Rejection::User(why)) => require(CHECKER, decided.refused || is_replaced, || {
                 format!("{id} ({action:?}) is refused ({why}), and its user may do that")
             }),
-            // Nothing was executed, whatever its user may do.
+            // Nothing was executed, so the user's permissions do not matter.
             Err(Rejection::NoSpace) => Ok(()),
             _ => require(CHECKER, decided.allowed || !decided.refused, || {
                 format!("{id} ({action:?}) is answered {result:?}, and its user may not do that")
@@ -113,7 +114,8 @@ impl Permissions {
         }
     }
 
-    /// A member serves a read from its state after the entry at `index`.
+    /// Checks that a read served at the log index `index` is refused if and only if its caller
+    /// lacks the permission.
     fn on_read(
         &self,
         id: OperationId,
@@ -138,7 +140,7 @@ mod tests {
 
     use super::*;
 
-    /// `root`, and `ann`, who may read and write a key.
+    /// Enables authentication with two users: `root`, and `ann`, who may read and write one key.
     fn users(checker: &mut Permissions) {
         let [root, ann, some] = [ROOT, "ann", "some"].map(str::to_owned);
         let permission =

@@ -1,10 +1,11 @@
-//! The quota of the state (ADR 12). Each member checks its own state: all come to the same size at
-//! the same index, and say so while it is too large. A member that knows of no quorum with space
-//! takes no puts, and puts that were in flight are refused when they are applied.
+//! Checks the quota on the size of the state (ADR 12). All members compute the same size at the
+//! same index, and report a lack of space while the size exceeds the quota. A member that knows of
+//! no quorum with space accepts no puts, and puts that were in flight are refused when they are
+//! applied.
 //!
-//! That deletes and compactions help is checked by the phases of a run: in runs with a quota, the
-//! first client of the healed majority deletes all keys and compacts the history, and must be able
-//! to write then.
+//! The phases of a run check that deletes and compactions free space: in runs with a quota, a probe
+//! client of the healed majority deletes all keys and compacts the history, and must then be able
+//! to write.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,25 +23,26 @@ const ALIKE: &str = "quota-is-alike";
 const REFUSED: &str = "puts-need-space";
 const BOUNDED: &str = "quota-bounds-state";
 
-/// What a member knew when it was last seen.
+/// A member's knowledge of free space, as of its last `Settled` observation.
 #[derive(Clone, Default, Debug)]
 struct Known {
-    /// No quorum has space.
+    /// Whether the members with space were too few for a commit quorum.
     is_full: bool,
-    /// The members that have none.
+    /// The members that were known to lack space.
     short: Vec<NodeId>,
-    /// The puts that it has received since, and not responded to.
+    /// The puts that the member has received since then, while no quorum had space, and has not
+    /// responded to.
     taken: BTreeSet<OperationId>,
 }
 
-/// The size of the state at every index at which one was seen, and what each member knows.
+/// Checks the size of the members' states, and that puts are refused when there is no space.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Quota {
     sizes: BTreeMap<u64, u64>,
     members: BTreeMap<NodeId, Known>,
-    /// Whether the quota is in the log.
+    /// Whether an entry that sets the quota is committed.
     is_set: bool,
-    /// The entries since then that are unconditional puts.
+    /// The indexes of the unconditional puts that were committed after the quota was set.
     puts: BTreeSet<u64>,
 }
 
@@ -78,14 +80,14 @@ impl Checker for Quota {
                     known.taken.remove(operation);
                 }
             }
-            // What it knew of this disk was outdated, and it did not count on it when it accepted
-            // the puts.
+            // The member's knowledge of the sender's space was outdated, and it did not rely on
+            // that knowledge when it accepted the puts.
             Observation::Arrived { member, message: PeerMessage::DiskSpace { .. }, .. } => {
                 if let Some(known) = self.members.get_mut(&member.id()) {
                     known.taken.clear();
                 }
             }
-            // What it knew may be outdated by now, or gone.
+            // After a restart or a pause, the member's knowledge is lost or may be outdated.
             Observation::Started { member, .. } => drop(self.members.remove(&member.id())),
             Observation::Fault { member, fault: Fault::Resumed } => {
                 drop(self.members.remove(member))

@@ -1,6 +1,6 @@
-//! A second implementation of users, roles and permissions, as simple as possible: which users may
-//! execute an entry or a read, by the rules of etcd. Nothing is derived or kept in order; each
-//! query looks at all permissions of the user.
+//! A minimal reference model of users, roles and permissions. It decides by etcd's rules whether a
+//! user may execute an entry or a read. Nothing is cached or sorted: each query scans all
+//! permissions of the user.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,36 +11,36 @@ use crate::workload::{Action, Content, Need, OperationId};
 /// A user.
 #[derive(Clone, Debug)]
 struct User {
-    /// The number of the change that set the password.
+    /// The sequence number of the change that last set the user's password.
     credential: u64,
     roles: BTreeSet<String>,
 }
 
-/// The users and the roles after some entry.
+/// A reference model of the users and roles at one log index.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct UserModel {
     is_enabled: bool,
     changes: u64,
-    /// How many of them enabled the users: they leave the auth revision as it is.
+    /// The number of changes that enabled authentication. Such changes do not advance the auth
+    /// revision.
     enabled: u64,
     users: BTreeMap<String, User>,
     roles: BTreeMap<String, Vec<Permission>>,
 }
 
-/// The change is impossible: nothing happens.
+/// The error of a user command that names a missing user or role. The command has no effect.
 struct Impossible;
 
 impl UserModel {
-    // ---- Questions ------------------------------------------------------------------------------
+    // ---- Queries --------------------------------------------------------------------------------
 
-    /// Whether the next entry is executed: it has this content, and was proposed in the name of
-    /// this caller.
+    /// Whether `caller` is authorized to execute an entry with this content.
     pub(crate) fn allows(&self, caller: Option<&Caller>, content: &Content) -> bool {
         match content {
             Content::Nothing | Content::Configuration(_) | Content::Unreadable(_) => true,
             Content::Operation(id, action, _) => self.allows_action(caller, *action, *id),
             Content::Command(command) => match &**command {
-                // Members make these by themselves.
+                // Members propose these commands themselves, so no caller is needed.
                 Command::Cluster(_)
                 | Command::Znodes(_)
                 | Command::Leases(LeaseCommand::Renew { .. } | LeaseCommand::Expire { .. }) => true,
@@ -53,12 +53,13 @@ impl UserModel {
         self.is_enabled
     }
 
-    /// Whether a caller may do everything.
+    /// Whether `caller` may do everything: authentication is disabled, or the caller has the role
+    /// `root`.
     pub(crate) fn is_unlimited(&self, caller: Option<&Caller>) -> bool {
         !self.is_enabled || self.user(caller, false).is_some_and(|user| user.roles.contains(ROOT))
     }
 
-    /// Whether a caller may do an operation.
+    /// Whether `caller` has all permissions that a client's operation needs.
     pub(crate) fn allows_action(
         &self,
         caller: Option<&Caller>,
@@ -72,7 +73,8 @@ impl UserModel {
             })
     }
 
-    /// The commands that belong to no operation are for `root`, except for new leases.
+    /// Whether `caller` may execute a command that is not one of the clients' unique writes. Any
+    /// user may grant a lease; all other such commands need the role `root`.
     fn allows_command(&self, caller: Option<&Caller>, command: &Command) -> bool {
         let is_for_all = matches!(command, Command::Leases(LeaseCommand::Grant { .. }));
         let is_on_keys = matches!(command, Command::Keys(_));
@@ -82,7 +84,8 @@ impl UserModel {
                 .is_some_and(|user| is_for_all || user.roles.contains(ROOT))
     }
 
-    /// The user of a request, if its proof is valid.
+    /// The user that `caller` names, if the caller's proof is valid. An outdated auth revision
+    /// invalidates a proof only for requests on keys (`is_on_keys`).
     fn user(&self, caller: Option<&Caller>, is_on_keys: bool) -> Option<&User> {
         static WITHOUT_ROLES: User = User { credential: 0, roles: BTreeSet::new() };
         let Some(Caller::User { name, proof }) = caller else { return None };
@@ -98,8 +101,11 @@ impl UserModel {
         is_valid.then_some(user)
     }
 
-    /// Whether each key is in one of the user's permissions, existing or not. Going up from the
-    /// first key, the result can only change where a permission ends.
+    /// Whether the user's permissions cover every key in the needed range, whether or not the key
+    /// exists.
+    ///
+    /// A gap can begin only at the range's first key or where a permission ends, so only those keys
+    /// are tested.
     fn covers(&self, user: &User, need: &Need) -> bool {
         let all = user.roles.iter().filter_map(|role| self.roles.get(role)).flatten();
         let fitting: Vec<&Permission> = all
@@ -116,7 +122,7 @@ impl UserModel {
 
     // ---- Changes --------------------------------------------------------------------------------
 
-    /// Executes a change.
+    /// Executes a user command. A command that fails leaves the model unchanged.
     pub(crate) fn execute(&mut self, command: &UserCommand) {
         let mut next = self.clone();
         if let Ok(true) = next.change(command) {
@@ -126,7 +132,7 @@ impl UserModel {
         }
     }
 
-    /// Returns whether anything has changed.
+    /// Applies a user command, and returns whether it succeeded and so counts as a change.
     fn change(&mut self, command: &UserCommand) -> Result<bool, Impossible> {
         let credential = self.changes + 1;
         Ok(match command {
@@ -183,7 +189,8 @@ impl UserModel {
                 permissions.retain(|other| !is_for(other, key, range_end));
                 permissions.len() < before
             }
-            // The model has no secret; and `root` would lose what it needs.
+            // The model has no secret. The other commands get here only if they would remove the
+            // user or role `root` while authentication is enabled.
             UserCommand::SetSecret { .. }
             | UserCommand::DeleteUser { .. }
             | UserCommand::RevokeRole { .. }
@@ -196,7 +203,7 @@ fn is_for(permission: &Permission, key: &[u8], range_end: &[u8]) -> bool {
     permission.key == key && permission.range_end == range_end
 }
 
-/// Whether a key is one of a permission's.
+/// Whether `key` is in the permission's key range.
 fn has(permission: &Permission, key: &[u8]) -> bool {
     let first = &permission.key[..];
     match &permission.range_end[..] {

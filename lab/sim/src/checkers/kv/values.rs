@@ -1,9 +1,8 @@
-//! Values on disk (ADR 39): every record has its value, after each crash, snapshot and removal of
-//! files; and the unsaved values stay within their bound.
+//! Checks values on disk (ADR 39): every record's value is readable after each crash, snapshot and
+//! removal of files, and the size of the unsaved values stays within its bound.
 //!
-//! That the event loop never reads from a disk is an assertion of the store. That thresholds,
-//! caches and failed reads change no result follows from the hashes of the states, and from the
-//! responses.
+//! The store itself asserts that the event loop never reads from a disk. The checks of state hashes
+//! and of responses show that thresholds, caches and failed reads change no result.
 
 use tenure_kv::{Kv, KvReplica};
 use tenure_raft::NodeId;
@@ -59,7 +58,7 @@ fn check_kept(plan: &Plan, member: NodeId, store: &Store) -> Verdict {
     let stored = store.puts().filter(|(_, value)| value.bytes().is_none());
     let mut errors = stored
         .filter_map(|(revision, value)| store.values().get(value.reference(revision)).read().err());
-    // A planned fault of the disk may have hit when the file was opened.
+    // An injected disk error may have hit when the file was opened.
     let is_planned =
         |error: &ValueError| error.errno.is_some() || error.kind == std::io::ErrorKind::Other;
     let error = errors.find(|error| !is_planned(error)).filter(|_| !is_damaged(plan, member));

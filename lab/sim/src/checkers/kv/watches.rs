@@ -1,10 +1,15 @@
-//! The promises of watches, by name: events arrive in the order of their revisions (ordered), each
-//! once (unique), none is missing (reliable), those of one revision arrive together (atomic), a new
-//! watch that begins after the end of the last one continues without a gap (resumable, by the same
-//! rules), and progress notifications are true (bookmarkable). A compaction does not end the watch
-//! of a client that reads everything at once (reliable, too).
+//! Checks the guarantees of watches:
 //!
-//! The actual events are known from the committed log, through the model.
+//! - Ordered: events arrive in the order of their revisions.
+//! - Unique: each event arrives once.
+//! - Reliable: no event is missing, and a compaction does not cancel the watch of a client that
+//!   reads every response at once.
+//! - Atomic: the events of one revision arrive together.
+//! - Resumable: a new watch that begins where the last one ended continues without a gap. The rules
+//!   above check this too.
+//! - Bookmarkable: progress notifications are true.
+//!
+//! The expected events come from the model, which executes the committed log.
 
 use std::collections::BTreeMap;
 
@@ -24,21 +29,21 @@ const ATOMIC: &str = "watch-atomic";
 const BOOKMARKABLE: &str = "watch-bookmarkable";
 const CREATED: &str = "watch-created";
 
-/// The events that a watcher has received.
+/// The progress of one watching client.
 #[derive(Clone, Debug)]
 struct Watcher {
     keys: [u8; 2],
-    /// It has received everything before this revision.
+    /// The first revision that the client has not received yet.
     next: i64,
-    /// Its current watch was confirmed as created.
+    /// Whether the creation of the client's current watch has been confirmed.
     is_created: bool,
-    /// The member of its current watch.
+    /// The member that serves the client's current watch.
     member: NodeId,
-    /// No compaction may end its current watch.
+    /// Whether it is a violation if a compaction cancels the client's current watch.
     must_last: bool,
 }
 
-/// All watchers, and the actual events.
+/// Checks the responses to all watching clients against the events of the model.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Watches {
     model: Model,
@@ -60,8 +65,8 @@ impl Checker for Watches {
                 let begun = Watcher { keys, next, is_created: false, member, must_last };
                 self.watchers.insert(watcher, begun);
             }
-            // The member does not know what happened between its state and the one that it has
-            // received.
+            // The member does not know the changes between its old state and the snapshot, so it
+            // may cancel its watches as compacted.
             Observation::Raft { member, event: Event::SnapshotInstalled { .. } } => {
                 let there =
                     self.watchers.values_mut().filter(|watcher| watcher.member == member.id());
@@ -109,8 +114,8 @@ impl Watcher {
     }
 }
 
-/// A watch receives events, complete up to a revision; `next` is the first revision that it had not
-/// received. `happened` are all matching events from there to that revision.
+/// Checks that the events `told`, which a watcher has received, are exactly the events `happened`
+/// that the model has for the revisions from `next` to `until`.
 fn check_told(who: &str, told: &[Change], next: i64, until: i64, happened: &[Change]) -> Verdict {
     require(ORDERED, told.is_sorted_by_key(|&(revision, ..)| revision), || {
         format!("{who} is told of {told:?}, out of order")
@@ -132,7 +137,8 @@ fn check_told(who: &str, told: &[Change], next: i64, until: i64, happened: &[Cha
     })
 }
 
-/// A watch is notified that there were no events up to a revision.
+/// Checks a progress notification for the revision `until`: `happened`, the undelivered events up
+/// to that revision, must be empty.
 fn check_nothing(who: &str, until: i64, happened: &[Change]) -> Verdict {
     require(BOOKMARKABLE, happened.is_empty(), || {
         format!(
@@ -141,7 +147,9 @@ fn check_nothing(who: &str, until: i64, happened: &[Change]) -> Verdict {
     })
 }
 
-/// A watch is notified that the events it needs are compacted.
+/// Checks a watch that is cancelled as compacted. The reported compact revision `said` must be
+/// above `next`, the first revision that the watcher needs, and at most the model's compact
+/// revision `compacted`.
 fn check_forgotten(who: &str, next: i64, said: i64, compacted: i64) -> Verdict {
     require(RELIABLE, next < said && said <= compacted, || {
         format!(

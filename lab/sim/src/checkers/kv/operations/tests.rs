@@ -1,4 +1,4 @@
-//! Each rule is violated once, by a store next to the checker.
+//! Tests of the checker of operations. Each test uses a real store to violate one rule.
 
 use tenure_raft::Payload;
 use tenure_store::{Command, Store};
@@ -6,7 +6,7 @@ use tenure_store::{Command, Store};
 use super::*;
 use crate::workload;
 
-/// Clients, a store and the checker, side by side.
+/// A test fixture with the clients' operations, a real store and the checker.
 struct Fixture {
     clients: workload::Operations,
     checker: Operations,
@@ -44,7 +44,7 @@ impl Fixture {
         (id, command.unwrap())
     }
 
-    /// A write, from call to response.
+    /// Performs a put from invocation to response, and asserts that the checker accepts it.
     fn done(&mut self) {
         let (id, command) = self.put();
         let (verdict, applied) = self.commit(&command);
@@ -53,7 +53,7 @@ impl Fixture {
         self.checker.on_completed(id);
     }
 
-    /// A read, served from this state.
+    /// Serves the read `id` from `state`, and returns the checker's verdict.
     fn read(&mut self, id: OperationId, state: &Snapshot) -> Verdict {
         let range = self.clients.action(id).to_range().unwrap();
         self.checker.on_read(id, state, &state.range(&range))
