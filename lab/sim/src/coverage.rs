@@ -1,5 +1,5 @@
-//! What a run has exercised. A run that never reached the situation it was made for has tested
-//! nothing.
+//! Coverage: counts of the situations that a run has exercised. A run that never reaches the
+//! situation it was designed for has tested nothing.
 
 use std::fmt;
 
@@ -17,7 +17,7 @@ use crate::observation::Traffic;
 use crate::observation::{Fault, MemberView, Observation};
 use crate::workload::{ClientResponse, Content, LeaseAction, LockStep, Response};
 
-/// Interesting events that a run should reach.
+/// A noteworthy situation whose occurrences [`Coverage`] counts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Mark {
     /// A leader was elected.
@@ -34,7 +34,7 @@ pub enum Mark {
     SnapshotInstalled,
     /// A received snapshot was corrupt.
     SnapshotDamaged,
-    /// A checkpoint was taken.
+    /// A member began to take a checkpoint.
     CheckpointTaken,
     /// A checkpoint was taken that contains only the changes since an earlier one.
     CheckpointExtended,
@@ -44,7 +44,7 @@ pub enum Mark {
     ProcessCrashed,
     /// A machine lost power.
     PowerLost,
-    /// A crash hit in the middle of a job.
+    /// A crash hit in the middle of a disk job.
     CrashedMidJob,
     /// A crash hit during a recovery.
     CrashedInRecovery,
@@ -56,9 +56,9 @@ pub enum Mark {
     DiskFull,
     /// A write of the log waited for space.
     LogWaited,
-    /// There was no space for a checkpoint, or a chunk of one.
+    /// There was no space to take a checkpoint, or to store a received snapshot chunk.
     NoCheckpoint,
-    /// A member reported to another one whether it is low on space.
+    /// A member reported to a peer whether it is low on space.
     ToldOfSpace,
     /// The network was partitioned.
     Partitioned,
@@ -74,7 +74,7 @@ pub enum Mark {
     ElectedWhileJoint,
     /// The machine of a removed member was emptied, for a new member to use.
     Recycled,
-    /// A member was lost for good.
+    /// A member was permanently lost, together with its disk.
     DiskLost,
     /// A member reported that a membership change is done.
     MembersChanged,
@@ -82,57 +82,58 @@ pub enum Mark {
     DamageFound,
     /// A chunk of a checkpoint was read with a flipped bit.
     Misread,
-    /// A membership change was refused for lack of a quorum.
+    /// A membership change was refused because it would have left no reachable quorum.
     QuorumKept,
     /// A linearizable read was served.
     ReadCompleted,
-    /// A leader was asked for a read index during a transfer of leadership.
+    /// A leader received a ReadIndex request during a transfer of leadership.
     ReadDuringTransfer,
     /// An unknown peer's message was ignored.
     UnknownPeerIgnored,
-    /// An unknown peer's message was accepted, by a member without a leader for a long time.
+    /// A member that had been without a leader for a long time accepted an unknown peer's message.
     UnknownPeerHeard,
     /// The network was cut and healed many times in a row.
     Flapped,
     /// A write was forwarded to the leader.
     Forwarded,
-    /// The leader returned a forwarded write.
+    /// A member refused a write that was forwarded to it.
     ForwardRefused,
     /// A client was notified that an operation was certainly not executed.
     NotDone,
     /// The outcome of an operation is unknown to its client.
     Unknown,
-    /// A lane was full, and returned a message.
+    /// A send queue (lane) was full, and returned a message to its sender.
     LaneFull,
     /// A leader reported that it does not have a forwarded write.
     ForwardMissing,
-    /// A worker executed long-running entries while its member continued.
+    /// A worker executed long-running entries outside the event loop.
     AppliedBeside,
     /// A watcher received events.
     WatchTold,
-    /// A watcher was notified that the revisions it waited for are compacted.
+    /// A watch was cancelled because the revisions that it needed were compacted.
     WatchForgotten,
-    /// A client of ZooKeeper received a watch event.
+    /// A ZooKeeper client received a watch event.
     ZnodeEvent,
-    /// It learned of a change that it had missed between two connections.
+    /// A ZooKeeper client received an event for a change that happened between two of its
+    /// connections.
     ZnodeEventMissed,
-    /// It found that its session had ended.
+    /// A ZooKeeper client's handshake was refused, as happens when its session has ended.
     SessionEnded,
     /// A lease was renewed.
     LeaseRenewed,
     /// A client found that its lease had ended.
     LeaseEnded,
-    /// A client with the lock wrote what the lock protects.
+    /// A client that had acquired the lock sent a write of the protected key.
     LockUsed,
-    /// A user was refused something.
+    /// A client's request was refused by authentication or authorization.
     PermissionDenied,
-    /// An entry was executed in the name of a user.
+    /// A client's write was committed on behalf of an authenticated user.
     PermissionUsed,
-    /// A put was refused for lack of space, or of quota.
+    /// A put was refused because disks were full or the quota was exceeded.
     PutRefused,
-    /// A checkpoint dropped a value file.
+    /// A checkpoint made a value file obsolete.
     ValueFileDropped,
-    /// A member sent another one values for a repair.
+    /// A member sent values to a peer that needed them for a repair.
     RepairServed,
     /// A member that could not apply an entry requested a snapshot.
     SnapshotRequested,
@@ -199,7 +200,7 @@ const MARKS: [Mark; 58] = [
     Mark::SnapshotRequested,
 ];
 
-/// How often each mark was reached.
+/// The number of times that each [`Mark`] was reached.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Coverage {
     counts: [u64; MARKS.len()],
@@ -261,7 +262,7 @@ impl Coverage {
         self.reach(mark);
     }
 
-    /// How often a mark was reached.
+    /// The number of times that `mark` was reached.
     pub fn count(&self, mark: Mark) -> u64 {
         self.counts[mark as usize]
     }

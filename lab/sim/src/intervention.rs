@@ -1,5 +1,6 @@
-//! External interventions in a run, besides the faults that its plan draws: a scene's script, or a
-//! person who tries things out.
+//! Interventions: faults and requests that are injected into a run from outside, in addition to
+//! those drawn from its plan. They come from the script of a laboratory scene, or from an
+//! interactive user.
 
 use tenure_disk::Crash;
 use tenure_replica::MemberChange;
@@ -7,147 +8,149 @@ use tenure_replica::MemberChange;
 use crate::plan::Disturbance;
 use crate::workload::{Action, LeaseAction, ZooKeeperAction};
 
-/// One intervention. Machines are numbered from 0, as in
-/// [`Observation::Cut`](crate::Observation::Cut). Where it makes no sense (a machine that is down
-/// cannot crash), nothing happens.
+/// A fault or a request that is injected into a run from outside.
+///
+/// Machines are numbered from 0, as in [`Observation::Cut`](crate::Observation::Cut). An
+/// intervention that does not apply, such as crashing a machine that is down, has no effect.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Intervention {
-    /// A process dies, alone or with its machine, and stays down until it is started.
+    /// Crashes a process or its whole machine. The member stays down until it is started.
     Crash {
-        /// The machine.
+        /// The machine to crash.
         machine: usize,
         /// The kind of crash.
         crash: Crash,
     },
-    /// A machine that is down starts.
+    /// Starts a machine that is down.
     Start {
-        /// The machine.
+        /// The machine to start.
         machine: usize,
     },
-    /// A process is paused until it is resumed.
+    /// Pauses a process until it is resumed.
     Pause {
-        /// The machine.
+        /// The machine whose process is paused.
         machine: usize,
     },
-    /// A paused process continues as if nothing had happened.
+    /// Resumes a paused process.
     Resume {
-        /// The machine.
+        /// The machine whose process is resumed.
         machine: usize,
     },
-    /// Links are cut, each from one machine to another. Messages that are on their way still
-    /// arrive.
+    /// Cuts links, each in one direction. Messages that are already in flight still arrive.
     Cut {
-        /// The links.
+        /// The links to cut, as pairs of the sending and the receiving machine.
         links: Vec<(usize, usize)>,
     },
-    /// Links treat their messages badly, until they are healed.
+    /// Makes links lose, delay, duplicate or reorder messages until they are healed.
     Disturb {
-        /// The links.
+        /// The links to disturb, as pairs of the sending and the receiving machine.
         links: Vec<(usize, usize)>,
-        /// In which way. It replaces an earlier one.
+        /// The kind of disturbance. It replaces any earlier disturbance of these links.
         how: Disturbance,
     },
-    /// Links work again, however they were cut or disturbed.
+    /// Removes all cuts and disturbances from links.
     Heal {
-        /// The links.
+        /// The links to heal, as pairs of the sending and the receiving machine.
         links: Vec<(usize, usize)>,
     },
-    /// The disk of a log stalls.
+    /// Stalls the disk that holds a member's log.
     StallDisk {
-        /// The machine.
+        /// The machine whose disk stalls.
         machine: usize,
-        /// For how long.
+        /// The duration of the stall, in microseconds.
         lasts_us: u64,
     },
-    /// Other programs take all free space of a disk.
+    /// Takes away all free space of a machine's disks, as other programs might.
     FillDisk {
-        /// The machine.
+        /// The machine whose disks are filled.
         machine: usize,
-        /// For how long.
+        /// The time for which the disks stay full, in microseconds.
         lasts_us: u64,
     },
-    /// A machine loses power, a bit or a file of its disk is lost, and it starts again. Nothing
-    /// happens if the cluster could not do without the member.
+    /// Cuts a machine's power, flips a bit or removes a file on its disk, and restarts it. Has no
+    /// effect if the cluster could not tolerate the loss of the member.
     RotDisk {
-        /// The machine.
+        /// The machine whose disk is corrupted.
         machine: usize,
     },
-    /// A clock runs at another rate.
+    /// Changes the rate of a machine's clock.
     Drift {
-        /// The machine.
+        /// The machine whose clock changes.
         machine: usize,
-        /// The rate, above 0: 1,000,000 is exact.
+        /// The new rate, in millionths of the exact rate. Must be above 0.
         rate_ppm: u64,
     },
-    /// A member takes a checkpoint, though none is due.
+    /// Makes a member take a checkpoint, even if none is due.
     Checkpoint {
-        /// The machine.
+        /// The machine of the member that takes the checkpoint.
         machine: usize,
     },
-    /// A member that waits for a leader, or for votes, has waited long enough: its clock jumps to
-    /// the end of the election timeout.
+    /// Makes a member's election timeout elapse, by advancing its clock to the deadline. Has no
+    /// effect on a leader.
     EndTimer {
-        /// The machine.
+        /// The machine whose clock is advanced.
         machine: usize,
     },
-    /// A new client sends one request to a member, and never repeats it.
+    /// Starts a new client that sends one request to a member, and never retries it.
     Request {
-        /// The machine.
+        /// The machine that receives the request.
         machine: usize,
         /// The request.
         action: Action,
     },
-    /// A client that can repeat its writes sends one to a member. It has a session, and takes the
-    /// time to begin one first.
+    /// Makes a client with a session send a write to a member. Before its first write, the client
+    /// waits until its session is granted.
     Send {
-        /// The machine.
+        /// The machine that receives the write.
         machine: usize,
-        /// The number of the client.
+        /// A number that identifies the client in later interventions.
         client: u16,
         /// The write.
         action: Action,
     },
-    /// It sends its last write to a member again, whether or not it got a response.
+    /// Makes a client with a session send its last write again, whether or not that write got a
+    /// response.
     SendAgain {
-        /// The machine.
+        /// The machine that receives the write.
         machine: usize,
-        /// The number of the client.
+        /// The client's number, as given in [`Intervention::Send`].
         client: u16,
     },
-    /// A client with a lease sends one request to a member, and never repeats it.
+    /// Sends one request about a lease to a member, and never retries it.
     Lease {
-        /// The machine.
+        /// The machine that receives the request.
         machine: usize,
         /// The request.
         action: LeaseAction,
     },
-    /// A client of ZooKeeper acts.
+    /// Makes a ZooKeeper client perform an action.
     ZooKeeper {
-        /// The machine that it connects to; other actions use the connection that it has.
+        /// The machine to connect to, if the action is a connect. Other actions use the client's
+        /// existing connection.
         machine: usize,
         /// The client's number.
         client: u8,
-        /// What it does.
+        /// The action to perform.
         action: ZooKeeperAction,
     },
-    /// A leader is asked to transfer leadership.
+    /// Requests a transfer of leadership from a leader.
     Transfer {
         /// The machine of the leader.
         machine: usize,
-        /// The machine of its successor.
+        /// The machine of the intended successor.
         target: usize,
     },
-    /// A member is asked for a membership change.
+    /// Requests a membership change from a member.
     Change {
-        /// The machine.
+        /// The machine that receives the request.
         machine: usize,
-        /// The change.
+        /// The requested change.
         change: MemberChange,
     },
 }
 
 impl Intervention {
-    /// All machines that it names.
+    /// All machines that the intervention refers to.
     pub(crate) fn machines(&self) -> Vec<usize> {
         match self {
             Intervention::Crash { machine, .. }

@@ -7,8 +7,8 @@
 //! and returns a [`Report`], or the [`Failure`] that a checker has found. The same plan gives the
 //! same run, byte for byte. `docs/internals/simulation.md` says how to use it.
 //!
-//! What this crate does not know: threads, real time, sockets, files, protobuf. To use several
-//! cores, run several seeds.
+//! This crate uses no threads, real time, sockets, files or protobuf. To use several cores, run
+//! several seeds.
 //!
 //! ```
 //! use tenure_sim::{Plan, run};

@@ -1,4 +1,5 @@
-//! What has happened on the way to a state, as far as the properties need it (paper, figure 3).
+//! The history variables of the model checker: the past events that are needed to check the safety
+//! properties (paper, figure 3).
 
 use std::collections::BTreeMap;
 
@@ -7,22 +8,23 @@ use tenure_raft::{Entry, EntryId, Index, NodeId, ReadId, RoleKind, Term};
 use super::server::{Output, Server};
 use crate::checkers::{Verdict, require};
 
-/// The history variables of the model.
+/// The past events on the path to a state that the safety properties depend on.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub(super) struct History {
     /// The leader of each term, and its log when it was elected.
     leaders: BTreeMap<Term, (NodeId, Vec<EntryId>)>,
-    /// Every entry that was in any log, and the one before it. By induction, equal ids then mean
-    /// equal logs up to there.
+    /// Every entry that was in any log, with the id of its predecessor. By induction, two logs with
+    /// the same entry id are then equal up to that entry.
     entries: BTreeMap<EntryId, (Entry, EntryId)>,
-    /// The committed entries, each with the first term in which a server knew that.
+    /// The committed entries, each with the earliest term in which a server knew it to be
+    /// committed.
     committed: Vec<(EntryId, Term)>,
-    /// How many entries were committed when each pending read began.
+    /// For each pending read, the number of entries that were committed when it began.
     reads: BTreeMap<(NodeId, ReadId), usize>,
 }
 
 impl History {
-    /// Records a step of a server, and checks the properties.
+    /// Records a step of a server, and checks the safety properties.
     pub(super) fn record(&mut self, before: &Server, after: &Server, output: &Output) -> Verdict {
         let id = after.node.id();
         let term = after.node.current_term();

@@ -1,10 +1,10 @@
 //! A model checker: drives the real [`Node`](tenure_raft::Node) through every order of deliveries,
-//! duplicates, losses, timeouts, disk writes and crashes within small bounds, and checks the five
-//! properties of the paper's figure 3, and reads.
+//! duplicates, losses, timeouts, disk writes and crashes within small bounds. It checks the five
+//! properties of the paper's figure 3, and that reads see all committed entries.
 //!
 //! The network is the set of all messages that were ever sent: any of them may be delivered at any
-//! time, again or never. The search is breadth first, so a counterexample is a shortest one.
-//! `docs/internals/simulation.md` has the bounds and the counts.
+//! time, repeatedly or never. The search is breadth first, so a counterexample is a shortest one.
+//! `docs/internals/simulation.md` lists the bounds and the numbers of states.
 //!
 //! ```
 //! use tenure_sim::exhaustive::{Scenario, search};

@@ -1,4 +1,5 @@
-//! The scenarios: where each search begins, and its bounds. Servers are numbered from 1.
+//! The scenarios of the model checker: the initial state and the bounds of each search. Servers are
+//! numbered from 1.
 
 use tenure_raft::{
     ClusterTime, Configuration, Entry, EntryId, Envelope, HardState, Index, Message, NodeId,
@@ -11,28 +12,29 @@ pub(super) const MAX_SERVERS: usize = 4;
 const LAST_ROUND: u64 = 2;
 const MAX_ARRIVALS_DURING_WRITE: u8 = 1;
 
-/// A beginning and its bounds.
+/// The initial state and the bounds of an exhaustive search.
 pub struct Scenario {
-    /// Its name. One that ends in `-small` takes a second at most.
+    /// The scenario's name. A scenario whose name ends in `-small` takes a second at most.
     pub name: &'static str,
     pub(super) disks: Vec<Restored>,
-    /// The servers whose writes take time, so that they can crash or receive more before one is
-    /// durable.
+    /// The servers whose writes take time, so that they can crash or receive messages before a
+    /// write is durable.
     slow_disks: &'static [usize],
-    /// If there is one, the search begins when it has been elected, and all is committed and
-    /// delivered.
+    /// The server, if any, that is elected before the search begins. The search then starts with
+    /// all entries committed and all messages delivered.
     pub(super) first_leader: Option<usize>,
     last_term: Term,
-    /// At most eight.
+    /// The inputs that may happen besides deliveries and syncs. There can be at most eight
+    /// allowances.
     pub(super) allowances: Vec<Allowance>,
     /// Pairs of servers between which nothing is delivered.
     cut: &'static [(u64, u64)],
-    /// Whether the messages are delivered that only save time: refusals, and notices of the commit
-    /// index or a newer term.
+    /// Whether messages that only save time are delivered: refused votes and pre-votes, commit
+    /// notices, and notices of a newer term.
     carries_hints: bool,
 }
 
-/// An input that may happen a number of times, at any of some servers.
+/// A budget for one input: it may happen up to `times` times in total, at any of `servers`.
 pub(super) struct Allowance {
     pub(super) input: Input,
     pub(super) servers: &'static [usize],
@@ -47,7 +49,8 @@ fn voters(numbers: &[u64]) -> Configuration {
     Configuration::of_voters(numbers.iter().filter_map(|&number| NodeId::new(number)))
 }
 
-/// A disk of a cluster of three, with entries of these terms.
+/// Creates the durable state of a server in a cluster of three, with the current term `term` and
+/// one entry for each of `entry_terms`.
 fn disk(term: u64, entry_terms: &[u64]) -> Restored {
     let entry = |(index, &term)| Entry {
         id: EntryId::new(Index(index), Term(term)),
@@ -164,7 +167,7 @@ impl Scenario {
         ]
     }
 
-    /// The scenario of that name.
+    /// Returns the scenario named `name`, if there is one.
     pub fn named(name: &str) -> Option<Scenario> {
         Scenario::all().into_iter().find(|scenario| scenario.name == name)
     }
@@ -176,8 +179,8 @@ impl Scenario {
         })
     }
 
-    /// Whether a step is explored. Duplicates could otherwise begin rounds of heartbeats, and queue
-    /// replies, without end.
+    /// Whether the step that led to `server` and `output` is within the scenario's bounds. Without
+    /// the bounds, duplicated messages could start heartbeat rounds and queue replies without end.
     pub(super) fn is_within_bounds(&self, server: &Server, output: &Output) -> bool {
         let is_late = |sent: &Envelope| matches!(sent.message, Message::Heartbeat { round, .. } if round.0 > LAST_ROUND);
         server.node.current_term() <= self.last_term
@@ -185,7 +188,7 @@ impl Scenario {
             && !output.sent.iter().any(is_late)
     }
 
-    /// Whether a message may be delivered.
+    /// Whether the scenario's network delivers this message.
     pub(super) fn carries(&self, envelope: &Envelope) -> bool {
         let from = envelope.from.as_u64();
         let to = envelope.to.as_u64();

@@ -1,5 +1,6 @@
-//! The search. Servers, inputs, histories and sets of messages are interned, and each step of a
-//! server is computed once, so a state is a few numbers and most transitions are lookups.
+//! The breadth-first search of the model checker. Servers, inputs, histories and sets of messages
+//! are interned, and each step of a server is computed once, so a state is a few numbers and most
+//! transitions are lookups.
 
 #![expect(clippy::disallowed_types, reason = "the tables are only looked up, never iterated")]
 
@@ -19,25 +20,25 @@ use crate::trace::TraceHash;
 type Table<K, V> = HashMap<K, V, BuildHasherDefault<TraceHash>>;
 type Id = u32;
 
-/// The size of a search that has found nothing.
+/// The statistics of a search that has found no violation.
 #[derive(Clone, Copy, Debug)]
 pub struct Explored {
-    /// The distinct states.
+    /// The number of distinct states.
     pub states: usize,
-    /// The steps between them that were checked.
+    /// The number of transitions that were checked.
     pub transitions: u64,
     /// The highest commit index in any state, which shows that the bounds allow progress.
     pub most_committed: u64,
 }
 
-/// A shortest way to violate a property.
+/// A shortest sequence of steps that violates a property.
 #[derive(Clone, Debug)]
 pub struct Counterexample {
-    /// The property.
+    /// The violated property, and a description of the violation.
     pub violation: Violation,
-    /// The steps, in words.
+    /// A description of each step, in order.
     pub steps: Vec<String>,
-    /// The states that were seen until then.
+    /// The number of states that were found before the violation.
     pub states: usize,
 }
 
@@ -53,11 +54,11 @@ struct State {
     servers: [Id; MAX_SERVERS],
     network: Id,
     history: Id,
-    /// Four bits for each allowance of the scenario: how much of it is used.
+    /// The number of times that each allowance of the scenario has been used, in four bits each.
     used: u32,
 }
 
-/// Gives equal values the same number.
+/// An interning table, which gives equal values the same id.
 struct Interned<T> {
     values: Vec<Rc<T>>,
     ids: Table<Rc<T>, Id>,
@@ -80,7 +81,8 @@ impl<T: Hash + Eq> Interned<T> {
     }
 }
 
-/// A step of a server.
+/// The result of one input at one server: the server's new state, the sent messages and the other
+/// output.
 struct Step {
     after: Id,
     sent: Vec<Id>,
@@ -89,23 +91,26 @@ struct Step {
 
 struct Model<'a> {
     scenario: &'a Scenario,
-    /// Until the search begins, all messages are delivered.
+    /// Whether the search has begun. Before that, the scenario's restrictions on delivery do not
+    /// apply.
     has_begun: bool,
     servers: Interned<Server>,
     inputs: Interned<Input>,
-    /// Sorted sets of deliveries.
+    /// The interned states of the network, each a sorted set of ids of `Input::Deliver`.
     networks: Interned<Vec<Id>>,
     histories: Interned<History>,
-    /// By server and input; none if the input cannot happen, or leads beyond the bounds.
+    /// A cache of steps, by server state and input. `None` means that the input cannot happen, or
+    /// leads beyond the bounds.
     steps: Table<(Id, Id), Option<Rc<Step>>>,
-    /// By history, server and input.
+    /// A cache of the history after a step, by the previous history, the server state and the
+    /// input.
     records: Table<(Id, Id, Id), Id>,
 }
 
-/// Visits every state of a scenario.
+/// Visits every reachable state of a scenario, and checks the safety properties at each step.
 ///
 /// # Errors
-/// With the first violation.
+/// Returns a shortest counterexample if a property is violated.
 pub fn search(scenario: &Scenario) -> Result<Explored, Counterexample> {
     let servers = Interned::new();
     let inputs = Interned::new();
@@ -187,7 +192,8 @@ pub fn search(scenario: &Scenario) -> Result<Explored, Counterexample> {
 }
 
 impl Model<'_> {
-    /// The state after the scenario's prologue.
+    /// Builds the initial state of the search, which includes electing the scenario's first leader,
+    /// if it has one.
     fn first_state(&mut self) -> Verdict<State> {
         let network = self.networks.id(Vec::new());
         let history = self.histories.id(History::default());
@@ -227,7 +233,8 @@ impl Model<'_> {
         machine_of(envelope.to)
     }
 
-    /// The state after an input at a server.
+    /// Returns the state after `input` happens at `server`; `None` if the input cannot happen, or
+    /// leads beyond the bounds.
     fn next(&mut self, mut state: State, server: usize, input: Id) -> Verdict<Option<State>> {
         let before = state.servers[server];
         let Some(step) = self.step(before, input)? else { return Ok(None) };

@@ -1,4 +1,4 @@
-//! One server of the model: a node, its disk, and what happens to both at an input.
+//! One server of the model checker: a Raft node, its disk, and the effect of each input on both.
 
 use std::fmt;
 
@@ -8,13 +8,13 @@ use tenure_raft::{
     Restored, RoleKind, Time, Write, invariants,
 };
 
-/// What may happen to a server.
+/// An event that the model checker can apply to a server.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Input {
     Deliver(Envelope),
-    /// The election timeout of a server that does not lead.
+    /// The election timeout of a server that is not the leader elapses.
     Timeout,
-    /// The heartbeat interval of a leader.
+    /// The heartbeat interval of a leader elapses.
     Heartbeat,
     /// A leader receives nothing for an election timeout.
     LoseQuorum,
@@ -23,11 +23,11 @@ pub(super) enum Input {
     Change(Configuration),
     /// The oldest write in progress becomes durable.
     Sync,
-    /// The writes in progress are lost, and the server starts again.
+    /// The server crashes and restarts, and its writes in progress are lost.
     Crash,
 }
 
-/// What a server shows of an input.
+/// The observable effects of one input on a server.
 #[derive(Default)]
 pub(super) struct Output {
     pub(super) sent: Vec<Envelope>,
@@ -36,17 +36,17 @@ pub(super) struct Output {
     pub(super) ready_reads: Vec<(ReadId, Index)>,
 }
 
-/// A server. Its clock moves only at its own timeouts, and its random numbers repeat, so that equal
-/// histories give equal states.
+/// A Raft node with its disk. The clock advances only at the node's own timeouts, and the random
+/// numbers repeat, so that equal histories give equal states.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct Server {
     pub(super) node: Node,
-    /// The node's log, including what is not durable yet.
+    /// The node's log, including the entries that are not durable yet.
     pub(super) log: Vec<Entry>,
     disk: Restored,
     writes: Vec<Write>,
     has_slow_disk: bool,
-    /// The messages that have arrived since the disk was last idle.
+    /// The number of messages that have arrived since the disk was last idle.
     pub(super) arrivals_during_write: u8,
     now: Time,
     starts: u64,
@@ -65,7 +65,8 @@ fn options() -> Options {
 }
 
 impl Server {
-    /// With a slow disk, writes complete at [`Input::Sync`]; otherwise at once.
+    /// Creates a server from the durable state `disk`. With a slow disk, writes complete at
+    /// [`Input::Sync`]; otherwise they complete at once.
     pub(super) fn new(id: NodeId, disk: Restored, has_slow_disk: bool) -> Server {
         let node = Node::new(id, options(), 0, disk.clone(), Time(0));
         let mut server = Server {
@@ -82,7 +83,7 @@ impl Server {
         server
     }
 
-    /// Handles an input; none if it cannot happen now.
+    /// Handles an input, and returns its effects; `None` if the input cannot happen in this state.
     pub(super) fn step(&mut self, input: &Input) -> Option<Output> {
         let leads = self.node.role() == RoleKind::Leader;
         let mut output = Output::default();
@@ -121,8 +122,8 @@ impl Server {
     }
 
     fn deliver(&mut self, envelope: &Envelope) {
-        // A follower refuses to vote for a while after it has received from its leader. Here that
-        // while is always over: a refusal is no different from a loss.
+        // A follower refuses to vote for some time after a message from its leader. The model ends
+        // that period early, since a refusal is no different from a lost request.
         let asks_for_vote =
             matches!(envelope.message, Message::PreVote { .. } | Message::RequestVote { .. });
         if let Some(leader) = self

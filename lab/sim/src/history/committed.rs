@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use tenure_raft::{EntryId, Index, Term};
 
-/// The committed entries, by their terms.
+/// The cluster's committed log, represented by the term of each entry.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Committed {
     terms: Vec<Term>,
-    /// How far the leader of each term has committed.
+    /// For each term, the last entry that was first reported as committed in that term.
     by_leader: BTreeMap<Term, EntryId>,
 }
 
@@ -24,7 +24,8 @@ impl Committed {
         Some(EntryId { term, index: self.last_index() })
     }
 
-    /// The committed entry at an index; `None` after the last one.
+    /// The id of the committed entry at `index`. Beyond the last committed entry, the id has
+    /// term 0.
     pub(crate) fn id_at(&self, index: Index) -> EntryId {
         EntryId { index, term: self.term_at(index).unwrap_or_default() }
     }
@@ -44,14 +45,14 @@ impl Committed {
         self.by_leader.range(..term).map(|(_, commit)| *commit).max_by_key(|commit| commit.index)
     }
 
-    /// A member in `term` reports that the log is committed up to `commit`.
+    /// Records that a member in `term` reports the log as committed up to `commit`.
     pub(super) fn on_commit(&mut self, term: Term, commit: EntryId) {
         if self.is_news(commit) {
             self.by_leader.insert(term, commit);
         }
     }
 
-    /// The next entry is committed.
+    /// Appends the next committed entry.
     pub(super) fn push(&mut self, entry: EntryId) {
         assert_eq!(entry.index, self.last_index().next(), "entries are committed in order");
         self.terms.push(entry.term);

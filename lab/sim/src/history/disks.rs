@@ -17,7 +17,7 @@ pub(crate) struct DurableLog {
     terms: VecDeque<Term>,
 }
 
-/// A change of the log that is in flight.
+/// A modification of a log that has begun and is not durable yet.
 #[derive(Clone, Debug)]
 pub(crate) enum Change {
     Write { hard_state: Option<HardState>, ids: Vec<EntryId> },
@@ -26,7 +26,8 @@ pub(crate) enum Change {
 }
 
 impl Change {
-    /// Whether an entry of the log is still there when this change is done.
+    /// Whether the entry `id` is still on the disk after this change. An entry that a checkpoint
+    /// covers counts as kept.
     pub(crate) fn keeps(&self, id: EntryId) -> bool {
         match self {
             Change::Write { ids, .. } => match ids.first() {
@@ -38,7 +39,7 @@ impl Change {
         }
     }
 
-    /// The hard state when this is done.
+    /// The hard state after this change, given the hard state `before` it.
     pub(crate) fn hard_state(&self, before: HardState) -> HardState {
         match self {
             Change::Write { hard_state, .. } => hard_state.unwrap_or(before),
@@ -47,18 +48,18 @@ impl Change {
     }
 }
 
-/// The disks of all members.
+/// The durable logs of all members, and their changes in flight.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Disks {
-    /// Each log, and the changes in flight: one job (which may change nothing), or one that waits
-    /// for space and a compaction that has overtaken it.
+    /// Each member's durable log, and its jobs in flight (`None` for a job that changes nothing).
+    /// There is at most one job, except when a compaction has overtaken a job that waits for space.
     members: BTreeMap<NodeId, (DurableLog, Vec<Option<Change>>)>,
-    /// The disk of a member that has not been seen yet.
+    /// An empty log, which is returned for members that have not been observed yet.
     nothing: DurableLog,
 }
 
 impl DurableLog {
-    /// What was found on a disk.
+    /// Creates the durable log from the content that a member has recovered.
     pub(crate) fn found(recovered: &Recovered) -> DurableLog {
         DurableLog {
             hard_state: recovered.hard_state,
@@ -71,12 +72,12 @@ impl DurableLog {
         self.hard_state
     }
 
-    /// The entry before the log.
+    /// The id of the entry just before the log's first entry.
     pub(crate) fn start(&self) -> EntryId {
         self.start
     }
 
-    /// The last entry of the log.
+    /// The id of the log's last entry, or of the entry before the log if the log is empty.
     pub(crate) fn last(&self) -> EntryId {
         let index = Index(self.start.index.0 + self.terms.len() as u64);
         EntryId { term: self.terms.back().copied().unwrap_or(self.start.term), index }
@@ -103,7 +104,7 @@ impl DurableLog {
                 self.terms.truncate(first.index.0.saturating_sub(self.start.index.0 + 1) as usize);
                 self.terms.extend(ids.iter().map(|id| id.term));
             }
-            // A snapshot may have been installed since it was requested.
+            // A snapshot may have been installed since the compaction was requested.
             Change::Compact { through } if through.index <= self.start.index => {}
             Change::Compact { through } => {
                 let dropped = through.index.0.saturating_sub(self.start.index.0) as usize;
@@ -117,7 +118,8 @@ impl DurableLog {
         }
     }
 
-    /// A checkpoint of another member, whose last entry is not in this log, replaces all of it.
+    /// Discards the whole log if it does not contain `checkpoint`, the last entry of a checkpoint
+    /// received from another member.
     fn give_way_to(&mut self, checkpoint: EntryId) {
         if checkpoint.index > self.start.index
             && self.term_at(checkpoint.index) != Some(checkpoint.term)
@@ -126,8 +128,8 @@ impl DurableLog {
         }
     }
 
-    /// Whether the same entries were found, except for compacted ones: a compaction need not
-    /// survive.
+    /// Whether `recovered` has the same hard state and entries as this log. Compacted entries are
+    /// not compared, since a compaction need not survive a crash.
     pub(crate) fn is_in(&self, recovered: &Recovered) -> bool {
         let above = self.start.index.max(recovered.start.index);
         let mut found =
@@ -139,12 +141,12 @@ impl DurableLog {
 }
 
 impl Disks {
-    /// What is on a member's disk.
+    /// The durable log of `member`.
     pub(crate) fn of(&self, member: NodeId) -> &DurableLog {
         self.members.get(&member).map_or(&self.nothing, |(log, _)| log)
     }
 
-    /// A job of the log begins.
+    /// Records that a log job of `member` has begun.
     pub(crate) fn begin(&mut self, member: NodeId, job: &LogJob) {
         let (_, in_flight) = self.members.entry(member).or_default();
         let is_compaction = matches!(job, LogJob::Compact { .. });
@@ -161,7 +163,7 @@ impl Disks {
         });
     }
 
-    /// The job is reported as done.
+    /// Applies the member's most recently begun log job, which is now durable.
     pub(crate) fn finish(&mut self, member: NodeId) {
         let (log, in_flight) = self.members.entry(member).or_default();
         if let Some(Some(change)) = in_flight.pop() {
@@ -169,14 +171,15 @@ impl Disks {
         }
     }
 
-    /// The log as it will be when the last job is done.
+    /// The change that the member's most recently begun log job will make, if there is one in
+    /// flight.
     pub(crate) fn in_flight(&self, member: NodeId) -> Option<&Change> {
         self.members.get(&member).and_then(|(_, in_flight)| in_flight.last()?.as_ref())
     }
 
-    /// What a member may find on its disk after a crash, next to a checkpoint that ends at
-    /// `checkpoint`: its log without the write in flight, or with it. A write is recovered
-    /// completely or not at all.
+    /// The two logs that a member may recover after a crash: without the write in flight, and with
+    /// it. A write is recovered completely or not at all. `checkpoint` is the last entry of the
+    /// checkpoint from which the member starts.
     pub(crate) fn after_crash(&self, member: NodeId, checkpoint: EntryId) -> [DurableLog; 2] {
         let mut without = self.of(member).clone();
         let mut with = self.of(member).clone();
@@ -189,7 +192,7 @@ impl Disks {
         [without, with]
     }
 
-    /// A member has restarted with this log.
+    /// Replaces a member's durable log with the log that it has recovered at a start.
     pub(crate) fn recover(&mut self, member: NodeId, recovered: &Recovered) {
         self.members.insert(member, (DurableLog::found(recovered), Vec::new()));
     }

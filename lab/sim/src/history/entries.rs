@@ -1,8 +1,8 @@
-//! Every entry that was ever created, once, with the term of the entry before it.
+//! A record of every entry that was ever created, with the term of its predecessor.
 
 use tenure_raft::{ClusterTime, Entry, EntryId, Index, Payload, Term};
 
-/// An entry that was seen somewhere.
+/// An entry as it was first observed, with the term of its predecessor.
 #[derive(Clone, Debug)]
 pub(crate) struct Known {
     pub(crate) term: Term,
@@ -11,15 +11,17 @@ pub(crate) struct Known {
     pub(crate) payload: Payload,
 }
 
-/// The entries of all logs.
+/// Every entry that was observed in any log or message.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Entries {
-    /// By index; usually one, or more after changes of leader.
+    /// The entries at each index, starting with index 1. An index usually has one entry, but may
+    /// have more after changes of leader.
     by_index: Vec<Vec<Known>>,
 }
 
 impl Entries {
-    /// These entries follow `prev`. Known entries stay as they were first seen.
+    /// Records `entries`, which follow `prev`. Entries that are already known stay as they were
+    /// first observed.
     pub(crate) fn learn(&mut self, mut prev: EntryId, entries: &[Entry]) {
         for Entry { id, time, payload } in entries {
             let place = (id.index.0 - 1) as usize;
@@ -37,14 +39,14 @@ impl Entries {
         }
     }
 
-    /// The entry, if it was ever seen.
+    /// The entry with this id, if it was ever observed.
     pub(crate) fn known(&self, id: EntryId) -> Option<&Known> {
         let there = self.by_index.get((id.index.0 as usize).checked_sub(1)?)?;
         there.iter().find(|known| known.term == id.term)
     }
 
-    /// The term of the entry at `index` in a log that contains `last`; `None` if it was never seen.
-    /// There is nothing after `last`.
+    /// The term of the entry at `index` in a log that ends with `last`; `None` if `index` is after
+    /// `last`, or an entry in between was never observed.
     pub(crate) fn term_behind(&self, last: EntryId, index: Index) -> Option<Term> {
         let mut id = last;
         while id.index > index {

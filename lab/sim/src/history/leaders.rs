@@ -1,7 +1,7 @@
 //! The leaders' logs at the time of their election.
 //!
-//! A leader never overwrites or deletes its entries (paper §5.3). So this also gives the log of a
-//! leader that no longer exists.
+//! A leader never overwrites or deletes its entries (paper §5.3). So its log at the election
+//! determines the term at every index of its log, even after that leader no longer exists.
 
 use std::collections::BTreeMap;
 
@@ -9,14 +9,14 @@ use tenure_raft::{EntryId, Index, Node, Term};
 
 use super::entries::Entries;
 
-/// The leaders of all terms.
+/// The log of each term's leader at its election, represented by its last entry.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Leaders {
-    /// The last entry that each had from earlier terms.
+    /// For each term, the last entry that its leader had from earlier terms.
     inherited: BTreeMap<Term, EntryId>,
 }
 
-/// The last entry of a node from terms before `term`.
+/// The last entry in the log of `node` that is from a term before `term`.
 pub(crate) fn inherited_by(node: &Node, term: Term) -> EntryId {
     let log = node.log();
     let own = |index: &Index| log.term_at(*index) == Some(term);
@@ -27,7 +27,7 @@ pub(crate) fn inherited_by(node: &Node, term: Term) -> EntryId {
 }
 
 impl Leaders {
-    /// A node has won `term`.
+    /// Records the log of a node that has just won `term`.
     pub(crate) fn on_elected(&mut self, node: &Node, term: Term) {
         self.inherited.insert(term, inherited_by(node, term));
     }
@@ -37,7 +37,8 @@ impl Leaders {
         Leaders { inherited }
     }
 
-    /// The leaders of later terms, and the last entry that each had from earlier terms.
+    /// The terms after `term` that had a leader, each with the last entry that its leader had from
+    /// earlier terms.
     pub(crate) fn after(&self, term: Term) -> impl Iterator<Item = (Term, EntryId)> {
         self.inherited.range(term.next()..).map(|(term, inherited)| (*term, *inherited))
     }
@@ -47,7 +48,7 @@ impl Leaders {
         self.inherited.contains_key(&term)
     }
 
-    /// The first entry that the leader of a term has created.
+    /// The index of the first entry that the leader of `term` has created.
     pub(crate) fn first_of(&self, term: Term) -> Option<Index> {
         self.inherited.get(&term).map(|inherited| inherited.index.next())
     }

@@ -23,7 +23,7 @@ pub(crate) use disks::{Change, Disks, DurableLog};
 pub(crate) use entries::Entries;
 pub(crate) use leaders::{Leaders, inherited_by};
 
-/// What is known of a run.
+/// The facts accumulated from all observations of a run so far.
 #[derive(Clone, Debug)]
 pub(crate) struct History {
     /// The durable content of each member's disk.
@@ -34,12 +34,13 @@ pub(crate) struct History {
     pub(crate) leaders: Leaders,
     /// The committed log of the cluster.
     pub(crate) committed: Committed,
-    /// All configurations that were committed, from the first on, each with the index of its entry.
+    /// The initial configuration and all committed configurations, in order, each with the index of
+    /// its entry.
     pub(crate) configurations: Vec<(Index, Configuration)>,
 }
 
 impl History {
-    /// The history of a cluster that begins with this configuration.
+    /// Creates the empty history of a cluster whose initial configuration is `first`.
     pub(crate) fn new(first: Configuration) -> History {
         History {
             disks: Disks::default(),
@@ -55,7 +56,7 @@ impl History {
         &self.configurations.last().expect("there is a first one").1
     }
 
-    /// Whether a committed configuration has ever named this member.
+    /// Whether `id` is a member of any committed configuration, past or present.
     pub(crate) fn was_member(&self, id: NodeId) -> bool {
         self.configurations.iter().any(|(_, configuration)| configuration.is_member(id))
     }
@@ -71,12 +72,12 @@ impl History {
         self.leaders.term_at(&self.entries, term, index)
     }
 
-    /// The payload of the entry, if it was ever seen.
+    /// The payload of the entry `id`, if that entry was ever observed.
     pub(crate) fn payload_of(&self, id: EntryId) -> Option<&Payload> {
         self.entries.known(id).map(|known| &known.payload)
     }
 
-    /// The time of an entry, by the cluster's clock.
+    /// The cluster time of the entry `id`, if that entry was ever observed.
     pub(crate) fn time_of(&self, id: EntryId) -> Option<ClusterTime> {
         self.entries.known(id).map(|known| known.time)
     }

@@ -1,7 +1,8 @@
-//! How far two logs are known to agree (paper §5.3, figure 2).
+//! Checks what leaders and followers assume about each other's logs and terms (paper §5.3, figure
+//! 2).
 //!
 //! - A leader's `matchIndex` is the "index of highest log entry known to be replicated on server":
-//!   the entry must be on that server's disk, as long as that is in the leader's term.
+//!   the entry must be on that server's disk, as long as the server is in the leader's term.
 //! - A follower commits, and acknowledges, only entries that it has compared with its leader:
 //!   `min(leaderCommit, index of last new entry)`. Later entries in its log may be from a former
 //!   leader.
@@ -11,8 +12,8 @@
 //!   than the other's, then it updates its current term to the larger value"). The exception is a
 //!   vote request to a server that has a live leader (thesis §4.2.3).
 //!
-//! All of these can be violated for a long time before an entry is lost; the checker detects it at
-//! once.
+//! These rules can be violated for a long time before an entry is lost; this checker detects a
+//! violation at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,24 +30,28 @@ const KNOWN: &str = "match-index-is-durable";
 const SHOWN: &str = "only-verified-entries";
 const STALE: &str = "stale-term-ignored";
 const LATER: &str = "later-term-adopted";
-/// The most by which an unknown peer's message raises a member's term
+/// The maximum amount by which an unknown peer's message raises a member's term
 /// (docs/internals/adr/0013-unknown-peers.md).
 const UNKNOWN_PEERS_STEP: u64 = 1 << 20;
 
-/// The entries that the leader of a term has sent to a follower.
+/// The prefix of a follower's log that the follower has been able to verify against the leader of
+/// one term.
 #[derive(Clone, Default, Debug)]
 struct Shown {
     through: Index,
-    /// Appends that arrived before the entries that they follow: `(prev, last)`. A faulty leader
-    /// may repeat one millions of times.
+    /// The appends that arrived before the entries that they follow, as pairs of the previous and
+    /// the last index. This is a set because a faulty leader may repeat an append millions of
+    /// times.
     early: BTreeSet<(Index, Index)>,
 }
 
-/// The entries sent to all followers.
+/// Checks match indexes, the entries that followers acknowledge and commit, and the handling of
+/// terms.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Agreement {
     shown: BTreeMap<(NodeId, Term), Shown>,
-    /// A message is being handled.
+    /// The receiver's prior state and the message's properties, while a Raft message is being
+    /// handled.
     arriving: Option<(Before, Arriving)>,
 }
 
@@ -60,14 +65,14 @@ struct Before {
     matches: Vec<(NodeId, Index)>,
 }
 
-/// The properties of a message that matter after it was handled.
+/// The properties of a message that are needed to check its receiver afterwards.
 #[derive(Clone, Copy, Debug)]
 struct Arriving {
     term: Term,
     /// Whether the sender is a member, as far as the receiver knows.
     is_known: bool,
-    /// Whether it is a vote request, a pre-vote request, or TimeoutNow: these do not always change
-    /// the receiver's term.
+    /// Whether the receiver may ignore the message's term. This holds for pre-vote and ordinary
+    /// vote requests, and for a transfer's vote request or TimeoutNow from an unknown sender.
     may_be_unheard: bool,
 }
 
@@ -78,7 +83,8 @@ impl Arriving {
             Message::PreVote { .. } | Message::RequestVote { leadership_transfer: false, .. } => {
                 true
             }
-            // They bypass the rule that protects a live leader, so they count only from members.
+            // These messages bypass the rule that protects a live leader, so they are accepted only
+            // from members.
             Message::RequestVote { leadership_transfer: true, .. } | Message::TimeoutNow => {
                 !is_known
             }
@@ -135,7 +141,8 @@ impl Before {
         }
     }
 
-    /// Whether the node is unchanged. It may have stepped down, because time has passed.
+    /// Whether `node` is still in this state. A leader may have stepped down, since that can be
+    /// caused by the passing of time alone.
     fn is_as_before(&self, node: &Node) -> bool {
         let same_role =
             node.role() == self.role && node.match_indexes().eq(self.matches.iter().copied());
@@ -147,13 +154,13 @@ impl Before {
     }
 }
 
-/// Checks what a leader believes about the others' logs.
+/// Checks that the entry at each of a leader's match indexes is on that follower's disk.
 fn check_known(node: &Node, disks: &Disks) -> Verdict {
     let log = node.log();
     for (follower, index) in node.match_indexes() {
         let Some(term) = log.term_at(index).filter(|_| index.0 > 0) else { continue };
         let entry = EntryId { index, term };
-        // Another leader may have had the follower truncate its log.
+        // The leader of a later term may have made the follower truncate its log.
         let disk = disks.of(follower);
         let follows = disk.hard_state().current_term == node.current_term();
         require(KNOWN, !follows || disk.holds(entry), || {
@@ -164,12 +171,13 @@ fn check_known(node: &Node, disks: &Disks) -> Verdict {
 }
 
 impl Agreement {
-    /// The member starts, and has received nothing from a leader yet.
+    /// Discards the verified prefixes of a member that has restarted, since it has received nothing
+    /// from a leader yet.
     fn on_started(&mut self, member: NodeId) {
         self.shown.retain(|(id, _), _| *id != member);
     }
 
-    /// A message is about to arrive.
+    /// Extends the receiver's verified prefix by what an arriving message proves.
     fn on_arrival(&mut self, node: &Node, envelope: &Envelope) {
         if envelope.term < node.current_term() {
             return;
@@ -201,7 +209,8 @@ impl Agreement {
         }
     }
 
-    /// The message has been handled.
+    /// Checks a node after it has handled a message: it adopts a later term, ignores an earlier
+    /// term, and commits only verified entries.
     fn on_handled(&self, before: &Before, node: &Node, arriving: Arriving) -> Verdict {
         let Arriving { term, is_known, may_be_unheard } = arriving;
         let most = if is_known {
@@ -235,7 +244,7 @@ impl Agreement {
         })
     }
 
-    /// A follower replies to its leader.
+    /// Checks that a follower acknowledges only entries that it has verified against its leader.
     fn on_send(&self, envelope: &Envelope) -> Verdict {
         let Message::AppendEntriesReply(AppendReply::Accepted { match_index: index }) =
             envelope.message
@@ -283,7 +292,7 @@ mod tests {
         NodeId::new(number).unwrap()
     }
 
-    /// n2 in term 3, with a log of 1@1 and 2@1.
+    /// Creates the follower n2 in term 3, with the entries 1@1 and 2@1 (index@term).
     fn follower() -> Node {
         let configuration = Configuration::of_voters([1, 2, 3].map(member));
         let restored = Restored {

@@ -1,13 +1,14 @@
-//! A reply can only be evidence of what its sender knew. This checker tracks that with matrix
-//! clocks, outside the protocol, and knows nothing of rounds, offsets or votes.
+//! Checks that a reply is used only as evidence of what its sender knew. The checker tracks
+//! knowledge with matrix clocks, outside the protocol, and knows nothing of rounds, offsets or
+//! votes.
 //!
-//! - A linearizable read is served only when its member knows that a quorum has learned of it since
-//!   the read began.
-//! - A reply that was made before its sender had learned of the receiver's term (or start, for what
-//!   is forwarded) has no effect at all: it is no vote, no sign of life for CheckQuorum, no match
-//!   index, no snapshot offset and no outcome of a write.
+//! - A member serves a linearizable read only when it knows that a quorum has received a message
+//!   that it sent after the read began.
+//! - A reply has no effect if it was created before its sender had learned of the receiver's
+//!   current term (or current boot, for forwarded requests). It does not count as a vote, as
+//!   activity for CheckQuorum, as a match index, as a snapshot offset or as the outcome of a write.
 //!
-//! Clients notice a violation only if it also meets a rare schedule. This checker sees it at once.
+//! Clients notice a violation only under a rare schedule. This checker detects it at once.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -26,10 +27,11 @@ use crate::workload::{OperationId, Response};
 const READ: &str = "read-follows-quorum";
 const STALE: &str = "stale-reply-ignored";
 
-/// Counts the observations of the run, which orders the events of each machine.
+/// A logical time: the number of observations so far. It orders the events of each machine.
 type Step = u32;
 
-/// What a machine knows: for each machine, the latest step of each machine that it has learned of.
+/// One machine's matrix clock. For each pair of a listener and a speaker, it holds the latest step
+/// of the speaker that the listener is known to have learned of.
 #[derive(Clone, Debug)]
 struct Matrix {
     size: usize,
@@ -41,7 +43,8 @@ impl Matrix {
         self.steps[listener * self.size + speaker]
     }
 
-    /// Machine `own` receives the knowledge of `sender`.
+    /// Merges `stamp`, the clock of a message from the machine `sender`, into this clock of the
+    /// machine `own`.
     fn merge(&mut self, own: usize, sender: usize, stamp: &Matrix) {
         self.steps
             .iter_mut()
@@ -54,19 +57,20 @@ impl Matrix {
     }
 }
 
-/// The clocks of the machines and of the messages.
+/// Keeps a matrix clock for each machine and each message, and checks reads and replies against
+/// them.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Causality {
     step: Step,
     clocks: Vec<Matrix>,
-    /// The clock of each message, by its hash. Of equal messages the latest counts: no protocol can
-    /// tell them apart.
+    /// The sender's clock for each message, by the message's hash. Among equal messages the latest
+    /// counts, since no protocol can distinguish them.
     stamps: BTreeMap<u64, Arc<Matrix>>,
-    /// When each member was first seen in each term; and when it last started.
+    /// The step at which each member sent its first message in each term.
     terms: BTreeMap<(NodeId, Term), Step>,
     starts: BTreeMap<NodeId, Step>,
     reads: BTreeMap<OperationId, Step>,
-    /// The quorum of a read may be one of any configuration that a member has used.
+    /// Every configuration that any member has used. A quorum of any of them may confirm a read.
     configurations: Vec<Configuration>,
 }
 
@@ -130,7 +134,7 @@ impl Causality {
         message: &PeerMessage,
     ) -> Verdict {
         let to = member.id();
-        // What unknown peers send has no clock.
+        // Messages from unknown peers have no clock.
         let Some(stamp) = self.stamps.get(&identity(from, to, message)) else { return Ok(()) };
         let own = machine_of(to);
         let sender = machine_of(from);
@@ -138,7 +142,8 @@ impl Causality {
             return Ok(());
         }
         self.clocks[own].merge(own, sender, stamp);
-        // A member that has sent nothing in its term cannot have reached any other.
+        // If the member has sent nothing in its term yet, no sender can have learned of that term
+        // from it.
         let term_began =
             self.terms.get(&(to, member.node().current_term())).copied().unwrap_or(Step::MAX);
         let started = self.starts.get(&to).copied().unwrap_or_default();
@@ -194,7 +199,8 @@ fn is_reply(envelope: &Envelope) -> bool {
     !envelope.message.is_request() && !envelope.message.is_from_leader()
 }
 
-/// Tries the message on a copy, after one that shows it nothing but the time.
+/// Whether the message would change the member's Raft node. The message is tried on a copy, whose
+/// time is first advanced by a message without effect.
 fn changes_node(member: &MemberView<'_>, envelope: &Envelope) -> bool {
     let mut without = member.node().clone();
     without.step(member.clock, Envelope { message: Message::NewerTerm, ..envelope.clone() });
@@ -203,8 +209,8 @@ fn changes_node(member: &MemberView<'_>, envelope: &Envelope) -> bool {
     with != without
 }
 
-/// Compares the work that a copy has after the message, and after one that shows it nothing but the
-/// time.
+/// Whether the message would change the number of jobs that the member emits. The baseline is a
+/// message that only advances the time; both are tried on copies of the replica.
 fn causes_jobs(member: &MemberView<'_>, from: NodeId, message: &PeerMessage) -> bool {
     let jobs_after = |message| {
         let mut copy = member.replica.clone();

@@ -1,5 +1,6 @@
-//! Committed entries stay (paper §5.4.3; behaviour M6): the entry at an index that any server once
-//! called committed is the same on every server, at all times, across restarts.
+//! Checks that committed entries never change (paper §5.4.3; behaviour M6): once any server reports
+//! an index as committed, the entry at that index is the same on every server, at all times and
+//! across restarts.
 
 use tenure_raft::{EntryId, Event, Index, NodeId};
 
@@ -9,7 +10,7 @@ use crate::observation::{MemberView, Observation};
 
 const CHECKER: &str = "committed-entries-stay";
 
-/// Compares the entries that members report as committed.
+/// Checks that the entries which members report as committed agree with each other.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct CommittedStay;
 
@@ -38,7 +39,8 @@ impl Checker for CommittedStay {
     }
 }
 
-/// A member reports a committed entry at an index where one is known already.
+/// Checks that `commit`, which `member` reports as committed, is the entry already known to be
+/// committed at that index.
 fn check_known(committed: &Committed, member: NodeId, commit: EntryId) -> Verdict {
     let known = committed.term_at(commit.index);
     require(CHECKER, known == Some(commit.term), || match known {
@@ -49,8 +51,8 @@ fn check_known(committed: &Committed, member: NodeId, commit: EntryId) -> Verdic
     })
 }
 
-/// A member is the first to report that the log is committed up to `commit`. Its log must agree
-/// with the earlier committed entries, and contain all new ones.
+/// Checks the member that is the first to report `commit` as committed. Its log must agree with the
+/// entries committed earlier, and contain all newly committed entries.
 fn check_news(committed: &Committed, member: &MemberView<'_>, commit: EntryId) -> Verdict {
     let known = committed.last_index();
     let log = member.node().log();

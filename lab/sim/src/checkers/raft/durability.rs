@@ -1,5 +1,5 @@
-//! Persistence (paper figure 2, "persistent state on all servers"; behaviour P1): what was reported
-//! durable is there after any crash, and nothing that was never written is.
+//! Checks persistence (paper figure 2, "persistent state on all servers"; behaviour P1): data that
+//! was reported durable survives any crash, and data that was never written does not appear.
 //!
 //! A restarted member must have exactly the content of its disk after the last completed write, or
 //! that plus the one write that was in flight during the crash. And it must not rely on data that
@@ -13,7 +13,7 @@ use crate::observation::{Observation, Recovered};
 
 const CHECKER: &str = "durability";
 
-/// Checks the recovered logs of members.
+/// Checks the log that a member recovers at each start.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Durability;
 
@@ -37,7 +37,8 @@ impl Checker for Durability {
     }
 }
 
-/// Checks the log recovered by a member that starts from a checkpoint which ends at `checkpoint`.
+/// Checks that a recovered log equals the member's durable log, with or without the write that was
+/// in flight. `checkpoint` is the last entry of the checkpoint from which the member starts.
 fn check_recovered(
     disks: &Disks,
     member: NodeId,

@@ -14,7 +14,8 @@ use crate::observation::Observation;
 
 const CHECKER: &str = "election-safety";
 
-/// The leaders by term.
+/// Checks that each term has at most one leader, and that only this leader sends a leader's
+/// messages.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Elections {
     leaders: BTreeMap<Term, NodeId>,

@@ -1,5 +1,5 @@
-//! What must hold for a single member after every step: the invariants of `tenure-raft`, which
-//! panic if violated; and every change must be reported by an event.
+//! Checks each member after every step: the invariants of `tenure-raft`, which panic if violated,
+//! must hold, and every change of configuration must be reported by an event.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,8 @@ use crate::observation::Observation;
 
 const EVENTS: &str = "configuration-events";
 
-/// The state of each member after its last step.
+/// Runs the invariant checks of `tenure-raft`, and keeps a summary of each member's previous step
+/// for them.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Invariants {
     before: BTreeMap<NodeId, Summary>,

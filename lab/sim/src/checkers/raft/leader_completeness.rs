@@ -2,11 +2,11 @@
 //! that entry will be present in the logs of the leaders for all higher-numbered terms" (behaviour
 //! R9).
 //!
-//! Checked in both directions. When a leader is elected, it must have all entries that earlier
-//! terms have committed. When a leader of an earlier term commits an entry later than that, the
-//! leaders elected meanwhile must have it already. (A leader of an older term may still be elected,
-//! by votes that were delayed for a long time: it need not have the entries that later terms have
-//! committed.)
+//! The property is checked in both directions. A newly elected leader must have all entries that
+//! were committed in earlier terms. When a leader commits an entry, all leaders that were already
+//! elected in later terms must have that entry. (Votes that were delayed for a long time may still
+//! elect a leader of an older term. That leader need not have the entries committed in later
+//! terms.)
 
 use tenure_raft::{EntryId, Event, Node, Term};
 
@@ -16,7 +16,7 @@ use crate::observation::Observation;
 
 const CHECKER: &str = "leader-completeness";
 
-/// Checks the leaders' logs.
+/// Checks that every leader's log contains all entries committed in earlier terms.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct LeaderCompleteness;
 
@@ -39,7 +39,7 @@ impl Checker for LeaderCompleteness {
     }
 }
 
-/// Checks a node that has just won `term`.
+/// Checks that a node which has just won `term` has every entry committed in earlier terms.
 fn check_elected(committed: &Committed, node: &Node, term: Term) -> Verdict {
     let Some(last) = committed.last_before(term) else { return Ok(()) };
     // By log matching, a log with the last entry has all earlier ones.
@@ -53,7 +53,8 @@ fn check_elected(committed: &Committed, node: &Node, term: Term) -> Verdict {
     })
 }
 
-/// Checks an entry that is reported as committed for the first time.
+/// Checks that all leaders of later terms had the newly committed entry `commit` when they were
+/// elected.
 fn check_committed(leaders: &Leaders, entries: &Entries, commit: EntryId) -> Verdict {
     for (term, inherited) in leaders.after(commit.term) {
         let there = entries.term_behind(inherited, commit.index);

@@ -14,7 +14,7 @@ use crate::observation::{MemberView, Observation};
 
 const CHECKER: &str = "log-matching";
 
-/// Compares the entries of all logs.
+/// Checks that an index and a term identify the same entry, with the same predecessor, in all logs.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct LogMatching;
 
@@ -57,7 +57,8 @@ impl Checker for LogMatching {
     }
 }
 
-/// These entries follow `prev`.
+/// Checks that `entries` follow `prev` without a gap, and that each equals its first occurrence in
+/// `known`.
 fn check(known: &Entries, mut prev: EntryId, entries: &[Entry]) -> Verdict {
     for Entry { id, payload, .. } in entries {
         require(CHECKER, prev.index.next() == id.index && prev.term <= id.term, || {
@@ -79,7 +80,7 @@ fn check(known: &Entries, mut prev: EntryId, entries: &[Entry]) -> Verdict {
     Ok(())
 }
 
-/// A committed entry that a member reports first must have been written or sent before.
+/// Checks that every newly committed entry up to `commit` has been written or sent before.
 fn check_proposed(history: &History, member: &MemberView<'_>, commit: EntryId) -> Verdict {
     for index in (history.committed.last_index().0 + 1..=commit.index.0).map(Index) {
         let id = EntryId::new(index, member.node().log().term_at(index).unwrap_or_default());
@@ -90,7 +91,8 @@ fn check_proposed(history: &History, member: &MemberView<'_>, commit: EntryId) -
     Ok(())
 }
 
-/// Most comparisons compare a command with itself: members share its bytes in memory.
+/// Whether two payloads are equal. Pointers are compared first, since members usually share the
+/// bytes of a command in memory.
 fn is_same(one: &Payload, other: &Payload) -> bool {
     match (one, other) {
         (Payload::Command(one), Payload::Command(other)) => {
@@ -114,7 +116,8 @@ mod tests {
         }
     }
 
-    /// Checks the entries written after the one before the first, and records them.
+    /// Checks `entries` as if they were written after an entry of `prev_term`, and records them in
+    /// `known`.
     fn written(known: &mut Entries, prev_term: u64, entries: &[Entry]) -> Verdict {
         let prev = EntryId::new(entries[0].id.index.previous(), Term(prev_term));
         check(known, prev, entries)?;

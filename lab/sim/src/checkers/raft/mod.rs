@@ -1,4 +1,4 @@
-//! The safety properties of Raft, and the rules that they rest on.
+//! Checkers of Raft's safety properties, and of the rules that these properties rest on.
 
 pub(super) mod agreement;
 pub(super) mod causality;

@@ -11,7 +11,7 @@ use crate::quorum::is_quorum;
 
 const CHECKER: &str = "committed-on-quorum";
 
-/// Counts the durable copies.
+/// Checks that each newly committed entry is durable on a quorum.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct CommittedOnQuorum;
 
@@ -55,8 +55,8 @@ fn check(
     })
 }
 
-/// Checks that a leader counts only entries of its own term: earlier entries are committed together
-/// with them, and not by being on a quorum (paper §5.4.2, figure 8).
+/// Checks that a leader advances its commit index only to entries of its own term. Entries of
+/// earlier terms are committed indirectly, never by counting replicas (paper §5.4.2, figure 8).
 fn check_term(leader: NodeId, term: Term, commit: EntryId) -> Verdict {
     require(CHECKER, commit.term == term, || {
         format!(

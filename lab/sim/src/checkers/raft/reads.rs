@@ -19,12 +19,13 @@ use crate::workload::{OperationId, Response};
 const CHECKER: &str = "read-sees-committed";
 const ONCE: &str = "read-id-unique";
 
-/// The pending reads.
+/// Tracks pending reads, and checks that each sees all entries committed before its request.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Reads {
-    /// The commit index when a member received a client's read.
+    /// For each pending client read, the cluster's commit index when a member received it.
     accepted: BTreeMap<OperationId, Index>,
-    /// The commit index when a member asked its leader, and the member's start at that time.
+    /// For each ReadIndex request, the cluster's commit index and the sender's number of starts
+    /// when the request was first sent.
     asked: BTreeMap<(NodeId, ReadId), (Index, u64)>,
     /// The number of starts of each member.
     starts: BTreeMap<NodeId, u64>,
@@ -58,12 +59,14 @@ impl Checker for Reads {
 }
 
 impl Reads {
-    /// A member has restarted: it no longer waits for its earlier requests.
+    /// Counts a start of `member`, after which it must not reuse the ids of its earlier ReadIndex
+    /// requests.
     fn on_started(&mut self, member: NodeId) {
         *self.starts.entry(member).or_default() += 1;
     }
 
-    /// A message is sent while the log is committed up to `committed`.
+    /// Checks a ReadIndex request or reply that is sent while the cluster's commit index is
+    /// `committed`.
     fn on_send(&mut self, envelope: &Envelope, committed: Index) -> Verdict {
         match envelope.message {
             Message::ReadIndex { read } => {
@@ -78,7 +81,8 @@ impl Reads {
                 })
             }
             Message::ReadIndexReply { read, index: Some(index) } => {
-                // Its response may be duplicated.
+                // The request stays in the map, since it may be duplicated and get a second
+                // response.
                 let (asked, _) = self.asked.get(&(envelope.to, read)).copied().unwrap_or_default();
                 require(CHECKER, index >= asked, || {
                     format!(
@@ -92,7 +96,8 @@ impl Reads {
     }
 }
 
-/// A member serves a read that it received while the log was committed up to `committed`.
+/// Checks that a read is served at an applied index of at least `committed`, the cluster's commit
+/// index when the read was received.
 fn check_answered(member: NodeId, committed: Index, applied: Index) -> Verdict {
     require(CHECKER, applied >= committed, || {
         format!(

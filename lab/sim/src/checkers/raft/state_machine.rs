@@ -1,8 +1,10 @@
 //! State machine safety (paper §5.4.3, figure 3): "if a server has applied a log entry at a given
 //! index to its state machine, no other server will ever apply a different log entry for the same
-//! index" (behaviour M1, M6). Checked by the hash of the whole state: it is equal on all members at
-//! equal applied indexes, whether the state was reached by applying, by the member's own checkpoint
-//! or by one of another member.
+//! index" (behaviours M1, M6).
+//!
+//! The hash of the whole state must be equal on all members at equal applied indexes, whether a
+//! member reached the state by applying entries, from its own checkpoint or from another member's
+//! snapshot.
 
 use std::collections::BTreeMap;
 
@@ -16,18 +18,18 @@ use crate::observation::Observation;
 
 const CHECKER: &str = "state-machine-safety";
 const COMMITTED: &str = "only-committed-applied";
-/// Members compare their states, too, and find no difference where there is none.
+/// The rule that the members' own comparison of their states raises no false alarm.
 const ALARMS: &str = "no-false-alarm";
-/// What a member shows to clients never goes back, also not across its restarts.
+/// The rule that the revision which a member serves never decreases, even across restarts.
 const MONOTONIC: &str = "visible-revision-never-falls";
 
-/// The hash of the state at every index at which one was seen.
+/// Records the state hash at every observed index, and checks that all members agree on it.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct StateMachines {
     states: BTreeMap<u64, (StateHash, NodeId)>,
-    /// How far each member has applied since it started.
+    /// The applied index of each member in its current boot.
     applied: BTreeMap<NodeId, u64>,
-    /// The latest revision that each member has shown, in any start.
+    /// The latest revision that each member has made visible to clients, in any boot.
     shown: BTreeMap<NodeId, i64>,
 }
 
@@ -82,7 +84,7 @@ impl Checker for StateMachines {
 }
 
 impl StateMachines {
-    /// A member starts from a checkpoint at `index`.
+    /// Resets the applied index of a member that starts from a checkpoint at `index`.
     fn on_started(&mut self, member: NodeId, index: u64) {
         self.applied.insert(member, index);
     }

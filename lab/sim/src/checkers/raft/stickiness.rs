@@ -1,4 +1,4 @@
-//! A server that receives from its leader takes part in no other election (thesis §4.2.3): "if a
+//! Checks that a server with a live leader takes part in no other election (thesis §4.2.3): "if a
 //! server receives a RequestVote request within the minimum election timeout of hearing from a
 //! current leader, it does not update its term or grant its vote". So a member that is only
 //! partially connected cannot depose a leader. A transfer of leadership is exempt from this rule.
@@ -11,11 +11,11 @@ use crate::observation::{MemberView, Observation};
 
 const CHECKER: &str = "leader-stickiness";
 
-/// Checks vote requests that must have no effect.
+/// Checks that a vote request does not change the term or vote of a follower with a live leader.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Stickiness {
-    /// A candidate sends a vote request to a member that receives from its leader: the candidate,
-    /// and the member's term and vote.
+    /// The candidate, and the receiver's prior term and vote, while a follower with a live leader
+    /// handles a vote request.
     disturbance: Option<(NodeId, HardState)>,
 }
 
@@ -50,8 +50,8 @@ impl Checker for Stickiness {
     }
 }
 
-/// Whether this is a vote request to a member that has received from its leader within the shortest
-/// election timeout.
+/// Whether `envelope` is an ordinary vote request to a follower that has received a message from
+/// its leader within the minimum election timeout.
 fn is_disturbed_by(member: &MemberView<'_>, envelope: &Envelope, timeout_us: u64) -> bool {
     let node = member.node();
     let follows =

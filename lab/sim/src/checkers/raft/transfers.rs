@@ -1,5 +1,5 @@
-//! Leadership is transferred without a gap (thesis §3.10): on a requested transfer, TimeoutNow goes
-//! only to a member that has the leader's whole log.
+//! Checks transfers of leadership (thesis §3.10): on a requested transfer, TimeoutNow is sent only
+//! to a member that has the leader's whole log.
 
 use tenure_raft::{Envelope, Message, Node, NodeId, RoleKind};
 use tenure_replica::PeerMessage;
@@ -10,7 +10,7 @@ use crate::observation::Observation;
 
 const CHECKER: &str = "transfer-target-up-to-date";
 
-/// Checks the targets of transfers.
+/// Checks that the target of a leadership transfer has the leader's whole log.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Transfers;
 

@@ -1,6 +1,6 @@
-//! A log is truncated only at a conflict (paper §5.3: "if an existing entry conflicts with a new
-//! one, delete the existing entry and all that follow it"; §7): entries that agree with the
-//! leader's log stay on the disk, whether an append or a snapshot makes the follower change its
+//! Checks that a log is truncated only at a conflict (paper §5.3: "if an existing entry conflicts
+//! with a new one, delete the existing entry and all that follow it"; §7). Entries that agree with
+//! the leader's log stay on the disk, whether an append or a snapshot makes the follower change its
 //! log.
 //!
 //! The leader may have counted these entries and may commit them at any moment, and all committed
@@ -17,7 +17,7 @@ use crate::observation::Observation;
 
 const CHECKER: &str = "truncate-only-on-conflict";
 
-/// Checks the entries that are removed from logs.
+/// Checks that no member removes entries that agree with its leader's log.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Truncation;
 
@@ -58,9 +58,10 @@ impl Checker for Truncation {
     }
 }
 
-/// Checks that a snapshot which is to replace a member's log contains entries that the log lacks:
-/// otherwise the log is kept, including the entries after the snapshot (paper §7). A member that
-/// cannot apply them keeps the log, and takes the state.
+/// Checks that a member installs a snapshot only if its log lacks the snapshot's last entry.
+/// Otherwise the log must be kept, including the entries after the snapshot (paper §7). The
+/// exception is a member whose apply is paused, which keeps its log and takes only the snapshot's
+/// state.
 fn check_needed(node: &Node, last_included: EntryId) -> Verdict {
     require(CHECKER, !node.log().matches(last_included) || node.is_apply_paused(), || {
         format!(
@@ -70,8 +71,8 @@ fn check_needed(node: &Node, last_included: EntryId) -> Verdict {
     })
 }
 
-/// Checks a change of a log. `in_leaders_log` returns the term of the entry at an index in the log
-/// of the leader of the disk's term.
+/// Checks that a change of a durable log keeps all entries that agree with the leader of the disk's
+/// term. `in_leaders_log` returns the term of that leader's entry at an index.
 fn check_change(
     member: NodeId,
     disk: &DurableLog,
@@ -133,8 +134,8 @@ mod tests {
         LogJob::Write { hard_state, entries, token: WriteToken { attempt: 1, last: EntryId::ZERO } }
     }
 
-    /// Whether a log of 1@1 to 4@2 may be changed like this in term 3, when the leader has 1@1, 2@2
-    /// and then its own entries.
+    /// Whether the checker allows `job` on the log 1@1, 2@2, 3@2, 4@2 (index@term) in term 3, when
+    /// the leader has 1@1, 2@2 and then entries of its own term.
     fn may(job: &LogJob) -> bool {
         let member = NodeId::new(1).unwrap();
         let mut disks = Disks::default();

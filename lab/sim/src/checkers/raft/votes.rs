@@ -16,7 +16,8 @@ use crate::quorum::is_quorum;
 const CHECKER: &str = "one-vote-per-term";
 const WON: &str = "elected-by-quorum";
 
-/// Every vote that was ever granted.
+/// Records every vote that was granted, and checks that each server votes once per term and that
+/// each leader has a quorum.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Votes {
     given: BTreeMap<(NodeId, Term), NodeId>,
@@ -52,13 +53,13 @@ impl Votes {
         }
     }
 
-    /// A server campaigned, so it voted for itself.
+    /// Records the vote that a candidate gives to itself.
     fn on_self_vote(&mut self, candidate: NodeId, term: Term) -> Verdict {
         self.give(candidate, term, candidate)
     }
 
-    /// A leader has the votes of a quorum in each half of its configuration (paper §5.2, §6). Only
-    /// votes that the voters have sent count.
+    /// Checks that a new leader has the votes of a quorum in each half of its configuration (paper
+    /// §5.2, §6). Only votes that the voters have sent count.
     fn check_won(&self, leader: NodeId, term: Term, configuration: &Configuration) -> Verdict {
         let voted = |id: NodeId| self.given.get(&(id, term)) == Some(&leader);
         let has_quorum = is_quorum(configuration, Quorum::Election, voted);

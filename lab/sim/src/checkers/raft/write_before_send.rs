@@ -1,10 +1,11 @@
-//! No message is sent before its write (paper figure 2: "updated on stable storage before
-//! responding to RPCs"; behaviour P1): everything that a message claims about its sender must be on
-//! the sender's disk when it is sent.
+//! Checks that no message is sent before the write that it depends on (paper figure 2: "updated on
+//! stable storage before responding to RPCs"; behaviour P1): everything that a message claims about
+//! its sender must be on the sender's disk when it is sent.
 //!
-//! A leader may send entries that it has not synced; its own term and vote must be. An
-//! acknowledgement of an append must also be *true*: the follower's durable log agrees with the
-//! leader's up to the index in it, and is not merely as long; even if that leader no longer exists.
+//! A leader may send entries that it has not synced, but its term and vote must be durable. An
+//! acknowledgement of an append must also be *true*: the follower's durable log must agree with the
+//! leader's log up to the acknowledged index, not merely be as long. This holds even if that leader
+//! no longer exists.
 
 use tenure_raft::{AppendReply, Envelope, Index, Message, SnapshotReply, Term};
 use tenure_replica::PeerMessage;
@@ -76,8 +77,8 @@ fn check(
     })
 }
 
-/// The index up to which the sender claims that its log agrees with the leader's, if it claims
-/// that.
+/// The match index that a message acknowledges; `None` unless the message accepts an append or a
+/// snapshot.
 fn acknowledged(envelope: &Envelope) -> Option<Index> {
     match &envelope.message {
         Message::AppendEntriesReply(AppendReply::Accepted { match_index })
@@ -100,13 +101,13 @@ mod tests {
         NodeId::new(number).unwrap()
     }
 
-    /// Whether n1 may send this with term 3, a vote for n2 and a log to 1@2 on its disk.
+    /// Whether the checker allows n1 to send `message`, when n1's disk has term 3, a vote for n2
+    /// and the entry 1@2 (index@term).
     fn may_send(term: u64, to: u64, message: Message) -> bool {
         may_send_to_leader_with(Term(2), term, to, message)
     }
 
-    /// Like `may_send`, where the leader's log has an entry of the term `in_leaders_log` at
-    /// index 1.
+    /// Like `may_send`, but the leader's entry at index 1 has the term `in_leaders_log`.
     fn may_send_to_leader_with(in_leaders_log: Term, term: u64, to: u64, message: Message) -> bool {
         let mut disks = Disks::default();
         let hard_state = Some(HardState { current_term: Term(3), voted_for: Some(id(2)) });

@@ -1,7 +1,7 @@
-//! What ZooKeeper guarantees to a session: its requests are executed in order and at most once, a
-//! read sees its earlier writes and none of its later ones, an event precedes every response that
-//! shows the change, the zxid never goes back, and the session does not expire within a timeout of
-//! any request that got a response.
+//! Checks ZooKeeper's guarantees to a session: its requests are executed in order and at most once,
+//! a read sees the session's earlier writes and none of its later ones, a watch event precedes
+//! every response that shows the change, the zxid never decreases, and the session does not expire
+//! within its timeout after any request that got a response.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -22,48 +22,53 @@ const EVENTS: &str = "event-before-response";
 const MONOTONIC: &str = "zxid-never-falls";
 const SYNC: &str = "sync-sees-all";
 const EARLY: &str = "session-not-early";
-/// Every member is at the model's zxid: no session has ended, or written after it moved, that did
-/// not in the model.
+/// The rule that every member has the model's zxid at its applied index. A difference shows, for
+/// example, that a session ended, or wrote through a connection that it had left, when it did not
+/// in the model.
 const TRANSACTIONS: &str = "znode-transactions";
 
 const PPM: u64 = 1_000_000;
 
-/// A request without a response.
+/// A request that waits for its response.
 #[derive(Clone, Debug)]
 struct Sent {
     request: Request,
     at_us: u64,
-    /// The last zxid that was committed then.
+    /// The last committed zxid at the time of the request.
     committed: i64,
 }
 
 #[derive(Clone, Default, Debug)]
 struct Connection {
-    /// What the model made of its handshake: the session, and its zxid.
+    /// The model's result for the connection's handshake: the session id and the zxid, or a
+    /// refusal.
     handshake: Option<Result<(i64, i64), Refusal>>,
     session: Option<Session>,
     sent: VecDeque<Sent>,
-    /// Its writes that are not executed yet, and the zxids of those that are, until their response.
+    /// The writes that the client has sent and the model has not executed yet. An executed write's
+    /// zxid is kept in `executed` until its response.
     unexecuted: VecDeque<Write>,
     executed: VecDeque<i64>,
-    /// The zxid of its last response, and the events since.
+    /// The zxid of the last response on the connection. `events` holds the watch events sent since
+    /// then.
     zxid: i64,
     events: Vec<(i64, EventType, String)>,
     watches: Watches,
 }
 
+/// Checks the traffic on the connections of ZooKeeper clients against the model.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Connections {
     model: Model,
-    /// The zxid from each index on at which it changed.
+    /// The model's zxid after each committed znode command, by log index.
     zxids: BTreeMap<u64, i64>,
     by_id: BTreeMap<u64, Connection>,
     /// The last zxid that each client has received.
     seen: BTreeMap<usize, i64>,
-    /// Until when each session must last, and when it has expired.
+    /// The time until which each session must not expire, by session id.
     sure_until_us: BTreeMap<i64, u64>,
     expired_us: BTreeMap<i64, u64>,
-    /// When a clock has last jumped ahead.
+    /// The time of the last forward jump of any member's clock.
     jumped_us: Option<u64>,
 }
 
@@ -151,7 +156,8 @@ impl Connections {
     }
 
     fn check_not_early(&self, session: i64) -> Verdict {
-        /// More than any session lasts.
+        /// The time after a clock jump during which sessions may expire early. It exceeds every
+        /// session timeout.
         const WINDOW_US: u64 = 30_000_000;
         let (Some(&sure_us), Some(&at_us)) =
             (self.sure_until_us.get(&session), self.expired_us.get(&session))
@@ -204,8 +210,8 @@ impl Connections {
                 let Some(Session { id, timeout_ms, .. }) = connection.session else {
                     return Ok(());
                 };
-                // The member's clock may be slow while the grace period runs, and the cluster's
-                // fast.
+                // The worst case: the member's clock is slow during the grace period, and the
+                // cluster's clock is fast.
                 let grace_us = grace_us(timeout_ms);
                 let drift_ppm = moment.plan.max_clock_drift_ppm;
                 let lasts_us = (u64::from(timeout_ms) * 1000 + grace_us) * PPM / (PPM + drift_ppm)
@@ -227,7 +233,8 @@ impl Connections {
 }
 
 impl Connection {
-    /// Checks the response to the oldest request, and returns when that was sent.
+    /// Checks the response to the oldest pending request, and returns the time at which that
+    /// request was sent.
     fn on_response(
         &mut self,
         model: &Model,

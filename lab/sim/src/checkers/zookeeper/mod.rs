@@ -1,4 +1,4 @@
-//! ZooKeeper's guarantees, checked against a second implementation of the tree.
+//! Checks ZooKeeper's guarantees against a reference model of the znode tree.
 
 pub(super) mod connections;
 mod model;

@@ -1,5 +1,5 @@
-//! A second implementation of the tree, as simple as possible. It executes the committed log, and
-//! keeps every state.
+//! A minimal reference model of the znode tree. It executes the committed log, and keeps every
+//! state.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -17,16 +17,18 @@ pub(super) struct Znode {
     sequence: i32,
 }
 
-/// By path. The znodes below the root that clients do not touch are left out.
+/// The znodes of a tree, by path. Built-in znodes below the root, which clients do not touch, are
+/// left out.
 pub(super) type Znodes = BTreeMap<String, Rc<Znode>>;
 
-/// The paths and Stats that the operations of a write yield, or the first that fails.
+/// The result of a write: the path and Stat that each operation returns, if any, or the position
+/// and error code of the first operation that fails.
 pub(super) type Results = Result<Vec<Option<(String, Stat)>>, (usize, Code)>;
 
-/// One zxid.
+/// The transaction of one zxid: its results, its changes and the resulting tree.
 #[derive(Clone, Debug)]
 pub(super) struct Transaction {
-    /// The tree after it.
+    /// The tree after the transaction.
     pub(super) znodes: Rc<Znodes>,
     pub(super) changes: Vec<(EventType, String)>,
     pub(super) results: Results,
@@ -75,7 +77,8 @@ pub(super) fn parent_of(path: &str) -> &str {
     &path[..path.rfind('/').unwrap_or(0).max(1)]
 }
 
-/// How long a session lasts after a renewal, beyond its timeout.
+/// The grace period, in microseconds, for which a session outlasts its timeout: a quarter of the
+/// timeout, but at most one second.
 pub(super) fn grace_us(timeout_ms: u32) -> u64 {
     1_000_000.min(u64::from(timeout_ms) * 250)
 }
@@ -96,14 +99,16 @@ impl Model {
         self.transactions.get(usize::try_from(zxid - self.first_zxid).ok()?).map(Rc::as_ref)
     }
 
-    /// An entry without a command. A new leader gives every session its whole timeout.
+    /// Executes an entry without a command. The first such entry of a new term renews every
+    /// session.
     pub(super) fn on_no_op(&mut self, term: u64, now_us: u64) {
         if self.transactions.len() > 1 && std::mem::replace(&mut self.term, term) != term {
             self.sessions.values_mut().for_each(|session| session.renew(now_us));
         }
     }
 
-    /// Returns the session's id.
+    /// Creates or resumes a session, and returns its id. Fails if the session to resume does not
+    /// exist or has another password.
     pub(super) fn connect(&mut self, connect: Connect, now_us: u64) -> Result<i64, Refusal> {
         let id =
             if connect.session == 0 { 0x7e << 56 | (self.zxid() + 1) } else { connect.session };
@@ -119,7 +124,8 @@ impl Model {
         Ok(id)
     }
 
-    /// Returns the zxids of the writes that are executed.
+    /// Executes a session's batch of writes, and returns their zxids. Nothing is executed if the
+    /// session has ended or has moved to another connection.
     pub(super) fn batch(&mut self, batch: &Batch, now_us: u64) -> Vec<i64> {
         let mut zxids = Vec::new();
         let Some(session) =
@@ -146,7 +152,7 @@ impl Model {
             .for_each(|(_, it)| it.renew(now_us));
     }
 
-    /// Returns the sessions that end.
+    /// Ends the sessions whose deadline has passed, and returns their ids.
     pub(super) fn expire(&mut self, now_us: u64) -> Vec<i64> {
         let mut over: Vec<_> = self
             .sessions

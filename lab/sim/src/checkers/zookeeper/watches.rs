@@ -1,4 +1,5 @@
-//! The watches that a connection should have, and the events that they should yield.
+//! A reference model of the watches of one ZooKeeper connection, and of the events that they
+//! trigger.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +17,8 @@ pub(super) struct Watches {
 }
 
 impl Watches {
-    /// Whether a change yields an event.
+    /// Removes the one-shot watches that a change triggers, and returns whether the connection gets
+    /// an event for the change.
     pub(super) fn trigger(&mut self, event: EventType, path: &str) -> bool {
         let is_data = event != ChildrenChanged && self.data.remove(path);
         let is_child = [ChildrenChanged, Deleted].contains(&event) && self.child.remove(path);
@@ -27,7 +29,8 @@ impl Watches {
             || event != ChildrenChanged && self.recursive.iter().any(is_below)
     }
 
-    /// A read is served from this tree. Returns the events that it yields at once.
+    /// Sets the watches of a read that is served from `znodes`. Returns the events that fire
+    /// immediately: those that a `setWatches` request has missed.
     pub(super) fn on_read(&mut self, read: &Read, znodes: &Znodes) -> Vec<(EventType, String)> {
         let (set, path) = match read {
             Read::Exists { path, watch: true } => (&mut self.data, path),
