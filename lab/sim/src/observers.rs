@@ -13,10 +13,11 @@ use crate::observation::{Detail, Observation};
 use crate::plan::Plan;
 use crate::trace::TraceHash;
 
-/// Receives each observation, with its simulated time in microseconds.
+/// A callback that receives each observation, with its simulated time in microseconds.
 pub type Listener = Box<dyn FnMut(u64, &Observation<'_>)>;
 
-/// The observers.
+/// The consumers of a run's observations: the history, the checkers, the coverage counts, the trace
+/// hash and an optional listener.
 #[derive(Clone, Debug)]
 pub(crate) struct Observers {
     plan: Plan,
@@ -28,7 +29,7 @@ pub(crate) struct Observers {
     ear: Ear,
 }
 
-/// The slot for a listener. A copy of a run has none.
+/// The slot for a listener. Cloning it gives an empty slot, so a copy of a run has no listener.
 #[derive(Default)]
 struct Ear(Option<Listener>);
 
@@ -45,7 +46,7 @@ impl fmt::Debug for Ear {
 }
 
 impl Observers {
-    /// The observers of a run of this plan, which begins with this configuration.
+    /// Creates the observers for a run of `plan` whose initial configuration is `first`.
     pub(crate) fn new(plan: &Plan, first: Configuration) -> Observers {
         Observers {
             plan: plan.clone(),
@@ -58,17 +59,18 @@ impl Observers {
         }
     }
 
-    /// From now on `listener` receives everything.
+    /// Sets the listener, which receives all observations from now on.
     pub(crate) fn listen(&mut self, listener: Listener) {
         self.ear = Ear(Some(listener));
     }
 
-    /// Whether anybody listens: what only a listener needs is not even put together otherwise.
+    /// Whether a listener is set. Observations that only a listener needs are not created without
+    /// one.
     pub(crate) fn has_listener(&self) -> bool {
         self.ear.0.is_some()
     }
 
-    /// Passes on an observation. After a rule was broken, further ones are ignored.
+    /// Passes an observation to all observers. After the first violation, observations are ignored.
     pub(crate) fn observe(&mut self, at_us: u64, observation: &Observation<'_>) {
         if self.violation.is_some() {
             return;
@@ -88,7 +90,7 @@ impl Observers {
         }
     }
 
-    /// The rule that was broken, if one was.
+    /// The first violation that a checker has found, if any.
     pub(crate) fn violation(&self) -> Option<&Violation> {
         self.violation.as_ref()
     }
@@ -98,7 +100,8 @@ impl Observers {
         &self.coverage
     }
 
-    /// A hash that is equal for two runs only if the same happened in them.
+    /// The hash of the observations so far. Two runs have equal hashes only if the same events
+    /// happened in them.
     pub(crate) fn hash(&self) -> u64 {
         self.hash.finish()
     }

@@ -2,66 +2,70 @@
 //! disks, the frequency of faults. All are plain numbers, so that a run can be described, changed
 //! and shrunk.
 //!
-//! [`swarm`](crate::swarm) draws one from a seed.
+//! The module `swarm` draws a plan from a seed.
 
-/// Everything that is decided before a run begins. All further randomness comes from `seed`.
+/// The parameters of a run, all fixed before it begins. All further randomness comes from `seed`.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// The source of all randomness.
+    /// The seed of all randomness in the run.
     pub seed: u64,
-    /// How many members the cluster has at first.
+    /// The initial number of members.
     pub members: usize,
-    /// The initial commit quorum in votes, if it is not a majority. The election quorum follows
+    /// The initial commit quorum in votes; `None` for a majority. The election quorum is derived
     /// from it.
     pub first_commit_votes: Option<u64>,
     /// The number of additional machines, for members that are added later.
     pub spares: usize,
-    /// The duration of the phase with faults.
+    /// The duration of the phase with faults, in microseconds.
     pub faults_us: u64,
-    /// After the faults: how long a healed majority may be without progress, until it has
-    /// acknowledged a write.
+    /// The maximum time, in microseconds, that the healed majority may go without progress before
+    /// it has acknowledged a write.
     pub progress_within_us: u64,
-    /// After the faults: how long the whole healed cluster may take, without load, until all
-    /// members are equal.
+    /// The maximum time, in microseconds, that the fully healed cluster may go without progress
+    /// while its members converge to equal states.
     pub convergence_within_us: u64,
-    /// The clients.
+    /// The load of the key-value clients.
     pub clients: ClientPlan,
-    /// How many of them have a session, and repeat what may have been done.
+    /// The number of key-value clients that have a session, and may therefore retry writes with an
+    /// unknown outcome.
     pub sessions: usize,
-    /// How many more there are that watch.
+    /// The number of additional clients that watch keys.
     pub watchers: usize,
     /// The number of additional clients that hold leases.
     pub lease_clients: usize,
-    /// The number of clients of ZooKeeper.
+    /// The number of ZooKeeper clients.
     pub zookeeper_clients: usize,
-    /// The number of users besides `root`, whose permissions operators change. Without any,
+    /// The number of users besides `root`, whose permissions operators change. If it is 0,
     /// authentication is never enabled.
     pub users: usize,
-    /// The network.
+    /// The latency, bandwidth and reliability of the network.
     pub network: NetworkPlan,
-    /// The disks.
+    /// The speed and reliability of the disks.
     pub disks: DiskPlan,
-    /// The faults.
+    /// The kinds of injected faults, and their frequency.
     pub faults: FaultPlan,
-    /// The mean time to execute a request that touches many keys.
+    /// The mean time to execute a long-running request that touches many keys, in microseconds.
     pub mean_apply_us: u64,
-    /// A member handles messages that arrive within this time together, as a busy thread does.
+    /// The maximum time, in microseconds, for which a member collects input before it emits the
+    /// resulting jobs in one batch, as a busy thread does. 0 disables batching.
     pub max_batching_us: u64,
-    /// The maximum error of a clock's rate.
+    /// The maximum error of a clock's rate, in millionths.
     pub max_clock_drift_ppm: u64,
-    /// Whether members publish their names, which takes an entry of the log for each.
+    /// Whether members publish their names, which takes one log entry per member.
     pub publishes_names: bool,
-    /// The settings of the members.
+    /// The options of each member's replica.
     pub replica: tenure_replica::Options,
-    /// A command that touches more keys than this is applied by a worker.
+    /// The maximum number of keys that a command may touch and still be applied in the event loop.
+    /// A worker applies larger commands.
     pub max_inline_keys: usize,
     /// Whether members keep values in files. At each start a member then draws its own threshold,
     /// file size and cache size.
     pub has_value_files: bool,
-    /// On every second machine, how many entries before a checkpoint stay in the log: a leader may
-    /// still have entries that another one has compacted.
+    /// The value of `catch_up_entries` on every second machine: the number of entries before a
+    /// checkpoint that stay in the log. With different values, one leader may still have entries
+    /// that another has compacted.
     pub other_catch_up_entries: u64,
-    /// The settings of their logs.
+    /// The options of each member's write-ahead log.
     pub log: tenure_wal::Options,
     /// Rules that are switched off, by their short names (see [`rules`](crate::rules)).
     pub rules_off: Vec<&'static str>,
@@ -73,7 +77,7 @@ impl Plan {
         self.members + self.spares
     }
 
-    /// Whether members serve each read of a znode as if it followed a sync.
+    /// Whether members serve every znode read linearizably, as if it followed a sync.
     pub(crate) fn has_linearizable_znode_reads(&self) -> bool {
         self.zookeeper_clients > 0 && self.seed.is_multiple_of(5)
     }
@@ -120,176 +124,190 @@ impl Plan {
     }
 }
 
-/// The clients' load.
+/// The load that the key-value clients generate.
 #[derive(Clone, Debug)]
 pub struct ClientPlan {
     /// The number of clients; each has one operation in flight at a time.
     pub count: usize,
-    /// The mean time between a response and the next operation.
+    /// The mean time between a response and the client's next operation, in microseconds.
     pub think_us: u64,
-    /// After this time a client gives an operation up: its outcome is unknown.
+    /// The client's request timeout, in microseconds. After it, the operation's outcome is unknown
+    /// to the client.
     pub timeout_us: u64,
-    /// The number of keys. Few, so that clients conflict.
+    /// The number of keys. It is small, so that clients conflict.
     pub keys: u8,
-    /// The length of values.
+    /// The length of each value, in bytes.
     pub value_bytes: usize,
     /// The relative frequency of each kind of operation.
     pub weights: Weights,
-    /// The probability that a client stays with the member that served it, in millionths.
+    /// The probability that a client sends its next operation to the same member, in millionths.
     pub loyalty_ppm: u32,
 }
 
-/// How often each kind of operation is chosen, relative to the others.
+/// The relative frequency of each kind of client operation.
 #[derive(Clone, Copy, Debug)]
 pub struct Weights {
-    /// Write one key.
+    /// The weight of puts of one key.
     pub put: u64,
-    /// Write two keys in a transaction.
+    /// The weight of transactions that write two keys.
     pub put_two: u64,
-    /// Write a key if it was not changed since the client last saw it.
+    /// The weight of transactions that compare one key with what the client last saw, and write it
+    /// on success.
     pub compare_and_swap: u64,
-    /// Write two keys if both were not.
+    /// The weight of transactions that compare two keys, and write both on success.
     pub compare_two: u64,
-    /// Write a key if all existing keys of a range are as expected, otherwise read them.
+    /// The weight of transactions that compare all keys of a range, write the first key on success,
+    /// and otherwise read the range.
     pub compare_some: u64,
-    /// Write a key and, in a nested transaction, another one that keeps its value.
+    /// The weight of transactions that write one key and, in a nested transaction, rewrite another
+    /// key with its current value.
     pub touch: u64,
-    /// Delete a key.
+    /// The weight of deletes of a key or a range.
     pub delete: u64,
-    /// Read a key.
+    /// The weight of linearizable reads of one key.
     pub get: u64,
-    /// Read all keys.
+    /// The weight of range reads over all keys, some of which are filtered, sorted and limited.
     pub get_all: u64,
-    /// Read all keys as they were at an earlier revision.
+    /// The weight of reads of all keys at an earlier revision.
     pub get_old: u64,
-    /// Read a key from the member's current state.
+    /// The weight of serializable reads of one key, which a member serves from its local state.
     pub get_stale: u64,
-    /// Compact the history.
+    /// The weight of compactions of the history.
     pub compact: u64,
 }
 
-/// What one link does to its messages, in addition to what the [`NetworkPlan`] does to all.
+/// A fault of one link, in addition to the faults that the [`NetworkPlan`] gives all links.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Disturbance {
-    /// Half of them are lost.
+    /// Half of the messages are lost.
     Loses,
-    /// Each takes about five times as long.
+    /// Each message takes about five times as long as usual.
     Delays,
-    /// Each arrives twice.
+    /// Each message arrives twice.
     Doubles,
-    /// Each takes up to ten times as long, so that they overtake each other.
+    /// Each message takes up to ten times as long as usual, so that messages overtake each other.
     Reorders,
 }
 
 /// The network's properties.
 #[derive(Clone, Debug)]
 pub struct NetworkPlan {
-    /// The minimum latency of a message.
+    /// The minimum latency of a message, in microseconds.
     pub min_delay_us: u64,
-    /// The mean additional latency.
+    /// The mean latency that is added to the minimum, in microseconds.
     pub mean_extra_delay_us: u64,
-    /// How many messages take much longer, in millionths.
+    /// The probability that a message has a long tail latency, in millionths.
     pub tail_ppm: u32,
-    /// How much longer, on average.
+    /// The mean additional delay of a message with tail latency, in microseconds.
     pub mean_tail_us: u64,
-    /// How many are lost.
+    /// The probability that a message is lost, in millionths.
     pub loss_ppm: u32,
-    /// How many arrive twice.
+    /// The probability that a message arrives twice, in millionths.
     pub duplication_ppm: u32,
     /// Whether messages of one lane between two members stay in order, as on one connection.
     pub in_order: bool,
-    /// The bandwidth of the lane for large messages, in bytes a second.
+    /// The bandwidth of the bulk lane, which carries large messages, in bytes per second.
     pub bandwidth_bytes_per_s: u64,
-    /// How much may wait for that lane; further messages are returned to the sender.
+    /// The capacity of the bulk lane's queue, in bytes. Further messages are returned to the
+    /// sender.
     pub lane_bytes: usize,
-    /// The probability that the peers of a process that dies notice the broken connection.
+    /// The probability that a member notices that its connection to a crashed or cut-off peer is
+    /// broken, in millionths.
     pub notice_ppm: u32,
 }
 
 /// The disks' properties.
 #[derive(Clone, Debug)]
 pub struct DiskPlan {
-    /// The mean time of a sync.
+    /// The mean duration of an fsync, in microseconds.
     pub mean_sync_us: u64,
-    /// How many syncs stall, in millionths.
+    /// The probability that an fsync stalls, in millionths.
     pub stall_ppm: u32,
-    /// For how long, on average.
+    /// The mean duration of a stalled fsync, in microseconds.
     pub mean_stall_us: u64,
-    /// How many chunks of a checkpoint are read with a flipped bit, in millionths.
+    /// The probability that a chunk of a checkpoint is read with a flipped bit, in millionths.
     pub misread_ppm: u32,
-    /// How fast a checkpoint is encoded and written, read, or decoded, in bytes a second.
+    /// The rate at which a checkpoint is encoded and written, read, or decoded, in bytes per
+    /// second.
     pub checkpoint_bytes_per_s: u64,
 }
 
 impl DiskPlan {
-    /// How long this many bytes of a checkpoint take.
+    /// The time to process `bytes` bytes of a checkpoint, in microseconds.
     pub(crate) fn checkpoint_us(&self, bytes: u64) -> u64 {
         bytes * 1_000_000 / self.checkpoint_bytes_per_s
     }
 }
 
-/// The faults and their frequency: mean times between two of a kind in the whole cluster; zero
-/// means never.
+/// The kinds of faults in a run, and their frequency.
+///
+/// Each `Option` is the mean interval between two faults of its kind in the whole cluster; `None`
+/// means never. All times are in microseconds.
 #[derive(Clone, Default, Debug)]
 pub struct FaultPlan {
-    /// A process dies; everything that it wrote stays readable.
+    /// The mean interval between process crashes, after which all written data is still readable.
     pub process_crash_us: Option<u64>,
-    /// A machine loses power; any part of the unsynced data may remain.
+    /// The mean interval between power losses, which any subset of the unsynced data may survive.
     pub power_loss_us: Option<u64>,
-    /// How many of the crashes above hit in the middle of a disk job, in millionths.
+    /// The probability that a process crash or power loss is timed to hit in the middle of a disk
+    /// job, in millionths.
     pub mid_job_ppm: u32,
-    /// How many recoveries are interrupted by another crash, in millionths.
+    /// The probability that a recovery is interrupted by another crash, in millionths.
     pub recovery_crash_ppm: u32,
-    /// How long a member stays down on average.
+    /// The mean downtime of a crashed member.
     pub mean_down_us: u64,
-    /// All processes die at once.
+    /// The mean interval between outages in which all members crash at once.
     pub total_outage_us: Option<u64>,
-    /// The network is partitioned.
+    /// The mean interval between network partitions.
     pub partition_us: Option<u64>,
     /// The mean duration of a partition.
     pub mean_partition_us: u64,
-    /// A process is paused, and continues later as if nothing had happened.
+    /// The mean interval between pauses of a process.
     pub pause_us: Option<u64>,
     /// The mean duration of a pause.
     pub mean_pause_us: u64,
-    /// One disk of a member stalls.
+    /// The mean interval between stalls of one disk of a member.
     pub disk_stall_us: Option<u64>,
-    /// The mean duration of a stall.
+    /// The mean duration of a disk stall.
     pub mean_disk_stall_us: u64,
-    /// A write or a sync fails.
+    /// The mean interval between injected I/O errors, such as a failed write or fsync.
     pub disk_error_us: Option<u64>,
-    /// An operator transfers leadership.
+    /// The mean interval between transfers of leadership that an operator requests.
     pub transfer_us: Option<u64>,
-    /// A connection breaks, and a member is notified though its peer is alive.
+    /// The mean interval between reports to a member that its connections broke, although its peers
+    /// are alive.
     pub connection_loss_us: Option<u64>,
-    /// A clock changes its rate, or jumps ahead.
+    /// The mean interval between changes of a clock's rate, some of which include a forward jump.
     pub clock_change_us: Option<u64>,
-    /// An operator asks for other members.
+    /// The mean interval between operators' requests for membership changes.
     pub member_change_us: Option<u64>,
-    /// Operators ask any member for one change at a time, as clients of the service do; otherwise
-    /// they have the leader's core change from any configuration to any other.
+    /// Whether operators request single membership changes from any member, as clients of the
+    /// service do. Otherwise they propose arbitrary configurations directly to the leader's Raft
+    /// core.
     pub asks_any_member: bool,
-    /// A disk is lost for good, and with it a member.
+    /// The mean interval between permanent losses of a member and its disk.
     pub disk_loss_us: Option<u64>,
-    /// A bit is flipped on a disk, or a file is lost, while its member is down.
+    /// The mean interval between disk corruptions: a bit is flipped or a file is lost while the
+    /// member is down.
     pub rot_us: Option<u64>,
-    /// The share of bad sectors in the value files of member 1, in millionths. With any, its value
-    /// files also have flipped bits or are lost.
+    /// The share of bad sectors in the value files of member 1, in millionths. If it is not 0, that
+    /// member's value files also get flipped bits or are lost.
     pub bad_sectors_ppm: u32,
-    /// A member's disk is filled by other programs…
+    /// The mean interval between times at which the disks of one or all members run out of space.
     pub full_disk_us: Option<u64>,
-    /// …for this long, on average.
+    /// The mean time for which a disk stays full.
     pub mean_full_disk_us: u64,
-    /// An unknown peer that knows the cluster sends a member a message that would do harm if it
-    /// were accepted.
+    /// The mean interval between messages from an unknown peer, which knows the cluster and sends
+    /// messages that would do harm if they were accepted.
     pub unknown_peer_us: Option<u64>,
-    /// Messages that a member has sent at any earlier time are delivered again; with this, also at
-    /// each of its elections.
+    /// The mean interval between replays, in which messages that a member sent at any earlier time
+    /// are delivered again. If it is set, a member's messages are also replayed at each of its
+    /// elections.
     pub replay_us: Option<u64>,
-    /// How many of the faults target the leader, in millionths.
+    /// The probability that a fault targets the leader instead of a random machine, in millionths.
     pub at_leader_ppm: u32,
-    /// How many leaders are hit shortly after they were elected or began a membership change, and
-    /// how many members that install or send a snapshot, in millionths: unfinished work is where
-    /// situations like the paper's figure 8 arise.
+    /// The probability, in millionths, that a fault hits a leader shortly after its election or the
+    /// start of a membership change, or a member that installs or sends a snapshot. Situations like
+    /// the paper's figure 8 arise from such unfinished work.
     pub targeted_ppm: u32,
 }

@@ -1,5 +1,5 @@
-//! Whether a set of members is a quorum. This is a separate implementation, since it is used to
-//! check the core's.
+//! Quorum calculations. They are implemented separately from the Raft core's, since they are used
+//! to check the core.
 
 use tenure_raft::{Configuration, NodeId, Quorum};
 

@@ -20,38 +20,42 @@ use crate::observers::Listener;
 use crate::plan::Plan;
 use crate::world::World;
 
-/// The number of checkpoints that a follower may have to wait for: one that is being taken on
-/// either side, the chunk that is read for it, and its own installation.
+/// The number of checkpoint-sized disk jobs that a follower may have to wait for: a checkpoint
+/// being taken on the leader and one on the follower, the read of the snapshot, and its
+/// installation.
 const LONGEST_TRANSFER: u64 = 4;
-/// The number of long messages that a follower may have to wait for: one that a former leader has
-/// sent, and the one that it needs.
+/// The number of maximum-size messages that a follower may have to wait for: one that a former
+/// leader has sent, and the one that the follower needs.
 const LONG_MESSAGES: u64 = 2;
-/// So many events without progress are a storm: members reply to each other without end.
+/// The maximum number of events without progress. More events indicate a message storm, in which
+/// members reply to each other without end.
 const MAX_IDLE_EVENTS: u64 = 1 << 19;
-/// How often a run checks whether a phase is over.
+/// The simulated time between two checks of whether a phase is over, in microseconds.
 const LOOK_US: u64 = 10_000;
-/// A backlog may take this many times as long as one entry may.
+/// The maximum total duration of a phase that keeps making progress, as a multiple of the time that
+/// it may go without progress.
 const MAX_BACKLOG: u64 = 5;
 
-/// Receives the lines of a trace.
+/// A callback that receives the lines of a trace.
 pub type Sink = Box<dyn FnMut(&str)>;
 
 /// The result of a run without violations.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// Its duration, in simulated time.
+    /// The simulated duration of the run, in microseconds.
     pub simulated_us: u64,
-    /// The number of events.
+    /// The number of simulator events that were played.
     pub events: u64,
     /// The number of operations that clients began.
     pub operations: u64,
-    /// The number of those that got a response.
+    /// The number of operations whose clients received a result.
     pub answered: u64,
     /// The number of committed entries.
     pub committed: u64,
     /// The number of bytes that all members have written to their own checkpoints.
     pub checkpoint_bytes: u64,
-    /// A hash that is equal for two runs only if the same happened in them.
+    /// The hash of the run's observations. Two runs have equal hashes only if the same events
+    /// happened in them.
     pub trace_hash: u64,
     /// The coverage of the run.
     pub coverage: Coverage,
@@ -60,11 +64,11 @@ pub struct Report {
 /// The result of a run with a violation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Failure {
-    /// The seed that reproduces it.
+    /// The seed that reproduces the failure.
     pub seed: u64,
-    /// When it was detected, in simulated time.
+    /// The simulated time at which the violation was detected, in microseconds.
     pub at_us: u64,
-    /// The checker, and the violation.
+    /// The violated rule, and a description of the violation.
     pub violation: Violation,
 }
 
@@ -76,12 +80,18 @@ impl std::fmt::Display for Failure {
     }
 }
 
-/// Runs a plan.
+/// Runs a plan to the end.
+///
+/// # Errors
+/// Returns the first violation of a rule, or the first failed assertion.
 pub fn run(plan: Plan) -> Result<Report, Failure> {
     Run::new(plan).finish()
 }
 
-/// Runs a plan, and writes the trace to `sink`, line by line.
+/// Runs a plan to the end, and writes its trace at the level `detail` to `sink`, line by line.
+///
+/// # Errors
+/// Returns the first violation of a rule, or the first failed assertion.
 pub fn run_traced(plan: Plan, detail: Detail, mut sink: Sink) -> Result<Report, Failure> {
     let mut run = Run::new(plan);
     run.listen(Box::new(move |at_us, observation| {
@@ -99,32 +109,33 @@ pub fn run_traced(plan: Plan, detail: Detail, mut sink: Sink) -> Result<Report, 
 enum Phase {
     /// No member has started yet.
     Before,
-    /// Faults happen.
+    /// Faults are injected while clients make requests.
     Faults,
-    /// An operator has requested a last change.
+    /// An operator has requested a final membership change, during which the majority will be
+    /// healed.
     LastChange,
     /// The healed majority has to acknowledge a write.
     Progress,
-    /// All machines are healed, and have to agree on one configuration…
+    /// All machines are healed, and the members have to agree on one configuration.
     Settling,
-    /// …until no lease is left and all watchers are up to date…
+    /// All leases that are not renewed have to expire, and all watchers have to catch up.
     Waiting,
-    /// …and to respond once more…
+    /// Every member has to serve a probe's write and read, and then become idle.
     Answering,
-    /// …until no message is in flight…
+    /// All messages in flight have to arrive.
     Quiet,
-    /// …and all follow one leader.
+    /// All members have to follow one leader.
     Led,
-    /// A change is requested while that leader transfers leadership.
+    /// A membership change that was requested during a transfer of leadership has to complete.
     Changing,
     /// All members have to become idle.
     Resting,
-    /// Nothing more happens.
+    /// The run has ended.
     Over,
 }
 
-/// How long something may take. The time limit is extended as long as logs grow and entries are
-/// committed: a backlog takes as long as it needs, within a bound.
+/// The time limit of a phase. It is extended, up to a final deadline, as long as logs grow and
+/// entries are committed, so that a backlog can be worked off.
 #[derive(Clone, Default, Debug)]
 struct TimeLimit {
     machines: Vec<usize>,
@@ -132,7 +143,7 @@ struct TimeLimit {
     last_deadline_us: u64,
     reached: u64,
     since_us: u64,
-    /// How many events there were by then.
+    /// The number of events that had been played at the last progress.
     since_events: u64,
 }
 
@@ -141,17 +152,18 @@ struct TimeLimit {
 pub struct Run {
     world: World,
     phase: Phase,
-    /// When to check next whether the phase is over.
+    /// The simulated time of the next check of whether the phase is over.
     look_us: u64,
     time_limit: TimeLimit,
-    /// The clients that this phase waits for.
+    /// The probe clients whose responses this phase waits for.
     probes: Vec<usize>,
-    /// The member that gets a new address, and how many changes were made before.
+    /// The follower whose peer URL the final change updates, and the number of changes that had
+    /// completed before.
     moved: Option<(NodeId, u64)>,
 }
 
 impl Run {
-    /// A run before its first event.
+    /// Creates a run of `plan`. No event is played yet.
     pub fn new(plan: Plan) -> Run {
         Run {
             world: World::new(plan),
@@ -163,32 +175,33 @@ impl Run {
         }
     }
 
-    /// From now on `listener` receives all observations. There is one at a time, and a copy of the
-    /// run has none.
+    /// Sets the listener, which receives all observations from now on. It replaces any earlier
+    /// listener, and a copy of the run does not inherit it.
     pub fn listen(&mut self, listener: Listener) {
         self.world.observers_mut().listen(listener);
     }
 
-    /// From now on randomness comes from `seed`. Events that are already scheduled stay.
+    /// Reseeds the run's randomness with `seed`. Events that are already scheduled are kept.
     pub fn reseed(&mut self, seed: u64) {
         self.world.reseed(seed);
     }
 
-    /// Does something to the run at `at_us`, or now if that is past. The same interventions give
-    /// the same run, and nothing before the first of them changes.
+    /// Schedules an intervention for the simulated time `at_us`, or for now if that time has
+    /// passed. The same interventions give the same run, and nothing before the first of them
+    /// changes.
     ///
     /// # Panics
-    /// If it names a machine that the plan does not have.
+    /// Panics if the intervention names a machine that the plan does not have.
     pub fn intervene(&mut self, at_us: u64, intervention: Intervention) {
         self.world.intervene(at_us, intervention);
     }
 
-    /// The simulated time.
+    /// The current simulated time, in microseconds.
     pub fn now_us(&self) -> u64 {
         self.world.now_us()
     }
 
-    /// The number of events so far.
+    /// The number of events played so far.
     pub fn events(&self) -> u64 {
         self.world.events()
     }
@@ -198,23 +211,33 @@ impl Run {
         self.world.members()
     }
 
-    /// Plays the next event. Returns whether there was one: false when the run is over.
+    /// Plays the next event. Returns `false` if the run is over.
+    ///
+    /// # Errors
+    /// Returns the first violation of a rule, or the first failed assertion.
     pub fn step(&mut self) -> Result<bool, Failure> {
         self.guard(Run::advance)
     }
 
-    /// Plays until the simulated time is `until_us`, or the run is over.
+    /// Plays events until the simulated time reaches `until_us`, or the run is over.
+    ///
+    /// # Errors
+    /// Returns the first violation of a rule, or the first failed assertion.
     pub fn play_until(&mut self, until_us: u64) -> Result<(), Failure> {
         self.guard(|run| while run.now_us() < until_us && run.advance() {})
     }
 
-    /// Plays to the end.
+    /// Plays the run to the end, and returns its report.
+    ///
+    /// # Errors
+    /// Returns the first violation of a rule, or the first failed assertion.
     pub fn finish(mut self) -> Result<Report, Failure> {
         self.guard(|run| while run.advance() {})?;
         Ok(self.report())
     }
 
-    /// A failed assertion in the members counts like a violation found by a checker.
+    /// Calls `play`, and returns a failure if a checker has found a violation or the code under
+    /// test has panicked.
     fn guard<T>(&mut self, play: impl FnOnce(&mut Run) -> T) -> Result<T, Failure> {
         let played = catch_unwind(AssertUnwindSafe(|| play(self)));
         let violation = match (self.world.observers().violation(), played) {
@@ -225,7 +248,7 @@ impl Run {
         Err(Failure { seed: self.world.plan().seed, at_us: self.now_us(), violation })
     }
 
-    /// The result so far.
+    /// Returns the statistics of the run so far.
     pub fn report(&self) -> Report {
         let clients = self.world.clients();
         let observers = self.world.observers();
@@ -243,7 +266,8 @@ impl Run {
 
     // ---- Phases ---------------------------------------------------------------------------------
 
-    /// Plays the next event, and changes the phase when it is over.
+    /// Plays the next event, after moving on from any phases that are over. Returns `false` if the
+    /// run is over or a rule was violated.
     fn advance(&mut self) -> bool {
         while self.phase != Phase::Over && self.world.observers().violation().is_none() {
             if self.phase != Phase::Before && self.world.step(self.look_us) {
@@ -282,8 +306,9 @@ impl Run {
         }
     }
 
-    /// Not every machine of the majority must respond: one may have to catch up while the others
-    /// make progress.
+    /// Heals a majority, sends a probe to each of its machines, and begins the phase `Progress`.
+    /// One response is enough, since some machines may have to catch up while the others make
+    /// progress.
     fn heal_majority(&mut self) {
         let machines = self.world.heal_majority();
         self.probes = self.world.send_probes(&machines);
@@ -298,13 +323,14 @@ impl Run {
             Phase::Settling => world.is_settled(),
             Phase::Waiting => world.has_nobody_waiting(),
             Phase::Answering => world.has_responded_to_all(&self.probes) && world.is_at_rest(),
-            // Duplicate messages of a former leader may still be in flight, and the request after
-            // them.
+            // Duplicates of a former leader's messages may still be in flight, and would delay the
+            // request that follows them.
             Phase::Quiet => world.is_network_idle(),
             Phase::Led => world.agreed_leader().is_some(),
             // An earlier request may still remove the member.
             Phase::Changing => self.moved.is_none_or(|(id, before)| {
-                // It responds when it has applied the change, which may reach it in a checkpoint.
+                // The member responds when it has applied the change, which may reach it only in a
+                // snapshot.
                 let may_be_late = LONGEST_TRANSFER * world.checkpoint_us()
                     > world.plan().replica.request_timeout_us;
                 world.changes_made() != before
@@ -316,7 +342,7 @@ impl Run {
         }
     }
 
-    /// The phase is over: begins the next one.
+    /// Ends the current phase, and begins the next one.
     fn go_on(&mut self) {
         let limit_us = self.world.plan().convergence_within_us;
         let machines = self.time_limit.machines.clone();
@@ -337,8 +363,8 @@ impl Run {
                 let before = self.world.changes_made();
                 self.moved = self.world.move_follower().map(|id| (id, before));
                 self.await_that(Phase::Changing, limit_us, machines);
-                // In the quiet phase a change is made by the next leader, if not by the old one,
-                // and before clients time out.
+                // Without faults, the old leader or its successor must make the change before the
+                // request times out.
                 let within_us = self.world.plan().replica.request_timeout_us.min(limit_us);
                 self.time_limit.last_deadline_us = self.now_us() + within_us;
             }
@@ -351,7 +377,8 @@ impl Run {
         }
     }
 
-    /// Begins a phase with a goal for these machines.
+    /// Begins `phase`, in which `machines` may go without progress for `limit_us`, plus allowances
+    /// for slow disks and links.
     fn await_that(&mut self, phase: Phase, limit_us: u64, machines: Vec<usize>) {
         let for_us = limit_us
             + LONGEST_TRANSFER * self.world.checkpoint_us()
@@ -370,8 +397,8 @@ impl Run {
         (self.phase, self.look_us) = (phase, now_us);
     }
 
-    /// Whether there was no progress for too long. If so, that is reported, and the run continues
-    /// as if the goal had been reached.
+    /// Whether the phase has exceeded its time limit. If so, this emits `Observation::Stuck`;
+    /// should that rule be switched off, the run continues as if the goal had been reached.
     fn has_timed_out(&mut self) -> bool {
         let now_us = self.now_us();
         let reached = self.world.reached(&self.time_limit.machines);

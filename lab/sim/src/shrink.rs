@@ -1,17 +1,17 @@
 //! Shrinks a failing run until it is small enough to understand: fewer kinds of faults, fewer
 //! members and clients, a better network, a shorter time.
 //!
-//! Each step changes one number of the plan and plays it again. The randomness then takes another
-//! course, so most steps lose the failure; steps that still fail with the same checker are kept.
-//! The result is the seed and a few settings, by name, so that one command plays it.
+//! Each step changes one parameter of the plan and plays it again. The random choices then differ,
+//! so most steps lose the failure; steps that still violate the same rule are kept. The result is
+//! the seed and a few named settings, so that one command reproduces it.
 
 use crate::plan::{FaultPlan, Plan};
 use crate::run::{Failure, run};
 
-/// More runs than anybody would wait for.
+/// The maximum number of runs that one call of `shrink` plays.
 const MAX_RUNS: usize = 400;
 
-/// A number of a plan that differs from the one drawn by its seed.
+/// An override of one numeric parameter of a plan, written as `NAME=NUMBER`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Setting {
     name: &'static str,
@@ -24,7 +24,7 @@ impl std::fmt::Display for Setting {
     }
 }
 
-/// An invalid setting.
+/// The error of parsing a [`Setting`] that is malformed or has an unknown name.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("a setting is NAME=NUMBER, with a NAME of {}", names())]
 pub struct UnknownSetting;
@@ -51,7 +51,8 @@ impl Setting {
 
 type Set = fn(&mut Plan, u64);
 
-/// All settings. For mean times between events, zero means never.
+/// The name of each setting, and the function that applies it to a plan. For mean intervals between
+/// faults, zero means never.
 const SETTINGS: &[(&str, Set)] = &[
     ("process-crash-ms", |plan, ms| plan.faults.process_crash_us = every(ms)),
     ("power-loss-ms", |plan, ms| plan.faults.power_loss_us = every(ms)),
@@ -103,18 +104,18 @@ fn names() -> String {
     SETTINGS.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ")
 }
 
-/// The smallest run that was found.
+/// The result of [`shrink`]: the smallest failing run that was found.
 #[derive(Clone, Debug)]
 pub struct Shrunk {
     /// The settings that differ from those drawn by the seed.
     pub settings: Vec<Setting>,
-    /// The failure.
+    /// The failure of the shrunk run.
     pub failure: Failure,
-    /// The number of runs that were needed.
+    /// The number of runs that were played while shrinking.
     pub runs: usize,
 }
 
-/// Shrinks a plan with this failure.
+/// Searches for a smaller version of `plan` that violates the same rule as `failure`.
 pub fn shrink(plan: &Plan, failure: Failure) -> Shrunk {
     let mut shrunk = Shrunk { settings: Vec::new(), failure, runs: 0 };
     let mut plan = plan.clone();
@@ -133,7 +134,8 @@ pub fn shrink(plan: &Plan, failure: Failure) -> Shrunk {
     }
 }
 
-/// Keeps a step if the same checker still fails.
+/// Plays `plan` with the setting `candidate`, and keeps the setting if the same rule is still
+/// violated.
 fn try_one(plan: &mut Plan, candidate: Setting, shrunk: &mut Shrunk) {
     let mut smaller = plan.clone();
     candidate.apply(&mut smaller);
@@ -147,7 +149,7 @@ fn try_one(plan: &mut Plan, candidate: Setting, shrunk: &mut Shrunk) {
     }
 }
 
-/// What could be removed from a plan, the most informative first.
+/// The settings that would make `plan` smaller, the most informative first.
 fn candidates(plan: &Plan, failure: &Failure) -> Vec<Setting> {
     let mut candidates = Vec::new();
     let mut add = |name: &'static str, value: u64| candidates.push(Setting { name, value });
@@ -172,7 +174,8 @@ fn candidates(plan: &Plan, failure: &Failure) -> Vec<Setting> {
     candidates
 }
 
-/// The mean times between events in a plan; zero means never.
+/// The mean interval of each kind of fault in a plan, with the name of its setting; `None` means
+/// never.
 fn what_happens(faults: &FaultPlan) -> [(&'static str, Option<u64>); 16] {
     [
         ("rot-ms", faults.rot_us),
@@ -194,7 +197,7 @@ fn what_happens(faults: &FaultPlan) -> [(&'static str, Option<u64>); 16] {
     ]
 }
 
-/// Of what else there is how much in a plan.
+/// The current values of the other settings that shrinking tries to set to zero, with their names.
 fn amounts(plan: &Plan) -> [(&'static str, u64); 18] {
     [
         ("targeted-ppm", u64::from(plan.faults.targeted_ppm)),
@@ -237,8 +240,8 @@ mod tests {
         }
     }
 
-    /// A run that demands immediate progress fails whatever else is in it: all of that can be
-    /// removed.
+    /// A run that demands immediate progress fails whatever else its plan contains, so shrinking
+    /// can remove all clients and faults.
     #[test]
     fn shrinking_removes_irrelevant_faults() {
         let mut plan = Plan::of_seed(1);

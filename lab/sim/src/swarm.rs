@@ -11,31 +11,34 @@ use crate::plan::{ClientPlan, DiskPlan, FaultPlan, NetworkPlan, Plan, Weights};
 
 const MILLISECOND_US: u64 = 1_000;
 const SECOND_US: u64 = 1_000_000;
-/// Events that are at least this far apart leave time for the previous one to end.
+/// The mean interval between transfers of leadership in a calm run, in microseconds. It is long
+/// enough for the previous transfer to end.
 const RARE_US: u64 = 5 * SECOND_US;
-/// So fast that nothing waits for the disk.
+/// A checkpoint throughput so high that nothing waits for it, in bytes per second.
 const FAST_BYTES_PER_S: u64 = 1_000_000_000;
-/// A link so slow that a snapshot may take longer than clients wait.
+/// The bandwidth, in bytes per second, at or below which a link counts as slow: sending a snapshot
+/// may outlast the clients' timeout.
 const SLOW_BYTES_PER_S: u64 = 100_000;
-/// How long clients of heavy requests wait.
+/// The request timeout in calm runs with long-running requests, in microseconds.
 const TIME_LIMIT_US: u64 = 100 * SECOND_US;
-/// One in this many seeds is calm.
+/// The average number of seeds per calm run (a run without faults).
 const CALM_EVERY: u64 = 25;
-/// Most checkpoints of a run fit into a chunk of this size.
+/// A snapshot chunk size that is large enough for most checkpoints of a run to fit into one chunk.
 const LARGE_CHUNK_BYTES: usize = 256 << 10;
-/// About the largest number of operations in a run whose checkpoints grow with each of them.
+/// The approximate maximum number of client operations in a run. It is limited because checkpoints
+/// may grow with each operation.
 const MAX_OPERATIONS: u64 = 6_000;
 
 impl Plan {
-    /// The plan of a seed. Some runs have no faults at all: some bugs of members show only when no
-    /// fault can be the cause.
+    /// Draws the plan of a seed. Some plans have no faults at all, since some bugs show only when
+    /// no fault can explain the behaviour.
     pub fn of_seed(seed: u64) -> Plan {
         if Random::new(!seed).below(CALM_EVERY) == 0 { Plan::calm(seed) } else { Plan::swarm(seed) }
     }
 
     fn swarm(seed: u64) -> Plan {
         let mut random = Random::new(seed);
-        // Consecutive seeds should not begin alike.
+        // Splitting decorrelates the first draws of consecutive seeds.
         let mut random = random.split();
         let members = random.pick(&[1, 2, 3, 3, 3, 3, 3, 4, 5, 5, 5, 7]);
         let (election_timeout_us, heartbeat_interval_us) =
@@ -64,8 +67,8 @@ impl Plan {
             network.bandwidth_bytes_per_s.saturating_mul(timeout_us) / SECOND_US / 4;
         replica.raft.max_uncommitted_bytes =
             replica.raft.max_uncommitted_bytes.min(sendable_bytes.max(1_000) as usize);
-        // Operators that ask for one change at a time do not configure quorums, but may find
-        // configured ones.
+        // Operators that request single changes never configure quorums, so such runs may start
+        // with configured quorums instead.
         let sets_quorums = random.chance(CERTAIN_PPM / 3) && faults.asks_any_member;
         let first_commit_votes = sets_quorums.then(|| random.between(1, members as u64));
         let mut plan = Plan {
@@ -111,16 +114,16 @@ impl Plan {
             rules_off: Vec::new(),
         };
         if plan.replica.raft.max_apply_bytes == 1 {
-            // The duration is drawn for each job. With one entry per job, apply would be slower
-            // than the clients for good.
+            // The duration is drawn for each job. With one entry per job, apply would never keep up
+            // with the clients.
             plan.mean_apply_us = plan.mean_apply_us.min(election_timeout_us / 4);
         }
         draw_apart(&mut plan);
         plan
     }
 
-    /// The mix for measuring speed: three members, some of every fault, and at least twenty
-    /// operations a second.
+    /// Returns the plan used to measure the simulator's speed: three members, occasional crashes,
+    /// power losses and partitions, and at least twenty operations per second.
     pub fn typical(seed: u64) -> Plan {
         let mut plan = Plan::swarm(seed);
         (plan.members, plan.spares, plan.first_commit_votes) = (3, 0, None);
@@ -159,7 +162,7 @@ impl Plan {
             at_leader_ppm: 500_000,
             ..FaultPlan::default()
         };
-        // Their speed is measured with that of the builds before there were any.
+        // These features stay off, so that the speed can be compared with builds that lack them.
         (plan.watchers, plan.lease_clients, plan.sessions, plan.users) = (0, 0, 0, 0);
         plan.zookeeper_clients = 0;
         plan.has_value_files = false;
@@ -169,7 +172,7 @@ impl Plan {
         plan
     }
 
-    /// No faults: then nothing may happen either, except for operators' requests.
+    /// Returns a plan without faults, in which only an operator's transfers may change the leader.
     pub fn calm(seed: u64) -> Plan {
         let mut plan = Plan::typical(seed);
         let mut random = Random::new(seed);
@@ -177,8 +180,8 @@ impl Plan {
         plan.network = quiet_network();
         plan.network.bandwidth_bytes_per_s = random.pick(&[100_000, 100_000_000]);
         let election_timeout_us = plan.replica.raft.election_timeout_us;
-        // At most three heartbeats. Clients wait for the first election, which may take two
-        // timeouts, and for two executions.
+        // Clients wait for the first election, which may take two timeouts, and for two executions,
+        // each of which takes at most three heartbeat intervals.
         plan.clients.timeout_us = 3 * election_timeout_us;
         plan.mean_apply_us = random.pick(&[0, election_timeout_us / 10]);
         plan.max_inline_keys = random.pick(&[0, 256]);
@@ -198,8 +201,8 @@ impl Plan {
         plan
     }
 
-    /// Whether there are no faults: then an unexpected election is a bug of the members, and so is
-    /// a failed operation.
+    /// Whether the plan has no faults, so that an unexpected election or a failed operation is a
+    /// bug in the members.
     pub fn is_calm(&self) -> bool {
         let is_quick = self.disks.stall_ppm == 0 && self.disks.mean_sync_us <= MILLISECOND_US;
         // The first election takes some time.
@@ -209,7 +212,7 @@ impl Plan {
 }
 
 impl NetworkPlan {
-    /// How long a request and its response take, most of the time.
+    /// The time within which most requests get their response, in microseconds.
     pub(crate) fn round_trip_us(&self) -> u64 {
         2 * (self.min_delay_us + 2 * self.mean_extra_delay_us)
     }
@@ -277,7 +280,8 @@ fn quiet_network() -> NetworkPlan {
     }
 }
 
-/// What is drawn separately, so that the runs of earlier seeds do not change.
+/// Draws the parameters that have random streams of their own, so that adding a parameter does not
+/// change the rest of a seed's plan.
 fn draw_apart(plan: &mut Plan) {
     fill_disks(plan);
     values_on_disk(plan);
@@ -301,17 +305,17 @@ fn draw_apart(plan: &mut Plan) {
         Random::new(plan.seed.rotate_left(12)).split().pick(&[false, true]);
     plan.replica.quota_bytes = quota(plan.seed);
     if plan.replica.quota_bytes.is_some() {
-        // The responses that sessions keep count, too, and no delete removes them.
+        // The responses that sessions keep count towards the quota, and no delete removes them.
         plan.sessions = 0;
     }
-    // Nobody deletes their znodes to get below a quota.
+    // The probes that free space under a quota do not delete znodes.
     if plan.replica.quota_bytes.is_none() {
         plan.zookeeper_clients =
             Random::new(plan.seed.rotate_left(41)).split().pick(&[0, 0, 0, 0, 4, 8]);
     }
     if has_slow_links {
-        // Each part of a checkpoint contains the responses to all sessions. While many of them are
-        // sent over a slow link, clients write more than that.
+        // Each part of a checkpoint contains the stored responses of all sessions. With many
+        // sessions, clients write faster than a slow link can send the checkpoint.
         plan.sessions = plan.sessions.min(1);
     }
     if plan.zookeeper_clients > 0
@@ -321,8 +325,9 @@ fn draw_apart(plan: &mut Plan) {
     }
 }
 
-/// Only partitions and frequent membership changes. A restart erases what a former leader
-/// remembers, so other runs hardly ever have one that outlives several configurations.
+/// Restricts the plan's faults to partitions and frequent membership changes. A restart erases a
+/// former leader's volatile state, so other runs hardly ever have a former leader that outlives
+/// several configurations.
 fn reconfigure_without_restarts(plan: &mut Plan) {
     let timeout_us = plan.replica.raft.election_timeout_us;
     (plan.members, plan.spares, plan.faults_us) = (3, plan.spares.min(1), 60 * SECOND_US);
@@ -338,7 +343,8 @@ fn reconfigure_without_restarts(plan: &mut Plan) {
     };
 }
 
-/// Free space on the disks, drawn separately, so that the runs of earlier seeds do not change.
+/// Draws the parameters of full disks, from a separate random stream so that the rest of the plan
+/// does not change.
 fn fill_disks(plan: &mut Plan) {
     let mut random = Random::new(plan.seed).split();
     let random = &mut random.split();
@@ -349,7 +355,7 @@ fn fill_disks(plan: &mut Plan) {
     plan.faults.mean_full_disk_us = random.pick(&[timeout_us / 2, 4 * timeout_us, 20 * timeout_us]);
 }
 
-/// Value files and their damage. Drawn apart, too.
+/// Draws the parameters of value files and of their corruption, from a separate random stream.
 fn values_on_disk(plan: &mut Plan) {
     let mut random = Random::new(plan.seed.rotate_left(28)).split();
     plan.has_value_files = random.chance(400_000);
@@ -367,39 +373,40 @@ fn values_on_disk(plan: &mut Plan) {
     }
 }
 
-/// How many clients watch, how many hold leases, and how many have a session. Drawn apart, like
-/// what follows.
+/// Draws the numbers of watchers, of lease clients and of clients with a session, from a separate
+/// random stream.
 fn waiting_clients(seed: u64) -> (usize, usize, usize) {
     let mut random = Random::new(seed.rotate_left(16)).split();
     (random.pick(&[0, 1, 4]), random.pick(&[0, 0, 1, 4]), random.pick(&[0, 1, 100]))
 }
 
-/// The size of a new log's segments: in some runs they have to grow first. Drawn apart, too.
+/// Draws the size of a new log's first segment, from a separate random stream. In some runs it is
+/// below the full segment size, so that segments have to grow.
 fn first_segment_bytes(seed: u64) -> u64 {
     let mut random = Random::new(seed.rotate_left(8)).split();
     random.pick(&[8, 64, 64]) << 10
 }
 
-/// Whether a member that starts waits only a heartbeat or two for a leader, as the server does.
-/// Drawn apart, too.
+/// Draws whether a starting member waits only a heartbeat or two for a leader before it campaigns,
+/// as the server does. Uses a separate random stream.
 fn campaigns_at_start(seed: u64) -> bool {
     Random::new(seed.rotate_left(24)).split().pick(&[false, true])
 }
 
-/// How many users there are. Drawn apart, too.
+/// Draws the number of users besides `root`, from a separate random stream.
 fn users(seed: u64) -> usize {
     let mut random = Random::new(seed.rotate_left(48)).split();
     random.pick(&[0, 0, 0, 1, 3])
 }
 
-/// How large the state may become: the deletes of all keys fit, which stay until the next
-/// compaction. Drawn apart, too.
+/// Draws the quota on the state's size in bytes, if any, from a separate random stream. Every quota
+/// leaves room for the tombstones of all keys, which stay until the next compaction.
 fn quota(seed: u64) -> Option<u64> {
     let mut random = Random::new(seed.rotate_left(24)).split();
     random.pick(&[None, None, None, None, None, None, None, Some(10_000), Some(30_000)])
 }
 
-/// Drawn separately, like the free space on the disks.
+/// Draws the checkpoint throughput in bytes per second, from a separate random stream.
 fn slow_checkpoints(seed: u64) -> u64 {
     let mut random = Random::new(seed.rotate_left(32)).split();
     random.pick(&[200_000, 2_000_000, FAST_BYTES_PER_S, FAST_BYTES_PER_S])
@@ -436,7 +443,8 @@ fn disk_plan(random: &mut Random, election_timeout_us: u64) -> DiskPlan {
     }
 }
 
-/// A mean time between two faults, or never. Each doubling is equally likely.
+/// Draws the mean interval between two faults, or `None` with the probability `never_ppm`. Each
+/// doubling of the interval from `at_least_us` on is equally likely.
 fn rate(random: &mut Random, never_ppm: u32, at_least_us: u64, at_most_us: u64) -> Option<u64> {
     let doublings = random.below(u64::from((at_most_us / at_least_us).ilog2()) + 1);
     let shortest_us = at_least_us << doublings;
@@ -483,7 +491,8 @@ fn fault_plan(random: &mut Random, election_timeout_us: u64) -> FaultPlan {
     }
 }
 
-/// Drawn separately, so that seeds without unknown peers do not change.
+/// Draws the mean interval between messages from unknown peers, from a separate random stream so
+/// that the rest of the plan does not change.
 fn unknown_peer_rate(seed: u64, election_timeout_us: u64) -> Option<u64> {
     let mut random = Random::new(!seed).split();
     rate(&mut random, 700_000, election_timeout_us / 8, 4 * election_timeout_us)
@@ -519,7 +528,7 @@ fn client_plan(random: &mut Random, request_timeout_us: u64, faults_us: u64) -> 
     }
 }
 
-/// The options, and [`Plan::max_inline_keys`].
+/// Draws the replica's options, and the value of [`Plan::max_inline_keys`].
 fn replica_options(
     random: &mut Random,
     election_timeout_us: u64,
@@ -534,7 +543,8 @@ fn replica_options(
     let options = tenure_replica::Options {
         raft,
         feature_level: FeatureLevel::MAX,
-        // No disk is wiped here. The simulation of whole servers runs the wait of new members.
+        // No disk is wiped here, so new members need not wait. The simulation of whole servers
+        // covers that wait.
         bootstrap_timeout_us: 0,
         bootstrap_listen_us: 0,
         // See `draw_apart`.

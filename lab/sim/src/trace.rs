@@ -1,11 +1,11 @@
 //! The hash of a run, for comparing two runs.
 //!
-//! It is computed from the observations, not from text, so it does not depend on whether a trace is
-//! written.
+//! The hash is computed from the observations, not from text, so it does not depend on whether a
+//! trace is written.
 
 use std::hash::Hasher;
 
-/// The hash of a run. It is the same on every machine.
+/// The hasher for the observations of a run. It gives the same result on every platform.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(crate) struct TraceHash(u64);
 
@@ -26,7 +26,7 @@ impl Hasher for TraceHash {
         self.0 = (product as u64 ^ (product >> 64) as u64).rotate_left(23);
     }
 
-    // The size of these types differs between machines.
+    // The size of these types differs between platforms.
     fn write_usize(&mut self, fact: usize) {
         self.write_u64(fact as u64);
     }

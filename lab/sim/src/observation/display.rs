@@ -1,4 +1,5 @@
-//! Observations as lines of text, in the project's notation: the `Display` of its types.
+//! Formats observations as the lines of a trace, using the `Display` notation of the project's
+//! types.
 
 use std::fmt;
 

@@ -1,5 +1,5 @@
-//! The distinguishing content of observations, as numbers. Two runs have the same hash only if the
-//! same things happened in them in the same order.
+//! Hashes the distinguishing content of observations. Two runs have the same hash only if the same
+//! things happened in them in the same order.
 
 use std::hash::{Hash, Hasher};
 use std::mem::discriminant;

@@ -7,7 +7,7 @@ use tenure_replica::{
     Acknowledged, Forward, ForwardMissing, ForwardProbe, ForwardRefused, PeerMessage, Repair,
 };
 
-/// A message in the notation of traces.
+/// A wrapper that displays a peer message in the notation of traces.
 pub(crate) struct ShownMessage<'a> {
     pub(crate) from: NodeId,
     pub(crate) to: NodeId,
@@ -96,7 +96,7 @@ impl fmt::Display for ShownMessage<'_> {
     }
 }
 
-/// Like the envelope's own `Display`, but without the bytes of commands.
+/// Formats a Raft message like the envelope's own `Display`, but without the bytes of commands.
 fn fmt_envelope(envelope: &Envelope, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     let Message::AppendEntries { slice, leader_commit } = &envelope.message else {
         return write!(f, "{envelope}");

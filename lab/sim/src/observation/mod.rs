@@ -1,8 +1,8 @@
 //! The observable events of a run: one typed value for each thing that happens.
 //!
-//! They are the simulated world's only output. Checkers, the trace, the coverage counts, and any
-//! visualisation are based on them. They borrow their content, so creating one costs nothing, and a
-//! run without a listener is as fast as one without observations.
+//! Observations are the simulated world's only output. Checkers, the trace, the coverage counts,
+//! and any visualisation are based on them. They borrow their content, so creating one costs
+//! nothing, and a run without a listener is as fast as a run without observations.
 
 mod display;
 mod hash;
@@ -35,27 +35,28 @@ pub use zookeeper::Traffic;
 /// The levels of detail of a trace.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Detail {
-    /// Changes of state: faults, elections, commits, responses to operators.
+    /// Only changes of state: faults, elections, commits, responses to operators.
     Short,
-    /// Every message, every write and every operation as well.
+    /// Changes of state, and also every message, disk job and client operation.
     Full,
-    /// Also observations that follow from others, which no trace shows.
+    /// All observations, including those that follow from others and are left out of traces.
     Everything,
 }
 
-/// What happens to a message that a member sends.
+/// The immediate outcome of sending a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Sending {
-    /// It is sent at once.
+    /// The message is transmitted at once.
     Leaves,
-    /// It waits until the link has carried the earlier messages.
+    /// The message is queued until the link has transmitted the earlier messages.
     Waits,
-    /// There is no connection, and the sender knows it.
+    /// The message is not sent: there is no connection, and the sender knows it.
     Fails,
 }
 
-/// Something that happens. Machines and clients are numbered from 0. A machine that is emptied
-/// becomes another member.
+/// An observable event of a simulated run.
+///
+/// Machines and clients are numbered from 0. A machine whose disks are wiped gets a new member id.
 #[derive(Clone, Copy, Debug)]
 pub enum Observation<'a> {
     // ---- Messages
@@ -67,10 +68,10 @@ pub enum Observation<'a> {
         to: NodeId,
         /// The message.
         message: &'a PeerMessage,
-        /// What happens to it.
+        /// The immediate outcome of sending the message.
         sending: Sending,
     },
-    /// Too much waits for a link already: the message is returned to the sender.
+    /// A message is returned to its sender because the link's send queue is full.
     Returned {
         /// The sender.
         from: NodeId,
@@ -101,141 +102,144 @@ pub enum Observation<'a> {
     },
     /// A member has handled the message that has just arrived.
     Handled {
-        /// The member, after it.
+        /// The receiver, after it has handled the message.
         member: MemberView<'a>,
     },
     /// A member learns that a connection broke.
     Disconnected {
-        /// The member.
+        /// The member that notices the broken connection.
         member: NodeId,
-        /// The other end.
+        /// The peer at the other end of the connection.
         peer: NodeId,
     },
 
     // ---- What members do
-    /// The Raft core of a member reports a change: of its role, its term, the members, the commit
-    /// index.
+    /// A member's Raft core reports an event, such as a change of its role, term, configuration or
+    /// commit index.
     Raft {
-        /// The member. Its state may have changed since.
+        /// The reporting member. Its state may have changed since the event.
         member: MemberView<'a>,
-        /// The change.
+        /// The reported event.
         event: &'a Event,
     },
     /// An entry is reported as committed for the first time. Entries come in order, each once.
     Committed {
-        /// Its place in the log.
+        /// The entry's index and term.
         entry: EntryId,
-        /// Its time, by the cluster's clock.
+        /// The cluster time that the leader stamped on the entry.
         time: ClusterTime,
-        /// In whose name it was proposed, if users were enabled.
+        /// The user on whose behalf the entry was proposed, if authentication was enabled.
         caller: Option<&'a Caller>,
-        /// What it contains.
+        /// The decoded content of the entry.
         content: &'a Content,
     },
-    /// A member has done all its current work.
+    /// A member has handled all its input, and has emitted all resulting jobs.
     Settled {
-        /// The member.
+        /// The member, after it has handled its input.
         member: MemberView<'a>,
-        /// The jobs that wait for the worker of its log.
+        /// The jobs that are queued for the member's log worker.
         log_jobs: &'a VecDeque<LogJob>,
-        /// The jobs that wait for the worker of its checkpoints.
+        /// The jobs that are queued for the member's checkpoint worker.
         checkpoint_jobs: &'a VecDeque<CheckpointJob<Kv>>,
-        /// Whether a worker has a job.
+        /// Whether any of the member's workers has a running or queued job.
         is_busy: bool,
     },
-    /// The worker of a log begins a job.
+    /// A member's log worker begins a job.
     LogJobBegun {
-        /// The member.
+        /// The member whose worker begins the job.
         member: NodeId,
         /// The job.
         job: &'a LogJob,
-        /// How long it takes.
+        /// The duration of the job, in microseconds.
         takes_us: u64,
     },
-    /// There is no space for the job that was begun: it waits.
+    /// The log job that has just begun must wait for disk space.
     LogJobWaits {
-        /// The member.
+        /// The member whose job waits.
         member: NodeId,
     },
-    /// The job that was begun last is done. What it wrote is durable.
+    /// The most recently begun log job is done, and the data that it wrote is durable.
     LogJobDone {
-        /// The member.
+        /// The member whose job is done.
         member: NodeId,
     },
     /// A worker begins to execute long-running entries.
     ApplyBegun {
-        /// The member.
+        /// The member whose worker executes the entries.
         member: NodeId,
-        /// How long it takes.
+        /// The duration of the execution, in microseconds.
         takes_us: u64,
     },
-    /// The worker of the checkpoints begins a job.
+    /// A member's checkpoint worker begins a job.
     CheckpointJobBegun {
-        /// The member.
+        /// The member whose worker begins the job.
         member: MemberView<'a>,
         /// The job.
         job: &'a CheckpointJob<Kv>,
-        /// How long it takes, in addition to the time for its bytes.
+        /// The fixed part of the job's duration, in microseconds. Time in proportion to the
+        /// processed bytes is added to it.
         takes_us: u64,
     },
-    /// The disk has done that job. The member is notified when the time is over.
+    /// A checkpoint job has taken effect on the disk. The member is notified later, when the job's
+    /// duration has elapsed.
     CheckpointJobDone {
-        /// The member.
+        /// The member whose job is done.
         member: NodeId,
-        /// The result.
+        /// The result of the job.
         done: &'a CheckpointDone,
-        /// The state that it has installed.
+        /// The new state, if the job has installed a snapshot.
         installed: Option<&'a Kv>,
-        /// Whether a bit was flipped in the read data.
+        /// Whether a bit was flipped in the data that the job has read.
         is_misread: bool,
     },
 
     // ---- Clients
     /// A client makes a request, or retries it.
     Invoked {
-        /// The client.
+        /// The client's number.
         client: usize,
-        /// The operation.
+        /// The operation's id.
         operation: OperationId,
         /// The request.
         action: Action,
-        /// The member that it asks.
+        /// The member to which the request is sent.
         member: NodeId,
-        /// It has a session, and can ask as often as it likes: the operation is executed once.
+        /// Whether the operation has a session, so that it is executed at most once however often
+        /// it is retried.
         is_repeatable: bool,
     },
-    /// A member receives a client's request, and responds when it can.
+    /// A member receives a client's write or linearizable read, to which it responds later.
     Accepted {
-        /// The member.
+        /// The member that receives the request.
         member: NodeId,
-        /// The operation.
+        /// The operation's id.
         operation: OperationId,
         /// The request.
         action: Action,
     },
-    /// A request arrives where no process runs.
+    /// A request arrives at a machine whose process is down, or does not serve such requests yet.
     Rejected {
-        /// The operation.
+        /// The operation's id.
         operation: OperationId,
     },
     /// A member responds to a client.
     Answered {
-        /// The member.
+        /// The responding member.
         member: NodeId,
-        /// The operation.
+        /// The operation's id.
         operation: OperationId,
         /// The request.
         action: Action,
-        /// In whose name it was made, if users were enabled.
+        /// The user on whose behalf the request was made, if authentication was enabled.
         caller: Option<&'a Caller>,
         /// The response.
         response: Response<'a>,
     },
-    /// The response reaches the client, or the client times out.
+    /// A response reaches its client, or the client's request times out.
     Completed {
-        /// The client.
+        /// The client's number.
         client: usize,
-        /// The operation.
+        /// The operation's id.
         operation: OperationId,
         /// The request.
         action: Action,
@@ -246,50 +250,50 @@ pub enum Observation<'a> {
     // ---- Clients that wait
     /// A client begins a watch on a member.
     WatchBegun {
-        /// The client.
+        /// The watching client's number.
         watcher: usize,
-        /// The member.
+        /// The member that serves the watch.
         member: NodeId,
-        /// The first key and the last one.
+        /// The numbers of the first and the last watched key.
         keys: [u8; 2],
-        /// The first revision that it has not received.
+        /// The first revision that the client has not received yet, at which the watch starts.
         next: i64,
-        /// It reads all responses at once, and the member has everything that it needs: no
-        /// compaction may end it.
+        /// Whether the watch must survive compactions. This is the case if the client reads every
+        /// response at once, and the member still has the start revision.
         must_last: bool,
     },
-    /// It receives a response.
+    /// A watching client receives a response.
     WatchTold {
-        /// The client.
+        /// The watching client's number.
         watcher: usize,
         /// The response.
         response: &'a WatchResponse,
     },
-    /// Something happens on a connection of a client of ZooKeeper.
+    /// Something is sent or received on a ZooKeeper client's connection.
     ZooKeeper {
-        /// The client.
+        /// The ZooKeeper client's number.
         client: usize,
-        /// The connection.
+        /// The connection's id.
         connection: u64,
-        /// The member at its other end.
+        /// The member at the other end of the connection.
         member: NodeId,
-        /// What happens.
+        /// The data that is sent or received.
         traffic: Traffic<'a>,
     },
     /// A client sends a member a request about a lease.
     LeaseAsked {
-        /// The member.
+        /// The member that receives the request.
         member: NodeId,
-        /// The number of the request.
+        /// The id that the member has assigned to the request.
         request: RequestId,
         /// The request.
         action: LeaseAction,
     },
-    /// The member responds.
+    /// A member responds to a request about a lease.
     LeaseCompleted {
-        /// The member.
+        /// The responding member.
         member: NodeId,
-        /// The number of the request.
+        /// The id that the member has assigned to the request.
         request: RequestId,
         /// The response.
         reply: &'a Reply,
@@ -298,78 +302,79 @@ pub enum Observation<'a> {
     // ---- Processes
     /// A member starts.
     Started {
-        /// The member.
+        /// The member, just after its recovery.
         member: MemberView<'a>,
-        /// The recovered content of its log.
+        /// The recovered content of the member's log.
         recovered: &'a Recovered,
         /// The names of files that the next power loss could still destroy.
         unsynced_names: &'a [String],
-        /// Whether the end of its log was torn, and cut off.
+        /// Whether the member's log had a torn tail, which recovery has truncated.
         is_torn: bool,
     },
     /// A member has to stop, or cannot start.
     Stopped {
-        /// The member.
+        /// The member that stops or cannot start.
         member: NodeId,
-        /// The cause.
+        /// The error that stops the member.
         error: &'a MemberError,
-        /// Whether it was about to start.
+        /// Whether the error occurred while the member was starting.
         is_starting: bool,
-        /// Its disk is full, and it has reserved the space that it needs to continue.
+        /// Whether the member's disk is full, and the member had reserved the space that it needs
+        /// to continue.
         has_reserve: bool,
     },
     /// A planned crash hits a member during its recovery.
     RecoveryInterrupted {
-        /// The member.
+        /// The member that crashes.
         member: NodeId,
     },
-    /// A member finds its disk corrupted, or is known to have had another one. It never starts
-    /// again.
+    /// A member detects corruption on its disk, or has lost its data so that its peers would reject
+    /// it. The member never starts again.
     DamageFound {
-        /// The member.
+        /// The damaged member.
         member: NodeId,
-        /// The damage; `None` if the other members have detected it.
+        /// The error that the member reports; `None` if only its peers can detect the loss.
         error: Option<&'a MemberError>,
     },
-    /// A process dies, alone or with its machine.
+    /// A member's process crashes, or its machine loses power.
     Crashed {
-        /// The member.
+        /// The member that crashes.
         member: NodeId,
         /// The kind of crash.
         crash: Crash,
-        /// Whether that was planned for the middle of a job.
+        /// Whether the crash was timed to hit in the middle of a disk job, and did so.
         is_in_job: bool,
     },
 
     // ---- Faults
     /// Links are cut, each in one direction between two machines.
     Cut {
-        /// Which parts of the network no longer reach each other.
+        /// A description of the parts of the network that no longer reach each other.
         name: &'a str,
-        /// The links.
+        /// The cut links, as pairs of the sending and the receiving machine.
         links: &'a [(usize, usize)],
-        /// How many more times this cut will be repeated.
+        /// The number of times that this cut will be repeated.
         repeats: u32,
     },
-    /// These links work again, unless another cut includes them too.
+    /// A cut ends: its links work again, unless another cut includes them too.
     Healed {
-        /// The same description as when they were cut.
+        /// The description of the cut, as in [`Observation::Cut`].
         name: &'a str,
-        /// The links.
+        /// The healed links, as pairs of the sending and the receiving machine.
         links: &'a [(usize, usize)],
     },
-    /// Another fault of a member.
+    /// A fault other than a crash or a network cut hits a member, or ends.
     Fault {
-        /// The member.
+        /// The affected member.
         member: NodeId,
         /// The fault.
         fault: Fault<'a>,
     },
     /// An unknown peer sends a message to a member.
     UnknownPeerSpoke {
-        /// The member, before it handles the message.
+        /// The receiver, before it handles the message.
         member: MemberView<'a>,
-        /// The sender's id that the unknown peer claims.
+        /// The member id that the unknown peer claims to have.
         from: NodeId,
         /// The message.
         message: &'a PeerMessage,
@@ -378,49 +383,49 @@ pub enum Observation<'a> {
     },
     /// A member has handled an unknown peer's message, and did not have to accept it.
     UnknownPeerIgnored {
-        /// The member, after it.
+        /// The receiver, after it has handled the message.
         member: MemberView<'a>,
     },
 
     // ---- Operators
-    /// An operator asks a member for a membership change.
+    /// An operator requests a membership change from a member.
     ChangeAsked {
-        /// The member.
+        /// The member that receives the request.
         member: MemberView<'a>,
-        /// The number of the request.
-        request: RequestId,
-        /// The change.
-        change: &'a MemberChange,
-        /// Whether it is to be made even if too few members are reachable.
-        force: bool,
-    },
-    /// The member responds.
-    ChangeCompleted {
-        /// The member.
-        member: MemberView<'a>,
-        /// The number of the request.
+        /// The id that the member has assigned to the request.
         request: RequestId,
         /// The requested change.
         change: &'a MemberChange,
-        /// The outcome.
+        /// Whether the change is to be made even if too few members are reachable.
+        force: bool,
+    },
+    /// A member responds to a request for a membership change.
+    ChangeCompleted {
+        /// The responding member.
+        member: MemberView<'a>,
+        /// The id that the member has assigned to the request.
+        request: RequestId,
+        /// The requested change.
+        change: &'a MemberChange,
+        /// The outcome that the member reports.
         outcome: &'a Result<Changed, ChangeFailure>,
     },
-    /// An operator asks the core of a leader for other members.
+    /// An operator proposes a new configuration directly to a leader's Raft core.
     MembersProposed {
         /// The leader.
         member: NodeId,
-        /// The wanted members.
+        /// The proposed configuration.
         target: &'a Configuration,
-        /// Whether it is to be done even if too few members are reachable.
+        /// Whether the change is to be made even if too few members are reachable.
         force: bool,
         /// The entry that begins the change, or the reason of the refusal.
         result: &'a Result<EntryId, ChangeError>,
     },
-    /// The machine of a removed member is emptied.
+    /// The disks of a removed member's machine are wiped, so that a new member can use the machine.
     Recycled {
-        /// The old member.
+        /// The removed member.
         member: NodeId,
-        /// The new member that the machine can become.
+        /// The machine's new member id.
         next: NodeId,
     },
 
@@ -430,30 +435,31 @@ pub enum Observation<'a> {
         /// The running members.
         members: &'a [MemberView<'a>],
     },
-    /// These machines are healed, and nothing breaks any more.
+    /// Some or all machines are healed, and no new faults are injected into them.
     MachinesHealed {
-        /// The machines.
+        /// The healed machines.
         machines: &'a [usize],
-        /// Whether these are all machines.
+        /// Whether all machines are healed, and not only a quorum.
         are_all: bool,
     },
-    /// A healed cluster has not reached its goal for too long.
+    /// A healed cluster has failed to reach a goal within the time limit.
     Stuck {
-        /// The goal.
+        /// The goal that was not reached.
         goal: Goal,
-        /// The time without any progress.
+        /// The time since the last progress, in microseconds.
         idle_us: u64,
-        /// The state of all members.
+        /// A description of the state of all members.
         state: &'a str,
     },
     /// Everything is healed and nothing is pending.
     AtRest {
-        /// The members.
+        /// The running members of the committed configuration.
         members: &'a [MemberView<'a>],
     },
 
-    // ---- For listeners alone (at the end: the order of what is above is part of each trace hash)
-    /// A message is on its way, and will arrive. Only listeners receive this.
+    // ---- Only for listeners (last, because the order of the variants above affects trace hashes)
+    /// A message has been transmitted, and will arrive. This is emitted only if the run has a
+    /// listener.
     Departed {
         /// The sender.
         from: NodeId,
@@ -461,73 +467,73 @@ pub enum Observation<'a> {
         to: NodeId,
         /// The message.
         message: &'a PeerMessage,
-        /// When it arrives, in simulated time.
+        /// The simulated time of arrival, in microseconds.
         at_us: u64,
-        /// When it arrives a second time, if it is duplicated.
+        /// The simulated time of a second arrival, if the message is duplicated.
         again_at_us: Option<u64>,
     },
 }
 
-/// A fault of a member, or its end.
+/// A fault that hits a member, or the end of such a fault.
 #[derive(Clone, Copy, Debug)]
 pub enum Fault<'a> {
-    /// Its process is paused.
+    /// The member's process is paused.
     Paused {
-        /// For how long.
+        /// The duration of the pause, in microseconds.
         lasts_us: u64,
     },
-    /// Its process continues as if nothing had happened.
+    /// The member's paused process resumes.
     Resumed,
-    /// A disk stalls from now on.
+    /// One of the member's disks begins to stall.
     DiskStalled {
-        /// Which disk.
+        /// The disk that stalls.
         disk: DiskPart,
-        /// For how long.
+        /// The duration of the stall, in microseconds.
         lasts_us: u64,
     },
-    /// An operation of a disk will fail.
+    /// An I/O error is injected into a future operation of one of the member's disks.
     DiskFails {
-        /// Which disk.
+        /// The disk that will fail.
         disk: DiskPart,
-        /// Which operation, and the error.
+        /// The operation that will fail, and its error.
         fault: DiskFault,
     },
-    /// Its disk is filled by other programs.
+    /// The member's disks run out of space, as if other programs had filled them.
     DiskFilled {
-        /// For how long.
+        /// The time for which the disks stay full, in microseconds.
         lasts_us: u64,
     },
-    /// Its disk has free space again.
+    /// The member's disks have free space again.
     DiskHasSpace,
-    /// Synced data was corrupted.
+    /// Synced data on one of the member's disks is corrupted or removed.
     DiskRotted {
-        /// The damage.
+        /// A description of the damage.
         what: &'a str,
     },
-    /// It is lost for good, with its disk.
+    /// The member is permanently lost, together with its disk.
     Gone,
-    /// Its clock jumps ahead, and runs at another rate.
+    /// The member's clock changes its rate, and may jump forward.
     ClockChanged {
-        /// The new rate; 1,000,000 is exact.
+        /// The new rate, in millionths of the exact rate.
         rate_ppm: u64,
-        /// The size of the jump.
+        /// The size of the forward jump, in microseconds.
         jump_us: u64,
     },
-    /// Its link to another member is disturbed, or no longer.
+    /// A disturbance of the member's link to a peer begins or ends.
     Link {
-        /// The other member.
+        /// The peer at the receiving end of the link.
         to: NodeId,
-        /// In which way.
+        /// The new disturbance; `None` if the link works normally again.
         how: Option<Disturbance>,
     },
 }
 
-/// The goals of a healed cluster.
+/// A goal that a healed cluster must reach within a time limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Goal {
     /// The healed majority acknowledges a write.
     Progress,
-    /// All members are equal, and nothing is pending.
+    /// All members have equal states, and nothing is pending.
     Convergence,
     /// A membership change is made during a transfer of leadership.
     Change,
@@ -536,7 +542,7 @@ pub enum Goal {
 }
 
 impl Observation<'_> {
-    /// The level of detail at which it is shown.
+    /// The lowest level of detail at which a trace includes this observation.
     pub fn detail(&self) -> Detail {
         match self {
             Observation::Raft { .. }

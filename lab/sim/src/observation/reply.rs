@@ -3,15 +3,15 @@
 use tenure_kv::{KeptAlive, ReadPoint, Written};
 use tenure_replica::{ChangeFailure, Changed, Failure};
 
-/// The response to a request, of the type that belongs to it.
+/// A member's response to a request, with one variant for each kind of request.
 #[derive(Clone, Debug)]
 pub enum Reply {
-    /// To a write.
+    /// The response to a write.
     Write(Result<Written, Failure>),
-    /// To a linearizable read.
+    /// The response to a linearizable read.
     Read(Result<ReadPoint, Failure>),
-    /// To the renewal of a lease.
+    /// The response to a lease renewal.
     KeepAlive(Result<KeptAlive, Failure>),
-    /// To a membership change.
+    /// The response to a request for a membership change.
     Change(Result<Changed, ChangeFailure>),
 }

@@ -7,29 +7,30 @@ use tenure_kv::Replica;
 use tenure_raft::{Configuration, Entry, EntryId, HardState, Node, NodeId, Time};
 use tenure_replica::{IdentityError, RecoveryError};
 
-/// A running member.
+/// A read-only view of a running member.
 #[derive(Clone, Copy)]
 pub struct MemberView<'a> {
-    /// The member itself.
+    /// The member's replica.
     pub replica: &'a Replica,
-    /// The configuration that it uses, according to its events.
+    /// The configuration that the member uses, according to the events that it has reported.
     pub in_force: &'a Configuration,
-    /// The time on its own clock.
+    /// The current time on the member's own clock.
     pub clock: Time,
-    /// The last leader that it has received from, and when by its own clock; `None` after that
-    /// connection broke.
+    /// The leader from which the member last received an append or a heartbeat, and the time of
+    /// that message on the member's clock. `None` once that connection breaks, or the member
+    /// suspects that the leader has failed.
     pub heard_leader: Option<(NodeId, Time)>,
-    /// Whether it leads, and is transferring leadership.
+    /// Whether the member is the leader, and is transferring leadership.
     pub hands_over: bool,
 }
 
 impl<'a> MemberView<'a> {
-    /// Its Raft core.
+    /// The member's Raft core.
     pub fn node(&self) -> &'a Node {
         self.replica.node()
     }
 
-    /// Its name.
+    /// The member's id.
     pub fn id(&self) -> NodeId {
         self.node().id()
     }
@@ -41,12 +42,12 @@ impl fmt::Debug for MemberView<'_> {
     }
 }
 
-/// The disks of a member that can fail independently.
+/// One of a member's disks, which can fail independently.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DiskPart {
-    /// That of its log.
+    /// The disk that holds the log.
     Log,
-    /// That of its checkpoints.
+    /// The disk that holds the checkpoints.
     Checkpoints,
 }
 
@@ -55,35 +56,35 @@ pub enum DiskPart {
 pub struct Recovered {
     /// The term and the vote.
     pub hard_state: HardState,
-    /// The entry before the log.
+    /// The id of the entry just before the log's first entry.
     pub start: EntryId,
-    /// The entries.
+    /// The entries of the log, in order.
     pub entries: Vec<Entry>,
 }
 
 impl Recovered {
-    /// The last entry, or the one before the log if it is empty.
+    /// The id of the last entry, or `start` if the log is empty.
     pub fn last(&self) -> EntryId {
         self.entries.last().map_or(self.start, |entry| entry.id)
     }
 }
 
-/// Why a member cannot start, or has to stop.
+/// The reason why a member cannot start, or has to stop.
 #[derive(Debug, thiserror::Error)]
 pub enum MemberError {
-    /// Its log or its checkpoints.
+    /// An error in the member's log or checkpoints.
     #[error(transparent)]
     Data(#[from] RecoveryError),
-    /// Its identity.
+    /// An error in loading or saving the member's identity.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// Its directory.
+    /// An I/O error in the member's data directory.
     #[error(transparent)]
     Directory(#[from] io::Error),
 }
 
 impl MemberError {
-    /// The error of the disk, if the disk has failed.
+    /// The underlying I/O error, if a disk operation has failed.
     pub fn io_error(&self) -> Option<&io::Error> {
         match self {
             MemberError::Data(error) => error.io_error(),

@@ -1,16 +1,16 @@
-//! What happens on the connections of ZooKeeper's clients.
+//! Observations of the traffic on the connections of ZooKeeper clients.
 
 use tenure_kv::zookeeper::{Output, Request};
 
 use crate::workload::Frame;
 
-/// A step on a connection. A response has its request as its tag.
+/// An event on a ZooKeeper client's connection. Each response carries its request as its tag.
 #[derive(Clone, Copy, Debug)]
 pub enum Traffic<'a> {
-    /// The client sends this.
+    /// The client sends a frame.
     Sent(&'a Frame),
-    /// The member sends this.
+    /// The member sends a handshake result, a response or a watch event.
     Output(&'a Output<Request>),
-    /// The client receives it.
+    /// The client receives a handshake result, a response or a watch event.
     Received(&'a Output<Request>),
 }
