@@ -11,106 +11,106 @@ use super::expected::Expected;
 use super::keys::{FIRST_KEY, KEYS_END, OperationId, end_of, end_of_delete, name_of, value_of};
 use super::selection::Selection;
 
-/// One request to the cluster. Keys are numbers.
+/// A key-value request of a simulated client. Keys are identified by their numbers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Action {
-    /// Write a key.
+    /// Writes a key.
     Put {
-        /// Which.
+        /// The key to write.
         key: u8,
     },
-    /// Write two different keys in one transaction.
+    /// Writes two different keys in one transaction.
     PutTwo {
-        /// One.
+        /// The first key to write.
         first: u8,
-        /// The other.
+        /// The second key to write.
         second: u8,
     },
-    /// Write a key if it is as expected. Read it in any case.
+    /// Writes a key if it meets a condition, and reads it in either case.
     CompareAndSwap {
-        /// Which.
+        /// The key to compare and write.
         key: u8,
-        /// What is compared.
+        /// The condition on the key.
         expected: Expected,
     },
-    /// Write two different keys, one of them in a nested transaction, if both are as expected;
-    /// otherwise read them.
+    /// Writes two different keys, the second in a nested transaction, if both meet their
+    /// conditions; otherwise reads them.
     CompareTwo {
-        /// Which.
+        /// The keys to compare and write.
         keys: [u8; 2],
-        /// What is compared.
+        /// The condition on each key.
         expected: [Expected; 2],
     },
-    /// Write a key if another one is as expected; otherwise read it.
+    /// Writes `key` if the key `other` meets a condition; otherwise reads `key`.
     PutIf {
-        /// Which.
+        /// The key to write or read.
         key: u8,
-        /// The other.
+        /// The key to compare.
         other: u8,
-        /// What is compared.
+        /// The condition on `other`.
         expected: Expected,
     },
-    /// Write the first key of a range if all its existing keys are as expected, and read it;
-    /// otherwise read them.
+    /// Writes and reads the first key of a range if all existing keys of the range meet a
+    /// condition; otherwise reads the whole range.
     CompareSome {
-        /// From this one…
+        /// The first key of the range.
         first: u8,
-        /// …to this one.
+        /// The last key of the range, inclusive.
         last: u8,
-        /// The expected state of each.
+        /// The condition on each key of the range.
         expected: Expected,
     },
-    /// Write a key and, in a nested transaction, another one with its current value, which must
-    /// exist. Then read it.
+    /// Writes `other`, rewrites `key` with its current value in a nested transaction, and then
+    /// reads `key`. Fails if `key` does not exist.
     Touch {
-        /// The one that keeps its value.
+        /// The key that keeps its value.
         key: u8,
-        /// The other.
+        /// The key that gets a new value.
         other: u8,
     },
-    /// Delete a key.
+    /// Deletes a key.
     Delete {
-        /// Which.
+        /// The key to delete.
         key: u8,
     },
-    /// Delete a range of keys.
+    /// Deletes a range of keys.
     DeleteSome {
-        /// From this one…
+        /// The first key of the range.
         first: u8,
-        /// …to this one.
+        /// The last key of the range, inclusive.
         last: u8,
     },
-    /// Read a key.
+    /// Reads a key linearizably.
     Get {
-        /// Which.
+        /// The key to read.
         key: u8,
     },
-    /// Read all keys.
+    /// Reads all keys.
     GetAll,
-    /// Read a selection of the keys, and their total number.
+    /// Reads a selection of the keys, and the total number of keys.
     GetSome {
-        /// Which keys, how many at most, and in which order.
+        /// The filter, limit and sort order of the read.
         selection: Selection,
     },
-    /// Read all keys as they were at a revision.
+    /// Reads all keys as they were at a given revision.
     GetOld {
-        /// Which.
+        /// The revision to read at.
         revision: i64,
     },
-    /// Read a key from the member's current state.
+    /// Reads a key from the member's local state, which may be stale (a serializable read).
     GetStale {
-        /// Which.
+        /// The key to read.
         key: u8,
     },
-    /// Compact the history before a revision.
+    /// Compacts the history before a revision.
     Compact {
-        /// Which.
+        /// The compact revision.
         revision: i64,
     },
 }
 
 impl Action {
-    /// Whether it goes through the log.
+    /// Whether the request is a write, and so is replicated through the log.
     pub(crate) fn is_write(self) -> bool {
         match self {
             Action::Put { .. }
@@ -131,17 +131,18 @@ impl Action {
         }
     }
 
-    /// Whether each such command is unique.
+    /// Whether the request is a write whose command identifies its operation. This holds for all
+    /// writes except compactions.
     pub(crate) fn is_unique(self) -> bool {
         self.is_write() && !matches!(self, Action::Compact { .. })
     }
 
-    /// Whether the read is linearizable.
+    /// Whether the request is linearizable. This holds for all requests except `GetStale`.
     pub(crate) fn is_linearizable(self) -> bool {
         !matches!(self, Action::GetStale { .. })
     }
 
-    /// The key that a client knows after this operation.
+    /// The key whose state the client learns from the response, if there is one such key.
     pub(crate) fn key(self) -> Option<u8> {
         match self {
             Action::Put { key }
@@ -162,7 +163,7 @@ impl Action {
         }
     }
 
-    /// The command of a write.
+    /// Builds the store command of a write; `None` for a read.
     pub(crate) fn to_command(self, id: OperationId, value_bytes: usize) -> Option<Command> {
         let put = |key: u8, prev_kv: bool| PutRequest {
             key: name_of(key),
@@ -248,7 +249,7 @@ impl Action {
         Some(command)
     }
 
-    /// The request of a read.
+    /// Builds the range request of a read; `None` for a write.
     pub(crate) fn to_range(self) -> Option<RangeRequest> {
         let all = |revision| RangeRequest {
             key: Bytes::from_static(FIRST_KEY.as_bytes()),

@@ -9,18 +9,18 @@ use crate::workload::callers::{root, user_name};
 use crate::workload::keys::{FIRST_KEY, KEYS_END, MAX_KEYS, end_of, name_of};
 use crate::workload::pace::Pace;
 
-/// The mean time between two changes.
+/// The mean time between two changes of the users, in microseconds.
 const CHANGE_US: u64 = 400_000;
 /// The number of roles besides `root`.
 const ROLES: u64 = 3;
-/// The probability that a user other than `root` tries to make the change.
+/// The probability that a change is attempted by a user other than `root`.
 const PRESUMES_PPM: u32 = CERTAIN_PPM / 10;
-/// The probability that authentication is enabled, whenever it is disabled.
+/// The probability that the next change enables authentication, while it is disabled.
 const ENABLES_PPM: u32 = CERTAIN_PPM / 2;
-/// The probability that they are disabled, whenever they are enabled.
+/// The probability that the next change disables authentication, while it is enabled.
 const DISABLES_PPM: u32 = CERTAIN_PPM / 40;
 
-/// The operators of a run.
+/// The simulated operators who change users, roles and permissions during a run.
 #[derive(Clone, Debug)]
 pub(crate) struct AuthAdmins {
     /// The number of users besides `root`.
@@ -29,13 +29,14 @@ pub(crate) struct AuthAdmins {
     keys: u8,
     random: Random,
     pace: Pace,
-    /// The number of changes at the member that was asked last.
+    /// The highest count of applied user changes seen at any member. An increase resets the
+    /// backoff.
     changes: u64,
 }
 
 impl AuthAdmins {
     pub(crate) fn new(users: usize, keys: u8, random: Random) -> AuthAdmins {
-        // There is always a next key.
+        // A permission may end at the key after the last one in use, so that key must exist.
         AuthAdmins {
             users,
             keys: keys.min(MAX_KEYS - 1),
@@ -45,17 +46,18 @@ impl AuthAdmins {
         }
     }
 
-    /// When the next change is made; `None` in a run without users.
+    /// Draws the delay until the next change, in microseconds; `None` in a run without users.
     pub(crate) fn next_in_us(&mut self) -> Option<u64> {
         (self.users > 0).then(|| self.pace.next_in_us(CHANGE_US, &mut self.random))
     }
 
-    /// The machine that is asked.
+    /// Picks the machine that receives the next change.
     pub(crate) fn choose(&mut self, machines: &[usize]) -> usize {
         self.random.pick(machines)
     }
 
-    /// The next change, at a member that knows these users, and in whose name it is made.
+    /// Draws the next change and its caller, given the `users` known to the member that will
+    /// receive it.
     pub(crate) fn draw(&mut self, users: &Users) -> (Caller, UserCommand) {
         if users.changes() > self.changes {
             self.changes = users.changes();
@@ -87,7 +89,8 @@ impl AuthAdmins {
         self.draw_of_user(users)
     }
 
-    /// Adds what is missing, and sometimes takes away what there is.
+    /// Draws a change for a random user and role. It usually adds something that is missing, and
+    /// sometimes deletes or revokes something.
     fn draw_of_user(&mut self, users: &Users) -> UserCommand {
         let name = self.user();
         let role = self.role();
@@ -141,8 +144,8 @@ impl AuthAdmins {
             2..5 => (name_of(first as u8), Bytes::new()),
             _ => {
                 let last = self.random.between(first, last) as u8;
-                // Up to the next key, it also contains what lies between the two: a delete needs
-                // that.
+                // A range that ends at the next key also covers the names between the two keys,
+                // which a delete needs.
                 let ends = [name_of(last + 1), end_of(last)];
                 (name_of(first as u8), ends[self.random.below(2) as usize].clone())
             }

@@ -1,45 +1,46 @@
-//! In whose name clients make their requests, in runs with users: as `root`, or as a user that
-//! shows a token.
+//! The identities of clients in runs with users: a client is either `root`, or a user with a token
+//! or a certificate.
 //!
-//! A client takes its token from the member that it asks, which may not know the latest changes of
-//! the users. It keeps the token until it is refused something.
+//! A client gets its token from the member that receives its request, which may not have applied
+//! the latest changes of the users. The client keeps the token until a request is refused.
 
 use tenure_store::{Caller, Proof, ROOT, Users};
 
-/// One client in this many is `root`.
+/// The spacing of clients that authenticate as `root`: those whose number is a multiple of this
+/// value.
 const ROOT_EVERY: usize = 3;
 
-/// The name of a user; a run has the first few.
+/// The name of the user with this number. A run with `n` users has the numbers below `n`.
 pub(crate) fn user_name(number: usize) -> String {
     format!("user-{number}")
 }
 
-/// `root`, with a certificate.
+/// Returns the caller `root`, authenticated by a certificate.
 pub(crate) fn root() -> Caller {
     Caller::User { name: ROOT.to_owned(), proof: Proof::Certificate }
 }
 
-/// The user that a client is.
+/// A client's credentials: its user name, and its proof of identity.
 #[derive(Clone, Debug)]
 pub(crate) struct Badge {
     name: String,
     shows: Shows,
-    /// What it last got.
+    /// The proof that the client last obtained; `None` if it has to obtain a new one.
     proof: Option<Proof>,
 }
 
-/// The kind of a client's token.
+/// The kind of proof with which a client authenticates.
 #[derive(Clone, Copy, Debug)]
 enum Shows {
-    /// One that a member has signed.
+    /// A token that a member has issued for the user's password.
     Credential,
-    /// One that was signed externally.
+    /// A token that was signed externally, at an auth revision.
     AuthRevision,
     Certificate,
 }
 
 impl Badge {
-    /// The badge of a client, in a run with this many users.
+    /// Returns the credentials of the client numbered `client`, in a run with `users` users.
     pub(crate) fn of(client: usize, users: usize) -> Badge {
         if client.is_multiple_of(ROOT_EVERY) {
             return Badge::root();
@@ -49,13 +50,14 @@ impl Badge {
         Badge { name: user_name(client % users), shows, proof: None }
     }
 
-    /// The badge of `root`.
+    /// Returns the credentials of `root`.
     pub(crate) fn root() -> Badge {
         Badge { name: ROOT.to_owned(), shows: Shows::Certificate, proof: None }
     }
 
-    /// The caller of a request at a member that knows these users. As in the server, there is none
-    /// while authentication is disabled, or if the user does not exist.
+    /// Returns the caller for a request to a member that knows `users`, and obtains a proof if the
+    /// client has none. As in the server, there is no caller while authentication is disabled, or
+    /// if a proof is needed and the user does not exist.
     pub(crate) fn caller(&mut self, users: &Users) -> Option<Caller> {
         if !users.is_enabled() {
             return None;
@@ -71,7 +73,8 @@ impl Badge {
         self.proof.map(|proof| Caller::User { name: self.name.clone(), proof })
     }
 
-    /// The client was refused something: it takes another token.
+    /// Discards the client's proof after a refused request, so that the next request obtains a new
+    /// one.
     pub(crate) fn forget(&mut self) {
         self.proof = None;
     }

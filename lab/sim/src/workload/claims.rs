@@ -1,6 +1,6 @@
-//! The lock for which clients with leases contend, with the transactions and reads of the server's
-//! Lock service (behaviours Z3 and Z4). What the lock protects is written only with a valid fencing
-//! token.
+//! The lock for which lease clients contend, using the transactions and reads of the server's Lock
+//! service (behaviours Z3 and Z4). A client queues for the lock by writing a claim: a key attached
+//! to its lease. The key that the lock protects is written only with a valid fencing token.
 
 use bytes::Bytes;
 use tenure_kv::lock;
@@ -8,41 +8,42 @@ use tenure_store::{Command, KeyCommand, Operand, PutRequest, RangeRequest, Reque
 
 /// The name of the lock.
 const NAME: &[u8] = b"lock";
-/// The prefix of its claims.
+/// The prefix of the keys with which clients claim the lock.
 const CLAIMS: &str = "lock/";
-/// What the lock protects.
+/// The key that the lock protects.
 const PROTECTED: &str = "protected";
 
-/// A step of the recipe.
+/// A client's step in etcd's lock recipe.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LockStep {
-    /// Write the claim. One that exists keeps its position.
+    /// Writes the client's claim key. An existing claim keeps its position in the queue.
     Claim,
-    /// Read the claims.
+    /// Reads the claims, to find out whether the client holds the lock.
     Look,
-    /// Write what the lock protects.
+    /// Writes the key that the lock protects, if the client's claim still exists.
     Write {
-        /// The fencing token.
+        /// The fencing token: the create revision of the client's claim.
         token: i64,
     },
-    /// Delete the claim.
+    /// Deletes the client's claim, which releases the lock.
     Release {
-        /// Its create revision.
+        /// The create revision of the client's claim.
         token: i64,
     },
 }
 
-/// A claim, as its client has read it.
+/// The position of a client's claim in the lock's queue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct QueuePosition {
-    /// Its create revision.
+    /// The create revision of the claim, which serves as the fencing token.
     pub(crate) token: i64,
-    /// It is the oldest.
+    /// Whether the claim is the oldest, so that its client holds the lock.
     pub(crate) is_first: bool,
 }
 
 impl LockStep {
-    /// The command of a client with this lease; `None` if the step only reads.
+    /// Builds this step's command for the client with the lease `lease`; `None` if the step only
+    /// reads.
     pub(crate) fn to_command(self, lease: i64) -> Option<Command> {
         let claim = lock::key(NAME, lease);
         Some(Command::txn(match self {
@@ -61,7 +62,8 @@ impl LockStep {
         }))
     }
 
-    /// The step that a command carries out, and its lease; `None` if it is none.
+    /// Parses a command into its lease id and its lock step; `None` if the command is not a lock
+    /// step.
     pub(crate) fn of(command: &Command) -> Option<(i64, LockStep)> {
         let Command::Keys(KeyCommand::Txn(txn)) = command else { return None };
         let (key, step) = match (&txn.compare[..], &txn.success[..]) {
@@ -82,7 +84,7 @@ impl LockStep {
     }
 }
 
-/// The claim of a lease in a state, if there is one.
+/// The queue position of the claim of `lease` in `state`; `None` if there is no such claim.
 pub(crate) fn place_of(lease: i64, state: &Snapshot) -> Option<QueuePosition> {
     let first = |request| state.range(&request).ok()?.kvs.pop();
     let token = first(RangeRequest { key: lock::key(NAME, lease), ..RangeRequest::default() })?
@@ -90,7 +92,7 @@ pub(crate) fn place_of(lease: i64, state: &Snapshot) -> Option<QueuePosition> {
     Some(QueuePosition { token, is_first: first(lock::predecessor(NAME, token)).is_none() })
 }
 
-/// Whether a key is a claim, or what the lock protects.
+/// Whether `key` is a claim on the lock, or the key that the lock protects.
 pub(crate) fn is_of_lock(key: &[u8]) -> bool {
     key.starts_with(CLAIMS.as_bytes()) || key == PROTECTED.as_bytes()
 }

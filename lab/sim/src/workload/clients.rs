@@ -1,8 +1,8 @@
-//! The clients: each makes one request at a time, to any member, and retries only operations that
-//! were certainly not executed.
+//! The key-value clients. Each makes one request at a time, to any member. A client retries a write
+//! only if it was certainly not executed, or if the client has a session.
 //!
-//! Their requests are random; what they remember (the latest revision seen, when each key last
-//! changed) makes comparisons succeed often enough to matter.
+//! Requests are random. Each client remembers the latest revision and the last state of each key
+//! that it has seen, which makes comparisons succeed often enough to matter.
 
 use tenure_store::{Command, Relation};
 use tenure_testkit::{CERTAIN_PPM, Random};
@@ -16,43 +16,44 @@ use super::response::ClientResponse;
 use super::selection::Selection;
 use crate::plan::{ClientPlan, Plan, Weights};
 
-/// The probability that a client retries an operation that was certainly not executed.
+/// The probability that a client retries a write that is safe to retry. Some choices between
+/// variants of an operation also use this value.
 const AGAIN_PPM: u32 = CERTAIN_PPM / 2;
-/// The probability that a client expects a key to have changed.
+/// The probability that a comparison uses a relation other than equality.
 const OTHER_RELATION_PPM: u32 = CERTAIN_PPM / 4;
-/// The longest time before a probe asks again.
+/// The maximum delay before a probe retries, in microseconds.
 const PROBE_AGAIN_US: u64 = 20_000;
 
-/// What a client waits for.
+/// The event that a client is waiting for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Waiting {
-    /// For its next operation.
+    /// The client has no operation in progress, and waits to begin the next one.
     Idle,
-    /// For a response.
+    /// The client waits for the response to this operation.
     ClientResponse(OperationId),
-    /// To retry this operation.
+    /// The client waits to retry this operation.
     Again(OperationId),
 }
 
-/// The purpose of a client.
+/// The role of a client: random load, a scripted request, or a stage of a probe. A probe is a
+/// client that stays with one member, to test whether that member serves requests after healing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Purpose {
-    /// To make random requests.
+    /// The client makes random requests.
     Load,
-    /// A probe stays with its member. If there is a quota, it makes space first: it deletes all
-    /// keys…
+    /// The probe deletes all keys to free space. This is its first stage in a run with a quota.
     ProbeDelete,
-    /// …and compacts the history.
+    /// The probe compacts the history to free space.
     ProbeCompact,
-    /// It retries until a write was acknowledged…
+    /// The probe retries a write until it is acknowledged.
     ProbeWrite,
-    /// …and then a read.
+    /// The probe retries a read until it gets a result.
     ProbeRead,
-    /// Both have completed.
+    /// The probe has completed its write and its read.
     Answered,
-    /// Its response is not needed any more.
+    /// The probe is cancelled: its response is not needed any more.
     GivenUp,
-    /// To make one request, for an intervention.
+    /// The client makes this one request, on behalf of an intervention.
     Errand(Action),
 }
 
@@ -61,43 +62,44 @@ pub(crate) enum Purpose {
 pub(crate) struct Request {
     pub(crate) operation: OperationId,
     pub(crate) action: Action,
-    /// The command, if it is a write.
+    /// The store command, if the request is a write.
     pub(crate) command: Option<Command>,
-    /// The machine that it is sent to.
+    /// The machine to which the request is sent.
     pub(crate) member: usize,
 }
 
-/// How long the lease of a session lasts, in seconds: no run is that long.
+/// The TTL of a session's lease, in seconds. It is longer than any run.
 pub(crate) const SESSION_TTL_S: i64 = 100_000;
-/// The ids of those leases begin here.
+/// The lease id of the first client's session. Further clients use consecutive ids.
 const FIRST_SESSION: i64 = 1 << 40;
-/// The first id of the sessions of clients that interventions start.
+/// The lowest lease id for the sessions of clients that interventions start.
 const FIRST_SENT_SESSION: i64 = 1 << 41;
 
-/// A lease that a client names with its writes, so that it can repeat them.
+/// A client's session: a lease and a serial number that the client attaches to its writes, so that
+/// it can retry them safely.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Session {
     pub(crate) lease: i64,
-    /// The client was notified that it exists.
+    /// Whether the client has been notified that the lease is granted.
     pub(crate) is_granted: bool,
     serial: u64,
 }
 
-/// One client.
+/// The state of one key-value client.
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
     pub(crate) waiting: Waiting,
-    /// The member that it asks.
+    /// The machine to which the client sends its requests.
     pub(crate) member: usize,
     pub(crate) purpose: Purpose,
     pub(crate) session: Option<Session>,
-    /// Its user, in runs with users.
+    /// The client's credentials, in runs with users.
     pub(crate) badge: Option<Badge>,
     seen_revision: i64,
     seen: [Option<KeyState>; MAX_KEYS as usize],
 }
 
-/// All clients of a run.
+/// All key-value clients of a run.
 #[derive(Clone, Debug)]
 pub(crate) struct Clients {
     pub(crate) each: Vec<Client>,
@@ -106,15 +108,16 @@ pub(crate) struct Clients {
     random: Random,
     has_users: bool,
     has_quota: bool,
-    /// The members that clients send requests to.
+    /// The machines to which clients may send requests.
     pub(crate) reachable: Vec<usize>,
-    /// No client begins another operation.
+    /// Whether the random load has stopped. Probes and scripted clients still make requests.
     pub(crate) closed: bool,
     pub(crate) answered: u64,
 }
 
 impl Clients {
-    /// The first ones have a session, and all are users if there are any.
+    /// Creates the clients of `plan`. The first `plan.sessions` clients have a session, and in a
+    /// run with users all clients have credentials.
     pub(crate) fn new(plan: &Plan, mut random: Random) -> Clients {
         let Plan { sessions, users, .. } = *plan;
         let members = plan.machines();
@@ -144,13 +147,13 @@ impl Clients {
         }
     }
 
-    /// From now on the randomness takes another course.
+    /// Replaces the clients' random number generator.
     pub(crate) fn reseed(&mut self, random: Random) {
         self.random = random;
     }
 
-    /// A client that sends requests to `member` until a write and a read have completed. Returns
-    /// its number.
+    /// Adds a probe: a client that sends requests to `member` until a write and a read have
+    /// completed. Returns the client's number.
     pub(crate) fn add_probe(&mut self, member: usize) -> usize {
         let purpose = if self.has_quota { Purpose::ProbeDelete } else { Purpose::ProbeWrite };
         let probe = Client::new(member, purpose);
@@ -158,14 +161,15 @@ impl Clients {
         self.each.len() - 1
     }
 
-    /// A client that makes one request of `member`. Returns its number.
+    /// Adds a client that sends one request to `member`. Returns the client's number.
     pub(crate) fn add_errand(&mut self, member: usize, action: Action) -> usize {
         let client = Client::new(member, Purpose::Errand(action));
         self.each.push(Client { badge: self.has_users.then(Badge::root), ..client });
         self.each.len() - 1
     }
 
-    /// A client with this name makes a write that it can repeat. Returns its number.
+    /// Prepares the scripted client `name` to send `action` to `member` within its session, and
+    /// creates the client if it is new. Returns the client's number.
     pub(crate) fn send(&mut self, member: usize, name: u16, action: Action) -> usize {
         let number = self.sent(name).unwrap_or_else(|| {
             let lease = FIRST_SENT_SESSION + i64::from(name);
@@ -179,7 +183,8 @@ impl Clients {
         number
     }
 
-    /// It repeats its last write. Returns its number, if it has made one.
+    /// Prepares the scripted client `name` to send its last write again, to `member`. Returns the
+    /// client's number, or `None` if it has made no write.
     pub(crate) fn send_again(&mut self, member: usize, name: u16) -> Option<usize> {
         let number = self.sent(name)?;
         let last = self.operations.last_of(FIRST_SENT_SESSION + i64::from(name))?;
@@ -195,24 +200,25 @@ impl Clients {
             .position(|client| client.session.is_some_and(|session| session.lease == lease))
     }
 
-    /// The responses to these are not needed any more.
+    /// Cancels these probes, whose responses are not needed any more.
     pub(crate) fn give_up(&mut self, probes: &[usize]) {
         for &probe in probes {
             self.each[probe].purpose = Purpose::GivenUp;
         }
     }
 
-    /// How long a client waits for a response.
+    /// The clients' request timeout, in microseconds.
     pub(crate) fn timeout_us(&self) -> u64 {
         self.plan.timeout_us
     }
 
-    /// When a client begins its first operation.
+    /// Draws the delay before a client's first operation, in microseconds.
     pub(crate) fn first_act_us(&mut self) -> u64 {
         self.random.below(self.plan.think_us + 1)
     }
 
-    /// A client begins an operation, or retries one. `None` if it waits for a response, or is done.
+    /// Begins or retries an operation of `client`, and returns the request to send. Returns `None`
+    /// if the client is waiting for a response, or has nothing to send.
     pub(crate) fn act(&mut self, client: usize) -> Option<Request> {
         let (operation, command) = match self.each[client].waiting {
             Waiting::ClientResponse(_) => return None,
@@ -238,7 +244,8 @@ impl Clients {
         })
     }
 
-    /// The next operation of a client, and its member; `None` if the client is done.
+    /// Chooses a client's next operation and, for random load, the member that receives it. Returns
+    /// `None` if the client has nothing to send.
     fn next_action(&mut self, client: usize) -> Option<Action> {
         match self.each[client].purpose {
             Purpose::ProbeDelete => {
@@ -249,7 +256,7 @@ impl Clients {
             }
             Purpose::ProbeWrite => return Some(Action::Put { key: 0 }),
             Purpose::ProbeRead => return Some(Action::Get { key: 0 }),
-            // What may be repeated needs a session first.
+            // A scripted write with a session has to wait until the session is granted.
             Purpose::Errand(action) => {
                 let session = self.each[client].session;
                 return session.is_none_or(|session| session.is_granted).then_some(action);
@@ -267,8 +274,8 @@ impl Clients {
         let seen = &self.each[client];
         let old = |random: &mut Random| random.between(1, seen.seen_revision.max(1) as u64) as i64;
         Some(match kind_of(&self.plan.weights, random) {
-            // Here a user may lack only the permission to compare, or only that for the other
-            // branch.
+            // With `PutIf`, a user may lack only the permission for the comparison, or only the
+            // permission for the branch that is not taken.
             Kind::CompareTwo | Kind::PutTwo
                 if keys > 1 && self.has_users && random.chance(AGAIN_PPM) =>
             {
@@ -323,8 +330,8 @@ impl Clients {
         }
     }
 
-    /// A client receives the outcome of its operation. Returns the delay before its next action;
-    /// `None` if it is done.
+    /// Passes the outcome of an operation to its client. Returns the delay before the client's next
+    /// action, in microseconds, or `None` if the client is done.
     pub(crate) fn on_response(
         &mut self,
         client: usize,
@@ -360,7 +367,7 @@ impl Clients {
                     _ => return Some(0),
                 }
             }
-            // Others have filled the quota again.
+            // Other writes have filled the quota again.
             ClientResponse::NotDone if self.has_quota && it.purpose == Purpose::ProbeWrite => {
                 it.purpose = Purpose::ProbeDelete;
             }
@@ -371,7 +378,7 @@ impl Clients {
                 }
             }
             ClientResponse::Refused => it.badge.iter_mut().for_each(Badge::forget),
-            // With a session there is no harm in it.
+            // With a session, it is safe to retry a write that may have been executed.
             ClientResponse::Unknown => {
                 if again && self.operations.is_repeatable(id) && !self.closed {
                     it.waiting = Waiting::Again(id);
@@ -394,7 +401,7 @@ impl Clients {
         }
     }
 
-    /// Whether no client waits for any of these members.
+    /// Whether no client has an operation in progress at any of these machines.
     pub(crate) fn are_idle(&self, members: &[usize]) -> bool {
         self.each
             .iter()
@@ -416,12 +423,13 @@ impl Client {
     }
 }
 
-/// Another of this many keys.
+/// Picks a random key other than `key`, among the first `keys` keys.
 fn another(key: u8, keys: u64, random: &mut Random) -> u8 {
     ((u64::from(key) + random.between(1, keys - 1)) % keys) as u8
 }
 
-/// The state that a client which last saw `pair` expects of the key; sometimes, a changed one.
+/// Draws a condition on a key whose last state seen by the client is `pair`. The condition usually
+/// requires that state, and sometimes a different one.
 fn expectation(pair: Option<KeyState>, random: &mut Random) -> Expected {
     let side = match pair {
         None => random.pick(&[Side::ModRevision(0), Side::Version(0)]),

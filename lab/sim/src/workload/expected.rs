@@ -7,31 +7,31 @@ use tenure_store::{Compare, Operand, Relation};
 
 use super::keys::{KeyState, OperationId, end_of, name_of, value_of};
 
-/// The expected relation between a key and a given value.
+/// A condition on a key, which a transaction checks before it writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Expected {
-    /// The comparison.
+    /// The required relation between the key's property (on the left) and the given value.
     pub relation: Relation,
-    /// The property that is compared.
+    /// The property that is compared, and the value that it is compared with.
     pub side: Side,
 }
 
-/// The given value.
+/// A property of a key, and the value that a condition compares it with.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Side {
-    /// The revision of the last change; a key that does not exist has 0, here and in the next two.
+    /// The revision of the key's last modification, which is 0 for a missing key.
     ModRevision(i64),
-    /// The revision of the creation.
+    /// The revision at which the key was created, which is 0 for a missing key.
     CreateRevision(i64),
-    /// How often it was written.
+    /// The number of writes since the key was created, which is 0 for a missing key.
     Version(i64),
-    /// The value that this operation wrote.
+    /// The key's value, compared with the value that this operation wrote.
     Writer(OperationId),
 }
 
 impl Expected {
-    /// Whether a key with this key-value, or without one, is as expected. (A missing key has no
-    /// value to compare.)
+    /// Whether a key in the state `current` (`None` if it is missing) meets the condition. A
+    /// comparison of values always fails for a missing key.
     pub(crate) fn fits(self, current: Option<KeyState>) -> bool {
         let (there, given) = match self.side {
             Side::ModRevision(revision) => (current.map_or(0, |pair| pair.mod_revision), revision),
@@ -54,7 +54,7 @@ impl Expected {
         }
     }
 
-    /// The corresponding comparison, for a range of keys.
+    /// Builds the store's comparison for this condition on the keys from `first` to `last`.
     pub(crate) fn of(self, [first, last]: [u8; 2], value_bytes: usize) -> Compare {
         let operand = match self.side {
             Side::ModRevision(revision) => Operand::ModRevision(revision),

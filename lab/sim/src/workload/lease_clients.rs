@@ -1,5 +1,5 @@
-//! Clients that hold leases. Each renews its own in time, lets it expire, or revokes it. Meanwhile
-//! they contend for a lock.
+//! Clients that hold leases. Each client renews its lease in time, lets it expire, or revokes it.
+//! Meanwhile the clients contend for a lock.
 
 use tenure_store::{Command, LeaseCommand};
 use tenure_testkit::{CERTAIN_PPM, Random};
@@ -7,49 +7,49 @@ use tenure_testkit::{CERTAIN_PPM, Random};
 use crate::workload::claims::{LockStep, QueuePosition};
 use crate::workload::pace::Pace;
 
-/// The longest lease, in seconds.
+/// The maximum TTL of a lease, in seconds.
 const MAX_TTL_S: u64 = 3;
-/// The probability that a client stops renewing its lease.
+/// The probability that a client stops renewing its lease, at each of its actions.
 const FORGETS_PPM: u32 = CERTAIN_PPM / 8;
-/// The probability that it revokes it.
+/// The probability that a client revokes its lease, at each of its actions.
 const REVOKES_PPM: u32 = CERTAIN_PPM / 16;
-/// The probability that it does something about the lock, and does not renew the lease.
+/// The probability that a client takes a step of the lock recipe instead of renewing its lease.
 const CONTENDS_PPM: u32 = CERTAIN_PPM * 2 / 3;
-/// The probability that it releases the lock.
+/// The probability that the lock's holder releases the lock instead of writing the protected key.
 const RELEASES_PPM: u32 = CERTAIN_PPM / 4;
 const SECOND_US: u64 = 1_000_000;
 
-/// A client's request.
+/// A client's request about a lease, or about the lock that it claims with the lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LeaseAction {
-    /// Grant a lease.
+    /// Grants a lease.
     Grant {
-        /// Its id.
+        /// The lease's id.
         id: i64,
-        /// Its TTL, in seconds.
+        /// The lease's TTL, in seconds.
         ttl_s: i64,
     },
-    /// Renew a lease.
+    /// Renews a lease.
     Renew {
-        /// Its id.
+        /// The lease's id.
         id: i64,
     },
-    /// Revoke a lease.
+    /// Revokes a lease.
     Revoke {
-        /// Its id.
+        /// The lease's id.
         id: i64,
     },
-    /// Contend for the lock.
+    /// Takes a step of the lock recipe.
     Lock {
         /// The id of the client's lease.
         id: i64,
-        /// What it does.
+        /// The step to take.
         step: LockStep,
     },
 }
 
 impl LeaseAction {
-    /// The lease in the request.
+    /// The id of the lease that the request concerns.
     pub fn id(self) -> i64 {
         match self {
             LeaseAction::Grant { id, .. }
@@ -59,12 +59,13 @@ impl LeaseAction {
         }
     }
 
-    /// Whether it begins a lease.
+    /// Whether the request grants a lease.
     pub(crate) fn is_grant(self) -> bool {
         matches!(self, LeaseAction::Grant { .. })
     }
 
-    /// The command; `None` for a read, and for a renewal, which is not a command by itself.
+    /// Builds the request's store command. Returns `None` for a read, and for a renewal, which
+    /// members propose in batches.
     pub(crate) fn to_command(self) -> Option<Command> {
         match self {
             LeaseAction::Grant { id, ttl_s } => {
@@ -81,7 +82,7 @@ impl LeaseAction {
 #[derive(Clone, Copy, Debug)]
 struct Held {
     id: i64,
-    /// The next step towards the lock, or with it.
+    /// The client's next step in the lock recipe.
     next: LockStep,
 }
 
@@ -93,7 +94,7 @@ pub(crate) struct LeaseClients {
     paces: Vec<Pace>,
     random: Random,
     next_id: i64,
-    /// No client makes another request.
+    /// Whether the clients have stopped making requests.
     pub(crate) is_over: bool,
 }
 
@@ -112,22 +113,22 @@ impl LeaseClients {
         self.each.len()
     }
 
-    /// When a client acts again.
+    /// Draws the delay before a client's next action, in microseconds.
     pub(crate) fn next_in_us(&mut self, lease_client: usize) -> u64 {
         self.paces[lease_client].next_in_us(MAX_TTL_S * SECOND_US / 12, &mut self.random)
     }
 
-    /// A request of a client has succeeded.
+    /// Resets a client's backoff after a successful request.
     pub(crate) fn on_success(&mut self, lease_client: usize) {
         self.paces[lease_client].on_effect();
     }
 
-    /// The machine that a client sends its request to.
+    /// Picks the machine to which a client sends its request.
     pub(crate) fn choose(&mut self, machines: &[usize]) -> usize {
         self.random.pick(machines)
     }
 
-    /// The next request of a client; `None` if clients make no more requests.
+    /// Draws the next request of a client; `None` if the clients have stopped making requests.
     pub(crate) fn act(&mut self, lease_client: usize) -> Option<LeaseAction> {
         if self.is_over {
             return None;
@@ -162,12 +163,13 @@ impl LeaseClients {
         Some(LeaseAction::Grant { id, ttl_s })
     }
 
-    /// A client learns that its lease has ended.
+    /// Makes a client forget the lease `id`, which it has found to be expired.
     pub(crate) fn on_ended(&mut self, lease_client: usize, id: i64) {
         self.each[lease_client].take_if(|held| held.id == id);
     }
 
-    /// A client learns that its claim with this token is released.
+    /// Records that a client's claim with this token is released, so that the client claims the
+    /// lock again.
     pub(crate) fn on_released(&mut self, lease_client: usize, id: i64, token: i64) {
         let held = self.each[lease_client].as_mut().filter(|held| held.id == id);
         if let Some(held) = held.filter(|held| held.next == LockStep::Release { token }) {
@@ -175,14 +177,15 @@ impl LeaseClients {
         }
     }
 
-    /// A client has read the claims.
+    /// Chooses a client's next lock step after it has read the claims. `own` is the position of its
+    /// own claim, if that exists.
     pub(crate) fn on_claims(&mut self, lease_client: usize, id: i64, own: Option<QueuePosition>) {
         let Some(held) = self.each[lease_client].as_mut().filter(|held| held.id == id) else {
             return;
         };
         if held.next == LockStep::Look {
             held.next = match own {
-                // The claim was not executed, or is on its way.
+                // The claim was not executed, or is still in flight.
                 None => LockStep::Claim,
                 Some(QueuePosition { token, is_first: true }) => LockStep::Write { token },
                 Some(QueuePosition { is_first: false, .. }) => LockStep::Look,

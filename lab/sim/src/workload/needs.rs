@@ -5,19 +5,19 @@ use bytes::Bytes;
 use super::action::Action;
 use super::keys::{FIRST_KEY, KEYS_END, OperationId, end_of, end_of_delete, name_of};
 
-/// The permission to read or to write some keys.
+/// A permission that an operation needs: to read or to write a range of keys.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Need {
     pub(crate) writes: bool,
-    /// The first key.
+    /// The first key of the range.
     pub(crate) key: Bytes,
-    /// The key after the last one.
+    /// The exclusive end of the range.
     pub(crate) end: Bytes,
 }
 
 impl Action {
-    /// What the user of an operation must be allowed. Both branches of a transaction count, and so
-    /// does a comparison.
+    /// The permissions that the operation's user needs. A transaction needs them for its
+    /// comparisons and for both branches.
     pub(crate) fn needs(self, id: OperationId) -> Vec<Need> {
         let some = |writes, first, last| Need { writes, key: name_of(first), end: end_of(last) };
         let read = |key| some(false, key, key);
@@ -45,7 +45,7 @@ impl Action {
                 let end = Bytes::from_static(KEYS_END.as_bytes());
                 vec![Need { writes: false, key, end }]
             }
-            // Only `root` may do that.
+            // Only `root` may compact, whatever permissions on keys a user has.
             Action::Compact { .. } => Vec::new(),
         }
     }

@@ -1,4 +1,5 @@
-//! Every operation that clients have begun, and which entry of the log belongs to which.
+//! A record of every operation that clients have begun, which also maps log entries back to their
+//! operations.
 
 use std::collections::BTreeMap;
 
@@ -10,30 +11,30 @@ use tenure_store::{Caller, CallerCommand, Command, SessionCommand};
 use super::action::Action;
 use super::keys::OperationId;
 
-/// The content of an entry of the log.
+/// The decoded content of a log entry.
 #[derive(Clone, Debug)]
 pub enum Content {
-    /// A no-op: a new leader's first entry.
+    /// An entry without a command for the store, such as a new leader's no-op.
     Nothing,
-    /// A configuration.
+    /// A membership configuration.
     Configuration(Configuration),
-    /// The write of a client, with its session and serial number if it has them.
+    /// A client's write, with its session id and serial number if it has a session.
     Operation(OperationId, Action, Option<(i64, u64)>),
-    /// A command that belongs to no single operation: a compaction, or one that members create
-    /// themselves.
+    /// A command that cannot be traced to a single operation, such as a compaction, a lease command
+    /// or a command that members create themselves.
     Command(Box<Command>),
-    /// An invalid command.
+    /// The bytes of a command that cannot be decoded.
     Unreadable(Bytes),
 }
 
-/// The operations of a run.
+/// A record of all client operations of a run.
 #[derive(Clone, Debug)]
 pub(crate) struct Operations {
     actions: Vec<Action>,
-    /// The session and the serial number of each, if it has them.
+    /// The session id and serial number of each operation, if it has a session.
     serials: Vec<Option<(i64, u64)>>,
     by_command: BTreeMap<Bytes, OperationId>,
-    /// In whose name each was last requested, in runs with users.
+    /// The caller of each operation's latest authenticated request.
     callers: BTreeMap<OperationId, Caller>,
     value_bytes: usize,
 }
@@ -49,8 +50,8 @@ impl Operations {
         }
     }
 
-    /// A client begins an operation. If it is a write, this is the command; with a session and a
-    /// serial number it can be repeated.
+    /// Records a new operation. Returns its id and, for a write, its command. `serial` is the
+    /// session id and serial number, with which the write can be retried safely.
     pub(crate) fn begin(
         &mut self,
         action: Action,
@@ -68,13 +69,13 @@ impl Operations {
         (id, command)
     }
 
-    /// The same command again, for a client that retries an operation that was certainly not
-    /// executed.
+    /// Rebuilds the command of an operation for a retry; `None` for a read.
     pub(crate) fn again(&self, id: OperationId) -> Option<Command> {
         self.command_of(id, self.action(id))
     }
 
-    /// Whether it can be repeated though it may have been executed.
+    /// Whether the operation has a session, so that it can be retried even if it may have been
+    /// executed.
     pub(crate) fn is_repeatable(&self, id: OperationId) -> bool {
         self.serials[id.0 as usize].is_some()
     }
@@ -100,7 +101,7 @@ impl Operations {
         self.actions[id.0 as usize]
     }
 
-    /// In whose name an operation was last requested.
+    /// The caller of the operation's latest authenticated request, if there was one.
     pub(crate) fn caller(&self, id: OperationId) -> Option<&Caller> {
         self.callers.get(&id)
     }
@@ -115,7 +116,8 @@ impl Operations {
         self.actions.len()
     }
 
-    /// The content of an entry with this payload, and in whose name it was proposed.
+    /// Decodes an entry's payload into the caller on whose behalf it was proposed, if any, and its
+    /// content.
     pub(crate) fn content_of(&self, payload: &Payload) -> (Option<Caller>, Content) {
         let bytes = match payload {
             Payload::Empty => return (None, Content::Nothing),

@@ -19,14 +19,15 @@ pub(crate) enum Outcome {
     PutTwo {
         revision: i64,
     },
-    /// `current` is the key-value after it: the one that was written, or the existing one if it was
-    /// not as expected.
+    /// The result of `Action::CompareAndSwap`. `current` is the key's state afterwards, whether or
+    /// not the comparison succeeded.
     Swapped {
         revision: i64,
         succeeded: bool,
         current: Option<KeyState>,
     },
-    /// `current` are the existing key-values that the request reads, if they were not as expected.
+    /// The result of `Action::CompareTwo` or `Action::PutIf`. `current` holds the keys that the
+    /// transaction reads if its comparison fails.
     SwappedTwo {
         revision: i64,
         succeeded: bool,
@@ -36,8 +37,9 @@ pub(crate) enum Outcome {
         revision: i64,
         previous: Option<KeyState>,
     },
-    /// If not all key-values were as expected, their number and the sum of their revisions are
-    /// enough. `first` is the first key afterwards.
+    /// The result of `Action::CompareSome`. `first` is the state of the range's first key
+    /// afterwards. If the comparison fails, the keys that were read are summarized by their `count`
+    /// and the sum of their `mod_revisions`.
     SwappedSome {
         revision: i64,
         succeeded: bool,
@@ -45,17 +47,19 @@ pub(crate) enum Outcome {
         count: i64,
         mod_revisions: i64,
     },
-    /// `previous` is the key-value whose value was kept, `current` the new one.
+    /// The result of `Action::Touch`: the states of the key that keeps its value, before and after
+    /// the write.
     Touched {
         revision: i64,
         previous: Option<KeyState>,
         current: Option<KeyState>,
     },
-    /// There was no value to keep, so nothing was written.
+    /// The result of `Action::Touch` on a missing key: nothing was written.
     NothingToKeep {
         revision: i64,
     },
-    /// A delete of some keys, and how many it has deleted.
+    /// The result of `Action::DeleteSome`: the number of deleted keys, and the sum of their mod
+    /// revisions.
     DeletedSome {
         revision: i64,
         count: i64,
@@ -66,20 +70,20 @@ pub(crate) enum Outcome {
 /// The result of a read.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Seen {
-    /// The revision of the state that served.
+    /// The revision of the state from which the read was served.
     pub(crate) revision: i64,
-    /// By key.
+    /// The number and state of each returned key, in the order of the response.
     pub(crate) pairs: Vec<(u8, KeyState)>,
-    /// Their total number, returned or not.
+    /// The total number of keys in the range, whether or not they are returned.
     pub(crate) count: i64,
-    /// Whether some of the selected key-values are not returned.
+    /// Whether the limit has cut off some of the selected keys.
     pub(crate) more: bool,
 }
 
 /// One change of one key: its revision, the key, and the new key-value, or `None` for a delete.
 pub(crate) type Change = (i64, u8, Option<KeyState>);
 
-/// The result of a read, or the reason why there is none.
+/// The result of a read, or the store's reason for rejecting it.
 pub(crate) type View = Result<Seen, Rejection>;
 
 impl Outcome {
@@ -98,7 +102,8 @@ impl Outcome {
         }
     }
 
-    /// The state of the one key of operation `id` after it.
+    /// The state of the operation's key after this outcome, if the operation reveals the state of a
+    /// single key. `id` is the operation's id.
     pub(crate) fn pair(self, id: OperationId) -> Option<KeyState> {
         match self {
             Outcome::Put { revision, previous } => Some(KeyState {
@@ -119,22 +124,23 @@ impl Outcome {
     }
 }
 
-/// A response contains a key-value that no client wrote.
+/// The error of parsing a key-value that no client wrote.
 struct Foreign;
 
-/// The key-value in a response, if there is one.
+/// Parses an optional key-value of a response. Fails if no client wrote it.
 fn one_pair(kv: Option<&KeyValue>) -> Result<Option<KeyState>, Foreign> {
     kv.map(|kv| pair_of(kv).map(|(_, pair)| pair).ok_or(Foreign)).transpose()
 }
 
-/// The number of key-values in a response, and the sum of their revisions.
+/// The number of key-values in `kvs` and the sum of their mod revisions; `None` if no client wrote
+/// one of them.
 fn sum_of(kvs: &[KeyValue]) -> Option<(i64, i64)> {
     let pairs = kvs.iter().map(pair_of).collect::<Option<Vec<_>>>()?;
     Some((pairs.len() as i64, pairs.iter().map(|(_, pair)| pair.mod_revision).sum()))
 }
 
-/// Parses the response to a write, which was given at `revision`; `None` if it does not fit the
-/// request.
+/// Parses the response to the write `action`, after which the store was at `revision`. Returns
+/// `None` if the response does not match the request.
 pub(crate) fn outcome_of(
     action: Action,
     result: &Result<Response, Rejection>,
@@ -240,7 +246,7 @@ pub(crate) fn view_of(response: &RangeResponse) -> Option<Seen> {
     Some(Seen { revision, pairs, count, more })
 }
 
-/// Parses a change in the history; `None` if no client made it.
+/// Parses an event of the store's history; `None` if no client made the change.
 pub(crate) fn change_of(event: &Event) -> Option<Change> {
     match event.kind {
         EventKind::Put => {
@@ -258,7 +264,7 @@ mod tests {
     use super::super::selection::{Filter, Selection};
     use super::*;
 
-    /// Parses the responses of a store.
+    /// Applies a write to `store` as the operation `number`, and parses the response.
     fn execute(store: &mut Store, action: Action, number: u32) -> Outcome {
         let command = action.to_command(OperationId(number), 20).unwrap();
         let applied = store.apply(store.applied_index() + 1, &command);

@@ -3,11 +3,11 @@
 
 use tenure_testkit::Random;
 
-/// So often a pause is doubled at most.
+/// The maximum number of times that the backoff doubles the delay between requests.
 const MAX_DOUBLINGS: u32 = 5;
 
-/// Like a well-made client, it backs off while its requests have no effect. So it does not keep a
-/// slow cluster from serving others.
+/// The exponential backoff of an open-loop client. The client slows down while its requests have no
+/// effect, so that it does not keep a slow cluster from serving others.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Pace {
     /// The number of requests since the last one that had an effect.
@@ -15,14 +15,15 @@ pub(crate) struct Pace {
 }
 
 impl Pace {
-    /// When to make the request after this one.
+    /// Counts a request, and draws the delay until the next one, in microseconds. `mean_us` is the
+    /// mean delay without backoff.
     pub(crate) fn next_in_us(&mut self, mean_us: u64, random: &mut Random) -> u64 {
         let pause_us = random.exponential(mean_us) << self.unanswered.min(MAX_DOUBLINGS);
         self.unanswered += 1;
         pause_us
     }
 
-    /// A request had an effect.
+    /// Resets the backoff after a request has had an effect.
     pub(crate) fn on_effect(&mut self) {
         self.unanswered = 0;
     }

@@ -10,44 +10,44 @@ use super::outcome::outcome_of;
 /// The outcome of an operation, as the member reports it.
 #[derive(Clone, Copy, Debug)]
 pub enum Response<'a> {
-    /// A write was executed, or refused by all members alike.
+    /// A write was applied: the store has executed it, or rejected it as it does on every member.
     Written {
-        /// The result.
+        /// The store's response or rejection.
         result: &'a Result<tenure_store::Response, Rejection>,
-        /// The store's revision after it.
+        /// The store's revision after the write.
         revision: i64,
     },
     /// A read was served.
     Read {
-        /// The state that it was served from.
+        /// The state from which the read was served.
         state: &'a Snapshot,
-        /// The response.
+        /// The store's response or rejection.
         result: &'a Result<RangeResponse, Rejection>,
     },
-    /// There is no response.
+    /// The request failed without a result from the store, for example by a timeout.
     Failed(Failure),
 }
 
-/// The outcome, as the client knows it.
+/// The outcome of an operation, as its client knows it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ClientResponse {
-    /// It was done.
+    /// The client has received the operation's result.
     Done {
-        /// The store's revision then.
+        /// The store's revision in the response.
         revision: i64,
-        /// The state of the key then, if the operation was about one key.
+        /// The state of the key after the operation, if the operation was about one key.
         pair: Option<KeyState>,
     },
-    /// It was certainly not executed.
+    /// The operation was certainly not executed.
     NotDone,
-    /// The user may not do it.
+    /// The operation was refused by authentication or authorization.
     Refused,
-    /// The outcome is unknown.
+    /// The operation may or may not have been executed.
     Unknown,
 }
 
 impl ClientResponse {
-    /// What the client of an operation learns from a member's response.
+    /// Converts a member's response into the outcome that the client learns from it.
     pub(crate) fn of(id: OperationId, action: Action, response: Response<'_>) -> ClientResponse {
         match response {
             Response::Written { result: Err(Rejection::User(_)), .. }

@@ -1,4 +1,4 @@
-//! The options of a read that does not return all keys: which, how many, and in which order.
+//! The filter, limit and sort order of a range read.
 
 use std::cmp::Ordering;
 
@@ -7,36 +7,37 @@ use tenure_testkit::Random;
 
 use super::keys::KeyState;
 
-/// A part of the keys.
+/// The filter, limit and sort order of a range read over all keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Selection {
-    /// The maximum number; 0 means all.
+    /// The maximum number of keys to return; 0 means no limit.
     pub limit: u8,
-    /// Which keys.
+    /// The filter on the keys' revisions.
     pub filter: Filter,
-    /// The sort key.
+    /// The property by which the keys are sorted.
     pub target: SortTarget,
-    /// [`SortOrder::None`] only when sorted by key.
+    /// The sort direction. [`SortOrder::None`] is used only when sorting by key.
     pub order: SortOrder,
 }
 
 /// A filter on the revision of a key's last change or of its creation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Filter {
-    /// All keys.
+    /// Selects all keys.
     All,
-    /// Changed at this revision or later.
+    /// Selects the keys last modified at this revision or later.
     MinMod(i64),
-    /// Changed at this revision or earlier.
+    /// Selects the keys last modified at this revision or earlier.
     MaxMod(i64),
-    /// Created at this revision or later.
+    /// Selects the keys created at this revision or later.
     MinCreate(i64),
-    /// Created at this revision or earlier.
+    /// Selects the keys created at this revision or earlier.
     MaxCreate(i64),
 }
 
 impl Selection {
-    /// A random filter, near one of the existing revisions.
+    /// Draws a random selection, with a limit of at most `keys` and a filter that may be bounded by
+    /// `revision`.
     pub(crate) fn draw(random: &mut Random, keys: u64, revision: i64) -> Selection {
         let filters = [
             Filter::All,
@@ -63,7 +64,7 @@ impl Selection {
         }
     }
 
-    /// Applies it to a request for all keys.
+    /// Adds the selection's options to `all`, a request for all keys.
     pub(crate) fn of(self, all: RangeRequest) -> RangeRequest {
         let mut request = RangeRequest {
             limit: i64::from(self.limit),
@@ -81,8 +82,8 @@ impl Selection {
         request
     }
 
-    /// The result of the selection from all key-values, which are sorted by key, and whether there
-    /// are more.
+    /// Applies the selection to `all`, which is sorted by key. Returns the selected key-values, and
+    /// whether the limit has cut off any.
     pub(crate) fn shows(self, all: Vec<(u8, KeyState)>) -> (Vec<(u8, KeyState)>, bool) {
         let mut shown: Vec<_> =
             all.into_iter().filter(|(_, pair)| self.filter.passes(pair)).collect();
@@ -97,7 +98,8 @@ impl Selection {
         (shown, more)
     }
 
-    /// Of two equal ones, the one with the smaller key comes first, whatever the order.
+    /// Compares two key-values by the sort target. The caller's sort is stable, so ties stay in
+    /// ascending key order in both directions.
     fn compare(
         self,
         (key, pair): &(u8, KeyState),

@@ -1,6 +1,6 @@
-//! Clients that watch. Each has a stream on one member for a while, and resumes on another member
-//! after the last revision that it received: when the member dies, when the revisions that it needs
-//! are compacted, or at random.
+//! Clients that watch keys. Each has a stream on one member for a while, and then resumes on any
+//! member after the last revision that it received. It does so when its member crashes, when the
+//! revisions that it needs are compacted, or at random.
 
 use tenure_store::watch::{WatchBody, WatchRequest, WatchResponse};
 use tenure_testkit::{CERTAIN_PPM, Random};
@@ -12,19 +12,20 @@ use super::keys::{MAX_KEYS, end_of, name_of};
 pub(crate) struct Watchers {
     pub(crate) each: Vec<Watcher>,
     pub(crate) random: Random,
-    /// They read everything that is available, and no longer change members.
+    /// Whether the run is ending: watchers read all available responses, and no longer change
+    /// members.
     pub(crate) is_over: bool,
 }
 
-/// One watcher of a range of keys.
+/// A client that watches a range of keys.
 #[derive(Clone, Debug)]
 pub(crate) struct Watcher {
     pub(crate) keys: [u8; 2],
-    /// It has received everything before this revision.
+    /// The first revision that the watcher has not received yet.
     pub(crate) next: i64,
-    /// The machine of its stream.
+    /// The machine that serves the watcher's stream; `None` while it has no stream.
     pub(crate) at: Option<usize>,
-    /// It reads all responses at once.
+    /// Whether the watcher reads every response as soon as it is available.
     pub(crate) is_quick: bool,
 }
 
@@ -39,7 +40,7 @@ impl Watchers {
         Watchers { each: each.collect(), random, is_over: false }
     }
 
-    /// The process of a machine has exited, and with it go all its streams.
+    /// Drops all watch streams on `machine`, whose process has exited.
     pub(crate) fn forget(&mut self, machine: usize) {
         for watcher in &mut self.each {
             watcher.at.take_if(|at| *at == machine);
@@ -48,7 +49,7 @@ impl Watchers {
 }
 
 impl Watcher {
-    /// The watch that it requests.
+    /// Builds the request that creates or resumes this watcher's watch.
     pub(crate) fn request(&self) -> WatchRequest {
         let [first, last] = self.keys;
         WatchRequest {
@@ -61,8 +62,8 @@ impl Watcher {
     }
 }
 
-/// The first revision that a watch may still receive after this response. Before the response it
-/// was `next`.
+/// The first revision that a watcher still needs after `response`, given that it needed `next`
+/// before.
 pub(crate) fn next_after(next: i64, response: &WatchResponse) -> i64 {
     let until = response.revision.unwrap_or(0);
     match response.body {

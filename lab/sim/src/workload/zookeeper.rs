@@ -1,6 +1,6 @@
-//! Clients of ZooKeeper. They pipeline requests, set watches and set them again, move between
-//! members with requests in flight, and sometimes fall silent until their session expires. Idle
-//! ones only send pings.
+//! ZooKeeper clients. They pipeline requests, set watches and restore them after reconnecting, move
+//! between members with requests in flight, and sometimes fall silent until their session expires.
+//! Idle clients only send pings.
 
 use std::collections::BTreeSet;
 
@@ -12,47 +12,48 @@ use tenure_store::znodes::{
 use tenure_testkit::{CERTAIN_PPM, Random};
 
 const PATHS: [&str; 6] = ["/a", "/a", "/b", "/a/x", "/a/y", "/b/x"];
-/// Has sequential children, which are ephemeral, so that the tree stays small.
+/// The path prefix of sequential znodes. They are ephemeral, so that the tree stays small.
 const QUEUE: &str = "/b/n-";
-/// Is created with an ACL that permits only reading.
+/// The path of the znode that is created with an ACL that permits only reading.
 const READ_ONLY: &str = "/a/y";
-/// How many requests a client has in flight at most.
+/// The number of requests in flight at which a client stops sending more.
 const MAX_IN_FLIGHT: usize = 12;
 
-/// What a client sends.
+/// A message from a ZooKeeper client to a member.
 #[derive(Clone, Debug)]
 pub enum Frame {
-    /// The handshake.
+    /// The handshake, which creates or resumes a session.
     Connect(Connect),
-    /// A request.
+    /// A request within the session.
     Request(Request),
-    /// The end of the connection.
+    /// The client closes the connection.
     Close,
 }
 
-/// What a script makes a client of ZooKeeper do.
+/// An action that an intervention makes a ZooKeeper client perform.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ZooKeeperAction {
-    /// Begins or resumes its session with this timeout. From now on it sends pings.
+    /// Creates or resumes the client's session, with this timeout in milliseconds. The client sends
+    /// pings from then on.
     Connect(u32),
     /// Creates a znode.
     Create {
-        /// Its path.
+        /// The znode's path.
         path: String,
-        /// Whether it ends with the session.
+        /// Whether the znode is deleted when the session ends.
         is_ephemeral: bool,
     },
-    /// Sets the data of a znode to the second text.
+    /// Sets the data of a znode. The fields are the path and the data.
     Set(String, String),
     /// Deletes a znode.
     Delete(String),
     /// Reads a znode.
     Get(String),
-    /// Asks whether it exists, and sets a watch.
+    /// Checks whether a znode exists, and sets a watch on it.
     Watch(String),
     /// Sends a sync.
     Sync,
-    /// Sends nothing any more, like a frozen process.
+    /// Stops sending anything, even pings, like a frozen process.
     Freeze,
 }
 
@@ -65,20 +66,20 @@ pub(crate) struct Link {
     in_flight: usize,
 }
 
-/// What a client does by itself.
+/// The traffic that a ZooKeeper client generates without interventions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Behavior {
     /// Sends random requests.
     Busy,
-    /// Sends pings and stays with its member for as long as that responds, like the holder of a
-    /// lock. A member that is cut off can keep only such a client: the first write of a busy one
-    /// blocks its connection.
+    /// Only sends pings, and stays with its member as long as that member responds, like the holder
+    /// of a lock. A member that is cut off can keep only such a client, since the first write of a
+    /// busy client blocks its connection.
     Idle,
-    /// Sends pings, and never reconnects. A script does the rest.
+    /// Only sends pings, and never reconnects. All other requests come from interventions.
     Scripted,
 }
 
-/// A client.
+/// The state of one simulated ZooKeeper client.
 #[derive(Clone, Debug)]
 pub(crate) struct ZooKeeperClient {
     pub(crate) link: Option<Link>,
@@ -87,7 +88,8 @@ pub(crate) struct ZooKeeperClient {
     pub(crate) timeout_ms: u32,
     session: Option<(i64, Password)>,
     last_zxid: i64,
-    /// The one-shot watches that it has, by the list of `setWatches`: data, exist, child.
+    /// The paths of the client's one-shot watches, in the three lists of `setWatches`: data, exist,
+    /// child.
     watches: [BTreeSet<Bytes>; 3],
     random: Random,
 }
@@ -107,7 +109,7 @@ impl ZooKeeperClient {
         }
     }
 
-    /// When it acts next.
+    /// Returns the delay before the client's next action, in microseconds.
     pub(crate) fn next_in_us(&mut self) -> u64 {
         let third_us = u64::from(self.timeout_ms) * 1000 / 3;
         match self.behavior {
@@ -134,7 +136,8 @@ impl ZooKeeperClient {
         })
     }
 
-    /// What it sends on its connection now, and whether it gives that up afterwards.
+    /// Returns the frames that the client sends now, and whether it abandons its connection
+    /// afterwards.
     pub(crate) fn act(&mut self, now_us: u64) -> (Vec<Frame>, bool) {
         let timeout_us = u64::from(self.timeout_ms) * 1000;
         let Some(link) = &self.link else { return (Vec::new(), false) };
@@ -159,7 +162,8 @@ impl ZooKeeperClient {
             _ => {}
         }
         self.link.iter_mut().for_each(|link| link.in_flight += frames.len());
-        // The member does not notice.
+        // Sometimes the client abandons the connection without closing it, so the member does not
+        // notice.
         (frames, fate >= 55)
     }
 
@@ -209,8 +213,8 @@ impl ZooKeeperClient {
         }
     }
 
-    /// Receives something on its connection; a response comes with its request. Returns what it
-    /// sends in return.
+    /// Handles a handshake result, a watch event or a response from the member. Returns the
+    /// `setWatches` request to send, if a new connection has watches to restore.
     pub(crate) fn receive(&mut self, now_us: u64, output: &Output<Request>) -> Option<Frame> {
         let link = self.link.as_mut()?;
         link.heard_us = now_us;
@@ -270,7 +274,7 @@ impl ZooKeeperClient {
 }
 
 impl ZooKeeperAction {
-    /// Its request, if it is one.
+    /// Converts the action into a request; `None` for `Connect` and `Freeze`.
     pub(crate) fn request(self) -> Option<Request> {
         let write = |op| Request::Write(Write::One(op));
         Some(match self {
