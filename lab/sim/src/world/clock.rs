@@ -1,5 +1,5 @@
-//! A member's own clock: it has another starting point than the simulated time, and runs a little
-//! too fast or too slow.
+//! A member's own clock, which is offset from the simulated time, and may run slightly fast or
+//! slow.
 
 use tenure_raft::Time;
 
@@ -8,11 +8,11 @@ const PPM: u64 = 1_000_000;
 /// A clock with an offset and a rate error, both of which may change while it runs.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Clock {
-    /// A point of simulated time…
+    /// The simulated time at which the clock was last set, in microseconds.
     world_us: u64,
-    /// …the clock's time then…
+    /// The clock's reading at `world_us`, in microseconds.
     shown_us: u64,
-    /// …and its rate since then: 1,000,000 is exact.
+    /// The clock's rate since `world_us`, in millionths of the exact rate.
     rate_ppm: u64,
 }
 
@@ -21,13 +21,12 @@ impl Clock {
         Clock { world_us: 0, shown_us, rate_ppm }
     }
 
-    /// Its time at a point of simulated time.
+    /// The clock's reading at the simulated time `world_us`.
     pub(super) fn shows(&self, world_us: u64) -> Time {
         Time(self.shown_us + (world_us - self.world_us) * self.rate_ppm / PPM)
     }
 
-    /// The first point of simulated time at which it shows `time`; `None` for a time that never
-    /// comes.
+    /// The earliest simulated time at which the clock reaches `time`; `None` for `Time::NEVER`.
     pub(super) fn when(&self, time: Time) -> Option<u64> {
         if time == Time::NEVER {
             return None;
@@ -38,13 +37,13 @@ impl Clock {
         )
     }
 
-    /// Its rate: 1,000,000 is exact.
+    /// The clock's rate, in millionths of the exact rate.
     pub(super) fn rate_ppm(&self) -> u64 {
         self.rate_ppm
     }
 
-    /// From now on it runs at another rate, after a jump ahead. (Monotonic clocks do not jump
-    /// back.)
+    /// Moves the clock forward by `jump_us` and sets its rate, at the simulated time `world_us`.
+    /// There are no backward jumps, since members use monotonic clocks.
     pub(super) fn change(&mut self, world_us: u64, rate_ppm: u64, jump_us: u64) {
         self.shown_us = self.shows(world_us).0 + jump_us;
         self.world_us = world_us;

@@ -3,7 +3,7 @@
 use tenure_disk::{Crash, MemoryDisk, SPACE_FILE};
 use tenure_testkit::{CERTAIN_PPM, Random};
 
-/// The three directories of a member.
+/// The three simulated disks of a member: for its identity, its log and its checkpoints.
 #[derive(Debug, Default)]
 pub(super) struct Disks {
     pub(super) identity: MemoryDisk,
@@ -16,27 +16,27 @@ impl Disks {
         [&self.identity, &self.log, &self.checkpoints]
     }
 
-    /// A copy of all three.
+    /// Returns an independent copy of all three disks.
     pub(super) fn fork(&self) -> Disks {
         let Disks { identity, log, checkpoints } = self;
         Disks { identity: identity.fork(), log: log.fork(), checkpoints: checkpoints.fork() }
     }
 
-    /// No further space can be allocated.
+    /// Limits each disk to the space that it already uses, so that further allocations fail.
     pub(super) fn fill(&self) {
         for disk in self.all() {
             disk.set_capacity_bytes(Some(disk.used_bytes()));
         }
     }
 
-    /// There is unlimited space.
+    /// Removes the limit on each disk's capacity.
     pub(super) fn empty(&self) {
         for disk in self.all() {
             disk.set_capacity_bytes(None);
         }
     }
 
-    /// Whether the reserve for the next start exists.
+    /// Whether the file that reserves space for the next start exists.
     pub(super) fn has_space(&self) -> bool {
         self.identity.names().iter().any(|name| name == SPACE_FILE)
     }
@@ -49,10 +49,11 @@ impl Disks {
         self.all().iter().any(|disk| disk.has_power_failed())
     }
 
-    /// Lets the power fail in the middle of an upcoming change that a worker makes to its disk.
+    /// Arms a power failure in the middle of an upcoming change to the log's or the checkpoints'
+    /// disk.
     pub(super) fn arm_worker_crash(&self, random: &mut Random) {
-        // A write of the log is a change or two; a checkpoint needs a dozen until its manifest is
-        // in place.
+        // A log write makes one or two changes to its disk; a checkpoint makes a dozen before its
+        // manifest is in place.
         const LOG_CHANGES: u64 = 6;
         const CHECKPOINT_CHANGES: u64 = 16;
         let choices = [(&self.log, LOG_CHANGES), (&self.checkpoints, CHECKPOINT_CHANGES)];
@@ -60,7 +61,7 @@ impl Disks {
         disk.fail_power_after(random.below(soon));
     }
 
-    /// Lets the power fail in the middle of a change that a recovery makes to a disk.
+    /// Arms a power failure in the middle of a change that the upcoming recovery makes to a disk.
     pub(super) fn arm_recovery_crash(&self, random: &mut Random) {
         const RECOVERY_CHANGES: u64 = 12;
         random.pick(&self.all()).fail_power_after(random.below(RECOVERY_CHANGES));
@@ -73,9 +74,11 @@ impl Disks {
         }
     }
 
-    /// Corrupts or removes synced data; returns a description. In the newest segment of the log
-    /// only the first `vouched_bytes` are corrupted: beyond them, corruption cannot be
-    /// distinguished from an unfinished write (ADR 4).
+    /// Flips a bit in a synced file or removes a file, and returns a description of the damage;
+    /// `None` if the chosen disk has no suitable file.
+    ///
+    /// In the newest segment of the log, only the first `vouched_bytes` are corrupted: beyond them,
+    /// corruption cannot be distinguished from an unfinished write (ADR 4).
     pub(super) fn rot(&self, vouched_bytes: u64, random: &mut Random) -> Option<String> {
         let disk = random.pick(&[
             &self.log,
@@ -110,14 +113,15 @@ impl Disks {
             }
             return Some(format!("{} is gone", gone.join(", ")));
         }
-        // The beginnings of files determine how the rest is read.
+        // File headers get extra weight, since they determine how the rest is read.
         let within = if random.chance(CERTAIN_PPM / 3) { bytes.min(64) } else { bytes };
         let bit = random.below(8 * within);
         disk.rot(name, bit);
         Some(format!("bit {bit} of {name} has turned over"))
     }
 
-    /// Flips a bit in a value file, or removes the file if the member is down.
+    /// Flips a bit in a random value file. If the member is down, the file is sometimes removed
+    /// instead.
     pub(super) fn damage_values(&self, is_down: bool, random: &mut Random) {
         let mut names = self.checkpoints.names();
         names.retain(|name| is_value_file(name));

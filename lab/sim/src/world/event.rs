@@ -10,17 +10,19 @@ use crate::workload::{ClientResponse, Frame, OperationId, Request};
 use crate::world::faults::nemesis::FaultKind;
 use crate::world::network::{Cut, Way};
 
-/// An event at a point of simulated time. Members and clients are numbered from 0; `start` is the
-/// start of the member that the event is meant for.
+/// An event in the simulator's queue.
+///
+/// Machines and clients are numbered from 0. A field `start` identifies the process that the event
+/// is meant for: the event is dropped if the machine has crashed or restarted since.
 #[derive(Clone, Debug)]
 pub(super) enum Event {
-    /// An event for the process of a member, if that is still running.
+    /// An input for a member's process, which is delivered only if that process is still running.
     To { member: usize, start: u64, input: Input },
-    /// A message arrives, if the machine is still the member that it is addressed to.
+    /// A message arrives, unless its addressee is down or its machine has become another member.
     Arrival { from: NodeId, to: NodeId, message: PeerMessage },
-    /// A message has been transmitted: the next one in its lane may be.
+    /// A lane has finished transmitting a message, and can transmit the next one.
     Wire(Way),
-    /// A client's request arrives.
+    /// A client's request arrives at a member.
     Request { client: usize, request: Request },
     /// A response, or the notice that there will be none, reaches a client.
     ClientResponse { client: usize, operation: OperationId, response: ClientResponse },
@@ -30,15 +32,16 @@ pub(super) enum Event {
     Act { client: usize },
     /// A client that holds or wants a lease acts.
     LeaseClient { lease_client: usize },
-    /// A client of ZooKeeper acts.
+    /// A ZooKeeper client performs its periodic action.
     ZooKeeperClient { client: usize },
-    /// Something arrives on one of their connections.
+    /// A packet arrives on a ZooKeeper client's connection.
     Packet { connection: u64, packet: Box<Packet> },
     /// An operator changes the users or their permissions.
     AuthAdmin,
-    /// It is time for a fault of some kind.
+    /// A fault of this kind is due.
     Fault(FaultKind),
-    /// A fault hits a member that has just begun something.
+    /// A fault hits a member in the middle of work such as a new term, a membership change or a
+    /// snapshot transfer.
     TargetedFault { member: usize, start: u64 },
     /// A member crashes.
     Crash { member: usize, start: u64, crash: Crash },
@@ -46,17 +49,19 @@ pub(super) enum Event {
     Boot { member: usize, start: u64 },
     /// A paused process continues.
     Resume { member: usize, start: u64 },
-    /// A member's disk has free space again, if the machine is still the same member.
+    /// A member's disks have free space again, unless they were filled again after this event was
+    /// scheduled.
     Emptied { member: usize, fillings: u64 },
-    /// A cut is healed.
+    /// A network cut is healed.
     Mend(Cut),
-    /// A repeated cut happens once more, for half of `every_us`, and this many times after that.
+    /// A flapping cut recurs, and lasts for half of `every_us`. `left` is the number of repetitions
+    /// after this one.
     Flap { cut: Cut, every_us: u64, left: u32 },
     /// An external intervention.
     Intervention(Box<Intervention>),
 }
 
-/// What travels on a connection of a client of ZooKeeper.
+/// A packet on the connection between a ZooKeeper client and a member.
 #[derive(Clone, Debug)]
 pub(crate) enum Packet {
     ToMember {
@@ -64,25 +69,25 @@ pub(crate) enum Packet {
         frame: Frame,
     },
     ToClient(zookeeper::Output<zookeeper::Request>),
-    /// The member has closed it, or does not know it.
+    /// A connection reset: the member has closed the connection, or is down.
     Reset,
 }
 
 /// An event for a running process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Input {
-    /// A deadline may have come.
+    /// The process's timer fires: one of its deadlines may have passed.
     Timer,
-    /// Messages that have arrived are handled.
+    /// The batching delay ends: the process emits the jobs for the input that it has received.
     Batch,
-    /// The job of the log is done.
+    /// The log worker's job is done.
     LogDone,
-    /// There may be space for the log again.
+    /// The log worker retries after a lack of disk space.
     LogRetry,
-    /// The job of the checkpoints is done.
+    /// The checkpoint worker's job is done.
     CheckpointDone,
-    /// The worker has executed entries.
+    /// The apply worker has executed its entries.
     ApplyDone,
-    /// A connection broke, or seems to have.
+    /// The connection to this peer is reported as broken, whether or not the peer is alive.
     Unreachable(NodeId),
 }

@@ -1,4 +1,5 @@
-//! The server's handshake, whenever a member first sends to a new process of a peer.
+//! Runs the server's peer handshake whenever a member first sends a message to a new process of a
+//! peer.
 //!
 //! Nobody tampers with data directories in this world, so every handshake must succeed, whatever
 //! has crashed or lagged before.
@@ -26,8 +27,9 @@ impl World {
         self.process(from).replica.on_connected(&reply);
     }
 
-    /// A removed member is not told. Raft has to tolerate it until it is, and operators here add
-    /// some again under the same id.
+    /// Builds the handshake message from the machine `from` to the machine `to`. The message never
+    /// says that its receiver was removed: Raft has to tolerate a removed member that does not know
+    /// of its removal, and simulated operators add some members again under the same id.
     fn hello(&mut self, from: usize, to: usize) -> Hello {
         let to = self.members[to].id;
         Hello { is_removed: false, ..self.process(from).replica.hello(to) }

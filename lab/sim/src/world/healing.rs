@@ -1,4 +1,5 @@
-//! How a broken cluster is healed: first the fewest machines that form a quorum, then all.
+//! Heals a cluster after the phase of faults: first a minimal set of machines that form a quorum,
+//! then all machines.
 
 use tenure_disk::Crash;
 use tenure_testkit::CERTAIN_PPM;
@@ -8,18 +9,21 @@ use super::network::Cut;
 use super::{World, views};
 use crate::observation::{DiskPart, Observation};
 
-/// One of the seven states in which the other machines are left.
+/// The case of `degrade_others` in which a random subset of the links to the unhealed machines is
+/// cut.
 const SOME_LINKS: u64 = 5;
 
 impl World {
-    /// The phase of faults is over.
+    /// Emits the observation that the phase of faults is over.
     pub(crate) fn end_faults(&mut self) {
         let all: Vec<usize> = (0..self.members.len()).collect();
         let members = views(&self.members, self.now_us, &all);
         self.observers.observe(self.now_us, &Observation::FaultsEnded { members: &members });
     }
 
-    /// Many runs are healed in the middle of a membership change. Returns the time until then.
+    /// Begins a final membership change in half of the runs that have changes, so that healing
+    /// happens in the middle of a change. Returns the delay until healing, in microseconds, or
+    /// `None` in the other runs.
     pub(crate) fn begin_last_change(&mut self) -> Option<u64> {
         if self.plan.faults.member_change_us.is_none()
             || !self.nemesis.random.chance(CERTAIN_PPM / 2)
@@ -32,8 +36,8 @@ impl World {
         Some(self.plan.max_batching_us + 1 + in_us)
     }
 
-    /// From now on there are no more faults, and the fewest machines that form a quorum run and are
-    /// connected. Returns them.
+    /// Stops injecting faults, and restarts and connects a minimal set of machines that form a
+    /// quorum. Returns those machines.
     pub(crate) fn heal_majority(&mut self) -> Vec<usize> {
         let machines = self.healed_majority();
         self.nemesis.is_over = true;
@@ -45,7 +49,7 @@ impl World {
         self.network.mend_between(&machines);
         self.operators.restartable.clone_from(&machines);
         self.clients.reachable.clone_from(&machines);
-        // If there is a quota, others would fill it before the first client can write.
+        // With a quota, the random load would fill it again before a probe can write.
         self.clients.closed = self.plan.replica.quota_bytes.is_some();
         for &member in &machines {
             self.mend_member(member);
@@ -54,8 +58,8 @@ impl World {
         machines
     }
 
-    /// All machines run and are connected, and no client begins another operation. Returns these
-    /// machines: spare machines that are in no configuration are left alone.
+    /// Restarts and connects all machines, and stops the random load. Returns the machines that are
+    /// to run, which excludes spare machines that are in no configuration.
     pub(crate) fn heal_all(&mut self) -> Vec<usize> {
         let all: Vec<usize> = (0..self.members.len()).collect();
         let healed = Observation::MachinesHealed { machines: &all, are_all: true };
@@ -99,15 +103,15 @@ impl World {
         self.boot(member);
     }
 
-    /// The other machines are down, partly or completely cut off, can only send or only receive, or
-    /// have stalled disks.
+    /// Leaves the machines outside `healed` in a random bad state: down, partly or completely cut
+    /// off, able only to send or only to receive, with stalled disks, or as they are.
     fn degrade_others(&mut self, healed: &[usize]) {
         let members = self.members.len();
         let others: Vec<usize> = (0..members).filter(|member| !healed.contains(member)).collect();
         if others.is_empty() || healed.is_empty() {
             return;
         }
-        // A leader that some of the others still receive from is the hardest case.
+        // The hardest case is an unhealed leader that still reaches some of the healed machines.
         let is_left_out = self.leader().is_some_and(|leader| others.contains(&leader));
         let how = if is_left_out && self.nemesis.random.chance(CERTAIN_PPM / 2) {
             SOME_LINKS
@@ -129,15 +133,15 @@ impl World {
                 let cut = self.nemesis.some_links(healed, &others);
                 self.cut(&cut, 0);
             }
-            // They stay as they are: some down, some paused, some cut off.
+            // The machines stay as they are: some down, some paused, some cut off.
             _ => {}
         }
     }
 
     // ---- Probes ---------------------------------------------------------------------------------
 
-    /// A new client sends requests to each of these machines until a write and a read have
-    /// completed. Returns the clients.
+    /// Starts a probe for each of `machines`: a new client that sends requests until a write and a
+    /// read have completed. Returns the clients' numbers.
     pub(crate) fn send_probes(&mut self, machines: &[usize]) -> Vec<usize> {
         let mut probes = Vec::new();
         for &member in machines {
@@ -148,7 +152,7 @@ impl World {
         probes
     }
 
-    /// The responses to these probes are not needed any more.
+    /// Cancels these probes, whose responses are not needed any more.
     pub(crate) fn give_up(&mut self, probes: &[usize]) {
         self.clients.give_up(probes);
     }

@@ -59,7 +59,8 @@ impl World {
         self.wake(member);
     }
 
-    /// There is input for the member: it handles it at once, or together with the next input.
+    /// Runs a member's jobs after it has received input: at once or, with batching, after a random
+    /// delay in which more input may arrive.
     pub(super) fn wake(&mut self, member: usize) {
         if self.plan.max_batching_us == 0 {
             return self.drain(member);
@@ -76,7 +77,8 @@ impl World {
 
     // ---- What a member does ---------------------------------------------------------------------
 
-    /// Does all jobs of the member.
+    /// Dispatches all jobs that the member's replica emits, then starts its idle workers and sets
+    /// its timer.
     pub(super) fn drain(&mut self, member: usize) {
         let it = &mut self.members[member];
         if let Some(process) = &mut it.process {
@@ -107,7 +109,8 @@ impl World {
             Job::Log(job) => self.process(member).workers.log_jobs.push_back(job),
             Job::Checkpoint(job) => self.process(member).workers.checkpoint_jobs.push_back(job),
             Job::Apply(job) => self.begin_to_apply(member, job),
-            // The hash of what is removed is for operators, and not part of the state.
+            // The server also hashes the compacted history, but only for operators: that hash is
+            // not part of the state.
             Job::Notice(notice) => {
                 let process = self.process(member);
                 if let Some(Compacted { before, .. }) = notice.get()
@@ -119,7 +122,7 @@ impl World {
                     port.notices.push(notice);
                 }
             }
-            // As in the server, a lack of space holds up no connection.
+            // As in the server, a lack of space for the record does not block peer connections.
             Job::SaveRecord(record) => match record.update(&self.members[member].disks.identity) {
                 Err(error) if !matches!(&error, IdentityError::Io { source, .. } if lacks_space(source)) =>
                 {
@@ -151,7 +154,8 @@ impl World {
                 self.schedule_targeted_fault(member);
                 self.replay(member);
             }
-            // The replies to its old requests arrive while it counts those to its new ones.
+            // Replies to the candidate's old requests then arrive while it counts the replies to
+            // its new ones.
             RaftEvent::BecameCandidate { .. } => self.replay(member),
             RaftEvent::ConfigurationChanged { .. } if is_leader => {
                 self.schedule_targeted_fault(member)
@@ -209,7 +213,7 @@ impl World {
         }
     }
 
-    /// The old timer's event is obsolete.
+    /// Discards the member's pending timer event, and schedules a new one.
     pub(super) fn reset_timer(&mut self, member: usize) {
         if let Some(process) = &mut self.members[member].process {
             process.timer_at_us = None;
@@ -218,8 +222,8 @@ impl World {
     }
 }
 
-/// Applies the next entry, and returns whether the quota refuses it. The checker `quota` verifies
-/// those refusals.
+/// Applies the next entry to `store`, and returns whether the quota rejects it. The checker `quota`
+/// verifies those rejections.
 fn finds_no_space(store: &mut Store, time: ClusterTime, payload: &Payload) -> bool {
     let index = store.applied_index() + 1;
     let command = if let Payload::Command(bytes) = payload { command_bytes(bytes) } else { None };

@@ -12,7 +12,8 @@ use crate::observation::{DiskPart, Fault};
 use crate::plan::Disturbance;
 
 impl World {
-    /// It will happen at `at_us`, or now if that is past.
+    /// Schedules an intervention for the simulated time `at_us`, or for now if that time has
+    /// passed.
     pub(crate) fn intervene(&mut self, at_us: u64, intervention: Intervention) {
         let machines = self.members.len();
         let is_there = |machine: &usize| *machine < machines;
@@ -115,7 +116,8 @@ impl World {
         self.wake(machine);
     }
 
-    /// Only members that do not lead wait for an election timeout.
+    /// Advances a member's clock to its election deadline. Does nothing for a leader, which has no
+    /// such deadline.
     fn end_timer(&mut self, machine: usize) {
         let it = &self.members[machine];
         let Some(process) = it.process.as_ref().filter(|_| it.held.is_none()) else { return };

@@ -11,8 +11,8 @@ use crate::observation::{Fault, MemberError, Observation};
 use crate::workload::ClientResponse;
 
 impl World {
-    /// A disk returned an error: the member stops. If a planned crash caused the error, this counts
-    /// as that crash.
+    /// Stops a member whose disk has returned an error. If an armed power failure caused the error,
+    /// the stop is reported as that crash.
     pub(super) fn on_disk_failed(&mut self, member: usize, error: &MemberError) {
         let it = &self.members[member];
         if it.disks.has_power_failed() {
@@ -30,7 +30,8 @@ impl World {
         self.crash(member, Crash::Process);
     }
 
-    /// The process ends; if the power failed, all unsynced data is lost too.
+    /// Ends a member's process, and schedules its restart if the machine is restartable. A power
+    /// loss may also lose unsynced data.
     pub(super) fn crash(&mut self, member: usize, crash: Crash) {
         let it = &mut self.members[member];
         let Some(process) = it.process.take() else { return };
@@ -83,7 +84,8 @@ impl World {
             it.disks.damage_values(true, &mut self.nemesis.random);
         }
         let start = it.start;
-        // The first start has no reserve yet, and a start that lost its power may have used it.
+        // There is no reserve at the first start, and a start that was interrupted may have used it
+        // up.
         let had_space = std::mem::replace(&mut it.has_kept_space, false);
         match it.boot(&self.plan, self.now_us, &mut self.random) {
             Ok(is_torn) => {
@@ -144,8 +146,8 @@ impl World {
         it.last_boot = process.replica.identity().boot;
     }
 
-    /// Some processes die and restart at once, many times in a row: messages from an earlier start
-    /// may arrive during a later one.
+    /// Schedules another crash soon after a start, if the member is in a crash loop. Messages from
+    /// an earlier boot may then arrive during a later one.
     fn crash_again(&mut self, member: usize) {
         let it = &mut self.members[member];
         if it.troubles.crashes_left > 0 {
@@ -160,9 +162,11 @@ impl World {
         }
     }
 
-    /// A disk returns corrupted data. If the member detects it at its start, it reports it and
-    /// never starts again, and the cluster has to tolerate its loss; if the member does start, no
-    /// data may be missing.
+    /// Crashes a member, corrupts its disk and restarts it, provided that the cluster can tolerate
+    /// the loss of the member.
+    ///
+    /// A member that detects the corruption reports it and never starts again. A member that does
+    /// start must have all its data.
     pub(super) fn rot(&mut self, member: usize) {
         if !self.can_be_lost(member) {
             return;
@@ -183,8 +187,8 @@ impl World {
         it.start += 1;
         let error = match it.boot(&self.plan, self.now_us, &mut self.random) {
             Ok(_) if it.has_forgotten_its_starts() => {
-                // Its other data is missing too, or it would have detected the loss. The other
-                // members do (ADR 46).
+                // The member has lost all its data, or it would have detected the loss itself. Its
+                // peers would detect it (ADR 46).
                 it.process = None;
                 None
             }

@@ -1,4 +1,4 @@
-//! Which machines have to be healed so that the cluster can make progress.
+//! Chooses the machines that have to be healed so that the cluster can make progress.
 
 use tenure_raft::{Configuration, Learner, NodeId, Quorum, RoleKind};
 use tenure_testkit::CERTAIN_PPM;
@@ -8,9 +8,11 @@ use super::process::Process;
 use crate::quorum::{can_decide, is_quorum};
 
 impl World {
-    /// The fewest machines that form a quorum in every configuration that could still come into
-    /// force: the committed one, and those in the logs of members that lead, or have all committed
-    /// entries. (Others cannot be elected before they have them.)
+    /// Chooses a minimal set of machines that form a quorum in every configuration that could still
+    /// come into force.
+    ///
+    /// Those are the committed configuration, and the configurations used by leaders and by members
+    /// that have all committed entries. Other members cannot be elected before they have caught up.
     pub(super) fn healed_majority(&mut self) -> Vec<usize> {
         let mut in_question = vec![self.observers.history.configuration().clone()];
         for member in &self.members {
@@ -25,7 +27,8 @@ impl World {
         }
         let decides = |in_question: &[Configuration], machines: &[usize], world: &World| {
             let healed = |id: NodeId| machines.iter().any(|&member| world.members[member].id == id);
-            // A learner that is about to become a voter will become one under any leader.
+            // Any leader promotes a joining learner, so such a learner must be healed too, unless
+            // it is lost.
             let is_there =
                 |id: NodeId| healed(id) || world.members.iter().all(|it| it.is_lost || it.id != id);
             in_question.iter().all(|configuration| {
@@ -49,7 +52,7 @@ impl World {
         }
         if self.operators.open_changes > 0 || self.plan.faults.bad_sectors_ppm > 0 {
             // A requested change may still be made, and the members that it needs must then be
-            // there. So must the member with the only intact copy of a value.
+            // running. So must the member with the only intact copy of a value.
             return machines;
         }
         for without in self.who_goes_first(&machines) {
@@ -62,11 +65,12 @@ impl World {
         machines
     }
 
-    /// Whether one of these would get the votes that it needs. A member with entries that were
-    /// never committed, even with a membership change, may need the vote of a learner with later
-    /// entries.
+    /// Whether one of `machines` could win an election among them. A candidate with uncommitted
+    /// entries, which may include a membership change, may need the vote of a learner whose log is
+    /// more up to date.
     ///
-    /// A leader that is not healed may still reach any of the others, and they follow it.
+    /// An unhealed leader may still replicate its log to any subset of `machines`, so every subset
+    /// is tried.
     fn can_elect(&self, machines: &[usize]) -> bool {
         let leader = self.leader().filter(|leader| !machines.contains(leader));
         let subsets = leader.map_or(1, |_| 1 << machines.len());
@@ -79,7 +83,8 @@ impl World {
         })
     }
 
-    /// Whether one of these gets enough votes, if each has the log of the member next to it.
+    /// Whether one of `machines` could win an election among them. Each pair is a member id, and
+    /// the machine whose log and configuration that member is assumed to have.
     fn can_elect_with(&self, machines: &[(NodeId, usize)]) -> bool {
         let last_of = |member: usize| {
             let it = &self.members[member];
@@ -96,8 +101,8 @@ impl World {
         })
     }
 
-    /// Machines in the order in which they are left out if possible: random, but mostly with the
-    /// leader first, so that the others have to continue without it.
+    /// Returns `machines` in the order in which they are considered for staying unhealed. The order
+    /// is random, but usually has the leader first, so that the others have to continue without it.
     fn who_goes_first(&mut self, machines: &[usize]) -> Vec<usize> {
         let leader = self.leader();
         let random = &mut self.nemesis.random;

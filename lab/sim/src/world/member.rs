@@ -15,29 +15,30 @@ use crate::world::process::Process;
 
 const CLUSTER_ID: u64 = 0x51_4d;
 
-/// A machine, and the current member on it.
+/// A simulated machine, and the member that currently runs on it.
 pub(super) struct Member {
-    /// A machine becomes another member when its disk is emptied.
+    /// The id of the current member. The machine gets a new id when its disks are wiped.
     pub(super) id: NodeId,
-    /// The configuration that the member uses before it has received one: for the cluster's first
-    /// members the first configuration, for others an empty one.
+    /// The configuration that the member uses until it receives one: the initial configuration for
+    /// a founding member, and an empty configuration for any other.
     first: Configuration,
-    /// Its disk is lost, and it will never come back.
+    /// Whether the member's disk is permanently lost, so that the member never starts again.
     pub(super) is_lost: bool,
-    /// The number of its last start, as the member counts them.
+    /// The boot number that the member recorded at its last start.
     pub(super) last_boot: u64,
-    /// The configuration that it used when it last ran.
+    /// The configuration that the member used when it last ran.
     pub(super) last_in_force: Configuration,
-    /// Whether it led when it last ran.
+    /// Whether the member was the leader when it last crashed.
     pub(super) has_led: bool,
     pub(super) disks: Disks,
     pub(super) clock: Clock,
     pub(super) process: Option<Box<Process>>,
-    /// The number of starts: events that were meant for an earlier start are dropped.
+    /// A counter that increases at every start and crash. Events that carry an earlier value are
+    /// dropped.
     pub(super) start: u64,
-    /// The last start was completed, and found space for the reserve of the next one.
+    /// Whether the last start completed, and reserved space for the next start.
     pub(super) has_kept_space: bool,
-    /// The events that wait while the process is paused.
+    /// The events that are queued while the process is paused; `None` if it is not paused.
     pub(super) held: Option<Vec<Event>>,
     pub(super) troubles: Troubles,
 }
@@ -45,32 +46,35 @@ pub(super) struct Member {
 /// The current and planned faults of a machine.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Troubles {
-    /// A job of its log that begins before this time is not done before it.
+    /// The simulated time until which the log's disk stalls. A log job that begins earlier does not
+    /// finish before this time.
     pub(super) log_stalled_until_us: u64,
-    /// A checkpoint job that begins before this time is not done before it.
+    /// The simulated time until which the checkpoints' disk stalls. A checkpoint job that begins
+    /// earlier does not finish before this time.
     pub(super) checkpoints_stalled_until_us: u64,
-    /// A crash that was planned for the middle of a job.
+    /// The crash, if any, that is armed to hit in the middle of a disk job.
     pub(super) armed_crash: Option<ArmedCrash>,
-    /// How often its disk was filled: identifies which of these faults ends.
+    /// The number of times that the disks were filled. Only the end of the latest filling frees the
+    /// space.
     pub(super) fillings: u64,
-    /// How many more times it crashes soon after its start.
+    /// The number of remaining crashes in a crash loop, each of which happens soon after a start.
     pub(super) crashes_left: u64,
-    /// How many more times an operator asks it for a change right after its start, and it crashes
-    /// when it has forwarded the request. Each start numbers its requests from 1, and responses
-    /// arrive late.
+    /// The number of remaining rounds in which an operator requests a membership change right after
+    /// a start, and the member crashes once it has forwarded the request. Each boot numbers its
+    /// requests from 1, so a late response can carry the number of a new request.
     pub(super) change_retries: u64,
 }
 
-/// A crash that is armed for a certain moment.
+/// A crash that is armed to hit at a certain point of a disk job.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum ArmedCrash {
-    /// In the middle of a change of a disk.
+    /// The crash hits in the middle of a change to a disk.
     InChange(Crash),
-    /// When the log is written and not yet synced.
+    /// The crash hits after a log write, and before its fsync.
     BeforeSync(Crash),
 }
 
-/// A copy has its own disks.
+/// Cloning a machine forks its disks, so that the copy is independent.
 impl Clone for Member {
     fn clone(&self) -> Member {
         let disks = self.disks.fork();
@@ -121,7 +125,7 @@ impl Member {
         }
     }
 
-    /// The machine gets empty disks and a new member id: the old member is gone.
+    /// Wipes the machine's disks and gives it a new member id, so that it can join as a new member.
     pub(super) fn become_spare(&mut self) {
         assert!(self.process.is_none(), "only a machine that is down is emptied");
         let generation = (self.id.as_u64() - 1) / GENERATION;
@@ -138,35 +142,37 @@ impl Member {
         self.start += 1;
     }
 
-    /// Whether one of its disks stalls.
+    /// Whether one of the machine's disks is stalled at `now_us`.
     pub(super) fn is_stalled(&self, now_us: u64) -> bool {
         let Troubles { log_stalled_until_us, checkpoints_stalled_until_us, .. } = self.troubles;
         log_stalled_until_us.max(checkpoints_stalled_until_us) > now_us
     }
 
-    /// Its disks work again.
+    /// Ends the stalls of the machine's disks.
     pub(super) fn end_stalls(&mut self) {
         (self.troubles.log_stalled_until_us, self.troubles.checkpoints_stalled_until_us) = (0, 0);
     }
 
-    /// Whether the process that has just started has no record of earlier starts.
+    /// Whether the process that has just started has lost the record of earlier starts: its boot
+    /// number has not increased.
     pub(super) fn has_forgotten_its_starts(&self) -> bool {
         self.process
             .as_ref()
             .is_some_and(|process| process.replica.identity().boot <= self.last_boot)
     }
 
-    /// The configuration that it uses, or used when it last ran.
+    /// The configuration that the member uses or, if it is down, used when it last ran.
     pub(super) fn in_force(&self) -> &Configuration {
         self.process.as_ref().map_or(&self.last_in_force, |process| &process.in_force)
     }
 
-    /// The observable state, if it runs.
+    /// A read-only view of the member; `None` if it is down.
     pub(super) fn view(&self, now_us: u64) -> Option<MemberView<'_>> {
         self.process.as_ref().map(|process| process.view(self.clock.shows(now_us)))
     }
 
-    /// Recovers from the disks and runs. Returns whether the end of its log was torn.
+    /// Recovers the member from its disks, and starts its process. Returns whether its log had a
+    /// torn tail.
     pub(super) fn boot(
         &mut self,
         plan: &Plan,
@@ -192,7 +198,8 @@ impl Member {
         }
         let how = Start { record, options, log_options: plan.log, seed: random.next_u64() };
         let now = self.clock.shows(now_us);
-        // The hashes of the states must not depend on any of this.
+        // These options differ between members and starts, since state hashes must not depend on
+        // them.
         let (threshold_bytes, file_bytes, cache_bytes) = if plan.has_value_files {
             (
                 random.pick(&[0, 0, 16, usize::MAX]),
@@ -226,20 +233,21 @@ impl Member {
     }
 }
 
-/// More machines than there ever are.
+/// The difference between two successive member ids of one machine. It exceeds the number of
+/// machines in any run.
 const GENERATION: u64 = 64;
 
-/// The member on a machine after it was emptied this many times.
+/// The member id of the machine `number` after it has been wiped `generation` times.
 fn id_of(number: usize, generation: u64) -> NodeId {
     NodeId::new(generation * GENERATION + number as u64 + 1).expect("members count from one")
 }
 
-/// The machine of a member, present or former.
+/// The number of the machine on which the member `id` runs or once ran.
 pub(super) fn number_of(id: NodeId) -> usize {
     ((id.as_u64() - 1) % GENERATION) as usize
 }
 
-/// The first configuration of a cluster of this size.
+/// The initial configuration of a cluster with `size` members.
 fn first_configuration(size: usize) -> Configuration {
     let ids = || (0..size).map(|number| id_of(number, 0));
     let info = |id| MemberInfo { peer_urls: peer_urls(id, 0), ..MemberInfo::default() }.encode();
@@ -247,7 +255,7 @@ fn first_configuration(size: usize) -> Configuration {
     Configuration { context, ..Configuration::of_voters(ids()) }
 }
 
-/// The addresses of a member over time; the first members begin with number 0.
+/// The peer URLs of the member `id`, with the port `number`. Founding members start with port 0.
 pub(super) fn peer_urls(id: NodeId, number: u64) -> Vec<String> {
     vec![format!("http://{id}.example:{number}")]
 }

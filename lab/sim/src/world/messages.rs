@@ -9,7 +9,8 @@ use super::member::number_of;
 use super::network::{Delivery, Departure, Way};
 use crate::observation::{Observation, Sending};
 
-/// How many times in a row a member crashes after forwarding a request for a membership change.
+/// The number of further times in a row that a member crashes after forwarding a request for a
+/// membership change, once such a crash has happened.
 const CHANGE_RETRIES: u64 = 4;
 
 impl World {
@@ -69,7 +70,8 @@ impl World {
         let sent = Observation::Sent { member: view, to, message: &message, sending };
         self.observers.observe(self.now_us, &sent);
         match sending {
-            // An unknown peer's message was accepted, and gets a reply.
+            // The member replies to an unknown peer whose message it has accepted. The reply is
+            // dropped.
             Sending::Fails if is_unknown_peer => {}
             Sending::Fails => self.not_sent(member, message),
             Sending::Waits | Sending::Leaves => {
@@ -91,7 +93,8 @@ impl World {
         }
     }
 
-    /// Transmits the next message of the lane, and schedules the following ones.
+    /// Transmits the messages queued on a lane, until one occupies the link for some time. The rest
+    /// are scheduled for the end of that time.
     pub(super) fn depart(&mut self, way: Way) {
         while let Some(departure) = self.network.depart(self.now_us, way) {
             let Departure { from, to, message, delivery, next_us } = departure;
@@ -126,16 +129,16 @@ impl World {
         }
     }
 
-    /// A connection broke: messages for which a client or a transfer waits are returned to the
-    /// sender.
+    /// Returns the messages queued for `peer` to their sender `member` as not sent, because the
+    /// connection broke.
     pub(super) fn give_back(&mut self, member: usize, peer: usize) {
         for message in self.network.give_back(member, peer) {
             self.not_sent(member, message);
         }
     }
 
-    /// A member that sends a request to another one may crash before the response arrives, so that
-    /// the response reaches a new process.
+    /// Schedules, at random, a crash of a member that is sending a request to a peer, so that the
+    /// response reaches a new process.
     fn may_hit_asker(&mut self, member: usize, message: &PeerMessage) {
         let is_change = matches!(message, PeerMessage::ChangeMembers(_));
         let is_retry = is_change && self.members[member].troubles.change_retries > 0;
@@ -155,7 +158,8 @@ impl World {
     }
 }
 
-/// Whether the sender waits for a response.
+/// Whether the message is a request that a member makes to its leader for a client or an operator:
+/// a forward, a forward probe, a membership change or a ReadIndex request.
 fn is_question(message: &PeerMessage) -> bool {
     match message {
         PeerMessage::Forward(_) | PeerMessage::ForwardProbe(_) | PeerMessage::ChangeMembers(_) => {

@@ -4,9 +4,10 @@
 //! that happens is emitted as [`Observation`]s; whether it was correct is not checked here. A copy
 //! of a world continues independently.
 //!
-//! Each file next to this one handles one kind of events: of a process (`hosting`), its messages
-//! (`messages`), its workers (`workers`), its start and end (`lifecycle`); of clients (`requests`);
-//! of faults (`faults`), unknown peers and operators.
+//! Each submodule handles one kind of event. For a member, these are its input (`hosting`), its
+//! messages (`messages`), its workers (`workers`), and its starts and crashes (`lifecycle`). The
+//! others come from clients (`clients`), faults and unknown peers (`faults`), and operators
+//! (`membership`).
 
 pub(crate) mod clients;
 mod clock;
@@ -44,12 +45,13 @@ use crate::observers::Observers;
 use crate::plan::Plan;
 use crate::workload::{AuthAdmins, ClientResponse, Clients, LeaseClients, Watchers};
 
-/// The machine of a member, present or former, counted from 0.
+/// The number of the machine on which `member` runs or once ran. Machines are numbered from 0.
 pub fn machine_of(member: NodeId) -> usize {
     number_of(member)
 }
 
-/// A cluster with everything around it.
+/// The complete state of a simulation: the machines, network, clients, faults, event queue and
+/// observers.
 #[derive(Clone)]
 pub(crate) struct World {
     plan: Plan,
@@ -66,32 +68,36 @@ pub(crate) struct World {
     auth_admins: AuthAdmins,
     nemesis: Nemesis,
     operators: Operators,
-    /// For events inside members: the duration of disk jobs, batching, seeds of starts.
+    /// The randomness for events inside members: the durations of disk jobs, batching delays, and
+    /// the seed of each start.
     random: Random,
-    /// Counts progress that no log shows: the chunks of checkpoints that members have stored.
+    /// The number of snapshot chunks that members have stored. It measures progress that no log
+    /// shows.
     pieces_kept: u64,
-    /// The bytes that all members have written to their own checkpoints.
+    /// The number of bytes that all members have written to their own checkpoints.
     checkpoint_bytes: u64,
-    /// In runs with a quota, the state after all committed entries: the checkers' model knows no
-    /// sizes.
+    /// In runs with a quota, a real store that has applied all committed entries. It determines
+    /// which entries the quota rejects, since the checkers' model does not track sizes.
     sized: Option<Store>,
-    /// For two machines, the starts between which the first has last connected to the second.
+    /// For each ordered pair of machines, their `start` counters at the last handshake from the
+    /// first machine to the second.
     connections: BTreeMap<(usize, usize), (u64, u64)>,
     observers: Observers,
 }
 
-/// The operators' knowledge.
+/// The bookkeeping of the simulated operators, who restart machines and change the membership.
 #[derive(Clone, Default, Debug)]
 struct Operators {
     /// The machines that are restarted when they crash.
     restartable: Vec<usize>,
-    /// The number of requested changes with an unknown outcome.
+    /// The number of requested membership changes whose outcome is unknown.
     open_changes: u64,
-    /// The number of changes that were reported as done.
+    /// The number of membership changes that were reported as done.
     changes_made: u64,
-    /// The members that an operator has asked some member to add.
+    /// The members whose addition an operator has requested.
     asked_to_come: BTreeSet<NodeId>,
-    /// The members that operators have proposed, and after how many changes.
+    /// The members of each configuration that was proposed to a leader's Raft core, each with the
+    /// number of committed configurations at that time.
     proposed: BTreeSet<(NodeId, usize)>,
 }
 
@@ -154,7 +160,8 @@ impl World {
         }
     }
 
-    /// From now on the randomness takes another course. Events that are already scheduled stay.
+    /// Reseeds the faults, the network, the key-value clients and the members. Events that are
+    /// already scheduled are kept.
     pub(crate) fn reseed(&mut self, seed: u64) {
         let mut random = Random::new(seed);
         self.nemesis.random = random.split();
@@ -172,8 +179,8 @@ impl World {
         self.queue.add(self.now_us.saturating_add(in_us), event);
     }
 
-    /// Plays the next event, unless it is after `until_us`, which is then the current time. Returns
-    /// whether there was one.
+    /// Plays the next event if it is due by `until_us`, and otherwise advances the time to
+    /// `until_us`. Returns whether an event was played.
     pub(crate) fn step(&mut self, until_us: u64) -> bool {
         if self.queue.next_at_us().is_none_or(|at_us| at_us > until_us) {
             self.now_us = self.now_us.max(until_us);
@@ -222,7 +229,7 @@ impl World {
         }
     }
 
-    /// The queue of a paused process, if the event has to wait there.
+    /// The queue in which `event` has to wait, if the event is addressed to a paused process.
     fn waiting_space(&mut self, event: &Event) -> Option<&mut Vec<Event>> {
         let member = match event {
             Event::To { member, .. } => *member,
@@ -252,8 +259,8 @@ impl World {
         self.members[member].held.as_mut()
     }
 
-    /// Whether the event is obsolete, because the member's start that it was meant for, or the
-    /// phase of faults, is over.
+    /// Whether the event is obsolete: its member has crashed or restarted since it was scheduled,
+    /// or it is a fault and the phase of faults is over.
     fn is_for_nobody(&self, event: &Event) -> bool {
         match *event {
             Event::TargetedFault { member, start } | Event::Crash { member, start, .. } => {
@@ -262,8 +269,8 @@ impl World {
             Event::Boot { member, start } | Event::Resume { member, start } => {
                 self.members[member].start != start
             }
-            // A process checks by itself whether an input is meant for it, and a machine whether a
-            // message is.
+            // `on_input` and `on_arrival` themselves check whether an input or a message is
+            // obsolete.
             Event::To { .. }
             | Event::Arrival { .. }
             | Event::Wire(_)
@@ -283,34 +290,34 @@ impl World {
         }
     }
 
-    // ---- To look at -----------------------------------------------------------------------------
+    // ---- Accessors ------------------------------------------------------------------------------
 
-    /// The simulated time.
+    /// The current simulated time, in microseconds.
     pub(crate) fn now_us(&self) -> u64 {
         self.now_us
     }
 
-    /// The plan of the run, as far as it still applies.
+    /// The plan of the run. Healing sets its rates of disk stalls and misreads to zero.
     pub(crate) fn plan(&self) -> &Plan {
         &self.plan
     }
 
-    /// All observers.
+    /// The observers of the run.
     pub(crate) fn observers(&self) -> &Observers {
         &self.observers
     }
 
-    /// All observers, to add a listener.
+    /// Mutable access to the observers, for setting a listener.
     pub(crate) fn observers_mut(&mut self) -> &mut Observers {
         &mut self.observers
     }
 
-    /// The clients.
+    /// The key-value clients.
     pub(crate) fn clients(&self) -> &Clients {
         &self.clients
     }
 
-    /// The number of events.
+    /// The number of events played so far.
     pub(crate) fn events(&self) -> u64 {
         self.events
     }
@@ -325,7 +332,7 @@ impl World {
         self.members.iter().filter_map(|member| member.view(self.now_us)).collect()
     }
 
-    /// The running member that leads the latest term, if any.
+    /// The machine of the running leader with the highest term, if there is a running leader.
     fn leader(&self) -> Option<usize> {
         let leads = |node: &&Node| node.role() == RoleKind::Leader;
         let leaders = self.members.iter().enumerate().filter_map(|(number, member)| {
@@ -336,7 +343,7 @@ impl World {
     }
 }
 
-/// The observable state of these machines, as far as they run.
+/// Returns read-only views of the members on `machines`, leaving out those that are down.
 fn views<'a>(members: &'a [Member], now_us: u64, machines: &[usize]) -> Vec<MemberView<'a>> {
     machines.iter().filter_map(|&machine| members[machine].view(now_us)).collect()
 }

@@ -1,10 +1,11 @@
 //! The network between members: two lanes for each pair, with delay, loss, duplication, reordering
 //! and cuts.
 //!
-//! Each pair has one lane for messages that may be large and one for all others (behaviour P4): so
-//! a large message cannot delay a heartbeat. The lanes are the server's own, with its limits; a
-//! link takes the next message when it has transmitted the last. A cut drops messages that are sent
-//! while it lasts; those that were in flight before still arrive, perhaps much later.
+//! Each pair has a bulk lane for messages that may be large, and an urgent lane for all others
+//! (behaviour P4), so a large message cannot delay a heartbeat. The lanes are the server's own
+//! queues, with its limits; a link takes the next message when it has transmitted the previous one.
+//! A cut drops the messages that are sent while it lasts; messages that were already in flight
+//! still arrive, perhaps much later.
 
 use tenure_raft::{NodeId, Time};
 use tenure_replica::{Lane, LaneBounds, PeerMessage};
@@ -12,16 +13,17 @@ use tenure_testkit::{CERTAIN_PPM, Random};
 
 use crate::plan::{Disturbance, NetworkPlan};
 
-/// What happens to a transmitted message.
+/// The outcome of transmitting a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Delivery {
-    /// It arrives at this time, and perhaps a second time.
+    /// The message arrives at `at_us`, and again at `again_at_us` if it is duplicated.
     Arrives { at_us: u64, again_at_us: Option<u64> },
-    /// It is lost without notice.
+    /// The message is lost, and its sender is not notified.
     Lost,
 }
 
-/// A lane from one machine to another.
+/// The identifier of a lane: the sending machine, the receiving machine, and whether it is the bulk
+/// lane.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Way {
     pub(super) from: usize,
@@ -29,18 +31,18 @@ pub(super) struct Way {
     pub(super) is_bulk: bool,
 }
 
-/// A message that is transmitted.
+/// A message that has been taken from its lane and transmitted, with its outcome.
 #[derive(Debug)]
 pub(super) struct Departure {
     pub(super) from: NodeId,
     pub(super) to: NodeId,
     pub(super) message: PeerMessage,
     pub(super) delivery: Delivery,
-    /// When the next one can be.
+    /// The simulated time at which the lane can transmit its next message.
     pub(super) next_us: u64,
 }
 
-/// A part of the network that is cut: the links, each from one member to another.
+/// A set of cut links, each from one machine to another, with a name for traces.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Cut {
     pub(super) name: String,
@@ -55,15 +57,16 @@ fn bounds(plan: &NetworkPlan, is_bulk: bool) -> LaneBounds {
     }
 }
 
-/// The queue of a link, and the message being transmitted.
+/// The state of one lane between two machines: its queue, and the progress of its transmissions.
 #[derive(Clone, Debug)]
 struct Link {
-    /// The two members: a machine may become another member later.
+    /// The ids of the sender and the receiver of the queued messages. They change when a machine
+    /// becomes another member.
     ends: Option<(NodeId, NodeId)>,
     lane: Lane,
-    /// A message is being transmitted.
+    /// Whether a message is being transmitted.
     is_busy: bool,
-    /// When the last of all messages arrives.
+    /// The latest arrival time of any message sent on this link.
     last_arrival_us: u64,
 }
 
@@ -72,7 +75,7 @@ impl Link {
         Link { ends: None, lane: Lane::new(bounds), is_busy: false, last_arrival_us: 0 }
     }
 
-    /// Takes out all queued messages.
+    /// Removes and returns all queued messages.
     fn empty(&mut self) -> Vec<PeerMessage> {
         std::iter::from_fn(|| self.lane.pop()).collect()
     }
@@ -85,7 +88,7 @@ pub(super) struct Network {
     random: Random,
     members: usize,
     links: Vec<[Link; 2]>,
-    /// How many cuts each link is part of.
+    /// For each link, the number of active cuts that include it.
     cuts: Vec<u32>,
     disturbances: Vec<Option<Disturbance>>,
 }
@@ -106,7 +109,7 @@ impl Network {
         }
     }
 
-    /// From now on the randomness takes another course.
+    /// Replaces the network's random number generator.
     pub(super) fn reseed(&mut self, random: Random) {
         self.random = random;
     }
@@ -125,8 +128,8 @@ impl Network {
         &mut self.links[link][usize::from(way.is_bulk)]
     }
 
-    /// A message from the member `from` to the member `to` is queued on `way`, or is returned if
-    /// there is no space.
+    /// Queues a message from the member `from` to the member `to` on the lane `way`. Returns the
+    /// message if the lane is full.
     #[must_use]
     pub(super) fn push(
         &mut self,
@@ -170,7 +173,7 @@ impl Network {
         Some(Departure { from, to, message, delivery: self.disturbed(way, delivery), next_us })
     }
 
-    /// Sets what a link does to its messages. Returns whether that is a change.
+    /// Sets or clears the disturbance of a link. Returns whether the disturbance has changed.
     pub(super) fn disturb(&mut self, from: usize, to: usize, how: Option<Disturbance>) -> bool {
         let link = self.link(from, to);
         std::mem::replace(&mut self.disturbances[link], how) != how
@@ -204,7 +207,7 @@ impl Network {
         if in_order { link.last_arrival_us } else { at_us }
     }
 
-    /// A process has exited, and with it go its queued messages.
+    /// Drops all queued messages of the machine `from`, whose process has exited.
     pub(super) fn forget(&mut self, from: usize) {
         for to in 0..self.members {
             let link = self.link(from, to);
@@ -214,7 +217,7 @@ impl Network {
         }
     }
 
-    /// A connection broke: its queued messages are returned.
+    /// Removes and returns the messages queued from `from` to `to`, whose connection broke.
     pub(super) fn give_back(&mut self, from: usize, to: usize) -> Vec<PeerMessage> {
         let link = self.link(from, to);
         self.links[link].iter_mut().flat_map(Link::empty).collect()
@@ -232,18 +235,18 @@ impl Network {
         message.size_bytes() as u64 * 1_000_000 / self.plan.bandwidth_bytes_per_s
     }
 
-    /// The latency of small events that cannot be lost: a client's request, the notice of a broken
-    /// connection.
+    /// Draws the latency, in microseconds, of something small that uses no lane, such as a client's
+    /// request or the notice of a broken connection.
     pub(super) fn delay_us(&mut self) -> u64 {
         delay_us(&self.plan, &mut self.random)
     }
 
-    /// Whether a client's request or response is lost.
+    /// Draws whether a client's request or response is lost.
     pub(super) fn loses(&mut self) -> bool {
         self.random.chance(self.plan.loss_ppm)
     }
 
-    /// Whether a member notices that its connection to another broke.
+    /// Draws whether a member notices that its connection to a peer broke.
     pub(super) fn is_noticed(&mut self) -> bool {
         self.random.chance(self.plan.notice_ppm)
     }
@@ -263,7 +266,7 @@ impl Network {
         }
     }
 
-    /// Ends all cuts between these members.
+    /// Ends all cuts between these machines.
     pub(super) fn mend_between(&mut self, members: &[usize]) {
         for &from in members {
             for &to in members {
@@ -290,14 +293,14 @@ fn delay_us(plan: &NetworkPlan, random: &mut Random) -> u64 {
 }
 
 impl Cut {
-    /// Any links.
+    /// Creates a cut of exactly these links.
     pub(super) fn of(links: Vec<(usize, usize)>) -> Cut {
         let shown =
             links.iter().map(|&(from, to)| format!("{} ⇥ {}", names(&[from]), names(&[to])));
         Cut { name: shown.collect::<Vec<_>>().join(", "), links }
     }
 
-    /// Both directions between every member of `side` and all others.
+    /// Creates a cut of both directions between the machines in `side` and all other machines.
     pub(super) fn split(members: usize, side: &[usize]) -> Cut {
         let others: Vec<usize> = (0..members).filter(|member| !side.contains(member)).collect();
         let mut links = one_way(side, &others);
@@ -305,7 +308,8 @@ impl Cut {
         Cut { name: format!("{} | {}", names(side), names(&others)), links }
     }
 
-    /// Messages from `side` do not reach the others; theirs reach it.
+    /// Creates a one-way cut: the machines in `side` can receive from the other machines, but not
+    /// send to them.
     pub(super) fn muted(members: usize, side: &[usize]) -> Cut {
         let others: Vec<usize> = (0..members).filter(|member| !side.contains(member)).collect();
         Cut {
@@ -313,7 +317,8 @@ impl Cut {
         }
     }
 
-    /// Messages from the others do not reach `side`.
+    /// Creates a one-way cut: the machines in `side` can send to the other machines, but not
+    /// receive from them.
     pub(super) fn deafened(members: usize, side: &[usize]) -> Cut {
         let others: Vec<usize> = (0..members).filter(|member| !side.contains(member)).collect();
         Cut {
@@ -321,7 +326,8 @@ impl Cut {
         }
     }
 
-    /// Two sides that reach each other only through `bridge`, which reaches both.
+    /// Creates a cut between `side` and the other machines, except for the machine `bridge`, which
+    /// stays connected to both groups.
     pub(super) fn bridge(members: usize, bridge: usize, side: &[usize]) -> Cut {
         let others: Vec<usize> =
             (0..members).filter(|member| *member != bridge && !side.contains(member)).collect();

@@ -22,10 +22,11 @@ use super::disks::Disks;
 use crate::observation::{MemberView, Recovered};
 use crate::workload::{LeaseAction, OperationId};
 
-/// More read faults than are ever planned for one disk.
+/// The maximum number of attempts to read back a recovered log. It exceeds the number of read
+/// errors that are ever injected into one disk.
 const MAX_READS: usize = 100;
 
-/// A client that waits for a member.
+/// A client that waits for a member's response, and its operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Waiter {
     pub(super) client: usize,
@@ -35,38 +36,40 @@ pub(super) struct Waiter {
 /// A client that waits for a response about a lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum LeaseWaiter {
-    /// One that holds leases, and its request.
+    /// The lease client with this number, and its request.
     LeaseClient(usize, LeaseAction),
-    /// One that wants a session.
+    /// The key-value client with this number, which has requested the lease of its session.
     Session(usize),
-    /// One that an intervention has started.
+    /// A client that an intervention has started.
     Errand,
 }
 
-/// What a member has for ZooKeeper's clients. A request is its own tag.
+/// A member's state for serving ZooKeeper clients. The processor tags each response with its
+/// request.
 #[derive(Clone, Debug)]
 pub(super) struct ZooKeeperPort {
     pub(super) processor: Processor<Request>,
-    /// The notices since the processor last advanced.
+    /// The state machine's notices since the processor last advanced.
     pub(super) notices: Vec<Notice>,
     /// The connection of each proposal in flight.
     pub(super) proposals: BTreeMap<RequestId, u64>,
-    /// The renewal in flight that waits for no disk.
+    /// The session renewal in flight, if any. It is made with `extend_timers`, which waits for no
+    /// disk.
     pub(super) renewal: Option<(RequestId, tenure_kv::zookeeper::Renewal)>,
-    /// The connections on which something has arrived.
+    /// The connections that have received a frame since they were last served.
     pub(super) ready: Vec<u64>,
 }
 
-/// What is done about a log without space.
+/// The state of handling a lack of disk space for the log.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct LogSpace {
-    /// The replica knows that the log lacks space.
+    /// Whether the replica has been notified that the log lacks space.
     pub(super) is_reported: bool,
-    /// It will be tried again.
+    /// Whether a retry of the log worker is scheduled.
     pub(super) is_retry_set: bool,
 }
 
-/// The workers, and their queued jobs.
+/// A member's log, checkpoint and apply workers, with their running and queued jobs.
 pub(super) struct Workers {
     pub(super) log: LogWorker<MemoryDisk>,
     pub(super) log_jobs: VecDeque<LogJob>,
@@ -75,7 +78,7 @@ pub(super) struct Workers {
     pub(super) checkpoints: CheckpointWorker<MemoryDisk>,
     pub(super) checkpoint_jobs: VecDeque<CheckpointJob<Kv>>,
     pub(super) checkpoint_running: Option<CheckpointOutcome<Kv>>,
-    /// The result of the worker that executes entries.
+    /// The result of the running apply job, which is delivered when the job's duration has elapsed.
     pub(super) apply_running: Option<ApplyDone<Kv>>,
 }
 
@@ -93,7 +96,7 @@ impl Workers {
         }
     }
 
-    /// Whether a worker has a job.
+    /// Whether any worker has a running, waiting or queued job.
     pub(super) fn are_busy(&self) -> bool {
         self.log_running.is_some()
             || self.checkpoint_running.is_some()
@@ -103,7 +106,7 @@ impl Workers {
             || !self.checkpoint_jobs.is_empty()
     }
 
-    /// The content of the log's disk, read back entry by entry.
+    /// Reads the hard state and all entries back from the log's disk.
     pub(super) fn recovered(&self) -> Recovered {
         let wal = self.log.wal();
         let hard_state = wal.hard_state().map_or_else(HardState::default, |state| HardState {
@@ -116,7 +119,7 @@ impl Workers {
         if first > last {
             return Recovered { hard_state, start, entries: Vec::new() };
         }
-        // A planned fault of the member's disk may hit this reader: it tries again.
+        // An injected read error may hit this reader too, so it retries.
         let mut reads = (0..MAX_READS).filter_map(|_| wal.read(first, last, usize::MAX).ok());
         let records = reads.next().expect("what was recovered can be read").into_iter();
         let entries = records
@@ -125,38 +128,41 @@ impl Workers {
     }
 }
 
-/// A running member.
+/// The volatile state of a running member: its replica, its workers and its pending requests.
 pub(super) struct Process {
     pub(super) replica: Replica,
     pub(super) workers: Workers,
     pub(super) cache: ValueCache,
-    /// The clients that wait for responses.
+    /// The key-value clients that wait for responses, by request id.
     pub(super) requests: BTreeMap<RequestId, Waiter>,
-    /// The clients that wait for a response about a lease.
+    /// The clients that wait for a response about a lease, by request id.
     pub(super) leases: BTreeMap<RequestId, LeaseWaiter>,
     pub(super) renewals: Renewals<RequestId>,
-    /// The write with the renewals in flight.
+    /// The request id of the batch of lease renewals in flight, if there is one.
     pub(super) renewing: Option<RequestId>,
-    /// Renewals are numbered downward, so that they differ from the replica's requests.
+    /// The request id of the latest lease renewal. These ids count down from `u64::MAX`, so that
+    /// they differ from the replica's request ids.
     last_renewal: u64,
-    /// The watches of its clients, if there were any.
+    /// The watches that the member serves; `None` until they are first needed.
     pub(super) watches: Option<Watches>,
-    /// From its first connection on.
+    /// The state for serving ZooKeeper clients; `None` until the first client connects.
     pub(super) zookeeper: Option<ZooKeeperPort>,
-    /// The changes from before each compaction since the watches received the latest ones.
+    /// The store's history as it was before each compaction, kept until it has been passed to the
+    /// watches.
     pub(super) compacted: Vec<Changes>,
     /// The membership changes that operators wait for.
     pub(super) changes: BTreeMap<RequestId, MemberChange>,
-    /// The last leader that it has received from, and when by its own clock; `None` after that
-    /// connection broke.
+    /// The leader from which the member last received an append or a heartbeat, and the time of
+    /// that message on the member's clock. `None` once that connection breaks, or the member
+    /// suspects that the leader has failed.
     pub(super) heard_leader: Option<(NodeId, Time)>,
-    /// When the earliest timer event is due.
+    /// The simulated time of the pending timer event, if there is one.
     pub(super) timer_at_us: Option<u64>,
-    /// An event to handle the arrived messages is scheduled.
+    /// Whether an `Input::Batch` event is scheduled.
     pub(super) is_batching: bool,
-    /// The configuration that it uses, according to its events.
+    /// The configuration that the member uses, according to the events that it has reported.
     pub(super) in_force: Configuration,
-    /// It leads, and is transferring leadership.
+    /// Whether the member is the leader, and is transferring leadership.
     pub(super) hands_over: bool,
 }
 
@@ -193,7 +199,7 @@ impl Process {
         }
     }
 
-    /// A copy of the process, on a copy of its disks.
+    /// Returns a copy of the process that uses `disks`, which are a fork of its own disks.
     pub(super) fn fork_onto(&self, disks: &Disks) -> Process {
         Process {
             replica: self.replica.clone(),
@@ -234,7 +240,7 @@ impl Process {
         self.replica.next_deadline().min(self.renewals.next_deadline())
     }
 
-    /// The observable state, when its clock shows `clock`.
+    /// Returns a read-only view of the member, whose own clock reads `clock`.
     pub(super) fn view(&self, clock: Time) -> MemberView<'_> {
         let Process { replica, in_force, heard_leader, hands_over, .. } = self;
         MemberView {
@@ -246,7 +252,7 @@ impl Process {
         }
     }
 
-    /// Records an event of the member.
+    /// Updates `in_force` and `hands_over` from a Raft event of the member.
     pub(super) fn note(&mut self, event: &Event) {
         match event {
             Event::ConfigurationChanged { configuration } => {
@@ -268,8 +274,8 @@ impl Process {
         }
     }
 
-    /// Whether the cluster has the name of the member. A removed member need not be known by name,
-    /// even if the core was made to add it again.
+    /// Whether the member's applied configuration contains the name that it has published. A
+    /// removed member is exempt, even if an operator has added it again through the Raft core.
     pub(super) fn is_known(&self) -> bool {
         let id = self.replica.node().id();
         let known = MemberInfo::of(self.replica.applied_configuration(), id);
@@ -277,7 +283,8 @@ impl Process {
     }
 }
 
-/// Loads the values of a response, as the service does. A damaged one is reported to the member.
+/// Loads the values of a response through the cache, as the service does. A damaged value file is
+/// reported to the replica.
 pub(super) fn load_values(
     response: &mut impl HasValues,
     cache: &mut ValueCache,

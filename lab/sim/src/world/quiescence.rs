@@ -10,11 +10,12 @@ use crate::workload::{Purpose, Waiting};
 use crate::world::member::{Member, peer_urls};
 use crate::world::{World, views};
 
-/// The number of a member's final address.
+/// The port of the peer URL that a follower gets in the final membership change.
 const LAST_ADDRESS: u64 = 9;
 
 impl World {
-    /// The machines of the committed members, except for those that are lost for good.
+    /// The machines of the members in the committed configuration, except for those that are
+    /// permanently lost.
     pub(crate) fn committed_members(&self) -> Vec<usize> {
         let configuration = self.observers.history.configuration();
         let is_member = |member: &usize| {
@@ -24,7 +25,8 @@ impl World {
         (0..self.members.len()).filter(is_member).collect()
     }
 
-    /// Whether all members use one configuration, which is committed and not joint.
+    /// Whether all members use the committed configuration, which is not joint and has no learner
+    /// that awaits automatic promotion.
     pub(crate) fn is_settled(&self) -> bool {
         let configuration = self.observers.history.configuration();
         let is_lost =
@@ -40,33 +42,34 @@ impl World {
                 .all(|&member| self.members[member].in_force() == configuration)
     }
 
-    /// The total progress of these machines: grows as long as anything is replicated.
+    /// A measure of the progress of `machines`, which grows as long as entries are appended or
+    /// committed, or snapshot chunks are stored.
     pub(crate) fn reached(&self, machines: &[usize]) -> u64 {
         let running = machines.iter().filter_map(|&member| self.members[member].process.as_ref());
         let logs: u64 = running.map(|process| process.replica.node().log().last_index().0).sum();
         self.observers.history.committed.last_index().0 + logs + self.pieces_kept
     }
 
-    /// How long the largest checkpoint of all takes to be encoded and written.
+    /// The time to encode and write the largest checkpoint of any running member, in microseconds.
     pub(crate) fn checkpoint_us(&self) -> u64 {
         let running = self.members.iter().filter_map(|member| member.process.as_ref());
         let sizes = running.map(|process| process.replica.store().checkpoint_bytes());
         self.plan.disks.checkpoint_us(sizes.max().unwrap_or(0))
     }
 
-    /// How long a message with as many entries as allowed occupies a link.
+    /// The time for which an append of the maximum size occupies a link, in microseconds.
     pub(crate) fn long_message_us(&self) -> u64 {
         self.plan.replica.raft.max_append_bytes as u64 * 1_000_000
             / self.plan.network.bandwidth_bytes_per_s
     }
 
-    /// Whether one of these probes has written and read.
+    /// Whether any of `probes` has completed its write and its read.
     pub(crate) fn has_responded_to_any(&self, probes: &[usize]) -> bool {
         probes.iter().any(|&probe| self.clients.each[probe].purpose == Purpose::Answered)
     }
 
-    /// Whether all of these probes have written and read. An earlier request may still have removed
-    /// a member.
+    /// Whether all of `probes` have completed their write and their read. Probes of removed members
+    /// are ignored, since a late request may still remove a member.
     pub(crate) fn has_responded_to_all(&self, probes: &[usize]) -> bool {
         let members = self.committed_members();
         probes
@@ -80,7 +83,8 @@ impl World {
         self.network.is_idle(self.now_us)
     }
 
-    /// Whether all members have applied all committed entries, and no client waits for anything.
+    /// Whether all members have applied all committed entries and have no pending work, and no
+    /// client waits for a response.
     pub(crate) fn is_at_rest(&self) -> bool {
         let last = self.observers.history.committed.last_index().0;
         let quota_bytes = self.plan.replica.quota_bytes;
@@ -97,9 +101,9 @@ impl World {
                         && !process.workers.are_busy()
                         && !process.replica.needs_upkeep()
                         && process.replica.value_status().damaged == 0
-                        // Its disk may have free space again that it has not noticed yet.
+                        // The member may not have noticed yet that its disk has free space again.
                         && !process.replica.is_low_on_space()
-                        // The same holds for a state that has become small enough.
+                        // Nor may it have noticed that its state is within the quota again.
                         && !(status.refuses_puts && quota_bytes.is_some_and(|quota| status.state_bytes <= quota))
                 })
             })
@@ -115,8 +119,9 @@ impl World {
         self.committed_members().iter().all(follows).then_some(leader)
     }
 
-    /// Leadership is transferred, and at that moment a follower is asked to change its own address.
-    /// Returns the follower, if there is one.
+    /// Starts a transfer of leadership, and at the same moment requests that a follower change its
+    /// own peer URL. Returns the follower's id, or `None` if there is no agreed leader or no
+    /// follower.
     pub(crate) fn move_follower(&mut self) -> Option<NodeId> {
         let leader = self.agreed_leader()?;
         let may_move = |&member: &usize| {
@@ -131,31 +136,31 @@ impl World {
         Some(id)
     }
 
-    /// Whether the change that [`World::move_follower`] asked for is committed.
+    /// Whether the change that [`World::move_follower`] requested is committed.
     pub(crate) fn has_moved(&self, id: NodeId) -> bool {
         MemberInfo::of(self.observers.history.configuration(), id).peer_urls
             == peer_urls(id, LAST_ADDRESS)
     }
 
-    /// The number of changes that were reported to operators as done.
+    /// The number of membership changes that were reported to operators as done.
     pub(crate) fn changes_made(&self) -> u64 {
         self.operators.changes_made
     }
 
-    /// The goal was not reached.
+    /// Emits the observation that `goal` was not reached in time.
     pub(crate) fn show_stuck(&mut self, goal: Goal, idle_us: u64) {
         let state = self.describe();
         self.observers.observe(self.now_us, &Observation::Stuck { goal, idle_us, state: &state });
     }
 
-    /// The run is complete.
+    /// Emits the observation that the cluster is at rest, which ends the run.
     pub(crate) fn show_at_rest(&mut self) {
         let committed = self.committed_members();
         let members = views(&self.members, self.now_us, &committed);
         self.observers.observe(self.now_us, &Observation::AtRest { members: &members });
     }
 
-    /// The state of all members, to find out why there is no progress.
+    /// Describes the state of all members, for diagnosing a lack of progress.
     fn describe(&self) -> String {
         let mut parts =
             vec![format!("{} is committed", self.observers.history.committed.last_index())];

@@ -14,13 +14,13 @@ use super::member::ArmedCrash;
 use crate::observation::{MemberError, Observation};
 use crate::plan::DiskPlan;
 
-/// The longest sync, as a multiple of the mean.
+/// The maximum duration of an fsync, as a multiple of the mean.
 const LONGEST_SYNC: u64 = 3;
-/// The longest execution, as a multiple of the mean.
+/// The maximum duration of a long-running apply job, as a multiple of the mean.
 const LONGEST_APPLY: u64 = 3;
-/// The longest time of a job that needs no disk.
+/// The maximum duration of a job that does not wait for an fsync, in microseconds.
 const MAX_CPU_US: u64 = 50;
-/// The next segment of a log is prepared in pieces of this size.
+/// The number of bytes of the log's next segment that are prepared at a time.
 const PREPARE_BYTES: u64 = 16 << 10;
 
 impl World {
@@ -54,7 +54,8 @@ impl World {
         self.run_log_job(member, begun, takes_us);
     }
 
-    /// A job of the log has begun, or waits for space.
+    /// Acts on the result of beginning a log job: schedules the job's completion, waits for disk
+    /// space, or stops the member on an error.
     fn run_log_job(
         &mut self,
         member: usize,
@@ -82,8 +83,8 @@ impl World {
         self.on_disk_failed(member, &MemberError::Data(RecoveryError::Log(error)));
     }
 
-    /// Notifies the replica whether the log has space; while it has none, it is tried again from
-    /// time to time.
+    /// Notifies the replica when the log runs out of space or has space again, and schedules a
+    /// retry while it has none.
     fn look_at_log_space(&mut self, member: usize) {
         let it = &mut self.members[member];
         let Some(process) = &mut it.process else { return };
@@ -120,7 +121,7 @@ impl World {
         }
     }
 
-    /// Begins the job that waits for space, if there is some now.
+    /// Retries the log job that waits for disk space.
     fn retry_log_job(&mut self, member: usize) {
         let begun = self.process(member).workers.log.retry();
         let takes_us = sync_us(&self.plan.disks, &mut self.random);
@@ -147,7 +148,7 @@ impl World {
         self.observers.observe(self.now_us, &Observation::LogJobDone { member: it.id });
         process.replica.on_log_done(it.clock.shows(self.now_us), done);
         if workers.log.is_waiting() {
-            // The job that has overtaken it may have freed the space.
+            // The job that has just overtaken the waiting job may have freed space for it.
             self.retry_log_job(member);
         } else if workers.log_jobs.is_empty() {
             self.prepare_log(member);
@@ -157,10 +158,11 @@ impl World {
 
     // ---- The worker that executes entries -------------------------------------------------------
 
-    /// Long-running entries take as long as the plan says, and the member continues meanwhile.
+    /// Runs long-running entries on the apply worker, and schedules their completion after a random
+    /// duration. The member continues to handle input meanwhile.
     pub(super) fn begin_to_apply(&mut self, member: usize, job: ApplyJob<Kv>) {
         let mean_us = self.plan.mean_apply_us;
-        // Most are short: if all were long, the cluster would only be slow.
+        // Most jobs are short: if all were long, the cluster would merely be slow.
         let is_long = self.random.chance(CERTAIN_PPM / 16);
         let takes_us = if is_long {
             self.random.exponential(mean_us).min(LONGEST_APPLY * mean_us)
@@ -217,8 +219,7 @@ impl World {
         self.add_in(takes_us + bytes_us, Event::To { member, start, input: Input::CheckpointDone });
     }
 
-    /// Sometimes a chunk of a checkpoint is read with one flipped bit. Returns whether this one
-    /// was.
+    /// Flips a bit in a loaded snapshot chunk, with the plan's probability. Returns whether it did.
     fn misreads(&mut self, done: &mut CheckpointDone) -> bool {
         let CheckpointDone::Loaded { chunk, .. } = done else { return false };
         let is_misread = self.random.chance(self.plan.disks.misread_ppm);
@@ -228,8 +229,9 @@ impl World {
         is_misread
     }
 
-    /// How long a job of the checkpoints takes; sometimes the disk stalls during it. A fault may
-    /// hit a member in the middle of it.
+    /// Draws the fixed part of a checkpoint job's duration in microseconds, which may include a
+    /// disk stall. For a job that stores or installs a snapshot, this may also schedule a targeted
+    /// fault.
     fn checkpoint_job_us(&mut self, member: usize, job: &CheckpointJob<Kv>) -> u64 {
         let is_target = match job {
             CheckpointJob::Install { .. } => true,
@@ -241,7 +243,7 @@ impl World {
             | CheckpointJob::ServeRepair { .. } => false,
         };
         if is_target {
-            // The source or the target of the snapshot.
+            // The fault hits the sender or the receiver of the snapshot.
             let hit = self
                 .leader()
                 .filter(|_| self.nemesis.random.chance(CERTAIN_PPM / 2))
@@ -262,21 +264,21 @@ impl World {
     }
 }
 
-/// How long a sync takes: sometimes a disk stalls, but not for so long that healing the member
-/// would not help.
+/// Draws the duration of an fsync, in microseconds. Some syncs stall, but the duration is capped so
+/// that a healed member makes progress in time.
 fn sync_us(disks: &DiskPlan, random: &mut Random) -> u64 {
     let mean_us =
         if random.chance(disks.stall_ppm) { disks.mean_stall_us } else { disks.mean_sync_us };
     random.exponential(mean_us).min(LONGEST_SYNC * mean_us)
 }
 
-/// How many bytes of a checkpoint a job has encoded and written, read, or decoded.
+/// The number of checkpoint bytes that a job has encoded and written, read, or decoded.
 fn handled_bytes(done: &CheckpointDone, installed: Option<&Kv>) -> u64 {
     match done {
         CheckpointDone::Taken { written_bytes, .. } => *written_bytes,
         CheckpointDone::Loaded { chunk, .. } => chunk.data.len() as u64,
         CheckpointDone::Installed { .. } => installed.map_or(0, |kv| kv.store().checkpoint_bytes()),
-        // A chunk that is stored needs its sync; the others were discarded.
+        // Storing a chunk costs only its sync, and the other jobs are not charged by size.
         CheckpointDone::Stored { .. }
         | CheckpointDone::NotTaken { .. }
         | CheckpointDone::NotKept { .. }
@@ -290,7 +292,7 @@ fn handled_bytes(done: &CheckpointDone, installed: Option<&Kv>) -> u64 {
     }
 }
 
-/// The chunk with one flipped bit.
+/// Returns a copy of `data` with one random bit flipped.
 fn misread(data: &Bytes, random: &mut Random) -> Bytes {
     let mut data = data.to_vec();
     if !data.is_empty() {

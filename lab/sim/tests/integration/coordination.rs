@@ -1,12 +1,14 @@
-//! Scenarios of what services build on the store, by the numbers of `docs/internals/behaviours.md`:
-//! writes that are repeated, transactions, leases, and a lock with its fencing tokens, all under
-//! faults. The checkers verify the rules; each test checks that its scenario has occurred.
+//! Scenarios of the coordination primitives that services build on the store, all under faults:
+//! retried writes, transactions, leases, and a lock with fencing tokens. The test names begin with
+//! behaviour numbers from `docs/internals/behaviours.md`. The checkers verify the rules; each test
+//! checks that its scenario has occurred.
 
 use tenure_sim::{Coverage, FaultPlan, Mark, Plan, run};
 
 const SECOND_US: u64 = 1_000_000;
 
-/// Plays some seeds in which leaders die or are cut off all the time.
+/// Runs `seeds` consecutive seeds in which leaders often crash or are cut off, and returns their
+/// total coverage. `change` adjusts each plan.
 fn play(first_seed: u64, seeds: u64, change: impl Fn(&mut Plan)) -> Coverage {
     let mut coverage = Coverage::default();
     for seed in first_seed..first_seed + seeds {
@@ -36,8 +38,7 @@ fn assert_reached(coverage: &Coverage, marks: &[Mark]) {
     }
 }
 
-/// All clients have a session. Those that do not learn what came of a write repeat it, at any
-/// member.
+/// All clients have a session, and may retry a write with an unknown outcome at any member.
 #[test]
 fn l2_write_retried_until_answered_is_executed_once() {
     let coverage = play(31_000, 15, |plan| {
@@ -66,8 +67,8 @@ fn z5_z6_multi_key_writes_are_atomic_and_reads_see_completed_writes() {
     assert_reached(&coverage, &[Mark::Elected, Mark::ProcessCrashed]);
 }
 
-/// The clocks of the members drift as far as they may, and leaders are paused for longer than a
-/// lease lasts.
+/// The lock stays exclusive while clocks drift as far as allowed, and leaders are paused for longer
+/// than a lease's TTL.
 #[test]
 fn a1_a3_z3_while_a_lease_lasts_nobody_else_has_the_lock() {
     let coverage = play(34_000, 20, |plan| {
@@ -82,8 +83,9 @@ fn a1_a3_z3_while_a_lease_lasts_nobody_else_has_the_lock() {
     );
 }
 
-/// Clients forget their leases, and their claims end with them. The one that is next writes with a
-/// larger token; so may the configuration of another system be changed (Z7).
+/// Clients stop renewing their leases, and their claims expire with them. The next holder of the
+/// lock writes with a larger fencing token, which is also how the configuration of another system
+/// can be changed safely (Z7).
 #[test]
 fn a2_a4_z4_z7_lock_passes_to_the_next_client_when_its_lease_expires() {
     let coverage = play(35_000, 20, |plan| {

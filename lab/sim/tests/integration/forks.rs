@@ -5,8 +5,8 @@ use std::rc::Rc;
 
 use tenure_sim::{Observation, Plan, Run};
 
-/// A run with everything that a copy could share by mistake: disks, logs, checkpoints, clients,
-/// faults.
+/// Returns the plan of a seed, shortened. Such plans have everything that a copy of a run could
+/// share by mistake: disks, logs, checkpoints, clients and faults.
 fn plan(seed: u64) -> Plan {
     let mut plan = Plan::of_seed(seed);
     plan.faults_us = 4_000_000;

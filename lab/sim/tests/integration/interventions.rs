@@ -1,4 +1,4 @@
-//! Somebody outside a run can change its future, and not its past.
+//! Tests of interventions, which change the future of a run but not its past.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -13,7 +13,8 @@ fn plan(seed: u64) -> Plan {
     plan
 }
 
-/// What happened until `until_us`, and the hash of the whole run.
+/// Plays a seed with `interventions`, and returns the trace lines before `until_us` and the hash of
+/// the whole run.
 fn played(seed: u64, interventions: &[(u64, Intervention)], until_us: u64) -> (Vec<String>, u64) {
     let mut run = Run::new(plan(seed));
     for (at_us, intervention) in interventions {
@@ -71,8 +72,8 @@ fn intervention_on_an_unknown_machine_is_rejected() {
     Run::new(Plan::calm(1)).intervene(0, Intervention::Start { machine: 99 });
 }
 
-/// L2: the client has no response, for the member that had the write died. Meanwhile somebody else
-/// has written.
+/// L2: a client sends a write again, as it would after losing the response, and another client has
+/// overwritten the key in between. The write is executed only once.
 #[test]
 fn l2_resent_write_is_executed_once() {
     let mut quiet = Plan::calm(1);
@@ -95,6 +96,6 @@ fn l2_resent_write_is_executed_once() {
         }
     }));
     run.play_until(6_000_000).expect("nothing is wrong");
-    // The response is that of the first time, and the later write is still there.
+    // The retry gets the response of the first execution, and the later write is still there.
     assert_eq!(responses.take(), [Some((0, 1)), Some((1, 2)), Some((0, 1)), Some((1, 2))]);
 }

@@ -1,7 +1,7 @@
 //! The simulator, tested through its public interface.
 //!
-//! All of it is one test binary: each further one would compile the helpers again, and be linked by
-//! itself.
+//! All tests are in one binary, since each further binary would compile the helpers again and be
+//! linked separately.
 
 mod coordination;
 mod determinism;

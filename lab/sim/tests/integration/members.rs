@@ -1,11 +1,12 @@
-//! Scenarios of membership changes, by the numbers of `docs/internals/behaviours.md`: operators
-//! request other members, votes and quorums every few election timeouts, while all other faults
-//! happen too. The checkers verify that no rule is broken; each test checks that its scenario has
-//! occurred.
+//! Scenarios of membership changes: operators request other members, votes and quorums every few
+//! election timeouts, while all other faults happen too. The test names begin with behaviour
+//! numbers from `docs/internals/behaviours.md`. The checkers verify that no rule is broken; each
+//! test checks that its scenario has occurred.
 
 use tenure_sim::{Coverage, Mark, Plan, run};
 
-/// Plays some seeds, with operators that make requests all the time.
+/// Runs `seeds` consecutive seeds with frequent membership changes, and returns their total
+/// coverage and the number of operations that got a result. `change` adjusts each plan.
 fn changing(first_seed: u64, seeds: u64, change: impl Fn(&mut Plan)) -> (Coverage, u64) {
     let mut coverage = Coverage::default();
     let mut answered = 0;
@@ -82,7 +83,8 @@ fn c5_any_member_reports_the_true_result_of_a_change() {
 
 #[test]
 fn q5_votes_and_quorums_can_be_changed_under_faults() {
-    // One operator in eight changes votes, one in four changes quorums: among this many, some do.
+    // One proposal in eight changes votes, and one in four changes quorums, so this many seeds
+    // include both.
     let (coverage, _) = changing(6_000, 25, |plan| plan.members = 5);
     assert_reached(&coverage, &[Mark::Joint, Mark::QuorumKept]);
 }

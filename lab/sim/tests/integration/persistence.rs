@@ -1,12 +1,13 @@
-//! Scenarios of durability and of guarantees to clients, by the numbers of
-//! `docs/internals/behaviours.md`. The checkers verify that no rule is broken; each test checks
-//! that its scenario has occurred.
+//! Scenarios of durability and of guarantees to clients. The test names begin with behaviour
+//! numbers from `docs/internals/behaviours.md`. The checkers verify that no rule is broken; each
+//! test checks that its scenario has occurred.
 
 use tenure_sim::{ClientPlan, Coverage, DiskPlan, FaultPlan, Mark, Plan, Report, run};
 
 const SECOND_US: u64 = 1_000_000;
 
-/// Plays some seeds of the typical mix, modified, and sums up their coverage.
+/// Runs `seeds` consecutive seeds of the typical plan, adjusted by `change`, and returns their
+/// total coverage and their reports.
 fn play(first_seed: u64, seeds: u64, change: impl Fn(&mut Plan)) -> (Coverage, Vec<Report>) {
     let mut coverage = Coverage::default();
     let mut reports = Vec::new();
@@ -68,9 +69,9 @@ fn p2_a_restarted_member_catches_up_by_the_log_or_by_a_checkpoint() {
     );
 }
 
-/// Without compaction the state grows, and each checkpoint finds only the end changed: some tens of
-/// kilobytes after a megabyte. If it were written whole each time, a run would write fifty times
-/// what it commits.
+/// Without compaction the state grows, and only its end changes between two checkpoints: some tens
+/// of kilobytes out of a megabyte. If each checkpoint wrote the whole state, a run would write
+/// fifty times as many bytes as it commits.
 #[test]
 fn p3_checkpoints_cost_in_proportion_to_what_changed_and_bound_the_log() {
     const VALUE_BYTES: usize = 700;
@@ -99,8 +100,8 @@ fn p3_checkpoints_cost_in_proportion_to_what_changed_and_bound_the_log() {
     }
 }
 
-/// Deletes that are compacted away between two checkpoints, and crashes that show what the
-/// checkpoints hold.
+/// Keys are deleted and their tombstones compacted between two checkpoints. Frequent crashes make
+/// members recover from those checkpoints, in which the keys must not reappear.
 #[test]
 fn p3_deleted_and_compacted_keys_do_not_reappear() {
     let (coverage, _) = play(14_000, 15, |plan| {
@@ -141,8 +142,8 @@ fn l1_operations_on_any_member_are_linearizable() {
     assert!(answered > 5_000, "only {answered} operations were answered");
 }
 
-/// Leaders that have been deposed without knowing it, and leaders that were just elected, are asked
-/// for reads.
+/// Reads stay linearizable when they reach leaders that were deposed without knowing it, or that
+/// were just elected.
 #[test]
 fn l3_read_index_reads_are_never_stale() {
     let (coverage, _) = play(16_000, 15, |plan| {

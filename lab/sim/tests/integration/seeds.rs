@@ -1,4 +1,5 @@
-//! Consecutive seeds, shortened: whatever a seed draws, no checker reports a violation.
+//! Runs consecutive seeds with a shortened phase of faults: whatever a seed draws, no checker may
+//! report a violation.
 
 use tenure_sim::{Coverage, FaultPlan, Mark, Plan, run};
 
@@ -52,7 +53,7 @@ fn f1_a_hundred_short_seeds_break_no_rule() {
 fn a_member_that_is_lost_for_good_is_replaced() {
     let coverage = run_seeds(1, 20, 10_000_000, |seed| {
         let mut plan = Plan::of_seed(seed);
-        // Only these plans have an operator that can replace a member.
+        // Only plans that already lose disks have an operator that can replace a member.
         plan.faults.disk_loss_us = plan.faults.disk_loss_us.map(|_| 1_000_000);
         plan
     });
@@ -75,8 +76,8 @@ fn a_log_that_has_used_up_its_reserve_waits_for_disk_space() {
     );
 }
 
-/// The others compact what a member needs while it is down, so only a snapshot gets it past that
-/// entry.
+/// A member with damaged value files is repaired by its peers. If they have compacted a value that
+/// one of its entries needs while it was down, only a snapshot gets it past that entry.
 #[test]
 fn a_member_with_damaged_values_is_repaired_or_sent_a_snapshot() {
     let plan = |seed| {
@@ -116,8 +117,8 @@ fn typical_plan_breaks_no_rule() {
     assert!(coverage.count(Mark::ProcessCrashed) > 0 && coverage.count(Mark::PowerLost) > 0);
 }
 
-/// Small chunks over a slow network, frequent checkpoints, and busy clients: a member that is far
-/// behind must receive a complete checkpoint, and still find the log after it.
+/// A member that is far behind must receive a complete checkpoint and still find the log after it,
+/// despite small chunks, a slow network, frequent checkpoints and busy clients.
 #[test]
 fn p2_a_member_far_behind_catches_up_under_load() {
     for seed in 1..=5 {
@@ -144,29 +145,29 @@ fn p2_a_member_far_behind_catches_up_under_load() {
     }
 }
 
-/// A member that joins takes a put in the very turn in which it installs its first snapshot, which
-/// is over the quota.
+/// Regression seed: a joining member accepts a put in the same turn in which it installs its first
+/// snapshot, whose state is over the quota.
 #[test]
 fn put_accepted_before_the_first_quota_check_is_not_a_violation() {
     run(Plan::of_seed(7_100_013_525)).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
-/// A leader is elected again, paused and replaced. Then it gets replies to the heartbeats of its
-/// earlier term.
+/// Regression seed: a leader is re-elected, paused and replaced, and then receives replies to the
+/// heartbeats of its earlier term.
 #[test]
 fn l3_a_reply_to_a_heartbeat_of_an_earlier_term_confirms_no_read() {
     run(Plan::of_seed(7_100_014_094)).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
-/// The change is committed at once, but reaches the asked member in a checkpoint that takes longer
-/// than a request may.
+/// Regression seed: a membership change is committed at once, but reaches the member that received
+/// the request in a snapshot, which takes longer than the request timeout.
 #[test]
 fn membership_change_delayed_by_a_slow_disk_is_not_a_violation() {
     run(Plan::of_seed(8_200_018_857)).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
-/// Two of seven members commit, and go on while the others are sent checkpoints, which takes many
-/// seconds.
+/// Regression seed: two of seven members form a commit quorum, and keep committing during the many
+/// seconds that it takes to send snapshots to the others.
 #[test]
 fn members_behind_slow_links_catch_up_from_the_retained_log() {
     run(Plan::of_seed(9_300_014_154)).unwrap_or_else(|failure| panic!("{failure}"));

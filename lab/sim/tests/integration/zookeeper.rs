@@ -1,4 +1,4 @@
-//! ZooKeeper's sessions while disks stall.
+//! Tests of ZooKeeper sessions while disks stall or a member is cut off.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -10,8 +10,9 @@ const START_US: u64 = 5_000_000;
 const LASTS_US: u64 = 20_000_000;
 const TIMEOUT_MS: u32 = 4_000;
 
-/// Three members have a client each, which only sends pings. Returns which clients would have given
-/// up their connection: they got nothing for two thirds of their timeout.
+/// Runs three members under `faults`, each with one client that only sends pings. Returns, for each
+/// client, whether it would have dropped its connection because it got no response for two thirds
+/// of its session timeout.
 fn disconnected(seed: u64, faults: &[Intervention]) -> [bool; 3] {
     let mut plan = Plan::calm(seed);
     (plan.members, plan.faults_us, plan.clients.count, plan.zookeeper_clients) =

@@ -12,13 +12,13 @@ use crate::world::clients::users::in_name_of;
 use crate::world::event::{Event, Input};
 use crate::world::process::{Process, Waiter, load_values};
 
-/// How long a client waits before it tries another member.
+/// The minimum delay between an outcome and a client's next request, in microseconds.
 const RETRY_US: u64 = 200;
-/// After this time a client learns that no process runs there.
+/// The delay until a client learns that a machine does not serve its request, in microseconds.
 const REFUSED_US: u64 = 100;
 
 impl World {
-    /// A client begins an operation, or repeats one.
+    /// Makes a client begin or retry an operation, and schedules the request's arrival and timeout.
     pub(crate) fn act(&mut self, client: usize) {
         self.ask_for_session(client);
         let Some(request) = self.clients.act(client) else { return };
@@ -34,7 +34,7 @@ impl World {
         }
     }
 
-    /// A client's request arrives.
+    /// Delivers a client's request to its member.
     pub(crate) fn on_request(&mut self, client: usize, request: Request) {
         let Request { operation, action, command, member } = request;
         let it = &mut self.members[member];
@@ -44,7 +44,8 @@ impl World {
         let Some(process) =
             it.process.as_mut().filter(|it| !is_local || it.replica.has_caught_up())
         else {
-            // No process runs there, or it does not serve yet: certainly nothing was done.
+            // The process is down or does not serve local reads yet, so the request is certainly
+            // not executed.
             self.observers.observe(self.now_us, &Observation::Rejected { operation });
             self.add_in(
                 REFUSED_US,
@@ -71,7 +72,7 @@ impl World {
         self.wake(member);
     }
 
-    /// A member responds to a request.
+    /// Routes a replica's reply to the client or operator that waits for it.
     pub(crate) fn on_reply(
         &mut self,
         member: usize,
@@ -116,7 +117,7 @@ impl World {
         let action = self.clients.operations.action(operation);
         match reply {
             Reply::Write(Ok(written)) => {
-                // As the server does before it responds.
+                // The server also finalizes the response before it sends it.
                 let mut result = written.result.and_then(|response| Ok(response.settled()?));
                 if !self.load(member, &mut result) {
                     return self.respond(
@@ -166,12 +167,12 @@ impl World {
         self.respond(member, client, operation, action, Response::Read { state, result: &result });
     }
 
-    /// Loads the values of a response. Returns false if one is damaged.
+    /// Loads the values that a response refers to. Returns `false` if one of them is unreadable.
     fn load(&mut self, member: usize, result: &mut Result<impl HasValues, Rejection>) -> bool {
         let Process { cache, replica, .. } = self.process(member);
         let is_loaded = match result {
             Ok(response) => load_values(response, cache, replica).is_ok(),
-            // A range that is sorted by value reads while it is evaluated.
+            // A range that is sorted by value reads its values while it is evaluated.
             Err(Rejection::Unreadable(error)) => {
                 error.file.into_iter().for_each(|id| replica.report_damage(FileId(id)));
                 false
@@ -202,7 +203,7 @@ impl World {
         self.send_response(client, operation, ClientResponse::of(operation, action, response));
     }
 
-    /// A response is sent, and may be lost.
+    /// Sends a response to a client over the network, which may lose it.
     pub(crate) fn send_response(
         &mut self,
         client: usize,
@@ -215,7 +216,8 @@ impl World {
         }
     }
 
-    /// A response, or the lack of one, reaches a client.
+    /// Delivers a response or a timeout to a client, unless the client no longer waits for that
+    /// operation.
     pub(crate) fn on_response(
         &mut self,
         client: usize,

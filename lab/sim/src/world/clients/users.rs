@@ -18,7 +18,7 @@ impl World {
         }
     }
 
-    /// An operator asks some member for a change.
+    /// Proposes a random change of the users at a random member, and schedules the next change.
     pub(crate) fn on_auth_admin(&mut self) {
         // The last changes are made before everything is healed.
         if self.clients.closed {
@@ -38,14 +38,14 @@ impl World {
 }
 
 impl Process {
-    /// Writes as `root`, if this member knows that authentication is enabled.
+    /// Proposes a command, as `root` if this member knows that authentication is enabled.
     pub(crate) fn write_as_root(&mut self, now: Time, command: Command) -> RequestId {
         let caller = self.replica.store().users().is_enabled().then(root);
         self.replica.propose(now, &in_name_of(caller, command))
     }
 }
 
-/// A command, as the server proposes it for this caller.
+/// Wraps a command in a proposal on behalf of `caller`, as the server does.
 pub(crate) fn in_name_of(caller: Option<Caller>, command: Command) -> Proposal {
     Proposal(match caller {
         Some(caller) => Command::AsUser(CallerCommand { caller, command: Box::new(command) }),

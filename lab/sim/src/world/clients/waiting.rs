@@ -1,4 +1,5 @@
-//! Clients that wait for events from the cluster: changes, and the ends of leases.
+//! Connects lease clients and watchers to the members. Both kinds of clients wait for the cluster:
+//! for a lease to expire, or for keys to change.
 
 use tenure_kv::{KeptAlive, KvReplica, ReadPoint, Written};
 use tenure_replica::RequestId;
@@ -18,12 +19,12 @@ use crate::world::process::{LeaseWaiter, Process, load_values};
 
 /// The probability that a watcher changes members whenever there is an event at its member.
 const MOVES_PPM: u32 = CERTAIN_PPM / 64;
-/// The probability that a member's watches receive applied changes at once, and not together with
-/// the next ones.
+/// The probability that applied changes reach a member's watches at once, and not in one batch with
+/// later changes.
 const PROMPT_PPM: u32 = CERTAIN_PPM * 3 / 4;
 /// The probability that a watcher requests a progress notification.
 const ASKS_PPM: u32 = CERTAIN_PPM / 16;
-/// How many responses a watcher reads at a time, while it is busy.
+/// The maximum number of responses that a slow watcher reads at a time.
 const MAX_READ: u64 = 3;
 
 impl World {
@@ -37,7 +38,8 @@ impl World {
         }
     }
 
-    /// A client that holds or wants a lease sends a request to some member.
+    /// Sends a lease client's next request to a random member, and schedules the client's next
+    /// action.
     pub(crate) fn on_lease_client(&mut self, lease_client: usize) {
         let next_us = self.lease_clients.next_in_us(lease_client);
         let member = self.lease_clients.choose(&self.clients.reachable);
@@ -46,7 +48,7 @@ impl World {
         self.ask_about_lease(member, action, LeaseWaiter::LeaseClient(lease_client, action));
     }
 
-    /// A client sends a member a request about a lease.
+    /// Delivers a request about a lease to `member`, unless that member is down or paused.
     pub(crate) fn ask_about_lease(
         &mut self,
         member: usize,
@@ -68,7 +70,7 @@ impl World {
         self.wake(member);
     }
 
-    /// A member responds to a request about a lease.
+    /// Passes a member's response about a lease to the client that waits for it.
     pub(crate) fn on_lease_completed(
         &mut self,
         member: usize,
@@ -87,7 +89,7 @@ impl World {
             self.lease_clients.on_success(lease_client);
         }
         match (waiter, reply) {
-            // Users were just enabled, and the request had named none.
+            // Authentication was just enabled, and the request had no caller.
             (_, Reply::Write(Ok(Written { result: Err(Rejection::User(_)), .. }))) => {}
             (
                 LeaseWaiter::LeaseClient(lease_client, asked),
@@ -108,12 +110,12 @@ impl World {
                 ),
                 Reply::Write(Ok(_)),
             ) => self.lease_clients.on_released(lease_client, id, token),
-            // It may have been asked for before.
+            // The grant may have been requested, and confirmed, more than once.
             (LeaseWaiter::Session(client), Reply::Write(Ok(_))) => {
                 let Client { session, purpose, .. } = &mut self.clients.each[client];
                 let is_new =
                     session.as_mut().is_some_and(|it| !std::mem::replace(&mut it.is_granted, true));
-                // Clients of the load try again by themselves.
+                // Clients that generate random load act again by themselves.
                 if is_new && matches!(purpose, Purpose::Errand(_)) {
                     self.act(client);
                 }
@@ -122,7 +124,8 @@ impl World {
         }
     }
 
-    /// A client that wants a session asks for its lease, until it knows that it has it.
+    /// Requests the lease of a client's session, if the client has a session whose grant is not
+    /// confirmed yet.
     pub(crate) fn ask_for_session(&mut self, client: usize) {
         let Client { session, member, badge, .. } = &mut self.clients.each[client];
         let Some(session) = session.filter(|session| !session.is_granted) else { return };
@@ -143,8 +146,8 @@ impl World {
 
     // ---- Watches --------------------------------------------------------------------------------
 
-    /// Something has happened at a member: its watches receive the changes, and the clients that
-    /// watch there read a little.
+    /// Runs the watches of `member` after it has handled input. Applied changes are passed to the
+    /// watches, and watchers open streams, read responses or leave, all at random.
     pub(crate) fn tell_watchers(&mut self, member: usize) {
         let World { members, watchers, observers, now_us, .. } = self;
         let Watchers { each, random, is_over } = watchers;
@@ -209,15 +212,16 @@ impl World {
 
     // ---- The end --------------------------------------------------------------------------------
 
-    /// No client makes another request, and all read their responses.
+    /// Stops the requests of lease clients and ZooKeeper clients, and makes all watchers read all
+    /// their responses.
     pub(crate) fn end_waiting(&mut self) {
         self.lease_clients.is_over = true;
         self.watchers.is_over = true;
         self.zookeeper.is_over = true;
     }
 
-    /// Whether all leases and sessions have expired, since they are not renewed any more, and all
-    /// watchers are up to date.
+    /// Whether all ZooKeeper sessions and all leases of lease clients have ended, and all watchers
+    /// are up to date.
     pub(crate) fn has_nobody_waiting(&self) -> bool {
         let members = self.committed_members();
         let is_done = |&member: &usize| {
@@ -239,7 +243,7 @@ impl World {
     }
 }
 
-/// A watcher reads at most so many responses, or all.
+/// Makes the watcher numbered `number` read up to `most` responses; `u64::MAX` means all.
 fn read(
     watches: &mut Watches,
     number: usize,
@@ -251,7 +255,7 @@ fn read(
     let stream = StreamId(number as u64);
     for _ in 0..most {
         let Some(mut response) = watches.next_response(stream) else {
-            // A pass over the history may find nothing, and another one more.
+            // One pass over the history may find no events, while a later pass finds some.
             if most == u64::MAX && watches.has_more(stream) {
                 continue;
             }
@@ -275,12 +279,13 @@ fn read(
     }
 }
 
-/// Small ones, so that events are split over several responses.
+/// Draws the limits of a member's watches. They are often small, so that events are split over
+/// several responses.
 fn bounds(random: &mut Random) -> WatchBounds {
     let queue_bytes = random.pick(&[1, 1_000, 1 << 20]);
     WatchBounds {
         queue_bytes,
-        // Not drawn, so that the runs of earlier seeds do not change.
+        // Derived instead of drawn, because another draw would change the runs of known seeds.
         revision_changes: if queue_bytes == 1_000 { 1 } else { 1024 },
         queue_responses: random.pick(&[1, 8, 128]),
         response_bytes: random.pick(&[1, 500, 256 << 10]),

@@ -1,5 +1,5 @@
-//! The connections between clients of ZooKeeper and the members' processors. Each keeps its order,
-//! as TCP does.
+//! The connections between ZooKeeper clients and the members' request processors. Each connection
+//! delivers its packets in order, as TCP does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,11 +18,11 @@ use crate::world::World;
 use crate::world::event::{Event, Packet};
 use crate::world::process::{Process, ZooKeeperPort};
 
-/// All clients, and their connections.
+/// All ZooKeeper clients of a run, and their connections.
 #[derive(Clone, Debug)]
 pub(crate) struct ZooKeeper {
     clients: BTreeMap<usize, ZooKeeperClient>,
-    /// By their numbers.
+    /// Every connection that was opened, indexed by connection id.
     wires: Vec<Wire>,
     pub(crate) is_over: bool,
     random: Random,
@@ -33,7 +33,8 @@ struct Wire {
     client: usize,
     machine: usize,
     member: NodeId,
-    /// When the last packet arrives, at the member and at the client.
+    /// The arrival times of the latest packet to the member, and of the latest packet to the
+    /// client.
     arrivals_us: [u64; 2],
 }
 
@@ -69,7 +70,8 @@ impl World {
         }
     }
 
-    /// A client acts by itself.
+    /// Runs a ZooKeeper client's periodic action, such as connecting or sending requests, and
+    /// schedules the next one.
     pub(crate) fn on_zookeeper_client(&mut self, client: usize) {
         let Some(it) = self.zookeeper.clients.get_mut(&client).filter(|_| !self.zookeeper.is_over)
         else {
@@ -94,7 +96,8 @@ impl World {
         self.add_in(in_us, Event::ZooKeeperClient { client });
     }
 
-    /// A script makes a client act.
+    /// Makes a ZooKeeper client perform the action of an intervention. The first connect creates
+    /// the client.
     pub(crate) fn direct_zookeeper_client(
         &mut self,
         machine: usize,
@@ -152,7 +155,7 @@ impl World {
         self.queue.add(*arrives_us, Event::Packet { connection, packet: Box::new(packet) });
     }
 
-    /// Something arrives at one end of a connection.
+    /// Delivers a packet to the member or the client at one end of a connection.
     pub(crate) fn on_packet(&mut self, connection: u64, packet: Packet) {
         if let Packet::ToMember { member, frame } = packet {
             return self.on_frame(member, connection, frame);
@@ -201,7 +204,8 @@ impl World {
         self.wake(member);
     }
 
-    /// The end of a request. Returns whether it was one for ZooKeeper's clients.
+    /// Handles the completion of a replica's request, if the ZooKeeper processor made that request.
+    /// Returns whether it did.
     pub(crate) fn on_zookeeper_reply(
         &mut self,
         member: usize,
@@ -224,8 +228,9 @@ impl World {
         connection.is_some()
     }
 
-    /// Does what the server's tasks do after a batch of the event loop. Returns whether anything
-    /// was proposed.
+    /// Advances the member's ZooKeeper processor, proposes its commands and sends its output, as
+    /// the server's tasks do after each batch of the event loop. Returns whether anything was
+    /// proposed.
     pub(crate) fn serve_zookeeper(&mut self, member: usize) -> bool {
         let it = &mut self.members[member];
         let now = it.clock.shows(self.now_us);

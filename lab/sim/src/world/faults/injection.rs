@@ -1,4 +1,5 @@
-//! The faults when their time has come. The nemesis decides which, when and for how long.
+//! Injects faults into the world when they are due. The nemesis chooses their kinds, times and
+//! durations.
 
 use tenure_disk::Crash;
 use tenure_raft::NodeId;
@@ -11,13 +12,15 @@ use crate::world::faults::nemesis::FaultKind;
 use crate::world::member::ArmedCrash;
 use crate::world::network::Cut;
 
-/// A crash that waits for the middle of a job happens after this time at the latest.
+/// The maximum time for which a crash waits for the middle of a job, in microseconds. After that it
+/// happens regardless.
 const ARMED_US: u64 = 500_000;
-/// How many times a repeated cut happens within the time of a single one.
+/// The number of times that a flapping cut recurs, within about the duration of an ordinary
+/// partition.
 const FLAPS: u32 = 8;
 
 impl World {
-    /// A fault of this kind happens now, and the next one is planned.
+    /// Injects a fault of this kind, and schedules the next one.
     pub(crate) fn on_fault(&mut self, kind: FaultKind) {
         let Some(next_us) = self.nemesis.next_in_us(kind) else { return };
         self.add_in(next_us, Event::Fault(kind));
@@ -69,7 +72,7 @@ impl World {
         }
     }
 
-    /// A fault of a member that is shown in the trace.
+    /// Emits the observation of a fault that hits `member`.
     pub(crate) fn show_fault(&mut self, member: NodeId, fault: Fault<'_>) {
         self.observers.observe(self.now_us, &Observation::Fault { member, fault });
     }
@@ -97,7 +100,8 @@ impl World {
         }
     }
 
-    /// A member has begun work that others wait for: a fault may hit it in the middle of it.
+    /// Schedules, with the plan's probability, a fault for a member that has just begun work that
+    /// others wait for.
     pub(crate) fn schedule_targeted_fault(&mut self, member: usize) {
         let network_us = self.network.delay_us();
         let disk_us = self.plan.disks.mean_sync_us;
@@ -107,7 +111,8 @@ impl World {
         }
     }
 
-    /// A fault of some kind hits this member.
+    /// Injects a random fault into `member`: a crash, a power loss, an isolation, a transfer of
+    /// leadership or a pause.
     pub(crate) fn hit(&mut self, member: usize) {
         match self.nemesis.random.below(5) {
             0 => self.crash(member, Crash::Process),
@@ -137,7 +142,8 @@ impl World {
         }
     }
 
-    /// Cuts the network. The cut will be repeated `repeats` more times.
+    /// Cuts the links of `cut`. `repeats`, the number of times that the cut will recur, is only
+    /// reported to the observers.
     pub(crate) fn cut(&mut self, cut: &Cut, repeats: u32) {
         self.network.cut(cut);
         let Cut { name, links } = cut;
@@ -168,7 +174,7 @@ impl World {
             .observe(self.now_us, &Observation::Healed { name: &cut.name, links: &cut.links });
     }
 
-    /// A member's connections break, though all peers are alive.
+    /// Reports all connections of `member` as broken, at both ends, although all peers are alive.
     fn break_connections(&mut self, member: usize) {
         for other in 0..self.members.len() {
             if other != member {
@@ -179,7 +185,8 @@ impl World {
         }
     }
 
-    /// `member` will be notified that its connection to `peer` broke.
+    /// Schedules a notification to `member`, after `in_us` microseconds, that its connection to
+    /// `peer` broke.
     pub(crate) fn add_unreachable(&mut self, in_us: u64, member: usize, peer: usize) {
         let start = self.members[member].start;
         let peer = self.members[peer].id;
@@ -221,7 +228,8 @@ impl World {
 
     // ---- Disks ----------------------------------------------------------------------------------
 
-    /// Further jobs of this disk wait.
+    /// Stalls one of a member's disks for `lasts_us` microseconds. Jobs that begin during the stall
+    /// do not finish before it ends.
     pub(crate) fn stall(&mut self, member: usize, disk: DiskPart, lasts_us: u64) {
         let until_us = self.now_us.saturating_add(lasts_us);
         let it = &mut self.members[member];
@@ -254,7 +262,8 @@ impl World {
         }
     }
 
-    /// Other programs take all free space of a member's disk.
+    /// Takes away all free space of a member's disks for `lasts_us` microseconds, as other programs
+    /// might.
     pub(crate) fn fill(&mut self, member: usize, lasts_us: u64) {
         let it = &mut self.members[member];
         if it.process.is_none() && it.start == 0 || it.is_lost {

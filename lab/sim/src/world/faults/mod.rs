@@ -1,4 +1,4 @@
-//! Faults: when they happen, and what they do.
+//! The scheduling and injection of faults.
 
 pub(crate) mod injection;
 pub(crate) mod nemesis;

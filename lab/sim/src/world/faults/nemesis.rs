@@ -1,7 +1,7 @@
 //! The source of faults: decides when each kind of fault happens next, which member it hits and how
 //! long it lasts.
 //!
-//! It only decides; the world carries the faults out.
+//! The nemesis only decides; the world carries the faults out.
 
 use tenure_disk::{Crash, Fault as DiskFault, FaultKind as DiskFaultKind, Operation};
 use tenure_testkit::{CERTAIN_PPM, Random};
@@ -10,10 +10,10 @@ use crate::observation::DiskPart;
 use crate::plan::{FaultPlan, Plan};
 use crate::world::network::Cut;
 
-/// The mean downtime of a process that is restarted at once.
+/// The mean downtime of a process that is restarted at once, in microseconds.
 const BLINK_US: u64 = 2_000;
 
-/// The kinds of faults.
+/// A kind of fault that the nemesis schedules at the rate given in the plan.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum FaultKind {
     ProcessCrash,
@@ -76,7 +76,7 @@ impl FaultKind {
     }
 }
 
-/// The source of faults.
+/// The fault scheduler, which draws the time, target and duration of each fault.
 #[derive(Clone, Debug)]
 pub(crate) struct Nemesis {
     plan: FaultPlan,
@@ -84,7 +84,7 @@ pub(crate) struct Nemesis {
     members: usize,
     max_clock_drift_ppm: u64,
     pub(crate) random: Random,
-    /// The clients' phase is over: there are no more faults.
+    /// Whether the phase of faults is over, so that no more faults are scheduled.
     pub(crate) is_over: bool,
 }
 
@@ -99,7 +99,8 @@ impl Nemesis {
         }
     }
 
-    /// The time until the next fault of this kind; `None` if there is none.
+    /// Draws the delay until the next fault of this kind, in microseconds; `None` if the plan has
+    /// no such faults, or the phase of faults is over.
     pub(crate) fn next_in_us(&mut self, kind: FaultKind) -> Option<u64> {
         if self.is_over {
             return None;
@@ -107,61 +108,67 @@ impl Nemesis {
         kind.interval_us(&self.plan).map(|interval_us| self.random.exponential(interval_us))
     }
 
-    /// The member that a fault hits.
+    /// Picks the machine that a fault hits: the leader with the plan's probability, otherwise any
+    /// machine.
     pub(crate) fn victim(&mut self, leader: Option<usize>) -> usize {
         let anyone = self.random.below(self.members as u64) as usize;
         if self.random.chance(self.plan.at_leader_ppm) { leader.unwrap_or(anyone) } else { anyone }
     }
 
-    /// How many more crashes follow one, each soon after the member's start.
+    /// Draws the number of further crashes that follow a crash, each soon after the member has
+    /// restarted.
     pub(crate) fn crashes_in_a_row(&mut self) -> u64 {
         if self.random.chance(CERTAIN_PPM / 8) { self.random.between(1, 5) } else { 0 }
     }
 
-    /// Whether a crash waits for the middle of a job.
+    /// Draws whether a crash is delayed until the middle of a disk job.
     pub(crate) fn is_mid_job(&mut self) -> bool {
         self.random.chance(self.plan.mid_job_ppm)
     }
 
-    /// Whether a member that has just begun something is hit, and how soon.
+    /// Draws the delay until a targeted fault hits a member that has just begun some work; `None`
+    /// if no fault hits it. `network_us` and `disk_us` are typical latencies.
     pub(crate) fn targeted_fault_in_us(&mut self, network_us: u64, disk_us: u64) -> Option<u64> {
         if self.is_over || !self.random.chance(self.plan.targeted_ppm) {
             return None;
         }
-        // While its first entry is on its way: to the followers, to a disk, or back.
+        // The fault should hit while the first entry is being sent, synced or acknowledged.
         let mean_us = self.random.pick(&[network_us, disk_us, 2 * network_us + disk_us]);
         Some(self.random.exponential(mean_us))
     }
 
-    /// Whether a recovery will be interrupted.
+    /// Draws whether another crash interrupts the next recovery.
     pub(crate) fn interrupts_recovery(&mut self) -> bool {
         !self.is_over && self.random.chance(self.plan.recovery_crash_ppm)
     }
 
-    /// The kind of a crash.
+    /// Picks a process crash or a power loss at random.
     pub(crate) fn any_crash(&mut self) -> Crash {
         self.random.pick(&[Crash::Process, Crash::Power])
     }
 
-    /// How long a member stays down. Some come back before the others have noticed.
+    /// Draws the downtime of a crashed member, in microseconds. Some members restart before their
+    /// peers have noticed the crash.
     pub(crate) fn down_us(&mut self) -> u64 {
         let mean_us =
             if self.random.chance(CERTAIN_PPM / 8) { BLINK_US } else { self.plan.mean_down_us };
         self.random.exponential(mean_us)
     }
 
-    /// Whether a member that has sent a request to another one crashes before the response arrives.
+    /// Draws whether a member that has sent a request to a peer crashes before the response
+    /// arrives.
     pub(crate) fn hits_asker(&mut self) -> bool {
         !self.is_over && self.random.chance(self.plan.targeted_ppm / 16)
     }
 
-    /// Which disk stalls, and for how long.
+    /// Draws the disk that stalls, and the duration of the stall in microseconds.
     pub(crate) fn disk_stall(&mut self) -> (DiskPart, u64) {
         let disk = self.random.pick(&[DiskPart::Log, DiskPart::Checkpoints]);
         (disk, self.random.exponential(self.plan.mean_disk_stall_us))
     }
 
-    /// How long a disk is full, and whether all are: members often have equal machines.
+    /// Draws the time for which a disk stays full, in microseconds, and whether all members are
+    /// affected. Members often have identical machines, whose disks fill up together.
     pub(crate) fn full_disk(&mut self) -> (u64, bool) {
         let lasts_us = self.random.exponential(self.plan.mean_full_disk_us);
         (lasts_us, self.random.chance(CERTAIN_PPM / 3))
@@ -171,7 +178,8 @@ impl Nemesis {
         self.random.exponential(self.plan.mean_pause_us)
     }
 
-    /// A part of the network, and how long it is cut; `None` if there is only one member.
+    /// Draws a network partition and its duration in microseconds; `None` if there is only one
+    /// machine.
     pub(crate) fn partition(&mut self, leader: Option<usize>) -> Option<(Cut, u64)> {
         if self.members < 2 {
             return None;
@@ -192,7 +200,8 @@ impl Nemesis {
         Some((cut, self.random.exponential(self.plan.mean_partition_us)))
     }
 
-    /// Some of the links between two parts, in one direction or both.
+    /// Draws a cut of a random subset of the links between two groups of machines, in one direction
+    /// or both.
     pub(crate) fn some_links(&mut self, one: &[usize], other: &[usize]) -> Cut {
         let mut links = Vec::new();
         let both_ways = self.random.chance(CERTAIN_PPM / 2);
@@ -205,12 +214,13 @@ impl Nemesis {
         Cut { name: format!("{} links", links.len()), links }
     }
 
-    /// Whether a cut is repeated.
+    /// Draws whether a partition flaps: it is cut and healed several times in a row.
     pub(crate) fn flaps(&mut self) -> bool {
         self.random.chance(CERTAIN_PPM / 5)
     }
 
-    /// All links between one member and the others, and how long they are cut.
+    /// Draws a cut of the outgoing links of `victim`, its incoming links or both, and the cut's
+    /// duration in microseconds.
     pub(crate) fn isolation(&mut self, victim: usize) -> (Cut, u64) {
         let members = self.members;
         let cut = match self.random.below(3) {
@@ -221,13 +231,13 @@ impl Nemesis {
         (cut, self.random.exponential(self.plan.mean_partition_us))
     }
 
-    /// Some members, but not all.
+    /// Draws one side of a partition: at least one machine, but not all.
     fn side(&mut self) -> Vec<usize> {
         let side = self.random.between(1, (1 << self.members) - 2);
         (0..self.members).filter(|member| side >> member & 1 == 1).collect()
     }
 
-    /// A disk operation that will fail.
+    /// Draws an I/O error to inject, and the disk that returns it.
     pub(crate) fn disk_error(&mut self) -> (DiskPart, DiskFault) {
         let operation = self.random.pick(&[
             Operation::Write,
@@ -247,7 +257,7 @@ impl Nemesis {
         (disk, DiskFault { operation, after, kind })
     }
 
-    /// A clock's new rate, and the size of its jump.
+    /// Draws a clock's new rate in millionths, and the size of its forward jump in microseconds.
     pub(crate) fn clock_change(&mut self) -> (u64, u64) {
         let jump_us =
             if self.random.chance(300_000) { self.random.exponential(500_000) } else { 0 };

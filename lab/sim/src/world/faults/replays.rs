@@ -1,7 +1,7 @@
-//! A network that forgets nothing: now and then, any message that was ever sent is delivered again.
+//! Replays of old messages: now and then, any message that was ever sent is delivered again.
 //!
-//! Duplicates that follow their original closely never meet a later term or start of their sender.
-//! These do.
+//! An ordinary duplicate follows its original closely, so it never arrives in a later term or boot
+//! of its sender. A replayed message can.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -16,11 +16,11 @@ use crate::world::World;
 use crate::world::event::Event;
 use crate::world::member::number_of;
 
-/// How many messages of one kind are kept of each sender.
+/// The number of messages that are kept for each sender and kind of message.
 const SAMPLE_SIZE: usize = 8;
 
-/// For each machine and kind of message, a uniform sample of all that it has sent. Otherwise nearly
-/// all would be heartbeats.
+/// The messages kept for replay: a uniform sample for each sending machine and kind of message.
+/// Without the split by kind, nearly all would be heartbeats.
 #[derive(Clone, Debug)]
 pub(crate) struct Archive {
     samples: BTreeMap<(usize, u64), Sample>,
@@ -56,7 +56,7 @@ impl Archive {
 }
 
 impl World {
-    /// One old message of each kind that this machine has sent arrives again soon.
+    /// Schedules the redelivery of one old message of each kind that `machine` has sent.
     pub(crate) fn replay(&mut self, machine: usize) {
         if self.plan.faults.replay_us.is_none() || self.nemesis.is_over {
             return;

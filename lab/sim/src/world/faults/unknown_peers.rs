@@ -1,10 +1,10 @@
 //! A process that is not a member, knows the cluster, and sends messages that would do harm if
 //! members accepted them.
 //!
-//! While there is a leader, or was one recently, these messages must have no effect. A member
-//! without a leader for a long time may have to accept them (thesis §4.2.2), and nothing then
-//! distinguishes an impostor from a member that it does not know yet: to such a member the unknown
-//! peer sends what a candidate sends, and not what a leader would
+//! While there is a leader, or was one recently, these messages must have no effect. A member that
+//! has had no leader for a long time may have to accept them (thesis §4.2.2), and cannot
+//! distinguish an impostor from a member that it does not know yet. To such a member the unknown
+//! peer sends only a candidate's messages, never a leader's
 //! (docs/internals/adr/0013-unknown-peers.md).
 
 use bytes::Bytes;
@@ -23,13 +23,15 @@ use tenure_testkit::Random;
 use crate::observation::Observation;
 use crate::world::World;
 
-/// The last generation of a machine: there are never so many.
+/// The member id of the unknown peer. It would belong to the 64th machine, and no run has that
+/// many.
 const UNKNOWN_PEER: u64 = 64;
-/// More attempts and requests than are ever pending.
+/// The upper bound of the attempt and request numbers in forged replies. It exceeds the number of
+/// attempts and requests that are ever pending.
 const NUMBERS: u64 = 64;
 
 impl World {
-    /// Sends a message to a member, or to the leader.
+    /// Sends a forged message from an unknown peer to the leader or a random member.
     pub(crate) fn speak_as_unknown_peer(&mut self, leader: Option<usize>) {
         let member = self.nemesis.victim(leader);
         let it = &mut self.members[member];
@@ -65,8 +67,8 @@ impl World {
     }
 }
 
-/// Whether this may be sent to a member without a leader: a candidate's message, in a term that the
-/// member accepts.
+/// Whether a forged message may be delivered to a member without a leader. It must be a Raft
+/// message that does not claim leadership, in a term that the member accepts.
 fn is_harmless(node: &Node, lie: &PeerMessage) -> bool {
     let PeerMessage::Raft(envelope) = lie else { return false };
     let is_believed = node.believed_term(envelope.from, envelope.term) == Some(envelope.term);
@@ -160,7 +162,7 @@ fn forward(from: NodeId, term: Term) -> PeerMessage {
     PeerMessage::Forward(Forward { term, boot: 1, oldest_attempt: 1, commands })
 }
 
-/// A write of a key that no client uses, encoded as in the log.
+/// Builds a forged put, encoded as in the log, of a key that no client uses.
 fn command(from: NodeId, attempt: u64) -> Bytes {
     let mut bytes = vec![1, 1, 0, 0];
     for number in [from.as_u64(), 1, attempt] {

@@ -1,5 +1,5 @@
-//! Operators that change the members as clients of the service do: they ask any member for one
-//! change at a time, and may be refused, or never learn the outcome.
+//! Operators that change the membership as clients of the service do: they request one change at a
+//! time from any member, and may be refused, or never learn the outcome.
 
 use tenure_raft::{Learner, NodeId};
 use tenure_replica::{ChangeFailure, Changed, MemberChange, RequestId};
@@ -10,7 +10,8 @@ use crate::world::World;
 use crate::world::member::peer_urls;
 
 impl World {
-    /// An operator asks this member, or some, for a change.
+    /// Draws a membership change, and requests it from `member`, or from a random running member if
+    /// `member` is `None`.
     pub(crate) fn ask_for_change(&mut self, member: Option<usize>) {
         let Some(change) = self.draw_change() else { return };
         let running: Vec<usize> = (0..self.members.len())
@@ -26,15 +27,16 @@ impl World {
         self.ask(member, &change, force);
     }
 
-    /// When a member is lost, no operator insists on anything but its removal: another change by
-    /// force could leave no quorum.
+    /// Whether an operator may force `change`. While the configuration has a lost member, only that
+    /// member's removal may be forced, since another forced change could leave no quorum.
     fn may_be_forced(&self, change: &MemberChange) -> bool {
         let current = self.observers.history.configuration();
         let mut lost = self.members.iter().filter(|it| it.is_lost && current.is_member(it.id));
         lost.all(|it| matches!(change, MemberChange::Remove { id } if *id == it.id))
     }
 
-    /// An operator asks this member for a change.
+    /// Requests a membership change from `member`, and starts the machine of a member that is being
+    /// added.
     pub(crate) fn ask(&mut self, member: usize, change: &MemberChange, force: bool) {
         let it = &mut self.members[member];
         let now = it.clock.shows(self.now_us);
@@ -56,7 +58,7 @@ impl World {
         self.wake(member);
     }
 
-    /// A member responds.
+    /// Records a member's response to a request for a membership change, and emits its observation.
     pub(crate) fn on_change_completed(
         &mut self,
         member: usize,
@@ -91,7 +93,7 @@ impl World {
                 let peer_urls = draw_urls(id, 1, &ids, random);
                 Some(MemberChange::Add { id, peer_urls, learner: random.pick(&kinds) })
             }
-            // It may have been removed already.
+            // This member may have been removed already, or never added.
             3 if random.chance(CERTAIN_PPM / 4) => {
                 Some(MemberChange::Remove { id: random.pick(&ids) })
             }
@@ -113,7 +115,8 @@ impl World {
     }
 }
 
-/// Mostly one of its own; sometimes one that is, or was, another member's.
+/// Draws peer URLs for the member `id`: usually its own, and sometimes URLs that another member has
+/// or had.
 fn draw_urls(id: NodeId, number: u64, ids: &[NodeId], random: &mut Random) -> Vec<String> {
     if random.chance(CERTAIN_PPM / 8) {
         peer_urls(random.pick(ids), random.between(0, 1))

@@ -1,10 +1,10 @@
-//! Machines: started for new members, emptied when their members are removed, and lost with their
-//! disks.
+//! The life cycle of machines: they are started for new members, wiped after their members are
+//! removed, and lost with their disks.
 //!
-//! Operators destroy nothing that the cluster relies on: only the machine of a member that is not
-//! in the committed configuration is emptied, and a disk is only lost while the others are a quorum
+//! Operators destroy nothing that the cluster relies on: a machine is wiped only if its member is
+//! not in the committed configuration, and a disk is lost only while the other members are a quorum
 //! in every configuration that might be in force. The members have to tolerate everything else,
-//! including forced changes to machines that do not run.
+//! including forced changes that add machines which are down.
 
 use tenure_raft::NodeId;
 use tenure_testkit::CERTAIN_PPM;
@@ -15,7 +15,7 @@ use crate::world::World;
 use crate::world::event::Event;
 
 impl World {
-    /// Starts the machines of future members.
+    /// Schedules the start of each spare machine whose member id satisfies `is_new`.
     pub(crate) fn start_newcomers(&mut self, is_new: impl Fn(NodeId) -> bool) {
         for member in 0..self.members.len() {
             let it = &self.members[member];
@@ -28,9 +28,9 @@ impl World {
         }
     }
 
-    /// Machines with members that are no longer in the committed configuration are emptied from
-    /// time to time, for new members. Until then those members continue to run, whether or not they
-    /// know of their removal.
+    /// Wipes, at random, some of the machines whose members have been removed, so that new members
+    /// can use them. Until then a removed member continues to run, whether or not it knows of its
+    /// removal.
     pub(crate) fn recycle(&mut self) {
         for member in 0..self.members.len() {
             let id = self.members[member].id;
@@ -39,8 +39,8 @@ impl World {
             // A member that an operator has asked to add may still be added at any time.
             let may_come = self.operators.asked_to_come.contains(&id)
                 && !self.observers.history.was_member(id);
-            // Even if all members that knew of it have restarted, the proposal may still be in
-            // flight, until another change is committed.
+            // A proposal that names this member may still be in flight until another change is
+            // committed, even if all members that knew of it have restarted.
             let changes = self.observers.history.configurations.len();
             let is_wanted = may_come
                 || self.operators.proposed.contains(&(id, changes))
@@ -60,9 +60,11 @@ impl World {
         }
     }
 
-    /// Whether the cluster can lose a member: one at a time, until it is removed from the
-    /// configuration. Its acknowledgements still count for the checkers: it never votes again, so
-    /// every later quorum consists of the others.
+    /// Whether the cluster can tolerate the permanent loss of `member` now. At most one member of
+    /// the configuration is lost at a time.
+    ///
+    /// The lost member's acknowledgements still count for the checkers: it never votes again, so
+    /// every later quorum consists of other members.
     pub(crate) fn can_be_lost(&self, member: usize) -> bool {
         let committed = self.observers.history.configuration();
         let id = self.members[member].id;
@@ -71,8 +73,7 @@ impl World {
         let is_settled = !committed.is_joint()
             && !committed.members().any(is_lost)
             && members.all(|other| other.in_force() == committed);
-        // A change that is still asked for may need this member, and its loss may not be noticed
-        // before it is made.
+        // A pending change may need this member, and may be made before the loss is noticed.
         let is_asked = self.operators.open_changes > 0;
         // A learner can become a voter a moment later, before its loss is noticed.
         let is_learner = committed.learners.contains_key(&id);
@@ -83,7 +84,8 @@ impl World {
             && can_decide(committed, |other| other != id)
     }
 
-    /// A disk is lost.
+    /// Permanently takes down a random member together with its disk, if the cluster can tolerate
+    /// the loss.
     pub(crate) fn lose_disk(&mut self, leader: Option<usize>) {
         let member = self.nemesis.victim(leader);
         if !self.can_be_lost(member) {
@@ -97,7 +99,8 @@ impl World {
         self.observers.observe(self.now_us, &Observation::Fault { member: id, fault: Fault::Gone });
     }
 
-    /// An operator transfers leadership to another member.
+    /// Requests a transfer of leadership from `leader`, to a random machine or to a member of the
+    /// leader's choice.
     pub(crate) fn transfer(&mut self, leader: Option<usize>) {
         let Some(member) = leader else { return };
         let target = self.nemesis.victim(None);
@@ -105,7 +108,8 @@ impl World {
         self.hand_over(member, target);
     }
 
-    /// An operator has `member` transfer leadership to `target`, or to a member of its choice.
+    /// Requests that `member` transfer leadership to `target` or, if `target` is `None`, to a
+    /// member of its choice.
     pub(crate) fn hand_over(&mut self, member: usize, target: Option<NodeId>) {
         let it = &mut self.members[member];
         let Some(process) = it.process.as_mut().filter(|_| it.held.is_none()) else { return };
@@ -113,7 +117,7 @@ impl World {
             // In a calm run operators make no other request during a transfer of leadership.
             return;
         }
-        // Refused if it is too late: then there is nothing to observe.
+        // The request is refused if it comes too late, and then there is nothing to observe.
         let _ = process.replica.transfer_leadership(it.clock.shows(self.now_us), target);
         self.wake(member);
     }

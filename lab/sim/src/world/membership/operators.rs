@@ -1,5 +1,5 @@
-//! Operators that make the core of a leader change from any configuration to any other, with any
-//! votes and quorums, by force or not. Unsafe changes must be refused.
+//! Operators that propose arbitrary configurations directly to a leader's Raft core, with any votes
+//! and quorums, forced or not. The core must refuse unsafe changes.
 
 use std::collections::BTreeMap;
 
@@ -9,17 +9,18 @@ use tenure_testkit::{CERTAIN_PPM, Random};
 use crate::observation::Observation;
 use crate::world::World;
 
-/// The most votes that a member gets.
+/// The maximum number of votes that operators give to one member.
 const MAX_VOTES: u64 = 3;
 
-/// A planned configuration.
+/// The voters and learners of a target configuration that is being drawn.
 struct Draft {
     voters: Vec<(NodeId, u32)>,
     learners: BTreeMap<NodeId, Learner>,
 }
 
 impl Draft {
-    /// Changes something, and leaves at least one voter.
+    /// Applies one random modification to the draft, using the members in `available`. At least one
+    /// voter remains.
     fn change(&mut self, random: &mut Random, available: &[NodeId]) {
         let is_member = |id: &NodeId| {
             self.learners.contains_key(id) || self.voters.iter().any(|(voter, _)| voter == id)
@@ -33,14 +34,14 @@ impl Draft {
                 self.voters.retain(|&(id, _)| id != goes);
                 self.learners.remove(&goes);
             }
-            // Whether or not it has caught up.
+            // A learner is promoted, whether or not it has caught up.
             3 if !self.learners.is_empty() => {
                 let learners: Vec<NodeId> = self.learners.keys().copied().collect();
                 let promoted = random.pick(&learners);
                 self.learners.remove(&promoted);
                 self.voters.push((promoted, 1));
             }
-            // One replaces another.
+            // A non-member replaces a voter.
             4 if !outside.is_empty() && !self.voters.is_empty() => {
                 let place = random.below(self.voters.len() as u64) as usize;
                 self.voters[place].0 = random.pick(&outside);
@@ -63,7 +64,7 @@ impl Draft {
         self.learners.insert(random.pick(outside), random.pick(&kinds));
     }
 
-    /// From any members to any others.
+    /// Replaces the draft with a random choice of voters and learners from `available`.
     fn draw_anew(&mut self, random: &mut Random, available: &[NodeId]) {
         self.voters.clear();
         self.learners.clear();
@@ -78,7 +79,8 @@ impl Draft {
 }
 
 impl World {
-    /// An operator requests other members, from any member or from the leader's core.
+    /// Begins a random membership change. Depending on the plan, it is requested from any member,
+    /// or proposed to the leader's Raft core.
     pub(crate) fn begin_change(&mut self, leader: Option<usize>) {
         if self.plan.faults.asks_any_member {
             self.ask_for_change(None);
@@ -87,7 +89,8 @@ impl World {
         }
     }
 
-    /// An operator asks the leader for other members.
+    /// Proposes a random configuration to the leader's Raft core and, if it is accepted, starts the
+    /// machines of the new members.
     fn propose_members(&mut self, leader: usize) {
         if self.members[leader].held.is_some() {
             return;
@@ -111,7 +114,7 @@ impl World {
         self.wake(leader);
     }
 
-    /// The members that the operator wants instead of `current`. Lost members are never wanted.
+    /// Draws a target configuration to replace `current`. It never includes lost members.
     fn draw_members(&mut self, current: &Configuration) -> Configuration {
         let there = self.members.iter().filter(|member| !member.is_lost);
         let available: Vec<NodeId> = there.map(|member| member.id).collect();
@@ -132,15 +135,15 @@ impl World {
         Configuration { voters: voters.with_quorums(quorums), learners, ..Configuration::default() }
     }
 
-    /// Mostly majorities; sometimes small commit quorums and large election quorums, or the reverse
-    /// as long as two elections still intersect.
+    /// Draws the quorums for voters with `all_votes` votes in total. The result is usually `None`,
+    /// which means majorities, and sometimes a pair of quorums that is invalid.
     fn draw_quorums(&mut self, all_votes: u64) -> Option<Quorums> {
         let random = &mut self.nemesis.random;
         if random.below(4) > 0 {
             return None;
         }
         if random.below(4) == 0 {
-            // Valid or not: invalid ones have to be refused.
+            // These quorums may be invalid, and the leader must then refuse them.
             let any = |random: &mut Random| random.between(1, all_votes);
             return Some(Quorums { election_votes: any(random), commit_votes: any(random) });
         }
