@@ -77,11 +77,10 @@ impl Default for Kv {
 impl Kv {
     /// Creates a state machine for `store`, with default options.
     pub fn new(store: Store) -> Kv {
-        let (storage, operations) = Default::default();
         Kv {
             store,
-            storage,
-            operations,
+            storage: Storage::default(),
+            operations: OperationCounts::default(),
             max_inline_keys: MAX_INLINE_KEYS,
             salvage: None,
             keep_leases: false,
@@ -188,7 +187,9 @@ impl Kv {
         if let Some(outcome) = self.store.take_outcome() {
             context.notify(outcome);
         }
-        if let Some((before, revision)) = compaction.filter(|_| written.result.is_ok()) {
+        if let Some((before, revision)) = compaction
+            && written.result.is_ok()
+        {
             self.storage.on_compacted(before.size_bytes() - self.store.size_bytes());
             context.notify(Compacted { before, revision, is_replay: context.is_replay });
         }
@@ -249,7 +250,9 @@ impl Kv {
 impl StateMachine for Kv {
     type Command = Proposal;
     type Output = Written;
-    const CAPABILITIES: Capabilities<Self> = tenure_replica::capabilities!(Kv: SlowCommands, Incremental, Files, Repair, Space, ClusterHooks);
+    const CAPABILITIES: Capabilities<Self> = tenure_replica::capabilities!(
+        Kv: SlowCommands, Incremental, Files, Repair, Space, ClusterHooks
+    );
 
     const FEATURE_LEVEL: u8 = command::FEATURE_LEVEL;
 

@@ -75,7 +75,8 @@ impl<W> Renewals<W> {
         };
         let count = self.queued.iter().take_while(fits).count();
         self.in_flight.extend(self.queued.drain(..count));
-        (self.ids, self.not_before) = (ids.into_iter().collect(), now.after(INTERVAL_US));
+        self.ids = ids.into_iter().collect();
+        self.not_before = now.after(INTERVAL_US);
         Some(Proposal(Command::Leases(LeaseCommand::Renew { ids: self.ids.clone() })))
     }
 

@@ -58,8 +58,8 @@ impl ValueCache {
             return;
         }
         if self.young_bytes + bytes > max_bytes {
-            (self.old, self.old_bytes) =
-                (std::mem::take(&mut self.young), std::mem::take(&mut self.young_bytes));
+            self.old = std::mem::take(&mut self.young);
+            self.old_bytes = std::mem::take(&mut self.young_bytes);
         }
         if self.young.insert(reference, value).is_none() {
             self.young_bytes += bytes;

@@ -154,7 +154,8 @@ impl Storage {
     }
 
     pub(super) fn on_repaired(&mut self) {
-        (self.repaired, self.version) = (self.repaired + 1, self.version + 1);
+        self.repaired += 1;
+        self.version += 1;
     }
 
     /// Records that a command could not read a value: the value is queued for repair, and its file
@@ -309,7 +310,8 @@ impl Storage {
             unreadable.iter().filter_map(|value| Some(set.find(value.revision)?.0)).collect();
         for at in rewritten {
             if stuck.contains(&at) {
-                (set.open[at].is_damaged, set.open[at].is_stuck) = (true, true);
+                set.open[at].is_damaged = true;
+                set.open[at].is_stuck = true;
             } else {
                 files.remove(set.open[at].file.id);
             }
@@ -365,7 +367,8 @@ impl Storage {
             missing.extend(value.bytes().is_none().then(|| value.reference(revision)));
         });
         store.values_mut().retain_unsaved(|value| unsaved.contains(value));
-        (self.damaged, self.scanned_at) = (damaged, Some(self.dropped_bytes));
+        self.damaged = damaged;
+        self.scanned_at = Some(self.dropped_bytes);
         missing
     }
 
@@ -432,12 +435,12 @@ impl Storage {
                 files.remove(id);
             }
         }
-        match unreadable.first_key_value().filter(|_| self.import.is_some()) {
-            Some((_, &error)) => {
-                Err(io::Error::other(UnreadableValue(ValueError { file: None, ..error })))
-            }
-            None => Ok(unreadable.into_keys().collect()),
+        if self.import.is_some()
+            && let Some((_, &error)) = unreadable.first_key_value()
+        {
+            return Err(io::Error::other(UnreadableValue(ValueError { file: None, ..error })));
         }
+        Ok(unreadable.into_keys().collect())
     }
 
     /// Implements [`Files::open_files`](tenure_replica::capability::Files::open_files): switches to
@@ -477,8 +480,11 @@ impl Storage {
             .sum();
         let plain_bytes = set.open.iter().map(|it| it.plain_bytes).sum();
         self.totals.largest_file_bytes = set.open.iter().map(|it| it.len_bytes).max().unwrap_or(0);
-        (self.files, self.import, self.version) = (Arc::new(set), None, self.version + 1);
-        (self.totals.file_bytes, self.totals.plain_bytes) = (file_bytes, plain_bytes);
+        self.files = Arc::new(set);
+        self.import = None;
+        self.version += 1;
+        self.totals.file_bytes = file_bytes;
+        self.totals.plain_bytes = plain_bytes;
         self.totals.has_rewrites = !self.next_rewrites().is_empty();
         self.attach(store);
     }

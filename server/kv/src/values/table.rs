@@ -67,7 +67,8 @@ impl Table {
             if len.is_multiple_of(INDEX_INTERVAL) {
                 index.push((revision, start));
             }
-            (len, plain_bytes) = (len + 1, plain_bytes + u64::from(length));
+            len += 1;
+            plain_bytes += u64::from(length);
         }
         let span = (index.first().map_or(0, |(first, _)| first.main), cursor.previous_main);
         (cursor.value_offset == values_bytes).then(|| Table {

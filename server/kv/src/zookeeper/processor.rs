@@ -127,13 +127,12 @@ impl<T> Processor<T> {
     /// Creates a processor without connections. If `are_reads_linearizable`, each read is served as
     /// if it followed a sync.
     pub fn new(tree: Tree, are_reads_linearizable: bool) -> Processor<T> {
-        let (connections, by_session, watches, ready) = Default::default();
         Processor {
             tree: Arc::new(tree),
-            connections,
-            by_session,
-            watches,
-            ready,
+            connections: BTreeMap::new(),
+            by_session: BTreeMap::new(),
+            watches: Watches::default(),
+            ready: BTreeSet::new(),
             event_bytes: 0,
             are_reads_linearizable,
         }
@@ -272,8 +271,10 @@ impl<T> Processor<T> {
             connection.next_batch(if has_work { MAX_BATCH_BYTES } else { 0 });
         let has_writes = writes.iter().any(|write| !matches!(write, Write::Barrier));
         connection.in_flight = Some(InFlight { requests, since: now, time_ms, has_writes });
-        let first = connection.queue.front().filter(|_| has_writes);
-        let identities = first.map(|first| first.identities.to_vec()).unwrap_or_default();
+        let identities = match connection.queue.front() {
+            Some(first) if has_writes => first.identities.to_vec(),
+            _ => Vec::new(),
+        };
         let bytes = bytes + identities.iter().map(|identity| identity.id.len()).sum::<usize>();
         let Session { id: session, generation, .. } = session;
         let batch = Batch { connection: id, session, generation, time_ms, identities, writes };
@@ -296,8 +297,9 @@ impl<T> Processor<T> {
         let Some(connection) = self.connections.get_mut(&id).filter(|it| !it.is_closed) else {
             return;
         };
-        (connection.is_closed, connection.queue, connection.queued_bytes) =
-            (true, VecDeque::new(), 0);
+        connection.is_closed = true;
+        connection.queue = VecDeque::new();
+        connection.queued_bytes = 0;
         if let Some(session) = connection.session {
             self.by_session.remove(&session.id);
         }
@@ -530,7 +532,8 @@ impl<T> Connection<T> {
             if bytes >= max_bytes {
                 break;
             }
-            (requests, bytes) = (requests + 1, bytes + pending.bytes);
+            requests += 1;
+            bytes += pending.bytes;
             match &mut pending.request {
                 Request::Write(write) => writes.push(std::mem::replace(write, Write::Barrier)),
                 Request::Read(_) if matches!(writes.last(), Some(Write::Barrier)) => {}

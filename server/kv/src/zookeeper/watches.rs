@@ -39,7 +39,7 @@ impl WatchKinds {
 }
 
 #[derive(Debug, Clone, Default)]
-struct OfConnection {
+struct ConnectionWatches {
     paths: BTreeSet<Arc<[u8]>>,
     bytes: usize,
 }
@@ -49,7 +49,7 @@ pub(super) struct Watches {
     /// For each watched path, the ids of the watching connections in ascending order, each with its
     /// `WatchKinds` bits.
     by_path: BTreeMap<Arc<[u8]>, Vec<(u64, u8)>>,
-    by_connection: BTreeMap<u64, OfConnection>,
+    by_connection: BTreeMap<u64, ConnectionWatches>,
     count: usize,
     /// The number of recursive watches. While it is zero, a change needs no lookup of the znode's
     /// ancestors.

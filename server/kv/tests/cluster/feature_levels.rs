@@ -30,7 +30,8 @@ fn a_member_that_does_not_understand_its_own_log_does_not_start() {
     let needed = FeatureLevel(Kv::FEATURE_LEVEL);
     let has = older().feature_level;
     let why = format!(
-        "the cluster uses feature level {needed}, this member understands {has}: start it with a newer version"
+        "the cluster uses feature level {needed}, this member understands {has}: \
+         start it with a newer version"
     );
     assert!(refused.ends_with(&why), "{refused}");
 }

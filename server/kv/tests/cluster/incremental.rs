@@ -135,7 +135,8 @@ fn disk_usage_is_proportional_to_the_state() {
 #[test]
 fn a_state_that_shrinks_is_rewritten() {
     let mut machine = Machine::new(0);
-    let (key, range_end) = (Bytes::from_static(b"key"), Bytes::from_static(b"key 00009"));
+    let key = Bytes::from_static(b"key");
+    let range_end = Bytes::from_static(b"key 00009");
     machine.apply(&Command::delete_range(DeleteRangeRequest { key, range_end, prev_kv: false }));
     machine.checkpoint();
     assert_eq!(machine.segments.len(), 2, "while the history is kept, nothing is dead");
@@ -148,7 +149,8 @@ fn a_state_that_shrinks_is_rewritten() {
 #[test]
 fn a_small_state_is_not_rewritten_even_if_mostly_garbage() {
     let mut machine = Machine::new(1 << 20);
-    let (key, range_end) = (Bytes::from_static(b"key"), Bytes::from_static(b"key 00009999"));
+    let key = Bytes::from_static(b"key");
+    let range_end = Bytes::from_static(b"key 00009999");
     machine.apply(&Command::delete_range(DeleteRangeRequest { key, range_end, prev_kv: false }));
     machine.checkpoint();
     machine.compact();

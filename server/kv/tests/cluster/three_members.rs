@@ -404,11 +404,11 @@ fn p2_a_snapshot_transfer_completes_despite_newer_checkpoints() {
 
 #[test]
 fn p2_the_log_retained_for_a_follower_is_bounded_in_bytes() {
-    const MOST_BYTES: u64 = 20_000;
+    const MAX_BYTES: u64 = 20_000;
     let mut cluster = Cluster::new(Options {
         checkpoint_entries: 10,
         catch_up_entries: 0,
-        max_held_log_bytes: MOST_BYTES,
+        max_held_log_bytes: MAX_BYTES,
         ..Options::default()
     });
     let leader = cluster.await_leader();
@@ -428,7 +428,7 @@ fn p2_the_log_retained_for_a_follower_is_bounded_in_bytes() {
     write(&mut cluster, 500);
     let log = cluster.members[&leader].replica.node().log();
     let kept = log.snapshot().last_included.index.0 - log.start().index.0;
-    assert!((10..=MOST_BYTES / 1_000).contains(&kept), "{kept} entries of 1,000 bytes and more");
+    assert!((10..=MAX_BYTES / 1_000).contains(&kept), "{kept} entries of 1,000 bytes and more");
     arrive.set(true);
     cluster.assert_equal_states();
 }
@@ -437,10 +437,10 @@ fn p2_the_log_retained_for_a_follower_is_bounded_in_bytes() {
 /// gigabytes.
 #[test]
 fn p3_catch_up_entries_are_bounded_in_bytes_and_not_read_at_start() {
-    const MOST_BYTES: u64 = 50_000;
+    const MAX_BYTES: u64 = 50_000;
     let mut cluster = Cluster::new(Options {
         checkpoint_entries: 100,
-        catch_up_bytes: MOST_BYTES,
+        catch_up_bytes: MAX_BYTES,
         ..Options::default()
     });
     let leader = cluster.await_leader();
@@ -455,7 +455,7 @@ fn p3_catch_up_entries_are_bounded_in_bytes_and_not_read_at_start() {
         log.snapshot().last_included.index.0 - log.start().index.0
     };
     let kept = kept_behind(&cluster);
-    assert!((30..=MOST_BYTES / 1_000).contains(&kept), "{kept} entries of 1,000 bytes and more");
+    assert!((30..=MAX_BYTES / 1_000).contains(&kept), "{kept} entries of 1,000 bytes and more");
     cluster.restart(leader);
     assert_eq!(kept_behind(&cluster), kept);
     let log = cluster.members[&leader].replica.node().log();

@@ -236,8 +236,8 @@ fn run_on<T: Send + 'static>(
     // If the threads have ended at shutdown, the job is dropped, which closes the channel.
     pool(Box::new(move || {
         if !done.is_closed() {
-            let until = processor_time() + max_work;
-            let result = work(&|| done.is_closed() || processor_time() > until);
+            let until = cpu_time() + max_work;
+            let result = work(&|| done.is_closed() || cpu_time() > until);
             // If the caller has cancelled by now, the result is dropped on this thread.
             let _ = done.send(result);
         }
@@ -261,7 +261,7 @@ pub fn run_alone(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result
 }
 
 /// The CPU time that the current thread has consumed.
-fn processor_time() -> Duration {
+fn cpu_time() -> Duration {
     clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
 

@@ -101,10 +101,17 @@ impl Connections {
         memory: Arc<MemoryBudget>,
         metrics: ConnectionMetrics,
     ) -> Connections {
-        let (limiter, evictions, failed_handshakes) = Default::default();
         metrics.limit.set(limit as i64);
         let descriptors = Arc::new(Semaphore::new(limit));
-        Connections { descriptors, limit, metrics, limiter, evictions, memory, failed_handshakes }
+        Connections {
+            descriptors,
+            limit,
+            metrics,
+            limiter: Arc::default(),
+            evictions: Arc::default(),
+            memory,
+            failed_handshakes: Arc::default(),
+        }
     }
 
     /// Returns separate limits for a port that serves only metrics scrapers and health probes, so
@@ -122,8 +129,13 @@ impl Connections {
 
     /// Creates an acceptor for `listener` that is subject to these limits.
     pub fn listen(&self, listener: Listener) -> Acceptor {
-        let (waiting, full, failed) = Default::default();
-        Acceptor { connections: self.clone(), listener, waiting, full, failed }
+        Acceptor {
+            connections: self.clone(),
+            listener,
+            waiting: VecDeque::new(),
+            full: LogThrottle::default(),
+            failed: LogThrottle::default(),
+        }
     }
 
     /// Acquires a permit for a new connection, evicting other connections if necessary. Returns
@@ -152,7 +164,8 @@ impl Connections {
             tracing::warn!(
                 address = %remote,
                 times,
-                "client connection limit reached; evicted a connection of the busiest host (raise `ulimit -n`)"
+                "client connection limit reached; evicted a connection of the busiest host \
+                 (raise `ulimit -n`)"
             );
         }
     }
@@ -175,7 +188,12 @@ impl Connections {
             .unwrap_or_else(PoisonError::into_inner)
             .again(error.to_string());
         if let Some(times) = times {
-            tracing::warn!(address = %remote, %error, times, "rejected connection on client endpoint");
+            tracing::warn!(
+                address = %remote,
+                %error,
+                times,
+                "rejected connection on client endpoint"
+            );
         }
         None
     }
@@ -190,7 +208,9 @@ impl Acceptor {
         let (socket, remote, permit) = loop {
             let accepted = tokio::select! {
                 accepted = listener.socket.accept() => accepted,
-                Ok(permit) = connections.descriptors.clone().acquire_owned(), if !waiting.is_empty() => {
+                Ok(permit) = connections.descriptors.clone().acquire_owned(),
+                    if !waiting.is_empty() =>
+                {
                     let (socket, remote) = waiting.pop_front().expect("somebody waits");
                     break (socket, remote, permit);
                 }
@@ -206,7 +226,8 @@ impl Acceptor {
                         tracing::warn!(
                             limit = connections.limit,
                             times,
-                            "client connection limit reached; new connections wait or are refused (raise `ulimit -n`)"
+                            "client connection limit reached; new connections wait or are \
+                             refused (raise `ulimit -n`)"
                         );
                     }
                     if waiting.len() < MAX_WAITING {
@@ -289,7 +310,8 @@ impl Drop for Open {
 /// 8446 §5.1).
 async fn is_plain_text(stream: &Socket) -> bool {
     const HANDSHAKE: u8 = 22;
-    matches!(timeout(FIRST_BYTES_TIMEOUT, socket::peek(stream)).await, Ok(Ok(Some(byte))) if byte != HANDSHAKE)
+    let first_byte = timeout(FIRST_BYTES_TIMEOUT, socket::peek(stream)).await;
+    matches!(first_byte, Ok(Ok(Some(byte))) if byte != HANDSHAKE)
 }
 
 /// Sets the TCP options of a client socket, so that small responses are sent immediately, dead

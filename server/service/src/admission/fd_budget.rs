@@ -8,29 +8,29 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Descriptors reserved for the member itself: checkpoints, the data directory, listeners, the
 /// async runtime, standard streams, DNS lookups, and client connections that wait for a permit.
-const OWN: u64 = 64;
+const RESERVED: u64 = 64;
 /// Maximum descriptors for value files and log segments, which are all kept open. This is enough
 /// for several hundred gibibytes.
-const MOST_DATA_FILES: u64 = 16_384;
+const MAX_DATA_FILES: u64 = 16_384;
 /// Minimum descriptor limit with which a member starts. A lower limit would leave too few
 /// descriptors for clients.
-const LEAST: u64 = 192;
+const MIN_LIMIT: u64 = 192;
 /// Maximum descriptors for incoming peer connections. This is twice what a cluster ever needs, with
 /// two lanes from each other member.
-const MOST_PEERS: u64 = 256;
+const MAX_PEERS: u64 = 256;
 /// Maximum descriptors for connections at the peer port that have not completed the handshake.
-const MOST_UNKNOWN_PEERS: u64 = 128;
+const MAX_UNKNOWN_PEERS: u64 = 128;
 /// Maximum descriptors for outgoing connections to peers.
-const MOST_OUTGOING: u64 = 128;
+const MAX_OUTGOING: u64 = 128;
 /// The descriptor limit that is assumed if the system sets none, and the maximum number of client
 /// connections.
-const ENOUGH: u64 = 1 << 20;
+const MAX_LIMIT: u64 = 1 << 20;
 
 /// The error when the process's limit on open files is too low to run a member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
-    "this process may open {limit} files and sockets, and a member needs at least {LEAST}: raise the limit \
-     (`ulimit -n`, LimitNOFILE= in a systemd unit)"
+    "this process may open {limit} files and sockets, and a member needs at least {MIN_LIMIT}: \
+     raise the limit (`ulimit -n`, LimitNOFILE= in a systemd unit)"
 )]
 pub struct TooFewDescriptors {
     limit: u64,
@@ -41,7 +41,7 @@ pub struct TooFewDescriptors {
 pub fn descriptors() -> Option<(usize, u64)> {
     Some((
         std::fs::read_dir("/dev/fd").ok()?.count(),
-        getrlimit(Resource::Nofile).current.unwrap_or(ENOUGH),
+        getrlimit(Resource::Nofile).current.unwrap_or(MAX_LIMIT),
     ))
 }
 
@@ -67,12 +67,12 @@ impl FdBudget {
     /// If the resulting limit is too low to run a member.
     pub fn raise() -> Result<FdBudget, TooFewDescriptors> {
         let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-        let wanted = maximum.unwrap_or(ENOUGH);
+        let wanted = maximum.unwrap_or(MAX_LIMIT);
         // Best effort: if the limit cannot be raised, the current limit is divided.
         if current.is_some_and(|current| current < wanted) {
             let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum });
         }
-        let shares = Self::share(getrlimit(Resource::Nofile).current.unwrap_or(ENOUGH))?;
+        let shares = Self::share(getrlimit(Resource::Nofile).current.unwrap_or(MAX_LIMIT))?;
         tracing::debug!(?shares, "descriptors");
         Ok(shares)
     }
@@ -83,16 +83,16 @@ impl FdBudget {
     ///
     /// If `limit` is too low to run a member.
     pub fn share(limit: u64) -> Result<FdBudget, TooFewDescriptors> {
-        if limit < LEAST {
+        if limit < MIN_LIMIT {
             return Err(TooFewDescriptors { limit });
         }
-        let peers = (limit / 8).min(MOST_PEERS);
-        let unknown_peers = (limit / 16).min(MOST_UNKNOWN_PEERS);
-        let outgoing = (limit / 16).min(MOST_OUTGOING);
-        let data_files = (limit / 8).min(MOST_DATA_FILES);
-        let clients = limit - OWN - data_files - peers - unknown_peers - outgoing;
+        let peers = (limit / 8).min(MAX_PEERS);
+        let unknown_peers = (limit / 16).min(MAX_UNKNOWN_PEERS);
+        let outgoing = (limit / 16).min(MAX_OUTGOING);
+        let data_files = (limit / 8).min(MAX_DATA_FILES);
+        let clients = limit - RESERVED - data_files - peers - unknown_peers - outgoing;
         // Keep the number within what a semaphore can count.
-        let clients = clients.min(ENOUGH);
+        let clients = clients.min(MAX_LIMIT);
         Ok(FdBudget {
             clients: clients as usize,
             peers: peers as usize,
@@ -108,16 +108,16 @@ mod tests {
 
     #[test]
     fn fd_limit_covers_all_uses_or_is_rejected() {
-        for limit in LEAST..5000 {
+        for limit in MIN_LIMIT..5000 {
             let FdBudget { clients, peers, unknown_peers, .. } =
                 FdBudget::share(limit).expect("enough");
             assert!(
                 clients >= 48 && peers >= 24 && unknown_peers >= 12,
                 "{limit}: {clients} {peers} {unknown_peers}"
             );
-            assert!((clients + peers + unknown_peers) as u64 + OWN + limit / 8 < limit);
+            assert!((clients + peers + unknown_peers) as u64 + RESERVED + limit / 8 < limit);
         }
-        let few = FdBudget::share(LEAST - 1).expect_err("too few");
+        let few = FdBudget::share(MIN_LIMIT - 1).expect_err("too few");
         assert!(
             few.to_string().starts_with("this process may open 191 files and sockets"),
             "{few}"

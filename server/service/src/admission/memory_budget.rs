@@ -151,13 +151,12 @@ impl MemoryBudget {
     /// Creates a budget of `bytes`, clamped to between 64 MiB, which the largest requests need, and
     /// 512 MiB.
     pub fn within(bytes: usize) -> MemoryBudget {
-        let (reserved_bytes, connected, refusals, stalls) = Default::default();
         MemoryBudget {
             max_bytes: bytes.clamp(RESERVED_BYTES, MAX_BYTES),
-            reserved_bytes,
-            connected,
-            refusals,
-            stalls,
+            reserved_bytes: AtomicUsize::new(0),
+            connected: Mutex::default(),
+            refusals: AtomicU64::new(0),
+            stalls: AtomicU64::new(0),
         }
     }
 
@@ -255,7 +254,13 @@ impl MemoryBudget {
         let connections = connected.leaving.len();
         if let Some(times) = connected.told.again() {
             let host = largest.map_or_else(|| "this machine".to_owned(), |host| host.to_string());
-            tracing::warn!(%host, connections, bytes, times, "client memory limit reached; closed the largest connections");
+            tracing::warn!(
+                %host,
+                connections,
+                bytes,
+                times,
+                "client memory limit reached; closed the largest connections"
+            );
         }
     }
 }

@@ -123,7 +123,8 @@ impl<T> Scheduler<T> {
         if !host.backlog.admit(now, connection, cost) {
             return None;
         }
-        (self.last_number, self.len) = (self.last_number + 1, self.len + 1);
+        self.last_number += 1;
+        self.len += 1;
         let start = host.clock.start_of(&connection, self.credit);
         let position = Position { start, cost, number: self.last_number, connection };
         host.clock.charge(connection, cost);
@@ -177,7 +178,8 @@ impl<T> Scheduler<T> {
     fn on_left(&mut self) {
         self.len -= 1;
         if self.len == 0 {
-            (self.hosts, self.clock) = (BTreeMap::new(), VirtualClock::new());
+            self.hosts = BTreeMap::new();
+            self.clock = VirtualClock::new();
         }
     }
 }

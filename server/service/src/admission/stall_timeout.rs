@@ -39,7 +39,8 @@ impl StallTimeout {
 
     /// Records that `bytes` more were transferred at `now`.
     pub fn on_progress(&mut self, now: Instant, bytes: usize) {
-        (self.last_progress, self.bytes) = (now, self.bytes + bytes);
+        self.last_progress = now;
+        self.bytes += bytes;
     }
 
     /// The time at which the transfer is to be aborted, unless it makes progress first.

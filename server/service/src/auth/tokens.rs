@@ -115,8 +115,10 @@ impl Token {
 /// The credential number alone would not tie a token to its password, because `--force-new-cluster`
 /// may roll back the counter that the number comes from.
 pub(crate) fn secret_of(users: &Users, name: &str) -> Vec<u8> {
+    if users.secret().is_empty() {
+        return Vec::new();
+    }
     let password = users.user(name).and_then(|user| user.password.as_deref());
-    let password = password.filter(|_| !users.secret().is_empty());
     password.map(|password| [users.secret(), password].concat()).unwrap_or_default()
 }
 

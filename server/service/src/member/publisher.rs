@@ -161,7 +161,8 @@ impl Publisher {
         if !std::mem::replace(&mut self.is_over_budget, is_over) && is_over {
             tracing::warn!(
                 limit_bytes,
-                "the index has reached its memory limit; refusing puts. Compact, delete keys, or raise --memory-budget-bytes"
+                "the index has reached its memory limit; refusing puts. Compact, delete keys, or \
+                 raise --memory-budget-bytes"
             );
         }
     }

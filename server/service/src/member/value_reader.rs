@@ -162,7 +162,11 @@ impl ValueReader {
     pub fn on_unreadable(&self, error: ValueError) -> Error {
         if let Some(times) = self.0.failures.lock().unwrap_or_else(PoisonError::into_inner).again()
         {
-            tracing::warn!(error = %UnreadableValue(error), times, "found a damaged value; repairing it from the other members");
+            tracing::warn!(
+                error = %UnreadableValue(error),
+                times,
+                "found a damaged value; repairing it from the other members"
+            );
         }
         // If the value is in no file, the member already knows that it is missing.
         if let Some(id) = error.file {

@@ -80,9 +80,11 @@ impl Service {
         {
             return Err(AuthError::WrongPassword.into());
         }
-        let forwarded = match self.predecessor().filter(|_| self.shared.jwt.is_none()) {
-            Some(predecessor) => predecessor.issue_token(&name).await?,
-            None => None,
+        let forwarded = match self.predecessor() {
+            Some(predecessor) if self.shared.jwt.is_none() => {
+                predecessor.issue_token(&name).await?
+            }
+            _ => None,
         };
         if self.shared.jwt.is_none() && forwarded.is_none() {
             let mut users = self.users().clone();

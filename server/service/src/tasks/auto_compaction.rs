@@ -77,7 +77,10 @@ impl Periods {
             self.samples.pop_front();
         }
         let is_due = is_old(self.samples.front()) && self.next.is_none_or(|next| next <= now);
-        let (_, revision) = self.samples.front().filter(|_| is_due)?;
+        if !is_due {
+            return None;
+        }
+        let (_, revision) = self.samples.front()?;
         self.next = Some(now + self.interval);
         Some(*revision)
     }

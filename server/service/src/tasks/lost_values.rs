@@ -31,8 +31,8 @@ pub(crate) async fn run(
         if values > 0 {
             tracing::error!(
                 values,
-                "no member has supplied these values; raised the CORRUPT alarm. Put or delete their keys, and compact. If apply \
-                 has stopped, see `tenure salvage`"
+                "no member has supplied these values; raised the CORRUPT alarm. Put or delete \
+                 their keys, and compact. If apply has stopped, see `tenure salvage`"
             );
         }
         for value in &lost {

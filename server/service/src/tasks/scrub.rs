@@ -38,8 +38,8 @@ pub(crate) async fn run(
         });
         let Ok(Some(revision)) = damaged.await else { continue };
         let why = format!(
-            "memory corruption detected: a record of revision {revision} has changed. The data on disk is verified \
-             when the member starts again"
+            "memory corruption detected: a record of revision {revision} has changed. The data \
+             on disk is verified when the member starts again"
         );
         let _ = faults.send(why);
         return;

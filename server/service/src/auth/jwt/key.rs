@@ -135,15 +135,15 @@ fn read_private(
     scheme: SignatureScheme,
 ) -> Result<(PublicKey, Box<dyn Signer>), TlsError> {
     let (key, public) = read_private_key(file)?;
-    Ok((public, key.choose_scheme(&[scheme]).ok_or_else(|| of_another_kind(file))?))
+    Ok((public, key.choose_scheme(&[scheme]).ok_or_else(|| wrong_key_type(file))?))
 }
 
 fn read_public(file: &Path, scheme: SignatureScheme) -> Result<PublicKey, TlsError> {
     Some(read_public_key(file)?)
         .filter(|key| key.is_for(scheme))
-        .ok_or_else(|| of_another_kind(file))
+        .ok_or_else(|| wrong_key_type(file))
 }
 
-fn of_another_kind(file: &Path) -> TlsError {
+fn wrong_key_type(file: &Path) -> TlsError {
     TlsError::new(file, &"the key type does not match the sign-method")
 }
