@@ -70,8 +70,8 @@ pub enum TransferFailure {
 pub enum OptionsError {
     /// The member's name is not in `Options::initial_cluster`.
     #[error(
-        "couldn't find local name {name:?} in the initial cluster configuration ({known}): check Options::name and \
-         Options::initial_cluster"
+        "couldn't find local name {name:?} in the initial cluster configuration ({known}): check \
+         Options::name and Options::initial_cluster"
     )]
     NameNotInCluster {
         /// The value of `Options::name`.
@@ -81,7 +81,8 @@ pub enum OptionsError {
     },
     /// The member's URLs in `Options::initial_cluster` differ from the URLs that it advertises.
     #[error(
-        "Options::initial_cluster has {name}={in_cluster} but missing from Options::initial_advertise_peer_urls={advertised}"
+        "Options::initial_cluster has {name}={in_cluster} but missing from \
+         Options::initial_advertise_peer_urls={advertised}"
     )]
     PeerUrlsDiffer {
         /// The member's name.
@@ -127,7 +128,8 @@ pub enum StartError {
     },
     /// The data directory belongs to another state machine.
     #[error(
-        "{data_dir} holds the data of the state machine {found:?}, and this one is {own:?}. If it was only renamed, return the old name from `StateMachine::name`"
+        "{data_dir} holds the data of the state machine {found:?}, and this one is {own:?}. If it \
+         was only renamed, return the old name from `StateMachine::name`"
     )]
     OtherStateMachine {
         /// The data directory.
@@ -148,7 +150,8 @@ pub enum StartError {
     },
     /// A restore into the directory was started, but did not finish.
     #[error(
-        "the restore of a snapshot into {data_dir} is incomplete: delete that directory, and restore again"
+        "the restore of a snapshot into {data_dir} is incomplete: delete that directory, and \
+         restore again"
     )]
     RestoreIncomplete {
         /// The data directory.
@@ -198,8 +201,9 @@ pub enum StartError {
     Join(String),
     /// A new cluster cannot be forced, because other members may still be running.
     #[error(
-        "Options::forces_new_cluster is for a cluster whose majority is permanently lost, but others may still be running: {members}. \
-         A member that is not to be part of the new cluster must be stopped first, and its data directory emptied"
+        "Options::forces_new_cluster is for a cluster whose majority is permanently lost, but \
+         others may still be running: {members}. A member that is not to be part of the new \
+         cluster must be stopped first, and its data directory emptied"
     )]
     OthersRun {
         /// The names and addresses of the members that may be running, each with the evidence.
@@ -215,9 +219,10 @@ pub enum StartError {
     },
     /// The configured name and peer URLs belong to a different member than the data directory does.
     #[error(
-        "{data_dir} holds the data of member {owner}, but Options::name and Options::initial_advertise_peer_urls are those of member {named}. Start \
-         each member on its own directory. If the data of {named} is lost, remove that member from the cluster, and add it again with \
-         an empty directory"
+        "{data_dir} holds the data of member {owner}, but Options::name and \
+         Options::initial_advertise_peer_urls are those of member {named}. Start each member on \
+         its own directory. If the data of {named} is lost, remove that member from the cluster, \
+         and add it again with an empty directory"
     )]
     OtherMember {
         /// The data directory.
@@ -235,8 +240,9 @@ pub enum StartError {
 pub enum StopError {
     /// The member was removed from the cluster.
     #[error(
-        "the member has been permanently removed from the cluster; a new member can begin in {data_dir} only when \
-         that is empty. If the cluster was forced from another member, this data may have writes that it lacks"
+        "the member has been permanently removed from the cluster; a new member can begin in \
+         {data_dir} only when that is empty. If the cluster was forced from another member, this \
+         data may have writes that it lacks"
     )]
     Removed {
         /// The data directory.

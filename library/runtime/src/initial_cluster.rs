@@ -67,12 +67,12 @@ impl InitialCluster {
     pub(crate) async fn check_advertised(&self, advertised: &[Url]) -> Result<(), OptionsError> {
         let own = self.own_urls();
         let advertised = sorted(advertised);
-        let give_up = Instant::now() + RESOLVE_TIMEOUT;
+        let deadline = Instant::now() + RESOLVE_TIMEOUT;
         while own.len() == advertised.len() && own != advertised {
             match (resolve(own).await, resolve(&advertised).await) {
                 (Ok(own), Ok(advertised)) if own == advertised => return Ok(()),
                 (Ok(_), Ok(_)) => break,
-                (Err(_), _) | (_, Err(_)) if Instant::now() > give_up => break,
+                (Err(_), _) | (_, Err(_)) if Instant::now() > deadline => break,
                 (Err(error), _) | (_, Err(error)) => {
                     tracing::warn!(
                         "{error}: Options::initial_advertise_peer_urls cannot be compared yet"

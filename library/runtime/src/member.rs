@@ -150,8 +150,9 @@ impl<M: StateMachine> Member<M> {
         &self,
         read: impl FnOnce(&M) -> T + Send + 'static,
     ) -> Result<T, Failure> {
-        let read =
-            |replica: &Replica<M>| replica.machine().filter(|_| replica.has_caught_up()).map(read);
+        let read = |replica: &Replica<M>| {
+            if replica.has_caught_up() { replica.machine().map(read) } else { None }
+        };
         self.inspect(read).await?.ok_or(Failure::NotCaughtUp)
     }
 

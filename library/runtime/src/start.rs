@@ -286,7 +286,9 @@ impl Supervisor {
                     Err(why) => Err(Stop::Failed(why)),
                 }
             }
-            () = host.crashed() => Err(Stop::Failed("the simulated process has crashed".to_owned())),
+            () = host.crashed() => {
+                Err(Stop::Failed("the simulated process has crashed".to_owned()))
+            }
             () = report.closed() => {
                 let _ = self.inputs.send(Input::Stop).await;
                 joined((&mut self.event_loop).await)

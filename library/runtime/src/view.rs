@@ -84,8 +84,12 @@ impl Changes {
     pub async fn next(&mut self) -> Option<Change> {
         tokio::select! {
             biased;
-            Ok(()) = self.members.changed() => Some(Change::Members(self.members.borrow_and_update().clone())),
-            Ok(()) = self.leadership.changed() => Some(Change::Leadership(*self.leadership.borrow_and_update())),
+            Ok(()) = self.members.changed() => {
+                Some(Change::Members(self.members.borrow_and_update().clone()))
+            }
+            Ok(()) = self.leadership.changed() => {
+                Some(Change::Leadership(*self.leadership.borrow_and_update()))
+            }
             else => None,
         }
     }

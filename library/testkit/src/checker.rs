@@ -62,7 +62,7 @@ impl<'a, Old: Testable, New: Testable> Checker<'a, Old, New> {
     /// The reference of the old release, as long as the cluster's feature level has not risen above
     /// that release's.
     pub(crate) fn current_old(&self) -> Option<&Reference<'a, Old>> {
-        self.old.as_ref().filter(|_| self.new.feature_level() <= Old::FEATURE_LEVEL)
+        if self.new.feature_level() <= Old::FEATURE_LEVEL { self.old.as_ref() } else { None }
     }
 
     /// Returns a key that identifies an encoded command, regardless of which release encoded it.
@@ -126,7 +126,8 @@ impl<'a, Old: Testable, New: Testable> Checker<'a, Old, New> {
             violation => violation,
         })?;
         if let Some(command) = old.refused_timer_of(new) {
-            let rule = "timers do not fire while the new release leads: until the level rises, `on_timer` must return an old command";
+            let rule = "timers do not fire while the new release leads: until the level rises, \
+                        `on_timer` must return an old command";
             return Err(broken(rule, format!("{command:?}")));
         }
         // Until the first leader has set the level, no member takes a snapshot that depends on the
@@ -134,11 +135,14 @@ impl<'a, Old: Testable, New: Testable> Checker<'a, Old, New> {
         if !new.has_feature_level() {
             return Ok(());
         }
-        let rule = "the old release does not get its own state from a snapshot of the new one. Until the feature level rises, `apply` must \
-                    behave as before, and `save` must write the old format";
+        let rule = "the old release does not get its own state from a snapshot of the new one. \
+                    Until the feature level rises, `apply` must behave as before, and `save` must \
+                    write the old format";
         old.check_snapshot_of(new).map_err(|detail| broken(rule, detail))?;
-        let rule = "the new release does not get its own state from a snapshot of the old one, so its members differ. `apply` must leave \
-                    new fields alone until `context.feature_level` has risen, and `Default` must give them what `#[serde(default)]` does";
+        let rule = "the new release does not get its own state from a snapshot of the old one, so \
+                    its members differ. `apply` must leave new fields alone until \
+                    `context.feature_level` has risen, and `Default` must give them what \
+                    `#[serde(default)]` does";
         new.check_snapshot_of(old).map_err(|detail| broken(rule, detail))
     }
 

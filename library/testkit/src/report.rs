@@ -50,8 +50,8 @@ impl Report {
 pub enum Violation {
     /// A member and the reference have different states or outputs after the same entries.
     #[error(
-        "replicas disagree after {entry}, so `apply` is not deterministic (the order of a hash table? a clock? randomness?) or a snapshot \
-         has lost something\n{diff}"
+        "replicas disagree after {entry}, so `apply` is not deterministic (the order of a hash \
+         table? a clock? randomness?) or a snapshot has lost something\n{diff}"
     )]
     Diverged {
         /// The entry after which the difference was found.
@@ -88,7 +88,8 @@ pub enum Violation {
     Upgrade(String),
     /// A second run with the same seed, one second later, ended in a different state.
     #[error(
-        "the same seed gave a different state one second later: does the state machine read a clock?\n{diff}"
+        "the same seed gave a different state one second later: does the state machine read a \
+         clock?\n{diff}"
     )]
     NotRepeatable {
         /// The diff from the final state of the first run to the final state of the second run.

@@ -15,8 +15,9 @@ use tenure_runtime::{Capabilities, Context, Index, SnapshotReader, SnapshotWrite
 
 /// The SQL functions that are disabled, because their results would differ between members, or
 /// before and after a restart.
-const NONDETERMINISTIC: &str = "random randomblob date time datetime julianday unixepoch strftime timediff current_date \
-                                current_time current_timestamp changes total_changes last_insert_rowid";
+const NONDETERMINISTIC: &str = "random randomblob date time datetime julianday unixepoch strftime \
+                                timediff current_date current_time current_timestamp changes \
+                                total_changes last_insert_rowid";
 /// The maximum number of instructions of SQLite's virtual machine that one statement may execute.
 const MAX_STEPS: i32 = 100_000_000;
 
@@ -257,7 +258,8 @@ mod tests {
             let key = random.below(20);
             let amount = random.below(9);
             format!(
-                "{CREATE}; INSERT INTO t VALUES ({key}, 0) ON CONFLICT DO UPDATE SET v = v + {amount}"
+                "{CREATE}; INSERT INTO t VALUES ({key}, 0) \
+                 ON CONFLICT DO UPDATE SET v = v + {amount}"
             )
         };
         Simulation::with_view(new, generate, rows).run(0..3);

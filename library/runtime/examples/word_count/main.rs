@@ -40,7 +40,8 @@ fn main() -> Result<()> {
         [role, masters] if role == "worker" => worker(masters),
         [role, masters, files @ ..] if role == "submit" => submit(masters, files),
         _ => {
-            Err("usage: word_count master NAME CLUSTER ADDRESS | worker MASTERS | submit MASTERS FILE..."
+            Err("usage: word_count master NAME CLUSTER ADDRESS | worker MASTERS | submit MASTERS \
+                 FILE..."
                 .into())
         }
     }
@@ -58,7 +59,9 @@ async fn master(name: &str, cluster: &str, address: &str) -> Result<()> {
         tokio::select! {
             accepted = listener.accept() => drop(tokio::spawn(serve(member.clone(), accepted?.0))),
             change = changes.next() => match change {
-                Some(Change::Leadership(now)) if now.is_leader => println!("leader of term {}", now.raft_term),
+                Some(Change::Leadership(now)) if now.is_leader => {
+                    println!("leader of term {}", now.raft_term);
+                }
                 Some(_) => {}
                 None => return Ok(member.stopped().await?),
             },

@@ -54,7 +54,7 @@ impl Directories {
         &self,
         mut step: impl FnMut() -> Result<T, StartError>,
     ) -> Result<T, StartError> {
-        let gives_up: [&dyn Fn() -> Result<bool, StartError>; 2] = [
+        let reserves: [&dyn Fn() -> Result<bool, StartError>; 2] = [
             &|| {
                 Ok(CheckpointWorker::remove_reserve(&self.checkpoint_disk()?)
                     .map_err(RecoveryError::from)?)
@@ -62,16 +62,16 @@ impl Directories {
             &|| Ok(Wal::remove_spares(&self.log_disk()?)?),
         ];
         let mut result = step();
-        for give_up in gives_up {
+        for release in reserves {
             match result {
-                Err(error) if is_for_space(&error) => {
-                    result = if give_up()? { step() } else { Err(error) };
+                Err(error) if is_disk_full(&error) => {
+                    result = if release()? { step() } else { Err(error) };
                 }
                 done => return done,
             }
         }
         result.map_err(|error| {
-            if is_for_space(&error) {
+            if is_disk_full(&error) {
                 StartError::DiskFull { why: error.to_string() }
             } else {
                 error
@@ -81,7 +81,7 @@ impl Directories {
 }
 
 /// Whether a startup error was caused by a full disk.
-fn is_for_space(error: &StartError) -> bool {
+fn is_disk_full(error: &StartError) -> bool {
     let cause = match error {
         StartError::File { source, .. }
         | StartError::Identity(IdentityError::Io { source, .. })

@@ -21,7 +21,7 @@ use crate::transport::connection::{invalid, read_frame};
 
 /// The total time for which the member list is polled. If this server was added, a member that does
 /// not list it yet soon will.
-const ASK_TIMEOUT: Duration = Duration::from_secs(10);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout of one request for the member list.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause between two rounds of requests for the member list.
@@ -38,15 +38,15 @@ pub(crate) async fn find_assignment(
     let urls: Vec<&Url> = founders.others_urls().collect();
     if urls.is_empty() {
         return Err(
-            "Options::joins_existing needs the members of the cluster in Options::initial_cluster, to ask \
-                    them for this member's ID"
+            "Options::joins_existing needs the members of the cluster in Options::initial_cluster, \
+             to ask them for this member's ID"
                 .to_owned(),
         );
     }
-    let mut give_up = Instant::now() + ASK_TIMEOUT;
+    let mut deadline = Instant::now() + JOIN_TIMEOUT;
     let mut why = String::new();
     let mut objection = None;
-    while Instant::now() < give_up {
+    while Instant::now() < deadline {
         for url in &urls {
             match tokio::time::timeout(RESPONSE_TIMEOUT, ask(url, host, tls)).await {
                 Ok(Ok(response)) => {
@@ -54,10 +54,12 @@ pub(crate) async fn find_assignment(
                         // Retry for a short time: the list may be stale, from before that member
                         // was removed and this server was added in its place.
                         Ok((id, members)) if has_started(&members, id) => {
-                            give_up = give_up.min(Instant::now() + RESPONSE_TIMEOUT);
+                            deadline = deadline.min(Instant::now() + RESPONSE_TIMEOUT);
                             objection = Some(format!(
-                                "member {:x} has already been bootstrapped, as {url} reports, and this data directory is empty. If its \
-                             directory still exists, start it on that one. Otherwise remove it from the cluster, and add it again",
+                                "member {:x} has already been bootstrapped, as {url} reports, and \
+                                 this data directory is empty. If its directory still exists, \
+                                 start it on that one. Otherwise remove it from the cluster, and \
+                                 add it again",
                                 id.as_u64()
                             ));
                         }

@@ -19,11 +19,12 @@ pub(super) fn check(log: &impl Disk, identity: Identity) -> Result<(), StartErro
     let path = log.path_of("").display().to_string();
     let why = match find(log).map_err(failed(log))?.as_deref().and_then(parse) {
         Some((directory_id, _)) if directory_id != identity.directory_id => format!(
-            "the log in {path} belongs to another data directory. Give this member's own Options::log_dir; after a restore, the one that \
-             it was restored with"
+            "the log in {path} belongs to another data directory. Give this member's own \
+             Options::log_dir; after a restore, the one that it was restored with"
         ),
         Some((_, boot)) if boot < identity.boot => format!(
-            "the log in {path} is an old copy: this member has run with another one since. Give the Options::log_dir of its last start"
+            "the log in {path} is an old copy: this member has run with another one since. Give \
+             the Options::log_dir of its last start"
         ),
         _ => return Ok(()),
     };

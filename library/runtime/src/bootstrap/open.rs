@@ -212,8 +212,9 @@ pub(crate) async fn open<M: StateMachine>(
     let is_forcing = options.forces_new_cluster && !record.was_forced && !is_new;
     if options.forces_new_cluster && record.was_forced {
         tracing::warn!(
-            "Options::forces_new_cluster is ignored: it was already set at the previous start; members added since are kept. It \
-             should be removed. If a majority is lost again, start this member without it, and then with it"
+            "Options::forces_new_cluster is ignored: it was already set at the previous start; \
+             members added since are kept. It should be removed. If a majority is lost again, \
+             start this member without it, and then with it"
         );
     } else if record.was_forced && record.fault.is_some() {
         // `check` rejects this start below, but it must still count as a start without the flag.
@@ -255,13 +256,18 @@ pub(crate) async fn open<M: StateMachine>(
     check_owner(options, recovery.configuration(), id)?;
     let started = recovery.start(start, state, Time(0));
     if let Some(torn) = &started.torn_tail {
-        tracing::warn!(segment = %torn.segment.display(), offset = torn.offset, "truncated a torn write at the end of the WAL");
+        tracing::warn!(
+            segment = %torn.segment.display(),
+            offset = torn.offset,
+            "truncated a torn write at the end of the WAL"
+        );
     }
     let opaque = opaque_paths::<M>();
     if !opaque.is_empty() {
         tracing::warn!(
             paths = opaque.join(", "),
-            "changes to these opaque types are not checked at the start: see StateMachine::command_level"
+            "changes to these opaque types are not checked at the start: see \
+             StateMachine::command_level"
         );
     }
     Ok(Opened { started, member_disk })

@@ -25,8 +25,10 @@ impl Clock {
 
     /// Converts a time on this clock to an `Instant`. Returns `None` for [`Time::NEVER`].
     pub(crate) fn instant(&self, time: Time) -> Option<Instant> {
-        let instant = self.started.checked_add(Duration::from_micros(time.0));
-        instant.filter(|_| time != Time::NEVER)
+        if time == Time::NEVER {
+            return None;
+        }
+        self.started.checked_add(Duration::from_micros(time.0))
     }
 }
 

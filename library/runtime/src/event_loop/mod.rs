@@ -53,10 +53,10 @@ const MAX_TURN: usize = 1024;
 /// The wake-up delay, in microseconds, above which the event loop assumes that the process was
 /// paused or the machine is overloaded. Messages that arrived during such a pause may still be in
 /// the sockets.
-const LATE_US: u64 = 50_000;
+const LATE_WAKEUP_US: u64 = 50_000;
 /// The time for which the event loop sleeps after a late wake-up, so that the tasks that read the
 /// sockets can catch up.
-const READERS_TIME: Duration = Duration::from_millis(2);
+const CATCH_UP_TIME: Duration = Duration::from_millis(2);
 
 /// The channels, workers and hooks that connect the event loop to the rest of the member.
 pub(crate) struct Context<M: StateMachine> {
@@ -180,8 +180,8 @@ impl<M: StateMachine> EventLoop<M> {
             () = predecessor => {}
             () = self.alarm.ring(self.clock.instant(deadline)) => {}
         }
-        if self.clock.now().since_us(deadline) > LATE_US {
-            tokio::time::sleep(READERS_TIME).await;
+        if self.clock.now().since_us(deadline) > LATE_WAKEUP_US {
+            tokio::time::sleep(CATCH_UP_TIME).await;
         }
         // Add the inputs that arrived while the loop was waiting for something else.
         while batch.inputs.len() < MAX_TURN
@@ -399,7 +399,8 @@ impl<M: StateMachine> EventLoop<M> {
         {
             tracing::warn!(
                 seconds = delay_us / 1_000_000,
-                "an expired timer was not advanced: its command does not reset it, needs a higher feature level, or is backlogged"
+                "an expired timer was not advanced: its command does not reset it, needs a higher \
+                 feature level, or is backlogged"
             );
         }
         let is_low = self.replica.is_low_on_space();

@@ -330,8 +330,8 @@ async fn run_record(
 fn check_sole_user(disk: &impl Disk, identity: Identity) -> Result<(), String> {
     match MemberRecord::load(disk) {
         Ok(Some(found)) if found.identity != identity => Err(format!(
-            "another process has been started on {} (start number {}, this is number {}): two must never write to one log, so this \
-             one stops",
+            "another process has been started on {} (start number {}, this is number {}): two must \
+             never write to one log, so this one stops",
             disk.path_of("").display(),
             found.identity.boot,
             identity.boot

@@ -91,7 +91,9 @@ async fn route(listener: SocketListener, routes: Routes) {
                     unrouted.spawn(async move {
                         let _slot = slot;
                         tokio::select! {
-                            group = timeout(PREAMBLE_TIMEOUT, read_preamble(&mut socket)) => Some((group.ok()?, (socket, remote))),
+                            group = timeout(PREAMBLE_TIMEOUT, read_preamble(&mut socket)) => {
+                                Some((group.ok()?, (socket, remote)))
+                            }
                             () = evicted => None,
                         }
                     });
@@ -103,9 +105,16 @@ async fn route(listener: SocketListener, routes: Routes) {
                 let routes = routes.lock().unwrap_or_else(PoisonError::into_inner);
                 let address = incoming.1;
                 let route = group.as_ref().ok().and_then(|group| routes.get(group));
-                if route.is_none_or(|route| route.send(incoming).is_err()) && let Some(times) = refusals.again() {
+                if route.is_none_or(|route| route.send(incoming).is_err())
+                    && let Some(times) = refusals.again()
+                {
                     let group = group.ok().map(|name| String::from_utf8_lossy(&name).into_owned());
-                    tracing::info!(%address, ?group, times, "closed a peer connection for an unknown group");
+                    tracing::info!(
+                        %address,
+                        ?group,
+                        times,
+                        "closed a peer connection for an unknown group"
+                    );
                 }
             },
         }

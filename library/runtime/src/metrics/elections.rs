@@ -6,7 +6,7 @@ use tenure_raft::{Event, StepDownReason, Time};
 
 /// The time window, in microseconds, in which a pre-vote is attributed to a preceding sign of
 /// leader failure (a broken connection, or missed heartbeats).
-const SOON_US: u64 = 100_000;
+const HINT_WINDOW_US: u64 = 100_000;
 
 type ByCause = Family<[(&'static str, &'static str); 1], Counter>;
 
@@ -51,7 +51,7 @@ impl Elections {
     pub(crate) fn on_event(&mut self, event: &Event, now: impl FnOnce() -> Time) {
         match event {
             Event::BecamePreCandidate { .. } => {
-                let hint = self.hint.filter(|&(at, _)| now().since_us(at) < SOON_US);
+                let hint = self.hint.filter(|&(at, _)| now().since_us(at) < HINT_WINDOW_US);
                 self.cause.get_or_insert(hint.map_or("timeout", |(_, cause)| cause));
             }
             Event::BecameCandidate { .. } => {
@@ -92,7 +92,7 @@ mod tests {
         let mut elections = Elections::default();
         elections.on_leader_unreachable(Time(0));
         for (cause, first, at_us) in
-            [("broken_connection", 0, 1), ("transfer", 1, 2), ("timeout", 0, SOON_US)]
+            [("broken_connection", 0, 1), ("transfer", 1, 2), ("timeout", 0, HINT_WINDOW_US)]
         {
             for event in &events[first..] {
                 elections.on_event(event, || Time(at_us));

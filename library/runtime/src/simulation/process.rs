@@ -165,7 +165,9 @@ impl Connection {
         tokio::select! {
             biased;
             () = self.broken() => {}
-            _ = async { tokio::join!(self.carry(from_near, to_far), self.carry(from_far, to_near)) } => {}
+            _ = async {
+                tokio::join!(self.carry(from_near, to_far), self.carry(from_far, to_near))
+            } => {}
         }
     }
 

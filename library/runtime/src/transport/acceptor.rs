@@ -53,11 +53,16 @@ pub(crate) async fn accept(
         tokio::select! {
             accepted = socket.accept() => match accepted {
                 Ok((stream, remote)) => {
-                    let (slot, evicted, has_evicted) = in_handshake.admit(remote.host(), max_handshakes);
+                    let (slot, evicted, has_evicted) =
+                        in_handshake.admit(remote.host(), max_handshakes);
                     if has_evicted && let Some(times) = evictions.again() {
-                        tracing::warn!(times, "too many handshakes on the peer port; closed the oldest");
+                        tracing::warn!(
+                            times,
+                            "too many handshakes on the peer port; closed the oldest"
+                        );
                     }
-                    let shaking = handshake(stream, remote, tls.clone(), http.clone(), transport.clone());
+                    let shaking =
+                        handshake(stream, remote, tls.clone(), http.clone(), transport.clone());
                     let task = async move {
                         let _slot = slot;
                         tokio::select! {
@@ -98,11 +103,14 @@ pub(crate) async fn accept(
                 let lane = *lane;
                 let receive = connection.receive(transport.clone());
                 if transport.is_member(from) {
-                    members.retain(|_, open| open.iter().any(|connection| !connection.is_finished()));
+                    members.retain(|_, open| {
+                        open.iter().any(|connection| !connection.is_finished())
+                    });
                     let open = members.entry((from, lane)).or_default();
                     open.retain(|connection| !connection.is_finished());
                     open.push_back(connections.spawn(receive));
-                    open.drain(..open.len().saturating_sub(MAX_MEMBER_CONNECTIONS)).for_each(|old| old.abort());
+                    let excess = open.len().saturating_sub(MAX_MEMBER_CONNECTIONS);
+                    open.drain(..excess).for_each(|old| old.abort());
                 } else {
                     // If the peer has become a member by the time it is evicted, it reconnects as a
                     // member.
@@ -164,8 +172,8 @@ async fn handshake(
         stream.read_buf(decoder.buffer()).await?;
         // A frame begins with the high byte of its length, and an HTTP request with its upper-case
         // method.
-        if let Some(http) =
-            http.filter(|_| decoder.buffer().first().is_some_and(u8::is_ascii_uppercase))
+        if let Some(http) = http
+            && decoder.buffer().first().is_some_and(u8::is_ascii_uppercase)
         {
             return Ok(Some(Accepted::Http(
                 remote,

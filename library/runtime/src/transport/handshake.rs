@@ -100,7 +100,8 @@ pub(crate) struct RemotePeer {
 fn check_versions(theirs: Versions) -> Result<(), String> {
     let why = || {
         format!(
-            "no common peer protocol version ({theirs}, and {VERSIONS}): upgrade one minor release at a time"
+            "no common peer protocol version ({theirs}, and {VERSIONS}): upgrade one minor release \
+             at a time"
         )
     };
     VERSIONS.common(theirs).map(drop).ok_or_else(why)

@@ -85,7 +85,11 @@ impl Peers {
             Lane::Bulk => &peer.bulk,
         };
         let refused = queue.push(now, message)?;
-        tracing::debug!(peer = %format_args!("{:x}", to.as_u64()), ?lane, "send queue is full; dropped a message");
+        tracing::debug!(
+            peer = %format_args!("{:x}", to.as_u64()),
+            ?lane,
+            "send queue is full; dropped a message"
+        );
         peer.link.not_sent.inc();
         Some(refused)
     }

@@ -24,13 +24,13 @@ use crate::metrics::Link;
 /// The time for which queued messages are kept while a connection is being established.
 const CONNECT_WAIT: Duration = Duration::from_millis(100);
 /// The initial backoff before reconnecting. The backoff doubles after each attempt.
-const FIRST_RETRY: Duration = Duration::from_millis(10);
+const MIN_BACKOFF: Duration = Duration::from_millis(10);
 /// The maximum backoff before reconnecting.
-const LAST_RETRY: Duration = Duration::from_millis(500);
+const MAX_BACKOFF: Duration = Duration::from_millis(500);
 /// The maximum backoff while the peer refuses connections, as in etcd. The backoff is short because
 /// a restarted peer must be reached before it campaigns and, if it has lost its data, before it
 /// finishes bootstrapping.
-const LAST_RETRY_IF_DOWN: Duration = Duration::from_millis(100);
+const MAX_BACKOFF_IF_DOWN: Duration = Duration::from_millis(100);
 /// Maximum distinct errors that are logged while a peer is unreachable.
 const MAX_LOGGED_ERRORS: usize = 4;
 
@@ -47,7 +47,8 @@ pub(crate) struct Sender {
 impl Sender {
     /// Connects, sends and reconnects, until the queue is closed or the event loop has ended.
     pub(crate) async fn run(mut self) {
-        let mut retry = FIRST_RETRY;
+        let peer = format!("{:x}", self.peer.as_u64());
+        let mut retry = MIN_BACKOFF;
         let mut logged_errors = Vec::new();
         for attempt in 0.. {
             let url = {
@@ -59,21 +60,24 @@ impl Sender {
                 .as_ref()
                 .is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
             {
-                retry = retry.min(LAST_RETRY_IF_DOWN);
+                retry = retry.min(MAX_BACKOFF_IF_DOWN);
             }
             match connected {
                 Ok(stream) => {
-                    tracing::debug!(peer = %format_args!("{:x}", self.peer.as_u64()), lane = ?self.lane, %url, "connected");
+                    tracing::debug!(%peer, lane = ?self.lane, %url, "connected");
                     if self.lane == Lane::Urgent {
                         // This is etcd's wording, because scripts wait for this line.
-                        tracing::info!(peer = %format_args!("{:x}", self.peer.as_u64()), "established TCP streaming connection with remote peer");
+                        tracing::info!(
+                            %peer,
+                            "established TCP streaming connection with remote peer"
+                        );
                     }
-                    (retry, logged_errors) = (FIRST_RETRY, Vec::new());
-                    self.show_connected(true);
+                    (retry, logged_errors) = (MIN_BACKOFF, Vec::new());
+                    self.set_connected(true);
                     let error = self.pump(stream).await;
-                    self.show_connected(false);
+                    self.set_connected(false);
                     let Some(error) = error else { return };
-                    tracing::debug!(peer = %format_args!("{:x}", self.peer.as_u64()), lane = ?self.lane, %error, "peer connection lost");
+                    tracing::debug!(%peer, lane = ?self.lane, %error, "peer connection lost");
                     if self
                         .transport
                         .inputs
@@ -89,7 +93,7 @@ impl Sender {
                 Err(error) => {
                     let error = tenure_net::tls::in_words(error).to_string();
                     if !logged_errors.contains(&error) && logged_errors.len() < MAX_LOGGED_ERRORS {
-                        tracing::info!(peer = %format_args!("{:x}", self.peer.as_u64()), %url, error, "cannot connect to a peer; retrying");
+                        tracing::info!(%peer, %url, error, "cannot connect to a peer; retrying");
                         logged_errors.push(error);
                     }
                 }
@@ -97,13 +101,13 @@ impl Sender {
             if !self.discard_for(retry).await {
                 return;
             }
-            retry = (retry * 2).min(LAST_RETRY);
+            retry = (retry * 2).min(MAX_BACKOFF);
         }
     }
 
     /// Updates the peer's connection gauge. The gauge follows only the urgent lane, which carries
     /// the heartbeats.
-    fn show_connected(&self, is_connected: bool) {
+    fn set_connected(&self, is_connected: bool) {
         if self.lane == Lane::Urgent {
             self.link.is_connected.set(is_connected.into());
         }
@@ -124,7 +128,7 @@ impl Sender {
             tokio::select! {
                 connected = &mut connecting => return Some(connected),
                 is_more = self.messages.take(&mut messages) => {
-                    if !is_more || !self.give_back(&mut messages).await {
+                    if !is_more || !self.report_not_sent(&mut messages).await {
                         return None;
                     }
                 }
@@ -163,7 +167,7 @@ impl Sender {
                 Err(_) => return true,
                 Ok(false) => return false,
                 Ok(true) => {
-                    if !self.give_back(&mut messages).await {
+                    if !self.report_not_sent(&mut messages).await {
                         return false;
                     }
                 }
@@ -173,10 +177,10 @@ impl Sender {
 
     /// Discards `messages`, counts them as not sent, and reports them to the replica if it needs to
     /// know. Returns false if the event loop has ended.
-    async fn give_back(&self, messages: &mut Vec<PeerMessage>) -> bool {
+    async fn report_not_sent(&self, messages: &mut Vec<PeerMessage>) -> bool {
         self.link.not_sent.inc_by(messages.len() as u64);
         for message in messages.drain(..) {
-            if is_missed(&message)
+            if needs_report(&message)
                 && self.transport.inputs.send(Input::NotSent { message }).await.is_err()
             {
                 return false;
@@ -188,7 +192,7 @@ impl Sender {
 
 /// Whether the replica must be notified if this message is not sent. All other messages are
 /// retransmitted after a timeout.
-fn is_missed(message: &PeerMessage) -> bool {
+fn needs_report(message: &PeerMessage) -> bool {
     match message {
         PeerMessage::Forward(_) => true,
         PeerMessage::Raft(envelope) => matches!(envelope.message, Message::AppendEntries { .. }),
@@ -217,7 +221,7 @@ async fn write_messages(
 ) -> io::Result<()> {
     /// The maximum capacity that the write buffer keeps. A buffer that has grown beyond it in a
     /// burst is freed.
-    const KEPT_BYTES: usize = 1 << 20;
+    const MAX_KEPT_BYTES: usize = 1 << 20;
     for message in messages.drain(..) {
         if let Err(error) = encode_frame(&message, out) {
             tracing::error!(%error, "dropped an oversized peer message");
@@ -228,7 +232,7 @@ async fn write_messages(
     stream.flush().await?;
     link.sent_bytes.inc_by(out.len() as u64);
     out.clear();
-    if out.capacity() > KEPT_BYTES {
+    if out.capacity() > MAX_KEPT_BYTES {
         *out = BytesMut::new();
     }
     Ok(())

@@ -27,7 +27,10 @@ async fn a_cluster_grows_from_one_member_and_outlives_it() {
     let id = first.add_member(&cluster.url(1)).await.unwrap();
     let second = join(&mut cluster).await;
     assert_eq!(second.id(), id);
-    let has_two_voters = |change| matches!(change, Change::Members(all) if all.iter().filter(|m| !m.is_learner).count() == 2);
+    let has_two_voters = |change| match change {
+        Change::Members(all) => all.iter().filter(|m| !m.is_learner).count() == 2,
+        _ => false,
+    };
     while !has_two_voters(in_time(changes.next()).await.unwrap()) {}
     assert_eq!(read(&second, |counter| counter.0).await, sum);
     assert!(second.metrics().snapshots_installed.get() > 0);

@@ -107,9 +107,8 @@ async fn a_proposal_of_a_deposed_leader_is_not_passed_to_its_successor() {
         [const { Err(ProposeError::NotExecuted(Failure::LeaderChanged)) }; 2]
     );
     assert!(plain.is_ok());
-    assert!(
-        matches!(read(&members[0], |numbers| numbers.0.clone()).await[..], [(2, term)] if term > deposed.term())
-    );
+    let numbers = read(&members[0], |numbers| numbers.0.clone()).await;
+    assert!(matches!(numbers[..], [(2, term)] if term > deposed.term()));
 }
 
 #[tokio::test(start_paused = true)]

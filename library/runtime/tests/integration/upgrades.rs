@@ -14,7 +14,11 @@ use crate::cluster::{eventually, in_time, propose, propose_until_compacted, read
 /// Defines a module for one release of an account, given its feature level, the additional fields
 /// of its state, command and output, additional methods, and an extra step for `apply`.
 macro_rules! release {
-    ($name:ident $level:literal {$($state:tt)*} {$($command:tt)*} {$($output:tt)*} {$($methods:tt)*} $apply:expr) => {
+    (
+        $name:ident $level:literal
+        {$($state:tt)*} {$($command:tt)*} {$($output:tt)*} {$($methods:tt)*}
+        $apply:expr
+    ) => {
         mod $name {
             use super::*;
 

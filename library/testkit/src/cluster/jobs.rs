@@ -92,7 +92,10 @@ impl<Old: Testable, New: Testable> Cluster<'_, Old, New> {
         let mut judge =
             |id, hello| Some(either!(self.process(id)?, it => it.started.replica.on_hello(hello)));
         let verdicts = [judge(to, &own)?, judge(from, &peers)?];
-        either!(self.process(from).filter(|_| verdicts == [Verdict::Accept, Verdict::Accept])?, it => {
+        if verdicts != [Verdict::Accept, Verdict::Accept] {
+            return None;
+        }
+        either!(self.process(from)?, it => {
             it.started.replica.on_connected(&peers);
             it.connections.insert(to, crashes);
         });
@@ -127,7 +130,9 @@ fn poll<'a, M: Testable, Old: Testable, New: Testable>(
     let id = replica.node().id();
     let applied = replica.node().log().last_applied();
     checker.follow(replica.node().log())?;
-    if let Some(machine) = replica.machine().filter(|_| process.compared != Some(applied)) {
+    if let Some(machine) = replica.machine()
+        && process.compared != Some(applied)
+    {
         reference(checker).check_state(id, applied, machine)?;
         process.compared = Some(applied);
     }

@@ -191,7 +191,7 @@ impl<'a, Old: Testable, New: Testable> Cluster<'a, Old, New> {
     fn boot(&mut self, id: NodeId) -> Result<(), Violation> {
         let mut options = self.options.clone();
         let seed = self.random.next_u64();
-        let old = self.checker.old.as_ref().filter(|_| self.now.0 < ROLLBACKS_US);
+        let old = if self.now.0 < ROLLBACKS_US { self.checker.old.as_ref() } else { None };
         if old.is_some() {
             options.feature_level = FeatureLevel(Old::FEATURE_LEVEL);
         }
@@ -199,8 +199,9 @@ impl<'a, Old: Testable, New: Testable> Cluster<'a, Old, New> {
         // other release.
         let wants_old =
             |random: &mut Random| (random.below(5) == 0) == (self.hosts[&id].was_old == Some(true));
-        let old =
-            old.filter(|_| !self.checker.new.has_feature_level() || wants_old(&mut self.random));
+        let runs_old =
+            old.is_some() && (!self.checker.new.has_feature_level() || wants_old(&mut self.random));
+        let old = if runs_old { old } else { None };
         let host = self.hosts.get_mut(&id).expect("hosts stay");
         let process = match old {
             Some(old) => {
@@ -252,7 +253,9 @@ impl<'a, Old: Testable, New: Testable> Cluster<'a, Old, New> {
                 let change =
                     if is_small { self.add_host() } else { MemberChange::Remove { id: other } };
                 if let Some(process) = self.process(id) {
-                    either!(process, it => it.started.replica.change_members(now, change, false, None));
+                    either!(process, it => {
+                        it.started.replica.change_members(now, change, false, None)
+                    });
                 }
             }
         }

@@ -47,11 +47,11 @@ impl<Old: Testable, New: Testable> Cluster<'_, Old, New> {
             self.report.retries += 1;
         } else {
             // Clients of the old release also send commands to members of the new release.
-            let old = self.checker.current_old().filter(|_| is_at_old || random.below(2) == 0);
-            pending.is_old = old.is_some();
+            let old = self.checker.current_old();
+            pending.is_old = old.is_some() && (is_at_old || random.below(2) == 0);
             let command = match old {
-                Some(old) => old.generate(random),
-                None => self.checker.new.generate(random),
+                Some(old) if pending.is_old => old.generate(random),
+                _ => self.checker.new.generate(random),
             };
             pending.command = command.map_err(stopped(id))?;
             self.session_commands
@@ -91,7 +91,8 @@ impl<Old: Testable, New: Testable> Cluster<'_, Old, New> {
                 );
                 return Err(if self.checker.old.is_some() {
                     Violation::Upgrade(format!(
-                        "{why}. New fields of `Output` need #[serde(default)], and the old ones have to stay"
+                        "{why}. New fields of `Output` need #[serde(default)], and the old ones \
+                         have to stay"
                     ))
                 } else {
                     stopped(id)(why)
@@ -104,7 +105,8 @@ impl<Old: Testable, New: Testable> Cluster<'_, Old, New> {
                 let command = Old::Command::decode(&command).map_err(stopped(id))?;
                 return Err(Violation::Upgrade(format!(
                     "the new release refuses {command:?}, which the old one accepts. \
-                     `StateMachine::command_level` must return the old level for it. Opaque types: {:?}",
+                     `StateMachine::command_level` must return the old level for it. \
+                     Opaque types: {:?}",
                     opaque_paths::<Old>()
                 )));
             }

@@ -84,7 +84,9 @@ fn a_correct_machine_passes_all_kinds_of_faults() {
 fn a_machine_that_iterates_a_hash_map_is_found() {
     machine!(Cache { entries: HashMap<u64, u64> } |this, key| {
         this.entries.insert(key, key);
-        if let Some(&victim) = this.entries.keys().next().filter(|_| this.entries.len() > 8) {
+        if this.entries.len() > 8
+            && let Some(&victim) = this.entries.keys().next()
+        {
             this.entries.remove(&victim);
         }
         0

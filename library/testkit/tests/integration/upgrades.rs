@@ -14,7 +14,11 @@ use tenure_testkit::{Random, Simulation, Testable};
 /// Defines a module for one release of an account, given its feature level, the additional fields
 /// of its state, command and output, and an extra step for `apply`.
 macro_rules! release {
-    ($name:ident $level:literal {$($state:tt)*} {$($command:tt)*} {$($output:tt)*} |$this:ident, $context:ident, $deposit:ident| $apply:block) => {
+    (
+        $name:ident $level:literal
+        {$($state:tt)*} {$($command:tt)*} {$($output:tt)*}
+        |$this:ident, $context:ident, $deposit:ident| $apply:block
+    ) => {
         mod $name {
             use super::*;
 
@@ -50,7 +54,10 @@ macro_rules! release {
 
             #[allow(dead_code, clippy::needless_update)]
             pub(super) fn simulation() -> Simulation<Account> {
-                Simulation::new(Account::default, |random, _| Deposit { amount: random.below(100), ..Deposit::default() })
+                Simulation::new(Account::default, |random, _| Deposit {
+                    amount: random.below(100),
+                    ..Deposit::default()
+                })
             }
         }
     };
@@ -65,9 +72,15 @@ fn mistake<Old: Testable, New: Testable>(old: Simulation<Old>, new: Simulation<N
 
 #[test]
 fn new_fields_with_defaults_survive_upgrades_and_rollbacks() {
-    release!(second 2 { #[serde(default)] pub(super) fees: u64 } { #[serde(default)] pub(super) fee: u64 } { #[serde(default)] fees: u64 }
+    release!(second 2
+        { #[serde(default)] pub(super) fees: u64 }
+        { #[serde(default)] pub(super) fee: u64 }
+        { #[serde(default)] fees: u64 }
         |this, context, deposit| {
-            assert!(deposit.fee == 0 || context.feature_level == 2, "a fee is refused until the level has risen");
+            assert!(
+                deposit.fee == 0 || context.feature_level == 2,
+                "a fee is refused until the level has risen"
+            );
             this.fees += deposit.fee;
         }
     );
@@ -101,7 +114,9 @@ fn a_release_that_forgets_its_level_or_a_default_does_not_start() {
 
 #[test]
 fn a_new_field_that_old_commands_update_too_early_is_found() {
-    release!(eager 2 { #[serde(default)] count: u64 } {} {} |this, _context, deposit| { this.count += 1; });
+    release!(eager 2 { #[serde(default)] count: u64 } {} {} |this, _context, deposit| {
+        this.count += 1;
+    });
     mistake(first::simulation(), eager::simulation(), "`apply` must leave new fields alone");
 }
 
@@ -265,12 +280,16 @@ macro_rules! tagged {
                 }
 
                 #[allow(unused_variables)]
-                fn command_level(&Command::Add { $($field),* }: &Command) -> Option<u8> { $command_level }
+                fn command_level(&Command::Add { $($field),* }: &Command) -> Option<u8> {
+                    $command_level
+                }
                 serde_snapshots!();
             }
 
             pub(super) fn simulation() -> Simulation<Total> {
-                Simulation::new(Total::default, |random, _| Command::Add { $($field: random.below(2)),* })
+                Simulation::new(Total::default, |random, _| Command::Add {
+                    $($field: random.below(2)),*
+                })
             }
         }
     };
