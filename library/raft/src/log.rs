@@ -28,8 +28,8 @@ struct TermRun {
 /// The result of merging a leader's slice into the log.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Splice {
-    /// The slice was rejected: the log lacks the entry that precedes it, or its timestamps would
-    /// make the log's decrease.
+    /// The slice was rejected: the log lacks the entry that precedes it, or its timestamps are
+    /// earlier than those in the log.
     Missing,
     /// The log now matches the slice up to the slice's last entry.
     Done {

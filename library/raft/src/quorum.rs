@@ -56,7 +56,7 @@ fn half_value<T: Ord + Copy + Default>(
 pub enum VoteResult {
     /// A quorum of every set of voters has granted its votes.
     Won,
-    /// So many voters have refused that the election can no longer be won.
+    /// The election can no longer be won, because too many voters have refused.
     Lost,
     /// The result depends on voters that have not responded yet.
     Pending,

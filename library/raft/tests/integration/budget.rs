@@ -1,12 +1,13 @@
-//! The cost limits of a cluster, from the course's lab, in simulated time. A request and its reply
-//! count once; entries are proposed in batches, as for concurrent clients.
+//! Limits on a cluster's messages, bytes and failover time, from the Raft lab of MIT 6.824, in
+//! simulated time. A request and its reply count as one message. Entries are proposed in batches,
+//! as by concurrent clients.
 
 use tenure_raft::{Message, Time};
 
 use crate::cluster::{ClientResponse, Cluster, World, n};
 
-/// E5, E6: an election takes less than five seconds after a failure, whichever server fails and
-/// with any seed.
+/// E5, E6: a new leader is elected within five seconds of a leader's crash, for two crashes in a
+/// row and with each of 50 seeds.
 #[test]
 fn a_leader_is_replaced_within_five_seconds() {
     for seed in 0..50 {
@@ -25,7 +26,8 @@ fn a_leader_is_replaced_within_five_seconds() {
     }
 }
 
-/// If connections break visibly, like those to a killed process, it takes tens of milliseconds.
+/// Failover takes only tens of milliseconds if the followers see their connections to the leader
+/// break, as when its process is killed.
 #[test]
 fn a_killed_leader_is_replaced_in_tens_of_milliseconds() {
     let mut slowest_us = 0;
@@ -72,7 +74,8 @@ fn ten_committed_entries_cost_at_most_42_messages() {
     }
 }
 
-/// Sequential proposals also stay within the limit.
+/// Ten entries that are proposed one at a time stay within the same message limit as a batch of
+/// ten.
 #[test]
 fn ten_entries_one_after_the_other_cost_at_most_42_messages() {
     let mut cluster = Cluster::new(3, 1);
@@ -131,7 +134,7 @@ fn ten_large_entries_cost_little_more_than_their_bytes() {
     assert!(bytes <= 2 * payload_bytes + 10_000, "each entry went to each follower once: {bytes}");
 }
 
-/// A follower that was partitioned is brought up to date without receiving anything twice.
+/// A follower that was partitioned catches up with at most about twice the bytes that it missed.
 #[test]
 fn catching_up_costs_each_entry_once() {
     let mut cluster = Cluster::new(3, 1);

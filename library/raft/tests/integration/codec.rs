@@ -1,5 +1,5 @@
-//! The feature `serde`: valid messages and data are decoded unchanged, invalid ones are refused,
-//! and no bytes make the decoder panic.
+//! Tests of the feature `serde`: valid values round-trip, invalid ones are rejected, and no input
+//! makes the decoder panic.
 
 use proptest::prelude::*;
 use tenure_raft::{Configuration, Envelope, HardState, Message, NodeId, Payload};
@@ -16,7 +16,7 @@ fn envelope() -> impl Strategy<Value = Envelope> {
     })
 }
 
-/// The configurations that a message carries.
+/// Returns the configurations in a message's entries or snapshot.
 fn configurations(message: &Message) -> Vec<&Configuration> {
     match message {
         Message::AppendEntries { slice, .. } => {
@@ -38,8 +38,8 @@ fn is_valid(configuration: &Configuration) -> bool {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 5_000, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// A message is decoded unchanged, unless it contains a configuration that could not decide
-    /// safely.
+    /// A message round-trips through the codec, unless it contains an invalid configuration, which
+    /// the decoder rejects.
     #[test]
     fn message_round_trips(envelope in envelope()) {
         let bytes = postcard::to_stdvec(&envelope).expect("every message can be encoded");
@@ -60,7 +60,8 @@ proptest! {
         let _ = postcard::from_bytes::<Envelope>(&bytes);
     }
 
-    /// Most arbitrary bytes are refused at once. Damaged messages get further.
+    /// A valid message with one changed byte, or a truncated one, never makes the decoder panic.
+    /// Such input reaches deeper than random bytes, most of which are rejected immediately.
     #[test]
     fn decoder_never_panics_on_corrupt_messages(envelope in envelope(), at in any::<prop::sample::Index>(), byte: u8) {
         let mut bytes = postcard::to_stdvec(&envelope).expect("every message can be encoded");
@@ -77,11 +78,11 @@ fn zero_node_id_is_rejected() {
     assert!(postcard::from_bytes::<NodeId>(&[0]).is_err());
 }
 
-/// Entries 2 and 4 with a gap between them are not a valid slice.
+/// The decoder rejects a slice whose entries have the indexes 2 and 4.
 #[test]
 fn a_slice_with_a_hole_is_refused() {
-    // An entry is its term, index, time and kind; the slice begins with the term and index of the
-    // entry before it.
+    // The encoding is the term and index of `prev` and the number of entries, then each entry's
+    // term, index, time and payload kind.
     let slice = |last| [1, 1, 2, /* entries: */ 1, 2, 0, 0, 1, last, 0, 0];
     assert!(postcard::from_bytes::<tenure_raft::LogSlice>(&slice(3)).is_ok());
     assert!(postcard::from_bytes::<tenure_raft::LogSlice>(&slice(4)).is_err());

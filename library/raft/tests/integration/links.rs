@@ -1,9 +1,9 @@
-//! A follower behind a slow, long or busy link catches up in the time that the link needs, and no
-//! byte is sent to it twice.
+//! Tests of flow control: a follower behind a slow, high-latency or busy link catches up at the
+//! speed of the link, without redundant retransmission.
 //!
-//! The link is a queue in front of a wire: a message waits until all earlier ones have been sent,
-//! and arrives after a delay. Messages are lost only while the link is cut. Heartbeats and replies
-//! have a lane of their own.
+//! A link is modelled as a queue with a bandwidth and a delay: a message waits until all earlier
+//! ones have been transmitted, and then arrives after the delay. Messages are lost only while the
+//! link is cut. Heartbeats and replies bypass the queue.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,11 +14,11 @@ use tenure_raft::{
 };
 
 const MIB: u64 = 1 << 20;
-/// The duration of a write.
+/// The latency of a write on an idle disk, in microseconds.
 const DISK_US: u64 = 1_000;
-/// The duration of storing a snapshot chunk without a sync.
+/// The time to store a snapshot chunk without an fsync, in microseconds.
 const STORE_US: u64 = 200;
-/// The size of a message on the wire without its entries.
+/// The size of a message on the wire, without its entries or snapshot data.
 const HEADER_BYTES: u64 = 64;
 
 fn n(number: u64) -> NodeId {
@@ -32,7 +32,7 @@ struct Link {
     delay_us: u64,
     is_cut: bool,
     free_at_us: u64,
-    /// Bytes of entries and of snapshots that were sent over it.
+    /// The total bytes of entries and snapshot data sent over the link.
     sent_bytes: u64,
     waiting_bytes: u64,
     most_waiting_bytes: u64,
@@ -55,7 +55,7 @@ impl Link {
 #[derive(Debug)]
 enum Event {
     Arrives(Envelope),
-    /// It leaves the queue of its link.
+    /// A message of `bytes` bytes has been transmitted, and leaves the queue of the link to `to`.
     Leaves {
         to: usize,
         bytes: u64,
@@ -81,15 +81,15 @@ enum Event {
     Timer(usize),
 }
 
-/// Three servers, and the messages between them.
+/// A simulation of three servers with their disks and links. The first server is the leader.
 struct Rig {
     nodes: Vec<Node>,
     /// All entries on each server's disk.
     disks: Vec<Vec<Entry>>,
-    /// For each server: if not 0, its disk is busy, and finishes all that waits for it only at
-    /// multiples of this time.
+    /// The fsync period of each server's disk, or 0 if the disk is idle. A busy disk completes all
+    /// queued operations only at multiples of its period.
     sync_periods_us: [u64; 3],
-    /// The most bytes that one read was allowed to bring.
+    /// The largest `max_bytes` of any `Effect::LoadEntries` so far.
     largest_read_bytes: usize,
     /// The links from the leader, the first server, to each server.
     links: Vec<Link>,
@@ -99,9 +99,9 @@ struct Rig {
     timers: Vec<u64>,
     value: Bytes,
     chunk: Bytes,
-    /// The size of a snapshot.
+    /// The size of a snapshot, in bytes.
     state_bytes: u64,
-    /// The snapshots that were sent.
+    /// The last entry of each snapshot from which the leader has read chunks.
     snapshots: BTreeSet<EntryId>,
 }
 
@@ -109,7 +109,7 @@ impl Rig {
     fn new(links: [Link; 3]) -> Rig {
         let restored = Restored::bootstrap(Configuration::of_voters([n(1), n(2), n(3)]));
         let options = Options {
-            // As in the server: etcd's 1 s, of which at least three quarters.
+            // The minimum timeout is the server's: three quarters of etcd's 1 s.
             election_timeout_us: 750_000,
             election_spread_us: 500_000,
             ..Options::default()
@@ -131,7 +131,7 @@ impl Rig {
             state_bytes: 0,
             snapshots: BTreeSet::new(),
         };
-        // The first server becomes the leader: until then, only its time advances.
+        // Make the first server the leader, by firing its election timer before the others'.
         let deadline = rig.nodes[0].next_deadline();
         rig.now_us = deadline.0;
         rig.nodes[0].on_time(deadline);
@@ -148,7 +148,8 @@ impl Rig {
         self.next_event += 1;
     }
 
-    /// When a server's disk has done something that takes `idle_us` if it is not busy.
+    /// Returns the completion time of a disk operation that starts now: after `idle_us` on an idle
+    /// disk, or at the next fsync of a busy one.
     fn done_at_us(&self, server: usize, idle_us: u64) -> u64 {
         (self.now_us + 1)
             .checked_next_multiple_of(self.sync_periods_us[server])
@@ -310,7 +311,8 @@ impl Rig {
         self.now_us = end_us;
     }
 
-    /// Returns how long it took.
+    /// Runs until `is_done` holds, and returns the elapsed time in microseconds. Panics after
+    /// `limit_us`.
     fn run_until(&mut self, limit_us: u64, is_done: impl Fn(&Rig) -> bool) -> u64 {
         let from_us = self.now_us;
         while !is_done(self) {
@@ -328,7 +330,8 @@ impl Rig {
         self.drain(0);
     }
 
-    /// Proposes this many bytes to the leader; the third server confirms them.
+    /// Proposes commands of `bytes` bytes in total, in batches, and runs until each batch is
+    /// committed.
     fn take(&mut self, bytes: u64) {
         let entries = bytes / self.value.len() as u64;
         for _ in 0..entries.div_ceil(64) {
@@ -339,8 +342,10 @@ impl Rig {
         }
     }
 
-    /// Runs under a load, for at least `least_us`, until a server is behind by no more than the
-    /// load of one round trip and a tenth of a second. Returns how long that took.
+    /// Proposes `bytes_per_s` of commands, for at least `least_us`, until `server` has caught up.
+    /// Returns the elapsed time in microseconds.
+    ///
+    /// The server has caught up when it lacks at most the entries of one round trip plus 100 ms.
     fn run_under_load(
         &mut self,
         bytes_per_s: u64,
@@ -370,12 +375,12 @@ impl Rig {
     }
 }
 
-/// One row: a follower that was partitioned comes back behind a link.
+/// The parameters of one test case, in which a partitioned follower reconnects and catches up.
 #[derive(Clone, Copy, Debug)]
 struct Row {
     mib_per_s: u64,
     behind_mib: u64,
-    /// In percent of the link's capacity.
+    /// The rate of new proposals while the follower catches up, in percent of the link's bandwidth.
     load_percent: u64,
     round_trip_ms: u64,
 }
@@ -391,7 +396,7 @@ fn check(row: Row) {
     rig.links[1].is_cut = false;
     let before_bytes = rig.links[1].sent_bytes;
     let missing = rig.nodes[1].log().last_index();
-    // Catching up begins with the first answered heartbeat; meanwhile the load continues.
+    // Catching up begins with the first heartbeat response; meanwhile the load continues.
     let begins_us = Options::default().heartbeat_interval_us + 5 * round_trip_ms * 500;
     let load_bytes_per_s = mib_per_s * MIB * load_percent / 100;
     let behind_bytes = behind_mib * MIB + load_bytes_per_s * begins_us / 1_000_000;
@@ -406,7 +411,7 @@ fn check(row: Row) {
     assert!(took_us <= ideal_us * 12 / 10 + 10_000, "{row:?}: {took_us} us instead of {ideal_us}");
     let twice = (link.sent_bytes - before_bytes).saturating_sub(needed as u64);
     assert!(twice <= 64 << 10, "{row:?}: {twice} bytes were sent twice");
-    // The initial window, or what the link carries in two round trips.
+    // The queue may hold the initial window, or what the link carries in two round trips.
     let window_bytes =
         (mib_per_s * MIB * (2 * round_trip_ms).max(100) / 1_000 * 5 / 4).max(64 * MIB) + MIB;
     assert!(
@@ -439,8 +444,8 @@ fn follower_catches_up_1_gib_over_a_fast_high_latency_link() {
     check(Row { mib_per_s: 1_000, behind_mib: 1024, load_percent: 80, round_trip_ms: 20 });
 }
 
-/// Each read for the follower waits for one of the leader's writes, which are much larger than an
-/// append.
+/// A follower catches up even if each read for it waits for one of the leader's writes, which are
+/// much larger than an append.
 #[test]
 fn a_follower_catches_up_with_a_leader_whose_disk_is_busy() {
     for (period_ms, load_mib_per_s) in [(10, 200), (40, 100), (80, 50)] {
@@ -450,14 +455,15 @@ fn a_follower_catches_up_with_a_leader_whose_disk_is_busy() {
         rig.take(100 * MIB);
         rig.links[1].is_cut = false;
         rig.sync_periods_us = [period_ms * 1_000; 3];
-        // It gains at least half as fast as the log grows.
+        // The follower must close the gap at least half as fast as the log grows.
         rig.run_under_load(load_mib_per_s * MIB, 1, 0, 500_000 + 200_000_000 / load_mib_per_s);
         let needed: usize = rig.disks[0].iter().map(Entry::size_bytes).sum();
         assert!(rig.links[1].sent_bytes <= needed as u64 + (64 << 10), "nothing is sent twice");
     }
 }
 
-/// On a slow disk long reads would depose the only server that can lead, again and again.
+/// The leader does not read ahead while commits wait for the lagging follower. On a slow disk, long
+/// reads would count as stalls, and repeatedly depose the only server that can lead.
 #[test]
 fn leader_reads_one_append_at_a_time_if_commits_need_the_lagging_follower() {
     let mut rig = Rig::new([Link::new(10_000, 50); 3]);
@@ -489,8 +495,8 @@ fn entries_stay_in_memory_while_a_follower_lacks_them() {
     assert_eq!(rig.largest_read_bytes, 0);
 }
 
-/// A follower that needs compacted entries is sent a snapshot in the time that its link needs.
-/// Meanwhile the log after the snapshot grows by the load.
+/// A follower that needs compacted entries receives a snapshot at the speed of its link, while new
+/// proposals extend the log.
 #[test]
 fn snapshot_is_sent_at_link_speed() {
     for (mib_per_s, round_trip_ms) in
@@ -515,11 +521,11 @@ fn check_snapshot(mib_per_s: u64, round_trip_ms: u64, load_percent: u64) {
     rig.nodes[0].on_snapshot_taken(now, snapshot);
     rig.nodes[0].compact_log(applied);
     rig.drain(0);
-    // Five seconds of the link.
+    // The snapshot takes five seconds to transmit.
     rig.state_bytes = 5 * mib_per_s * MIB;
     rig.links[1].is_cut = false;
     let before_bytes = rig.links[1].sent_bytes;
-    // A heartbeat, then a probe, a question and the first chunk, each with its delay.
+    // The round trips of a heartbeat, an append probe and a snapshot probe, then the first chunk.
     let begins_us = Options::default().heartbeat_interval_us + 7 * round_trip_ms * 500;
     let load_bytes_per_s = mib_per_s * MIB * load_percent / 100;
     let behind_bytes = rig.state_bytes + load_bytes_per_s * begins_us / 1_000_000;
@@ -539,8 +545,8 @@ fn check_snapshot(mib_per_s: u64, round_trip_ms: u64, load_percent: u64) {
     assert!(waited_bytes <= window_bytes, "{row}: {waited_bytes} bytes waited");
 }
 
-/// Messages in flight while a follower is paused for five seconds are not lost: they are answered
-/// when it continues.
+/// Appends that are delayed by a five-second pause of the follower are not retransmitted: the
+/// follower acknowledges them when it resumes.
 #[test]
 fn paused_follower_catches_up_without_retransmission() {
     let fast = Link::new(10_000, 50);
@@ -549,13 +555,14 @@ fn paused_follower_catches_up_without_retransmission() {
     rig.links[1].free_at_us = rig.now_us + 5_000_000;
     let before_bytes = rig.links[1].sent_bytes;
     let took_us = rig.run_under_load(load_bytes_per_s, 1, 5_000_000, 60_000_000);
-    // 20 MiB have accumulated, and 6 MiB/s are left for them.
+    // 20 MiB have accumulated, and the load leaves 6 MiB/s of the link to send them.
     assert!((5_000_000..10_000_000).contains(&took_us), "{took_us}");
     let needed: usize = rig.disks[0].iter().map(Entry::size_bytes).sum();
     assert!(rig.links[1].sent_bytes - before_bytes <= needed as u64, "nothing is sent twice");
 }
 
-/// A burst behind two slow links: service continues in the time that they need.
+/// With both followers behind slow links, a burst of proposals commits at the speed of the links,
+/// and the next proposal commits promptly.
 #[test]
 fn burst_over_two_slow_links_commits_at_link_speed() {
     let slow = Link::new(10, 500);
@@ -569,7 +576,7 @@ fn burst_over_two_slow_links_commits_at_link_speed() {
     rig.run_until(1_000_000, |rig| rig.leader().log().commit_index() >= last);
 }
 
-/// If a queue was full, exactly the unsent data is sent again.
+/// After appends are lost in transit, the leader retransmits no more than the lost data.
 #[test]
 fn only_dropped_appends_are_retransmitted() {
     let fast = Link::new(10_000, 50);

@@ -1,7 +1,7 @@
-//! The consensus core, tested through its public interface.
+//! Tests of the Raft core through its public interface.
 //!
-//! All of it is one test binary: each further one would compile the helpers again, and be linked by
-//! itself.
+//! All tests are in one binary, because each further binary would compile the helpers again and
+//! need its own link step.
 
 mod arbitrary;
 mod budget;

@@ -1,4 +1,4 @@
-//! Properties of the small public types, against models that are too simple to be wrong.
+//! Property tests of the small public types, against simple reference models.
 
 use std::collections::BTreeMap;
 
@@ -23,8 +23,8 @@ fn entries(ids: &[(u64, u64)]) -> Vec<Entry> {
 }
 
 proptest! {
-    /// A slice can be created from any entries without a gap whose terms never decrease, and from
-    /// nothing else.
+    /// `LogSlice::parse` accepts exactly the lists of consecutive entries whose terms never
+    /// decrease.
     #[test]
     fn log_slice_accepts_only_contiguous_entries(
         prev in (0_u64..4, 0_u64..4),
@@ -41,7 +41,8 @@ proptest! {
         }
     }
 
-    /// Entries that form valid slices, so that the property above is not only about refusals.
+    /// `LogSlice::parse` accepts generated valid slices, and rejects them after one defect. Purely
+    /// random lists, as in the test above, are rarely valid.
     #[test]
     fn log_slice_accepts_all_contiguous_entries(
         prev in (0_u64..4, 0_u64..4),
@@ -68,8 +69,9 @@ proptest! {
         prop_assert_eq!(parsed.is_ok(), damaged.is_none(), "{:?}", ids);
     }
 
-    /// M3, M4: each proposal has exactly one outcome. Its own entry was applied: committed. Another
-    /// entry at its index: certainly not committed. Covered by a snapshot: unknown.
+    /// M3, M4: each proposal gets exactly one outcome: committed if its own entry is applied, not
+    /// committed if another entry is applied at its index, and unknown if a snapshot covers its
+    /// index.
     #[test]
     fn each_proposal_gets_exactly_one_outcome(
         proposed in proptest::collection::btree_map((1_u64..12, 1_u64..4), Just(()), 0..12),
@@ -111,7 +113,8 @@ proptest! {
     }
 }
 
-/// If the caller does not report an entry, the proposals at its index become unknown, not refused.
+/// If the caller skips an index when it reports applied entries, a proposal at that index gets the
+/// outcome `Unknown`, not `NotCommitted`.
 #[test]
 fn proposal_at_a_skipped_index_has_an_unknown_outcome() {
     let mut pending = Pending::default();
@@ -124,7 +127,7 @@ fn proposal_at_a_skipped_index_has_an_unknown_outcome() {
     assert!(pending.is_empty());
 }
 
-/// Indexes and terms at the end of their range are distinguished, and do not wrap around.
+/// Indexes do not wrap around: a slice in which index 0 follows `u64::MAX` is rejected.
 #[test]
 fn a_slice_at_the_last_index_has_no_successor() {
     let prev = id(u64::MAX, 1);
@@ -136,7 +139,7 @@ fn a_slice_at_the_last_index_has_no_successor() {
     assert_eq!(slice, Err(SliceError::Gap { before: prev, found }));
 }
 
-/// Bounds of zero would block forever, and are refused one by one.
+/// `Options::check` rejects a value of zero for each limit that would then block progress.
 #[test]
 fn invalid_options_are_rejected() {
     assert_eq!(Options::default().check(), Ok(()));

@@ -1,7 +1,7 @@
-//! Whatever messages a server receives, and in whatever order: it never panics, never violates its
-//! invariants and never reverts committed entries. Messages come from members and non-members, are
-//! valid or invalid, and have any term and any index. Between them its own disk, machine and clock
-//! cause events.
+//! Tests that a server never panics, violates its invariants or reverts committed entries, whatever
+//! messages it receives and in whatever order. The messages come from members and non-members, are
+//! valid or invalid, and have any term and any index. They are interleaved with events of the
+//! server's disk, state machine and clock.
 
 use std::collections::VecDeque;
 
@@ -15,7 +15,8 @@ use tenure_raft::{
 use crate::arbitrary::{message, term};
 use crate::cluster::{Disk, Image, Write, n};
 
-/// An event at the server.
+/// A step of a random test: a message, a client request, or an event of the disk, state machine or
+/// clock.
 #[derive(Clone, Debug)]
 enum Action {
     Receive { from: u64, term: Term, message: Box<Message> },
@@ -54,8 +55,8 @@ fn action() -> impl Strategy<Value = Action> {
     ]
 }
 
-/// Replies of the three other members that let the server win every second election, so that
-/// leaders also receive the arbitrary messages.
+/// Returns the actions that let the server win the election for the term after `term`, with the
+/// votes of the two other members, so that leaders receive arbitrary messages too.
 fn election(term: Term) -> [Action; 6] {
     let receive = |from, term, message| Action::Receive { from, term, message: Box::new(message) };
     let pre_vote = |from| {
@@ -70,7 +71,7 @@ fn election(term: Term) -> [Action; 6] {
     [Action::WaitToDeadline, pre_vote(2), pre_vote(3), Action::DiskDone, vote(2), vote(3)]
 }
 
-/// The server with its disk and its clock.
+/// The node under test, with its simulated disk and clock.
 struct Rig {
     node: Node,
     options: Options,
@@ -282,7 +283,7 @@ proptest! {
     }
 }
 
-/// The scripted elections do succeed, so leaders are tested too.
+/// The scripted election succeeds, which shows that the random test covers leaders too.
 #[test]
 fn arbitrary_messages_also_reach_leaders() {
     assert!(run(vec![Action::DiskDone; 3], &[0]));

@@ -1,7 +1,7 @@
-//! Random schedules: crashes, partitions, slow and lossy networks, slow disks, snapshots and
-//! transfers, each generated from one seed. The cluster's checkers observe every step. At the end
-//! the faults stop, and then all logs must become equal, the cluster must answer again, and every
-//! promise must have been kept.
+//! Tests with random fault schedules, each generated from one seed: crashes, partitions, slow and
+//! lossy networks, slow disks, snapshots and leadership transfers. The cluster's checkers observe
+//! every step. At the end the faults stop. All logs must then converge, the cluster must serve
+//! requests again, and every response to a client must have been correct.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use tenure_raft::{Configuration, Learner, NodeId, Options, Voters};
 
 use crate::cluster::{ClientResponse, Cluster, Dice, Image, World, linear, n};
 
-/// Small bounds and short timeouts, so that a few entries reach every limit.
+/// Returns options with small limits and short timeouts, so that a few entries reach every limit.
 fn tight_options() -> Options {
     Options {
         election_timeout_us: 150_000,
@@ -38,7 +38,8 @@ fn world_of(dice: &mut Dice) -> World {
     }
 }
 
-/// Mostly three or five servers; sometimes one or two, learners, weights, or an unfinished change.
+/// Draws an initial configuration: mostly three or five voters, sometimes one or two, or one with a
+/// learner, weighted votes or a joint configuration.
 fn configuration_of(dice: &mut Dice) -> Configuration {
     let plain = |count: u64| Configuration::of_voters((1..=count).map(n));
     match dice.between(0, 11) {
@@ -55,8 +56,8 @@ fn configuration_of(dice: &mut Dice) -> Configuration {
     }
 }
 
-/// One schedule. Keys `k0` and `k1` are read and written; a short history of each is checked at the
-/// end.
+/// One random run of a cluster. Clients read and write the keys `k0` to `k3`, and the history of
+/// each key is checked at the end.
 struct Schedule {
     cluster: Cluster,
     dice: Dice,
@@ -110,7 +111,7 @@ impl Schedule {
         self.writes += 1;
         let key = self.dice.between(0, 3);
         let command = format!("put k{key} {}", self.writes);
-        // A refusal is a response too: the command is certainly not executed.
+        // A rejected proposal needs no record: the command is certainly not executed.
         let _ = self.cluster.try_propose(id, &command);
     }
 
@@ -129,12 +130,13 @@ impl Schedule {
     fn transfer(&mut self) {
         let target = self.some_server();
         if let Some(leader) = self.cluster.leader() {
-            // A learner is refused.
+            // The transfer is rejected if the target is not a voter.
             let _ = self.cluster.input(leader, |node, now| node.transfer_leadership(now, target));
         }
     }
 
-    /// The faults stop; everything that was promised must be there.
+    /// Stops all faults, waits for the cluster to converge, and checks the final states and the
+    /// clients' responses.
     fn settle(&mut self) {
         let cluster = &mut self.cluster;
         cluster.network.heal();
@@ -159,7 +161,8 @@ impl Schedule {
         self.check_responses();
     }
 
-    /// "Done" is in the log, "not done" is not, and time never goes backwards for a reader.
+    /// Checks that every `Done` write was applied, that no `NotDone` write was, and that the
+    /// history of each key is linearizable.
     fn check_responses(&self) {
         let is_applied = |command: &str| {
             let mut applied = self.cluster.checkers.applied.values();
@@ -189,7 +192,7 @@ impl Schedule {
     }
 }
 
-/// Runs one seed to the end.
+/// Runs the whole schedule of one seed, and returns the final cluster.
 fn run(seed: u64) -> Cluster {
     let mut schedule = Schedule::new(seed);
     for _ in 0..150 {
@@ -208,9 +211,9 @@ fn seeds() -> std::ops::Range<u64> {
     }
 }
 
-/// F1: never a wrong result under delay, loss, duplication, reordering, partition, crash and
-/// restart. F2: available again once a majority runs. `RAFT_SEED=7` runs one seed,
-/// `RAFT_SEEDS=5000` more of them.
+/// F1: the cluster never produces a wrong result under delay, loss, duplication, reordering,
+/// partitions, crashes and restarts. F2: it is available again once a majority is running.
+/// `RAFT_SEED=7` runs only seed 7, and `RAFT_SEEDS=5000` runs 5,000 seeds.
 #[test]
 fn random_schedules_violate_no_invariant() {
     let mut seen: BTreeMap<&str, usize> = BTreeMap::new();
@@ -233,7 +236,7 @@ fn random_schedules_violate_no_invariant() {
     }
 }
 
-/// A seed determines a run: every message, at the same time, in the same order.
+/// Two runs with the same seed send the same messages, at the same times and in the same order.
 #[test]
 fn same_seed_gives_the_same_run() {
     let mut messages = 0;

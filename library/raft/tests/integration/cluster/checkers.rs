@@ -1,5 +1,5 @@
-//! The checkers: they observe everything that happens on all servers, across crashes, and panic as
-//! soon as one of Raft's properties (paper figure 3) is violated.
+//! Safety checkers that observe all servers, across crashes, and panic as soon as one of Raft's
+//! properties (paper figure 3) is violated.
 
 use std::collections::BTreeMap;
 
@@ -11,23 +11,24 @@ use tenure_raft::{
 
 use super::disk::Image;
 
-/// What has been observed so far.
+/// The history of the whole cluster, against which each new event is checked.
 #[derive(Default)]
 pub(crate) struct Checkers {
     leaders: BTreeMap<Term, NodeId>,
     votes: BTreeMap<(Term, NodeId), NodeId>,
     terms: BTreeMap<NodeId, Term>,
-    /// Every entry that was ever passed to a disk, with the one before it.
+    /// Every entry that was ever passed to a disk: its id, mapped to the id of the preceding entry
+    /// and to its payload.
     written: BTreeMap<EntryId, (EntryId, Payload)>,
     /// Every entry that any server ever considered committed.
     pub(crate) committed: BTreeMap<Index, EntryId>,
-    /// Every entry that any machine ever executed.
+    /// Every entry that any state machine ever applied.
     pub(crate) applied: BTreeMap<Index, Entry>,
 }
 
 impl Checkers {
-    /// Election Safety: "at most one leader can be elected in a given term". Leader Completeness:
-    /// it has every entry that was committed before.
+    /// Checks a newly elected leader for Election Safety ("at most one leader can be elected in a
+    /// given term") and Leader Completeness (it has every entry committed in earlier terms).
     pub(crate) fn on_leader(&mut self, id: NodeId, term: Term, holds: impl Fn(EntryId) -> bool) {
         let first = *self.leaders.entry(term).or_insert(id);
         assert_eq!(first, id, "election safety: two leaders in term {term}");
@@ -41,24 +42,25 @@ impl Checkers {
         self.leaders.get(&term).copied()
     }
 
-    /// How many terms had a leader.
+    /// The number of terms that had a leader.
     pub(crate) fn leaders(&self) -> usize {
         self.leaders.len()
     }
 
-    /// How many terms were led by one of these servers.
+    /// The number of terms whose leader was one of the given servers.
     pub(crate) fn leaders_among(&self, those: &[NodeId]) -> usize {
         self.leaders.values().filter(|id| those.contains(id)).count()
     }
 
-    /// A server never goes back to an earlier term once a term was durable, even after a crash.
+    /// Checks that a server's durable term never decreases, even after a crash.
     pub(crate) fn on_durable_term(&mut self, id: NodeId, term: Term) {
         let latest = self.terms.entry(id).or_default();
         assert!(*latest <= term, "{id} went back from term {latest} to {term}");
         *latest = term;
     }
 
-    /// Log Matching: an index and a term identify one entry, and all entries before it.
+    /// Checks written entries for Log Matching: an index and a term identify one entry, and all
+    /// entries before it.
     pub(crate) fn on_write(&mut self, before: Option<EntryId>, entries: &[Entry]) {
         let mut before = before;
         for entry in entries {
@@ -71,7 +73,7 @@ impl Checkers {
         }
     }
 
-    /// A message is sent: everything that it promises must be durable (behaviours P1, E2).
+    /// Checks that all state on which an outgoing message depends is durable (behaviours P1, E2).
     pub(crate) fn on_send(&mut self, envelope: &Envelope, durable: &Image) {
         let Envelope { from, to, term, message } = envelope;
         let hard_state = durable.hard_state;
@@ -120,8 +122,8 @@ impl Checkers {
         assert_eq!(first, candidate, "{voter} voted twice in term {term}");
     }
 
-    /// A server considers `entry` committed: a quorum must have it on disk at this moment, and no
-    /// server may ever have considered another entry committed at its index.
+    /// Checks an entry that a server considers committed: a quorum must have it on disk at this
+    /// moment, and no server may ever have considered another entry committed at its index.
     pub(crate) fn on_commit(
         &mut self,
         entry: EntryId,
@@ -138,7 +140,8 @@ impl Checkers {
         assert!(durable, "{entry} was committed before a quorum of {configuration} had it on disk");
     }
 
-    /// State Machine Safety: no two machines execute different commands at one index.
+    /// Checks an applied entry for State Machine Safety: no two state machines apply different
+    /// commands at one index.
     pub(crate) fn on_apply(&mut self, id: NodeId, entry: &Entry) {
         assert_eq!(
             self.committed.get(&entry.id.index),
@@ -149,7 +152,8 @@ impl Checkers {
         assert_eq!(first, entry, "state machine safety: two commands at one index");
     }
 
-    /// The entries that lead to the state at `last_included`, from what was executed.
+    /// Iterates over the applied entries up to `last_included`, which together produce the state at
+    /// that index.
     pub(crate) fn executed_up_to(&self, last_included: Index) -> impl Iterator<Item = &Entry> {
         self.applied.range(..=last_included).map(|(_, entry)| entry)
     }

@@ -1,5 +1,4 @@
-//! A server's disk: what is durable, and the unfinished writes in order. A crash discards the
-//! latter.
+//! A simulated disk: its durable content, and a queue of writes in flight that a crash discards.
 
 use std::collections::VecDeque;
 
@@ -8,7 +7,7 @@ use tenure_raft::{
     ClusterTime, Configuration, Entry, EntryId, HardState, Index, Payload, Restored, Snapshot, Term,
 };
 
-/// What survives a crash.
+/// The durable content of a disk, which survives a crash.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Image {
     pub(crate) hard_state: HardState,
@@ -19,27 +18,27 @@ pub(crate) struct Image {
 }
 
 impl Image {
-    /// The disk of a server of a new cluster.
+    /// Creates the disk content for a server of a new cluster.
     pub(crate) fn new(configuration: Configuration) -> Image {
         Image { snapshot: Restored::bootstrap(configuration).snapshot, ..Image::default() }
     }
 
-    /// Adds a log given by its terms, as in the paper's figures, from index 1 on and without no-op
-    /// entries. The command at an index identifies the entry, so that equal ids have equal
-    /// commands.
+    /// Sets the log to one entry for each of `terms`, from index 1 on, as in the paper's figures.
+    /// There are no no-op entries. Each command is derived from its entry's id, so that equal ids
+    /// have equal commands.
     pub(crate) fn with_terms(mut self, terms: &[u64]) -> Image {
         self.entries = entries_of(EntryId::ZERO, terms);
         self.hard_state.current_term = Term(terms.last().copied().unwrap_or(0));
         self
     }
 
-    /// Sets the term, without a vote.
+    /// Sets the current term, and clears the vote.
     pub(crate) fn in_term(mut self, term: u64) -> Image {
         self.hard_state = HardState { current_term: Term(term), voted_for: None };
         self
     }
 
-    /// What the server restores when it starts.
+    /// Returns the state from which a node starts on this disk.
     pub(crate) fn restored(&self) -> Restored {
         Restored {
             hard_state: self.hard_state,
@@ -50,7 +49,7 @@ impl Image {
         }
     }
 
-    /// The entry at `index`, if it is not compacted and was written.
+    /// The entry at `index`, if it has been written and not compacted.
     pub(crate) fn entry(&self, index: Index) -> Option<&Entry> {
         let position = index.0.checked_sub(self.log_start.index.0 + 1)?;
         self.entries.get(position as usize)
@@ -62,7 +61,7 @@ impl Image {
             || self.entry(id.index).is_some_and(|entry| entry.id == id)
     }
 
-    /// The terms of the entries from `log_start` on.
+    /// The term of each entry after `log_start`.
     pub(crate) fn terms(&self) -> Vec<u64> {
         self.entries.iter().map(|entry| entry.id.term.0).collect()
     }
@@ -86,7 +85,8 @@ impl Image {
     }
 }
 
-/// Entries with these terms after `prev`, each with its own command.
+/// Returns one entry for each of `terms`, following `prev`, each with a command derived from its
+/// id.
 pub(crate) fn entries_of(prev: EntryId, terms: &[u64]) -> Vec<Entry> {
     let first = prev.index.0 + 1;
     let entry = |(position, &term): (usize, &u64)| {
@@ -101,14 +101,14 @@ pub(crate) fn entries_of(prev: EntryId, terms: &[u64]) -> Vec<Entry> {
     terms.iter().enumerate().map(entry).collect()
 }
 
-/// An unfinished write.
+/// A disk operation in flight: a log write, or the installation of a snapshot.
 #[derive(Clone, Debug)]
 pub(crate) enum Write {
     Log(tenure_raft::Write),
     Install { snapshot: Snapshot, data: Bytes },
 }
 
-/// One server's disk.
+/// One server's simulated disk: its durable content and its writes in flight.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Disk {
     pub(crate) durable: Image,
@@ -116,7 +116,7 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    /// The oldest unfinished write becomes durable.
+    /// Makes the oldest write in flight durable, and returns it.
     pub(crate) fn complete_one(&mut self) -> Option<Write> {
         let write = self.in_flight.pop_front()?;
         match write.clone() {
@@ -134,8 +134,8 @@ impl Disk {
         Some(write)
     }
 
-    /// Power is lost. The first `survivors` of the unfinished writes had reached the disk, but were
-    /// not reported.
+    /// Simulates a power failure. The first `survivors` writes in flight reach the disk without
+    /// being reported, and the rest are lost.
     pub(crate) fn crash(&mut self, survivors: usize) {
         for _ in 0..survivors {
             self.complete_one();

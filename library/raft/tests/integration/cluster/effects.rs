@@ -1,4 +1,5 @@
-//! Executes the nodes' effects, and reports the results.
+//! Execution of the nodes' effects in the simulated cluster, and delivery of the results to the
+//! nodes.
 
 use bytes::Bytes;
 use tenure_raft::{
@@ -9,7 +10,8 @@ use tenure_raft::{
 use super::{ClientResponse, Cluster, Happening, Image, Machine, Operation, Write};
 
 impl Cluster {
-    /// Processes an event. Events from before a server's crash are ignored.
+    /// Processes a scheduled event. A server's disk and apply events from before its last crash are
+    /// ignored.
     pub(super) fn happen(&mut self, happening: Happening) {
         match happening {
             Happening::Deliver(envelope) => {
@@ -45,7 +47,7 @@ impl Cluster {
         server.node.is_some() && server.start == start
     }
 
-    /// One input of a node, with all its consequences.
+    /// Passes one input to a node, checks its invariants, and executes the resulting effects.
     pub(crate) fn input<R>(&mut self, id: NodeId, input: impl FnOnce(&mut Node, Time) -> R) -> R {
         let result = self.input_before_drain(id, input);
         self.drain(id);
@@ -146,8 +148,9 @@ impl Cluster {
         }
     }
 
-    /// The disk has finished a write: the messages that waited for it are sent, then it is reported
-    /// to the core. If it consists of several writes, only the last one is reported.
+    /// Completes the batch of writes that the disk was working on: sends the messages that waited
+    /// for them, and schedules the report to the node. Only the last write of the batch is
+    /// reported.
     fn on_disk_done(&mut self, id: NodeId) {
         let mut last = None;
         for _ in 0..self.server(id).writing {
@@ -323,8 +326,8 @@ impl Cluster {
         *self.seen.entry(name).or_default() += 1;
     }
 
-    /// A server that no longer leads tells the waiting clients; the outcome of their entries is
-    /// unknown.
+    /// Marks the unanswered operations of a server that has stepped down with `leadership_lost`.
+    /// Their outcome is still open.
     fn tell_waiting_clients(&mut self, id: NodeId) {
         let waits =
             |operation: &&mut Operation| operation.server == id && operation.answered.is_none();
@@ -333,7 +336,7 @@ impl Cluster {
         }
     }
 
-    /// The entries that a follower acknowledges must match the leader's.
+    /// Checks that a follower has the leader's entry on disk at the index that it acknowledges.
     fn assess_acknowledgement(&self, envelope: &Envelope) {
         let Message::AppendEntriesReply(AppendReply::Accepted { match_index }) = envelope.message
         else {

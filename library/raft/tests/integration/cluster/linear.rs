@@ -1,20 +1,20 @@
 //! Checks that clients' operations on one key are linearizable: every operation appears to take
-//! effect at one instant between its call and its response (behaviour L1). A simple search over all
-//! orders that the times allow.
+//! effect at one instant between its call and its response (behaviour L1). The check is a simple
+//! search over all orders that are consistent with the call and response times.
 
 use std::collections::BTreeSet;
 
 use super::{ClientResponse, Moment, Operation};
 
-/// A client's operation on the key.
+/// A client's operation on the key, with the value that it wrote or read.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Action {
     Put(String),
     Get(String),
 }
 
-/// An operation with its start and end; one without an end may have taken effect at any later time,
-/// or never.
+/// An operation with its call and response times. An operation without a response may have taken
+/// effect at any time after its call, or never.
 #[derive(Clone, Debug)]
 struct Span {
     called: Moment,
@@ -22,7 +22,7 @@ struct Span {
     action: Action,
 }
 
-/// Whether some order explains the observed operations on `key`, of which there may be at most 64.
+/// Whether the operations on `key` are linearizable. Panics if there are more than 64 of them.
 pub(crate) fn is_linearizable(operations: &[Operation], key: &str) -> bool {
     let spans: Vec<Span> = operations.iter().filter_map(|operation| span(operation, key)).collect();
     assert!(spans.len() <= 64, "the search is for short histories");
@@ -49,7 +49,8 @@ fn span(operation: &Operation, key: &str) -> Option<Span> {
     }
 }
 
-/// Tries every operation that may come next after those in `done`, a bit set.
+/// Whether the remaining operations can be linearized after those in the bit set `done`, which left
+/// the key at `value`. `seen` memoizes the states already explored.
 fn search(spans: &[Span], done: u64, value: &str, seen: &mut BTreeSet<(u64, String)>) -> bool {
     let open = || spans.iter().enumerate().filter(|(position, _)| done & (1 << position) == 0);
     let Some(first_return) = open().filter_map(|(_, span)| span.returned).min() else {

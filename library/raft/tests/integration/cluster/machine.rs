@@ -1,21 +1,21 @@
-//! The replicated machine: a map of strings that understands `put KEY VALUE`, `get KEY` and
-//! `append KEY VALUE`, and answers with the resulting value of the key.
+//! The state machine of the tests: a map of strings with the commands `put KEY VALUE`, `get KEY`
+//! and `append KEY VALUE`. Each command returns the resulting value of the key.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use tenure_raft::{Entry, EntryId, Index, Payload};
 
-/// A machine: its state is a function of the executed commands.
+/// A key-value state machine, whose state depends only on the applied commands.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Machine {
     values: BTreeMap<String, String>,
-    /// The last executed entry.
+    /// The index of the last applied entry.
     pub(crate) applied: Index,
 }
 
 impl Machine {
-    /// Executes one entry of the log; returns the response for the client that proposed it.
+    /// Applies one log entry, and returns the response for the client that proposed it.
     pub(crate) fn apply(&mut self, entry: &Entry) -> String {
         assert_eq!(
             entry.id.index,
@@ -44,19 +44,19 @@ impl Machine {
         self.get(key)
     }
 
-    /// The value of a key, empty when it has none.
+    /// The value of a key, or the empty string if the key does not exist.
     pub(crate) fn get(&self, key: &str) -> String {
         self.values.get(key).cloned().unwrap_or_default()
     }
 
-    /// The state as bytes.
+    /// Serializes the state for a snapshot.
     pub(crate) fn snapshot(&self) -> Bytes {
         let lines: Vec<String> =
             self.values.iter().map(|(key, value)| format!("{key} {value}\n")).collect();
         Bytes::from(lines.concat())
     }
 
-    /// The state from bytes, as of the entry `last_included`.
+    /// Restores the state from the data of a snapshot that ends with the entry `last_included`.
     pub(crate) fn restore(data: &[u8], last_included: EntryId) -> Machine {
         let text = String::from_utf8_lossy(data);
         let pairs = text.lines().filter_map(|line| line.split_once(' '));

@@ -1,8 +1,9 @@
 //! A cluster in one process and in simulated time, with checkers that observe every step.
 //!
-//! Nothing here waits: a queue of events, each with its simulated time, is processed in order. One
-//! seed determines everything, so a failure can be repeated. [`World`] describes how the network
-//! and the disks behave; after a crash a server has only what its disk had finished.
+//! The simulation never sleeps: it processes a queue of events in the order of their simulated
+//! times. One seed determines everything, so a failure can be reproduced. [`World`] describes how
+//! the network and the disks behave. After a crash, a server has only the writes that its disk had
+//! completed.
 
 mod checkers;
 mod disk;
@@ -26,12 +27,12 @@ pub(crate) use machine::Machine;
 pub(crate) use network::{Dice, Network, World};
 pub(crate) use server::{ClientResponse, Moment, Operation, OperationId, Server, WaitingRead};
 
-/// The server with this number.
+/// Returns the node id with the given number.
 pub(crate) fn n(id: u64) -> NodeId {
     NodeId::new(id).expect("servers are numbered from one")
 }
 
-/// A future event.
+/// A scheduled event of the simulation.
 #[derive(Clone, Debug)]
 enum Happening {
     Deliver(Envelope),
@@ -42,7 +43,7 @@ enum Happening {
     ConnectionBroke { id: NodeId, peer: NodeId },
 }
 
-/// The cluster and its environment.
+/// A simulated cluster: its servers, network, clock, client operations and checkers.
 pub(crate) struct Cluster {
     pub(crate) now: Time,
     pub(crate) options: Options,
@@ -52,9 +53,11 @@ pub(crate) struct Cluster {
     pub(crate) servers: BTreeMap<NodeId, Server>,
     pub(crate) operations: Vec<Operation>,
     moments: u64,
-    /// How often each of the rarer events happened: a run without them proves nothing about them.
+    /// The number of occurrences of each kind of event, so that a test can assert that it exercised
+    /// the rare ones.
     pub(crate) seen: BTreeMap<&'static str, usize>,
-    /// Whether servers notice when the process of another dies, as over TCP.
+    /// Whether a crash breaks the server's connections, so that its peers notice immediately, as
+    /// with TCP.
     pub(crate) connections_break: bool,
     pub(crate) dice: Dice,
     happenings: BTreeMap<(Time, u64), Happening>,
@@ -64,14 +67,15 @@ pub(crate) struct Cluster {
 
 /// Creating a cluster, and advancing its time.
 impl Cluster {
-    /// Servers 1 to `count` with empty disks, in an environment without faults.
+    /// Creates a cluster of the servers 1 to `count` with empty logs, in an environment without
+    /// faults.
     pub(crate) fn new(count: u64, seed: u64) -> Cluster {
         let configuration = Configuration::of_voters((1..=count).map(n));
         let images = (1..=count).map(|id| (n(id), Image::new(configuration.clone()))).collect();
         Cluster::with_disks(images, seed, Options::default(), World::default())
     }
 
-    /// Servers that start from these disks.
+    /// Creates a cluster whose servers start from the given disk contents.
     pub(crate) fn with_disks(
         images: BTreeMap<NodeId, Image>,
         seed: u64,
@@ -112,7 +116,7 @@ impl Cluster {
         self.next_happening += 1;
     }
 
-    /// The time of the next event.
+    /// The time of the next scheduled event or node deadline.
     fn next_time(&self) -> Time {
         let deadlines = self.servers.values().filter_map(|server| server.node.as_ref());
         let deadline = deadlines.map(Node::next_deadline).min().unwrap_or(Time::NEVER);
@@ -120,7 +124,7 @@ impl Cluster {
         deadline.min(happening)
     }
 
-    /// Processes the next event.
+    /// Advances the time to the next scheduled event or node deadline, and processes it.
     pub(crate) fn step(&mut self) {
         const MOST_STEPS_AT_ONCE: usize = 100_000;
         let next = self.now.max(self.next_time());
@@ -139,7 +143,7 @@ impl Cluster {
         }
     }
 
-    /// Advances the time to `until`.
+    /// Processes all events up to `until`, and advances the time to it.
     pub(crate) fn run_until(&mut self, until: Time) {
         while self.next_time() <= until {
             self.step();
@@ -151,8 +155,8 @@ impl Cluster {
         self.run_until(self.now.after(duration_ms * 1_000));
     }
 
-    /// Advances the time until `condition` holds, which must happen within `limit_ms`. Returns how
-    /// long it took, in microseconds.
+    /// Runs the cluster until `condition` holds, and returns the elapsed time in microseconds.
+    /// Panics if that takes longer than `limit_ms`.
     pub(crate) fn await_that(
         &mut self,
         limit_ms: u64,
@@ -168,8 +172,8 @@ impl Cluster {
         self.now.since_us(began)
     }
 
-    /// Waits until there is a leader that a quorum follows; the newest one, if an old one has not
-    /// noticed yet.
+    /// Runs until a majority follows a leader, and returns that leader. A deposed leader that has
+    /// not noticed yet is ignored.
     pub(crate) fn await_leader(&mut self) -> NodeId {
         self.await_that(5_000, "a leader is elected", |cluster| {
             cluster.leader().is_some_and(|leader| cluster.is_followed(leader))
@@ -177,7 +181,8 @@ impl Cluster {
         self.leader().expect("it was awaited")
     }
 
-    /// Waits until one of these leads and more than half of all servers follow it.
+    /// Runs until one of the given servers is the leader and a majority follows it, and returns
+    /// that server.
     pub(crate) fn await_leader_among(&mut self, those: &[NodeId]) -> NodeId {
         self.await_that(5_000, "one of them is elected", |cluster| {
             cluster
@@ -187,8 +192,8 @@ impl Cluster {
         self.leader().expect("it was awaited")
     }
 
-    /// Waits until every running member has executed everything in the leader's log. Removed
-    /// servers need not.
+    /// Runs until every running member has applied the leader's whole log. Removed servers are
+    /// ignored.
     pub(crate) fn await_equal(&mut self) {
         self.await_that(10_000, "all servers have executed the same log", |cluster| {
             let Some(leader) = cluster.leader() else { return false };
@@ -200,7 +205,7 @@ impl Cluster {
         });
     }
 
-    /// Waits for the response to an operation.
+    /// Runs until an operation has its response, and returns the response.
     pub(crate) fn await_response(&mut self, operation: OperationId) -> ClientResponse {
         self.await_that(5_000, "an operation is answered", |cluster| {
             cluster.operations[operation].answered.is_some()
@@ -209,7 +214,7 @@ impl Cluster {
     }
 }
 
-/// Inspection.
+/// Accessors for the state of the cluster.
 impl Cluster {
     pub(crate) fn server(&self, id: NodeId) -> &Server {
         &self.servers[&id]
@@ -231,22 +236,22 @@ impl Cluster {
         &self.server(id).disk.durable
     }
 
-    /// The running servers.
+    /// Iterates over the ids of the running servers.
     pub(crate) fn up(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.servers.iter().filter(|(_, server)| server.node.is_some()).map(|(&id, _)| id)
     }
 
-    /// All servers but these.
+    /// Returns the ids of all servers, running or not, except the given ones.
     pub(crate) fn others(&self, those: &[NodeId]) -> Vec<NodeId> {
         self.servers.keys().copied().filter(|id| !those.contains(id)).collect()
     }
 
-    /// The servers that believe to be leaders.
+    /// The running servers that consider themselves leaders.
     pub(crate) fn leaders(&self) -> Vec<NodeId> {
         self.up().filter(|&id| self.node(id).role() == RoleKind::Leader).collect()
     }
 
-    /// The leader of the newest term that has one.
+    /// The running leader with the highest term, if there is one.
     pub(crate) fn leader(&self) -> Option<NodeId> {
         self.leaders().into_iter().max_by_key(|&id| self.node(id).current_term())
     }
@@ -260,27 +265,27 @@ impl Cluster {
         self.up().filter(follows).count() > self.servers.len() / 2
     }
 
-    /// The terms of a server's log, as in the paper's figures.
+    /// The term of each entry in a server's log, as in the paper's figures.
     pub(crate) fn log_terms(&self, id: NodeId) -> Vec<u64> {
         let log = self.node(id).log();
         let indexes = log.first_index().0..=log.last_index().0;
         indexes.filter_map(|index| log.term_at(Index(index))).map(|term| term.0).collect()
     }
 
-    /// The highest term of any server.
+    /// The highest term of any running server.
     pub(crate) fn highest_term(&self) -> Term {
         self.up().map(|id| self.node(id).current_term()).max().unwrap_or_default()
     }
 }
 
-/// Clients' operations and faults.
+/// Client operations and fault injection.
 impl Cluster {
-    /// A client asks `server`, which must lead, to execute a command.
+    /// Proposes a client's command at `server`. Panics if the server rejects it.
     pub(crate) fn propose(&mut self, server: NodeId, command: &str) -> OperationId {
         self.try_propose(server, command).expect("the server takes proposals")
     }
 
-    /// A client asks `server` to execute a command.
+    /// Proposes a client's command at `server`, and returns the server's error if it is rejected.
     pub(crate) fn try_propose(
         &mut self,
         server: NodeId,
@@ -290,7 +295,7 @@ impl Cluster {
         Ok(all[0])
     }
 
-    /// Proposes several commands together: one drain after all of them.
+    /// Proposes several commands as one batch: the node is drained only after the last one.
     pub(crate) fn propose_all(&mut self, server: NodeId, commands: &[&str]) -> Vec<OperationId> {
         self.try_propose_all(server, commands).expect("the server takes proposals")
     }
@@ -315,7 +320,7 @@ impl Cluster {
         Ok(operations)
     }
 
-    /// A client asks `server` for a key's value, without an entry in the log.
+    /// Starts a client's linearizable read of `key` at server `id`, using ReadIndex.
     pub(crate) fn read(&mut self, id: NodeId, key: &str) -> Result<OperationId, ReadError> {
         let read = self.input_before_drain(id, Node::read_index)?;
         let operation = self.call(id, &format!("get {key}"));
@@ -348,13 +353,12 @@ impl Cluster {
         operation.answered = Some((moment, response));
     }
 
-    /// The server loses power: unfinished writes are lost.
+    /// Crashes a server as in a power failure: its writes in flight are lost.
     pub(crate) fn crash(&mut self, id: NodeId) {
         self.crash_with_survivors(id, 0);
     }
 
-    /// The server loses power after the first `survivors` of its unfinished writes have reached the
-    /// disk.
+    /// Crashes a server after the first `survivors` of its writes in flight have reached the disk.
     pub(crate) fn crash_with_survivors(&mut self, id: NodeId, survivors: usize) {
         let server = self.server_mut(id);
         server.node = None;
@@ -378,7 +382,7 @@ impl Cluster {
         }
     }
 
-    /// The server starts from its disk.
+    /// Starts a stopped server from the content of its disk.
     pub(crate) fn restart(&mut self, id: NodeId) {
         let seed = self.dice.next_u64();
         let now = self.now;
@@ -398,7 +402,8 @@ impl Cluster {
         self.drain(id);
     }
 
-    /// Only servers in the same group can communicate; servers in no group are isolated.
+    /// Partitions the network so that only servers in the same group can communicate. Servers in no
+    /// group are isolated. Replaces any earlier partition.
     pub(crate) fn partition(&mut self, groups: &[&[NodeId]]) {
         self.network.heal();
         let ids: Vec<NodeId> = self.servers.keys().copied().collect();
@@ -417,7 +422,8 @@ impl Cluster {
         self.partition(&[&rest]);
     }
 
-    /// Takes a snapshot of a server's machine and compacts its log up to there.
+    /// Takes a snapshot of a server's state machine, and compacts its log up to the last applied
+    /// entry.
     pub(crate) fn compact(&mut self, id: NodeId) {
         let server = self.server_mut(id);
         let applied = server.node().log().last_applied();
@@ -433,13 +439,14 @@ impl Cluster {
         self.input(id, |node, _| node.compact_log(applied));
     }
 
-    /// Transfers leadership to `target`.
+    /// Starts a leadership transfer from the leader `from` to `target`.
     pub(crate) fn transfer(&mut self, from: NodeId, target: NodeId) {
         self.input(from, |node, now| node.transfer_leadership(now, target))
             .expect("the server leads");
     }
 
-    /// Delivers a message now, whatever the network would do.
+    /// Delivers a message immediately, without random delay or loss. It is still dropped if the
+    /// link is cut or the receiver is down.
     pub(crate) fn deliver(&mut self, envelope: Envelope) {
         self.happen(Happening::Deliver(envelope));
     }

@@ -1,11 +1,11 @@
-//! The network: a seeded source of delay, loss, duplication and reordering, with links that can be
-//! cut in one direction.
+//! The simulated network: seeded delay, loss, duplication and reordering, and links that can be cut
+//! in one direction.
 
 use std::collections::BTreeSet;
 
 use tenure_raft::{Envelope, Message, NodeId, Time};
 
-/// A small seeded generator (SplitMix64), apart from the one in the core.
+/// The simulation's seeded random number generator (SplitMix64), independent of the nodes' own.
 #[derive(Clone, Debug)]
 pub(crate) struct Dice(u64);
 
@@ -22,7 +22,7 @@ impl Dice {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number from `low` to `high`, inclusive.
+    /// Returns a random number from `low` to `high`, inclusive.
     pub(crate) fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.next_u64() % (high - low + 1)
     }
@@ -32,25 +32,27 @@ impl Dice {
     }
 }
 
-/// The behaviour of network and disks. Durations in microseconds, probabilities in percent.
+/// The latencies and fault rates of the network and the disks. Durations are in microseconds,
+/// probabilities in percent, and pairs are inclusive ranges.
 #[derive(Clone, Debug)]
 pub(crate) struct World {
     pub(crate) delay_us: (u64, u64),
     pub(crate) loss_percent: u64,
     pub(crate) duplicate_percent: u64,
-    /// The share of very late messages, and their delay.
+    /// The percentage of messages that get an extra delay of up to `straggler_us`.
     pub(crate) straggler_percent: u64,
     pub(crate) straggler_us: u64,
-    /// How long a write takes.
+    /// The range of the latency of a disk write.
     pub(crate) disk_us: (u64, u64),
-    /// The delay between the end of a write (when its messages are sent) and its report to the
-    /// core.
+    /// The range of the delay between the completion of a write (when its messages are sent) and
+    /// its report to the node.
     pub(crate) notice_us: (u64, u64),
     pub(crate) apply_us: u64,
 }
 
 impl Default for World {
-    /// Without faults: 1 ms for a message, 1 ms for a write, nothing is lost or reordered.
+    /// Returns an environment without faults: a message and a write take 1 ms each, and nothing is
+    /// lost or reordered.
     fn default() -> World {
         World {
             delay_us: (1_000, 1_000),
@@ -66,7 +68,8 @@ impl Default for World {
 }
 
 impl World {
-    /// All faults can happen to messages, and disks are slower than the network.
+    /// Returns an environment in which messages are lost, duplicated, reordered and long delayed,
+    /// and disks are slow.
     pub(crate) fn hostile() -> World {
         World {
             delay_us: (500, 20_000),
@@ -88,14 +91,14 @@ pub(crate) struct Sent {
     pub(crate) envelope: Envelope,
 }
 
-/// Selects messages.
+/// A predicate that selects messages.
 type Filter = Box<dyn Fn(&Envelope) -> bool>;
 
-/// The links between the servers, and everything that was ever sent over them.
+/// The links between the servers, and a record of all messages sent over them.
 #[derive(Default)]
 pub(crate) struct Network {
     cut: BTreeSet<(NodeId, NodeId)>,
-    /// Messages that a test intercepts, to drop them or to deliver them later.
+    /// The filter for messages that a test intercepts, to drop them or to deliver them later.
     catch: Option<Filter>,
     pub(crate) caught: Vec<Envelope>,
     pub(crate) sent: Vec<Sent>,
@@ -114,8 +117,8 @@ impl Network {
         self.cut.contains(&(from, to))
     }
 
-    /// From now on, messages that `which` selects are stored in `caught` instead of being
-    /// delivered.
+    /// Starts to intercept the messages that `which` selects: they are stored in `caught` instead
+    /// of being delivered.
     pub(crate) fn catch(&mut self, which: impl Fn(&Envelope) -> bool + 'static) {
         self.catch = Some(Box::new(which));
     }
@@ -124,7 +127,8 @@ impl Network {
         self.catch = None;
     }
 
-    /// The times at which copies of a message arrive.
+    /// Records a sent message, and returns its arrival times: none if it is lost or intercepted,
+    /// two if it is duplicated.
     pub(crate) fn route(
         &mut self,
         now: Time,
@@ -149,17 +153,18 @@ impl Network {
         dice.between(world.delay_us.0, world.delay_us.1) + dice.between(0, late_us)
     }
 
-    /// A place in the stream of messages, to count from.
+    /// Returns the current position in the record of sent messages, for `requests_since` and
+    /// `bytes_since`.
     pub(crate) fn mark(&self) -> usize {
         self.sent.len()
     }
 
-    /// How many requests were sent since `mark`: a request and its reply count once.
+    /// The number of requests sent since `mark`. Replies are not counted.
     pub(crate) fn requests_since(&self, mark: usize) -> usize {
         self.sent[mark..].iter().filter(|sent| sent.envelope.message.is_request()).count()
     }
 
-    /// How many bytes were sent since `mark`, with a fixed overhead for each message and each
+    /// The number of bytes sent since `mark`, including a fixed overhead for each message and each
     /// entry.
     pub(crate) fn bytes_since(&self, mark: usize) -> usize {
         const MESSAGE_OVERHEAD_BYTES: usize = 64;

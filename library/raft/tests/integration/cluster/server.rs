@@ -1,4 +1,5 @@
-//! One server of the simulated cluster: a node, its disk, its machine, and the waiting clients.
+//! One server of the simulated cluster: its node, disk and state machine, and its pending client
+//! operations.
 
 use std::collections::BTreeMap;
 
@@ -7,41 +8,42 @@ use tenure_raft::{Configuration, Entry, Index, Node, NodeId, Pending, ReadId, Ti
 use super::disk::Disk;
 use super::machine::Machine;
 
-/// Identifies a client's operation: its index in [`super::Cluster::operations`].
+/// The id of a client's operation: its index in [`super::Cluster::operations`].
 pub(crate) type OperationId = usize;
 
-/// The final answer to a client.
+/// The final response to a client's operation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum ClientResponse {
-    /// It was executed, with this result.
+    /// The operation was executed, with this result.
     Done(String),
-    /// It was not and will not be executed.
+    /// The operation was not executed, and never will be.
     NotDone,
-    /// The outcome is unknown.
+    /// The operation may or may not have been executed.
     Unknown,
 }
 
-/// The time of a client's event, and its order among the events at that time.
+/// The time of a client's call or response, with a sequence number that orders events at the same
+/// time.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Moment {
     pub(crate) at: Time,
     pub(crate) order: u64,
 }
 
-/// A client's request, its time, and the response.
+/// A client's request and its response, if any, each with its time.
 #[derive(Clone, Debug)]
 pub(crate) struct Operation {
     pub(crate) server: NodeId,
     pub(crate) command: String,
     pub(crate) called: Moment,
     pub(crate) answered: Option<(Moment, ClientResponse)>,
-    /// The server told the client that it no longer leads, while the outcome was open (behaviour
+    /// Whether the server stepped down as leader while this operation was unanswered (behaviour
     /// M4).
     pub(crate) leadership_lost: bool,
 }
 
 impl Operation {
-    /// The response, which must have come.
+    /// Returns the operation's response. Panics if there is none yet.
     pub(crate) fn response(&self) -> ClientResponse {
         self.answered
             .clone()
@@ -49,30 +51,32 @@ impl Operation {
     }
 }
 
-/// A read that waits for its index, or for the machine to reach it.
+/// A read that waits for its read index, or for the state machine to apply that index.
 #[derive(Clone, Debug)]
 pub(crate) struct WaitingRead {
     pub(crate) operation: OperationId,
     pub(crate) ready_at: Option<Index>,
 }
 
-/// One server. While it is down it has no node; its disk remains.
+/// One simulated server. While it is down it has no node, but keeps its disk.
 #[derive(Default)]
 pub(crate) struct Server {
     pub(crate) node: Option<Node>,
-    /// Counts its starts: events from before a crash are ignored afterwards.
+    /// The number of times that the server has started. Events tagged with an earlier start are
+    /// ignored.
     pub(crate) start: u64,
     pub(crate) disk: Disk,
-    /// How many of the unfinished writes the disk is working on: later requests are collected, and
-    /// become one write.
+    /// The number of writes in the batch that the disk is working on. Later writes queue up and
+    /// form the next batch.
     pub(crate) writing: usize,
-    /// The time of the last report to the core: writes are reported in order.
+    /// The time of the latest scheduled report of a completed write, which keeps the reports in
+    /// order.
     pub(crate) noticed_at: Time,
     pub(crate) machine: Machine,
     pub(crate) applying: Vec<Entry>,
-    /// The commit index of this server that the checkers have seen.
+    /// The index up to which this server's commits have been checked.
     pub(crate) checked_commit: Index,
-    /// The configuration in force, according to its events.
+    /// The active configuration, according to the node's events.
     pub(crate) in_force: Configuration,
     pub(crate) incoming: Vec<u8>,
     pub(crate) proposals: Pending<OperationId>,
@@ -80,12 +84,12 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// The node, which must be up.
+    /// Returns the server's node. Panics if the server is down.
     pub(crate) fn node(&self) -> &Node {
         self.node.as_ref().expect("the server is up")
     }
 
-    /// Removes and returns the reads whose index the machine has reached.
+    /// Removes and returns the reads whose read index the state machine has applied.
     pub(crate) fn take_ready_reads(&mut self) -> Vec<OperationId> {
         let applied = self.machine.applied;
         let is_ready = |read: &WaitingRead| read.ready_at.is_some_and(|index| index <= applied);

@@ -8,26 +8,27 @@ use tenure_raft::{
 
 use super::{Image, entries_of, n};
 
-/// Server 1, with all its requests.
+/// A single node with id 1, and a record of the effects that it has produced.
 pub(crate) struct Single {
     pub(crate) node: Node,
     pub(crate) now: Time,
-    /// Requested writes that the test has not finished.
+    /// The writes that the node has requested and the test has not completed yet.
     pub(crate) writes: Vec<Write>,
     pub(crate) sent: Vec<Envelope>,
     pub(crate) applied: Vec<Entry>,
     pub(crate) events: Vec<Event>,
-    /// Whether applying takes until the test finishes it.
+    /// Whether the test must call `on_applied` itself. Otherwise entries are reported as applied
+    /// immediately.
     pub(crate) applies_slowly: bool,
-    /// Snapshots that are to be installed.
+    /// The snapshots that the node has asked to install.
     pub(crate) installing: Vec<Snapshot>,
-    /// Snapshot chunks that are to be stored.
+    /// The snapshot chunks that the node has asked to store.
     pub(crate) storing: Vec<SnapshotChunk>,
     pub(crate) reads_ready: Vec<(ReadId, Index)>,
 }
 
 impl Single {
-    /// Server 1 of `count`, with the log that has these terms.
+    /// Creates server 1 of a cluster of `count` voters, with one log entry for each of `terms`.
     pub(crate) fn new(count: u64, terms: &[u64]) -> Single {
         let configuration = Configuration::of_voters((1..=count).map(n));
         Single::with_image(&Image::new(configuration).with_terms(terms), Options::default())
@@ -49,7 +50,8 @@ impl Single {
         }
     }
 
-    /// An input, without finishing any write.
+    /// Passes an input to the node, checks its invariants and records its effects. Writes stay
+    /// pending.
     pub(crate) fn input<R>(&mut self, input: impl FnOnce(&mut Node, Time) -> R) -> R {
         let before = invariants::summary(&self.node);
         let result = input(&mut self.node, self.now);
@@ -79,7 +81,7 @@ impl Single {
         result
     }
 
-    /// The disk finishes all writes, and the messages that waited for them are sent.
+    /// Completes all pending writes, and sends the messages that waited for them.
     pub(crate) fn finish_writes(&mut self) {
         while !self.writes.is_empty() {
             let write = self.writes.remove(0);
@@ -88,13 +90,14 @@ impl Single {
         }
     }
 
-    /// A message arrives; no write is finished.
+    /// Delivers a message to the node, without completing any write.
     pub(crate) fn receive_only(&mut self, from: u64, term: u64, message: Message) {
         let envelope = Envelope { from: n(from), to: n(1), term: Term(term), message };
         self.input(|node, now| node.step(now, envelope));
     }
 
-    /// A message arrives, and all writes are finished; returns what was sent since.
+    /// Delivers a message to the node, completes all writes, and returns the messages sent as a
+    /// result.
     pub(crate) fn receive(&mut self, from: u64, term: u64, message: Message) -> Vec<Envelope> {
         self.sent.clear();
         self.receive_only(from, term, message);
@@ -102,13 +105,14 @@ impl Single {
         std::mem::take(&mut self.sent)
     }
 
-    /// Time advances to the server's next deadline.
+    /// Advances the time to the node's next deadline, and fires its timer.
     pub(crate) fn run_to_deadline(&mut self) {
         self.now = self.now.max(self.node.next_deadline());
         self.input(Node::on_time);
     }
 
-    /// Lets the server win an election with the votes of 2, 3, …, as many as needed.
+    /// Makes the node the leader, with pre-votes and votes from the other members. Returns its
+    /// term.
     pub(crate) fn lead(&mut self) -> Term {
         self.run_to_deadline();
         let voters: Vec<NodeId> =
@@ -125,26 +129,26 @@ impl Single {
         self.node.current_term()
     }
 
-    /// The server proposes a command, without finishing any write.
+    /// Proposes a command, without completing any write. Panics if the node rejects it.
     pub(crate) fn propose(&mut self, command: &str) -> EntryId {
         let command = Bytes::from(command.to_owned());
         self.input(|node, now| node.propose(now, command)).expect("it leads")
     }
 }
 
-/// The entry id at an index of a term.
+/// Returns the entry id with the given index and term.
 pub(crate) fn id(index: u64, term: u64) -> EntryId {
     EntryId::new(Index(index), Term(term))
 }
 
-/// AppendEntries with entries of these terms after `prev`.
+/// Returns an AppendEntries with one entry for each of `terms`, following `prev`.
 pub(crate) fn append(prev: EntryId, terms: &[u64], leader_commit: u64) -> Message {
     let slice =
         LogSlice::parse(prev, entries_of(prev, terms)).expect("the test's entries are contiguous");
     Message::AppendEntries { slice, leader_commit: Index(leader_commit) }
 }
 
-/// The messages to `to`.
+/// Returns the messages in `sent` that are addressed to server `to`.
 pub(crate) fn to(sent: &[Envelope], to: u64) -> Vec<&Message> {
     sent.iter().filter(|envelope| envelope.to == n(to)).map(|envelope| &envelope.message).collect()
 }

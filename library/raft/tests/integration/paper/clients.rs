@@ -1,4 +1,4 @@
-//! Clients: L1, L3, L4 (§8, thesis §3.10, §6).
+//! Tests of client interaction: behaviours L1, L3 and L4 (§8, thesis §3.10, §6).
 
 use tenure_raft::{Message, NodeId, ProposeError, ReadError, RoleKind, Round, StepDownReason};
 
@@ -42,7 +42,7 @@ fn l1_what_clients_see_is_linearizable() {
     }
 }
 
-/// L1: the checker of the test above does detect histories that are not linearizable.
+/// L1: the linearizability checker of these tests detects a stale read.
 #[test]
 fn l1_a_stale_read_is_noticed() {
     let mut cluster = Cluster::new(3, 1);
@@ -62,8 +62,8 @@ fn l1_a_stale_read_is_noticed() {
     );
 }
 
-/// L3, §8: a read need not enter the log, but a leader exchanges heartbeats with a majority before
-/// it answers. A leader that answered from its state at once could be stale: this test shows both.
+/// L3, §8: a read need not enter the log, but the leader must exchange heartbeats with a majority
+/// before it responds. A deposed leader's state is stale, and its reads fail.
 #[test]
 fn l3_a_leader_that_was_replaced_answers_no_read() {
     let mut cluster = Cluster::new(5, 1);
@@ -71,8 +71,8 @@ fn l3_a_leader_that_was_replaced_answers_no_read() {
     let put = cluster.propose(old, "put x old");
     cluster.await_response(put);
     cluster.await_equal();
-    // The old leader's own timeouts are far away: it still receives replies, but its messages are
-    // lost.
+    // Partition the old leader and one follower from the majority. The reads begin before either of
+    // them times out.
     let companion = cluster.others(&[old])[0];
     let majority = cluster.others(&[old, companion]);
     cluster.partition(&[&[old, companion], &majority]);
@@ -99,8 +99,8 @@ fn l3_a_leader_that_was_replaced_answers_no_read() {
     assert_eq!(cluster.await_response(read), ClientResponse::Done("new".to_owned()));
 }
 
-/// L3, thesis §6.4: the heartbeats must be sent after the read arrived: replies to earlier ones
-/// prove nothing.
+/// L3, thesis §6.4: only heartbeats sent after a read arrived can confirm it. Replies to earlier
+/// heartbeats do not.
 #[test]
 fn l3_replies_to_earlier_heartbeats_confirm_nothing() {
     let mut cluster = Cluster::new(3, 1);
@@ -109,7 +109,7 @@ fn l3_replies_to_earlier_heartbeats_confirm_nothing() {
     let earlier = cluster.read(leader, "x").expect("it leads");
     cluster.await_response(earlier);
     cluster.run_for_ms(500);
-    // Replies to the current heartbeats are late.
+    // Hold back the replies to the current heartbeats.
     cluster.network.catch(|envelope| matches!(envelope.message, Message::HeartbeatReply { .. }));
     cluster.run_for_ms(300);
     let stale = std::mem::take(&mut cluster.network.caught);
@@ -130,7 +130,7 @@ fn l3_replies_to_earlier_heartbeats_confirm_nothing() {
     assert!(cluster.now.since_us(took_us) < 150_000);
 }
 
-/// L3: neither does a reply to a round that had not begun.
+/// L3: a reply to a heartbeat round that has not begun confirms no read.
 #[test]
 fn l3_reply_to_a_future_round_confirms_no_read() {
     let mut leader = Single::new(3, &[1]);
@@ -147,8 +147,8 @@ fn l3_reply_to_a_future_round_confirms_no_read() {
     assert_eq!(leader.reads_ready.len(), 1);
 }
 
-/// L3, §8: a leader first commits a no-op entry at the start of its term: before that it does not
-/// know which of its entries are committed.
+/// L3, §8: a new leader serves no read until it has committed the no-op entry of its term. Before
+/// that it does not know which of its entries are committed.
 #[test]
 fn l3_no_read_before_the_no_op_entry_of_the_term() {
     let mut cluster = Cluster::new(3, 1);
@@ -215,7 +215,8 @@ fn l4_leadership_is_transferred_to_the_target() {
         if target == leader {
             continue;
         }
-        // The target lags: it must be brought up to date first.
+        // The target lacks these entries when the transfer starts, so it must be brought up to date
+        // first.
         let operations = cluster.propose_all(leader, &["append x 1", "append x 2"]);
         cluster.transfer(leader, target);
         let refused = cluster.try_propose(leader, "append x lost");
@@ -249,7 +250,8 @@ fn l4_a_failed_transfer_is_aborted() {
     assert_eq!(cluster.await_response(put), ClientResponse::Done("1".to_owned()));
 }
 
-/// A leader whose own disk has stalled makes no promises: it steps down (in addition to E9).
+/// A leader whose own disk has stalled steps down, even though its followers respond (in addition
+/// to E9).
 #[test]
 fn l4_a_leader_whose_disk_stalls_steps_down() {
     let mut leader = Single::new(3, &[1]);

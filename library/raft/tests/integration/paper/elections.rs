@@ -1,4 +1,4 @@
-//! Elections: E1 to E11 (§5.2, §5.4.1, §5.6).
+//! Tests of elections: behaviours E1 to E11 (§5.2, §5.4.1, §5.6).
 
 use std::collections::BTreeSet;
 
@@ -14,8 +14,8 @@ fn pre_vote_granted(term: u64) -> Message {
     Message::PreVoteReply { proposed_term: Term(term + 1), granted: true }
 }
 
-/// E1, §5.2: a follower that hears no leader within its election timeout increments its term, votes
-/// for itself and asks the others. (It first asks whether it could win, thesis §9.6.)
+/// E1, §5.2: a follower that receives nothing from a leader within its election timeout increments
+/// its term, votes for itself and requests votes. (It runs a pre-vote first, thesis §9.6.)
 #[test]
 fn e1_a_follower_that_hears_no_leader_campaigns() {
     let options = Options::default();
@@ -45,7 +45,8 @@ fn e1_a_follower_that_hears_no_leader_campaigns() {
     }
 }
 
-/// E2, §5.2: one vote per server and term, first come first served, persisted before it is sent.
+/// E2, §5.2: a server grants one vote per term, first come first served, and persists the vote
+/// before it replies.
 #[test]
 fn e2_one_vote_a_term_first_come_first_served() {
     let request = Message::RequestVote { last: id(1, 1), leadership_transfer: false };
@@ -72,8 +73,8 @@ fn e2_one_vote_a_term_first_come_first_served() {
     assert_eq!(to(&refused, 3), [&Message::RequestVoteReply { granted: false }]);
 }
 
-/// E3, §5.2: a candidacy ends in three ways: a majority of votes; a message from a leader of the
-/// same or a later term; a timeout, and a new election.
+/// E3, §5.2: a candidacy ends in one of three ways: with a majority of votes, with a message from a
+/// leader of the same or a later term, or with a timeout and a new election.
 #[test]
 fn e3_three_ways_out_of_candidacy() {
     let candidate = || {
@@ -110,8 +111,8 @@ fn e3_three_ways_out_of_candidacy() {
     assert_eq!((split.node.role(), split.node.current_term()), (RoleKind::Candidate, Term(3)));
 }
 
-/// E4, §5.2: the winner sends heartbeats at once. Followers learn the term and the leader from
-/// them.
+/// E4, §5.2: the winner of an election sends AppendEntries immediately, from which followers learn
+/// the term and the leader.
 #[test]
 fn e4_a_new_leader_announces_itself_immediately() {
     let mut winner = Single::new(3, &[1]);
@@ -169,8 +170,8 @@ fn e5_timeouts_are_spread_so_that_split_votes_are_rare() {
     );
 }
 
-/// E6, §5.6: broadcast time ≪ election timeout ≪ time between failures. With broadcasts of 0.5 to
-/// 20 ms a leader is never deposed; settings that cannot work are refused.
+/// E6, §5.6: broadcast time ≪ election timeout ≪ time between failures. With message delays of 0.5
+/// to 20 ms a leader is never deposed. Options that violate the first inequality are rejected.
 #[test]
 fn e6_slow_broadcasts_do_not_depose_the_leader() {
     let mut cluster = Cluster::new(5, 1);
@@ -195,7 +196,8 @@ fn e6_slow_broadcasts_do_not_depose_the_leader() {
     assert_eq!(slow.check(), Err(OptionsError::HeartbeatTooSlow));
 }
 
-/// E7, §5.6: an election without a failure is harmless: safety never depends on timing.
+/// E7, §5.6: a spurious election, caused by slow messages, is harmless: safety never depends on
+/// timing.
 #[test]
 fn e7_an_election_without_a_failure_is_harmless() {
     let mut cluster = Cluster::new(3, 5);
@@ -219,9 +221,9 @@ fn e7_an_election_without_a_failure_is_harmless() {
     assert_eq!(cluster.machine(n(1)).get("x"), expected);
 }
 
-/// E8, §5.1: an old leader on the minority side continues to believe that it leads, but commits
-/// nothing and answers nothing. When it hears the new term, it steps down and its uncommitted
-/// entries are replaced.
+/// E8, §5.1: an old leader on the minority side of a partition accepts proposals for a while, but
+/// commits none and responds to none. After the partition heals, it follows the new leader, and its
+/// uncommitted entries are replaced.
 #[test]
 fn e8_an_old_leader_in_the_minority_steps_down() {
     let mut cluster = Cluster::new(5, 1);
@@ -250,8 +252,7 @@ fn e8_an_old_leader_in_the_minority_steps_down() {
     );
 }
 
-/// E8, §5.1: an old leader that still believes that it leads steps down as soon as it hears the new
-/// term.
+/// E8, §5.1: an old leader steps down as soon as it receives a message of a newer term.
 #[test]
 fn e8_the_new_term_ends_the_old_leadership() {
     let mut old = Single::new(3, &[1]);
@@ -264,7 +265,8 @@ fn e8_the_new_term_ends_the_old_leadership() {
     assert_eq!(old.node.log().last(), id(2, term.0 + 1), "its own tail is gone");
 }
 
-/// E9, thesis §6.2: a leader that can send but not receive must not block the others forever.
+/// E9, thesis §6.2: a leader that can send but not receive steps down, so that its heartbeats do
+/// not prevent an election forever.
 #[test]
 fn e9_a_leader_that_gets_no_replies_steps_down() {
     let mut cluster = Cluster::new(3, 1);
@@ -284,8 +286,8 @@ fn e9_a_leader_that_gets_no_replies_steps_down() {
     assert_eq!(cluster.await_response(put), ClientResponse::Done("1".to_owned()));
 }
 
-/// E10: with a leader, one round of messages commits a command; without one, an election comes
-/// first.
+/// E10: with a leader, one round trip commits a command. Without a leader, an election takes
+/// another round trip first.
 #[test]
 fn e10_one_round_of_messages_commits() {
     let mut cluster = Cluster::new(5, 1);
@@ -315,8 +317,8 @@ fn e10_one_round_of_messages_commits() {
     assert!(others.contains(&cluster.await_leader()));
 }
 
-/// E11, §5.4.1: only a candidate whose log is at least as up to date gets a vote: the later last
-/// term first, then the length.
+/// E11, §5.4.1: a voter grants its vote only to a candidate whose log is at least as up to date.
+/// Logs are compared by their last term, then by their length.
 #[test]
 fn e11_only_an_up_to_date_candidate_gets_a_vote() {
     let own = [1, 1, 2, 2];

@@ -1,4 +1,4 @@
-//! The replicated state machine: M1 to M9 (§2).
+//! Tests of the replicated state machine: behaviours M1 to M9 (§2).
 
 use tenure_raft::{ClusterTime, Event, Message, ProposeError, Round, Term};
 
@@ -34,7 +34,7 @@ fn m1_initial_state_and_log_determine_the_state() {
     }
 }
 
-/// M1, M2: the crate's example, a replicated counter that loses its leader and elects it again.
+/// M1, M2: runs the crate's example, a replicated counter that survives the crash of its leader.
 #[test]
 fn m1_the_example_counts_the_same_on_every_server() {
     super::counter::main();
@@ -64,9 +64,9 @@ fn m2_any_replica_can_take_over() {
     }
 }
 
-/// M3, lab: `start(command)` returns at once with the index that the entry will have if it commits.
-/// The machine receives each committed entry in order, and only then is the client answered. A
-/// server that does not lead names the leader.
+/// M3, Raft lab of MIT 6.824: `propose` (the lab's `start`) returns immediately with the index that
+/// the entry will have if it commits. The state machine receives the committed entries in order,
+/// and only then does the client get its response. A follower's rejection names the leader.
 #[test]
 fn m3_a_proposal_returns_at_once_and_is_answered_when_committed() {
     let mut server = Single::new(3, &[]);
@@ -94,8 +94,8 @@ fn m3_a_proposal_returns_at_once_and_is_answered_when_committed() {
     assert_eq!(refused, Err(ProposeError::NotLeader { leader_id: Some(leader) }));
 }
 
-/// M4, §8: a server that loses leadership tells its waiting clients, and never answers a client
-/// with the result of another client's entry.
+/// M4, §8: a server that loses leadership notifies its waiting clients, and never responds to a
+/// client with the result of another client's entry.
 #[test]
 fn m4_no_client_gets_the_result_of_another_entry() {
     let mut cluster = Cluster::new(3, 1);
@@ -169,8 +169,8 @@ fn m6_entries_that_never_commit_are_never_executed() {
     }
 }
 
-/// M7, §5.1: a server is follower, candidate or leader; followers are passive, and the leader
-/// handles every request. A client may contact any server, which knows the leader.
+/// M7, §5.1: followers are passive, and only the leader sends requests. A client may contact any
+/// server: a follower returns the leader's id.
 #[test]
 fn m7_followers_are_passive_and_know_the_leader() {
     let mut cluster = Cluster::new(5, 1);
@@ -192,8 +192,7 @@ fn m7_followers_are_passive_and_know_the_leader() {
     }
 }
 
-/// M8: a get can go through the log like a put; its result is the state of the machine at its
-/// index.
+/// M8: a read can go through the log like a write. Its result is the state at its entry's index.
 #[test]
 fn m8_a_get_through_the_log_sees_all_earlier_writes() {
     let mut cluster = Cluster::new(3, 1);
@@ -206,8 +205,8 @@ fn m8_a_get_through_the_log_sees_all_earlier_writes() {
     assert_eq!(responses, expected);
 }
 
-/// M9, §5.3: the leader tells how far it is safe to execute; two concurrent puts to one key are
-/// executed in the same order everywhere.
+/// M9, §5.3: a follower applies entries only up to the commit index that the leader sends. Two
+/// concurrent writes to one key are applied in the same order everywhere.
 #[test]
 fn m9_a_follower_executes_only_what_the_leader_says_is_committed() {
     let mut follower = Single::new(3, &[]);

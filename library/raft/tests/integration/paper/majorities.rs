@@ -1,4 +1,4 @@
-//! Split brain and majorities: Q1 to Q4, F1 to F3 (§5.1, §5.4).
+//! Tests of majorities and split brain: behaviours Q1 to Q4 and F1 to F3 (§5.1, §5.4).
 
 use std::collections::BTreeSet;
 
@@ -33,9 +33,9 @@ fn q1_of_2f_plus_1_servers_f_may_fail_and_no_more() {
     }
 }
 
-/// Q2: any two majorities share a server, which passes its knowledge from one to the next. Every
-/// pair of majorities of five: the first commits a write, the second elects a leader, and the write
-/// is there.
+/// Q2: any two majorities share a server, which carries committed entries from one to the other.
+/// For every pair of majorities of five servers, the first commits a write, and the leader that the
+/// second elects has that write.
 #[test]
 fn q2_a_committed_write_survives_election_by_any_majority() {
     let majorities: Vec<Vec<NodeId>> = (0..32_u64)
@@ -88,7 +88,7 @@ fn q3_only_the_majority_side_makes_progress() {
 }
 
 /// Q4: when more than half of the servers are down, the rest keep trying to elect a leader and
-/// never succeed. Nothing is lost, and service resumes when they return.
+/// never succeed. Nothing is lost, and service resumes when a majority is running again.
 #[test]
 fn q4_service_resumes_when_a_majority_returns() {
     let mut cluster = Cluster::new(5, 1);
@@ -118,9 +118,9 @@ fn restart_all(cluster: &mut Cluster) {
     }
 }
 
-/// F1: never a wrong result under delay, loss, duplication, reordering, partition, crash and
-/// restart. One long run of five servers with all faults; `properties_schedules` runs many random
-/// ones.
+/// F1: the cluster never produces a wrong result under delay, loss, duplication, reordering,
+/// partitions, crashes and restarts. This is one long run of five servers with all these faults;
+/// `properties_schedules` has many random runs.
 #[test]
 fn f1_never_a_wrong_result_under_any_fault() {
     let mut cluster = Cluster::new(5, 11);
@@ -160,8 +160,8 @@ fn f1_never_a_wrong_result_under_any_fault() {
     );
 }
 
-/// F2: available as long as a majority runs and its members can communicate; at least three servers
-/// are needed to survive one failure. survive one failure.
+/// F2: the cluster is available as long as a majority is running and can communicate. Surviving one
+/// failure takes at least three servers.
 #[test]
 fn f2_three_servers_survive_one_failure_and_two_do_not() {
     for victim in 1..=3 {
@@ -193,8 +193,8 @@ impl Arbiter {
 }
 
 /// F3: a single arbiter that chooses the primary of two replicas is itself a single point of
-/// failure. When the primary and one more machine fail, two replicas with an arbiter stop although
-/// one replica is alive. Of five Raft servers any two may fail.
+/// failure. If the primary and the arbiter fail, service stops although one replica is alive. In
+/// contrast, any two of five Raft servers may fail.
 #[test]
 fn f3_a_single_arbiter_is_a_single_point_of_failure() {
     let mut arbiter = Arbiter { is_up: true, primary: None };

@@ -1,4 +1,4 @@
-//! Persistence: P1 and P2 (§5.1, figure 2, §7).
+//! Tests of persistence: behaviours P1 and P2 (§5.1, figure 2, §7).
 
 use tenure_raft::{
     AppendReply, ClusterTime, Configuration, HardState, Index, Message, Options, RoleKind, Round,
@@ -12,11 +12,11 @@ use crate::cluster::{ClientResponse, Cluster, Image, n};
 /// Only a leader's AppendEntries are sent in parallel with its disk write.
 #[test]
 fn p1_no_message_is_sent_before_its_state_is_durable() {
-    // A vote, and with it the term.
+    // A voter's reply waits for the vote and the term.
     let mut voter = Single::new(3, &[1]);
     voter.receive_only(2, 5, Message::RequestVote { last: id(1, 1), leadership_transfer: false });
     assert_eq!(voter.sent, []);
-    // Entries.
+    // A follower's acknowledgement waits for the entries.
     let mut follower = Single::new(3, &[1]);
     follower.receive(
         2,
@@ -32,7 +32,7 @@ fn p1_no_message_is_sent_before_its_state_is_durable() {
     follower.finish_writes();
     assert_eq!(follower.sent.len(), 2);
     assert_eq!(follower.applied.len(), 3);
-    // A candidate's term and its vote for itself.
+    // A candidate's requests wait for its term and its own vote.
     let mut candidate = Single::new(3, &[1]);
     candidate.run_to_deadline();
     candidate.sent.clear();
@@ -71,7 +71,7 @@ fn p1_no_message_is_sent_before_its_state_is_durable() {
     assert_eq!(leader.node.log().commit_index(), entry.index);
 }
 
-/// P1: what a server acknowledged is there after a crash; what it did not acknowledge may be lost.
+/// P1: the term, the vote and all acknowledged entries survive a crash of every server.
 #[test]
 fn p1_term_vote_and_log_survive_a_crash() {
     let mut cluster = Cluster::new(3, 1);
@@ -101,8 +101,8 @@ fn p1_term_vote_and_log_survive_a_crash() {
     assert_eq!(cluster.await_response(get), ClientResponse::Done("2".to_owned()));
 }
 
-/// P1: a write from before the log was rewritten must not count for the new entries at the same
-/// indexes: the append ABA race (see `Writes` in the core).
+/// P1: a write from before a truncation must not make the new entries at the same indexes count as
+/// durable. This is the append ABA race (see `Writes` in the core).
 #[test]
 fn p1_a_stale_write_does_not_make_a_rewritten_index_durable() {
     let mut follower = Single::new(5, &[1]);
@@ -125,11 +125,11 @@ fn p1_a_stale_write_does_not_make_a_rewritten_index_durable() {
     assert_eq!(follower.node.log().persisted_index(), Index(3));
 }
 
-/// P2, §5.5: a crashed server that returns catches up by the log.
+/// P2, §5.5: a crashed server that restarts catches up from the leader's log.
 #[test]
 fn p2_a_crashed_server_catches_up_by_the_log() {
     let mut cluster = Cluster::new(3, 1);
-    // So little is kept in memory that the missing entries are read from the leader's disk.
+    // Keep so little in memory that the missing entries must be read from the leader's disk.
     cluster.options.max_recent_bytes = 100;
     for id in cluster.others(&[]) {
         cluster.crash(id);
@@ -152,7 +152,8 @@ fn p2_a_crashed_server_catches_up_by_the_log() {
     assert!(cluster.seen["entries loaded"] > 0);
 }
 
-/// P2, §7: if the log was compacted too far, it catches up by a snapshot, chunk by chunk.
+/// P2, §7: a restarted server whose missing entries have been compacted catches up from a snapshot,
+/// sent in chunks.
 #[test]
 fn p2_a_crashed_server_catches_up_by_a_snapshot() {
     let mut cluster = Cluster::new(3, 1);
@@ -182,11 +183,11 @@ fn p2_a_crashed_server_catches_up_by_a_snapshot() {
         cluster.node(late).log().first_index() > Index(100),
         "the log begins behind the snapshot"
     );
-    // It is a full member again: the leader commits with it alone.
+    // The restarted server counts towards the quorum again: the leader needs no other follower.
     cluster.crash(cluster.others(&[leader, late])[0]);
     let put = cluster.propose(leader, "put last 1");
     assert_eq!(cluster.await_response(put), ClientResponse::Done("1".to_owned()));
-    // What it received survives the next crash.
+    // The installed snapshot survives the next crash.
     cluster.crash(late);
     cluster.restart(late);
     assert_eq!(cluster.machine(late).get("x99"), "99");
@@ -239,7 +240,7 @@ fn p2_at_most_one_window_of_snapshot_chunks_waits_for_the_disk() {
             send_next(&mut follower, term);
         }
         assert_eq!(follower.storing.len(), most);
-        // It continues where it stopped.
+        // Once a chunk is stored, the follower accepts the next one.
         follower.input(|node, now| node.on_snapshot_chunk_stored(now, snapshot.last_included));
         send_next(&mut follower, 9);
         assert_eq!(follower.storing.len(), most + 1);
@@ -269,7 +270,8 @@ fn p1_pending_replies_of_an_old_term_are_dropped() {
     );
 }
 
-/// P1: a server that lost power before its vote was written has not voted.
+/// P1: a vote that was lost in a crash before it was durable has never been sent, so the server may
+/// vote again in that term.
 #[test]
 fn p1_an_unpersisted_vote_is_not_granted() {
     let request = Message::RequestVote { last: id(1, 1), leadership_transfer: false };

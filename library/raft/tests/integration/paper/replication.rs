@@ -1,4 +1,4 @@
-//! Log replication: R1 to R10 (§5.3, §5.4).
+//! Tests of log replication: behaviours R1 to R10 (§5.3, §5.4).
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,8 @@ fn accepted(index: u64) -> Message {
     Message::AppendEntriesReply(AppendReply::Accepted { match_index: Index(index) })
 }
 
-/// A cluster whose servers start with logs of these terms, all in the highest of these terms.
+/// Creates a cluster with one server for each of `logs`, which lists the terms of its entries. All
+/// servers start in the highest of these terms.
 fn cluster_with_logs(logs: &[&[u64]], seed: u64) -> Cluster {
     let count = logs.len() as u64;
     let configuration = Configuration::of_voters((1..=count).map(n));
@@ -25,7 +26,7 @@ fn cluster_with_logs(logs: &[&[u64]], seed: u64) -> Cluster {
     Cluster::with_disks(images, seed, Options::default(), World::default())
 }
 
-/// Lets server 1 win: until then only `supporters` take part.
+/// Makes server 1 the leader. Until it has won, only `supporters` can communicate with it.
 fn elect_first(cluster: &mut Cluster, supporters: &[NodeId]) {
     let group: Vec<NodeId> = [n(1)].into_iter().chain(supporters.iter().copied()).collect();
     cluster.partition(&[&group]);
@@ -34,8 +35,7 @@ fn elect_first(cluster: &mut Cluster, supporters: &[NodeId]) {
         if cluster.leader() == Some(n(1)) {
             break;
         }
-        // The others' timeouts may come first; then their pre-votes are dropped, and 1 is told to
-        // campaign.
+        // Other servers may time out first. Drop their pre-votes, so that only server 1 can win.
         cluster.network.catch(|envelope| {
             envelope.from != n(1) && matches!(envelope.message, Message::PreVote { .. })
         });
@@ -90,8 +90,9 @@ fn r1_a_leader_only_appends() {
     }
 }
 
-/// R2, §5.3: AppendEntries carries the index and term before its entries, and a follower that lacks
-/// that entry refuses; so two logs with an entry of the same index and term agree up to there.
+/// R2, §5.3: AppendEntries carries the index and term of the preceding entry, and a follower that
+/// lacks that entry rejects the append. So two logs with an entry of the same index and term match
+/// up to that entry.
 #[test]
 fn r2_a_follower_without_the_previous_entry_rejects_the_append() {
     let own = [1, 1, 2];
@@ -137,8 +138,8 @@ fn r2_a_follower_without_the_previous_entry_rejects_the_append() {
     assert_eq!(follower.node.log().last(), id(3, 2));
 }
 
-/// R3, §5.3: nextIndex starts after the leader's own last entry; on refusal it is decreased, and
-/// the follower deletes conflicting entries.
+/// R3, §5.3: nextIndex starts after the leader's last entry, and decreases on each rejection until
+/// the logs match. The follower then truncates its conflicting entries.
 #[test]
 fn r3_the_leader_goes_back_until_the_logs_agree() {
     let mut leader = Single::new(3, &[1, 1, 4, 4]);
@@ -187,8 +188,8 @@ fn r3_the_leader_goes_back_until_the_logs_agree() {
     assert_eq!(follower.node.log().last(), id(5, 5));
 }
 
-/// R4, §5.3: a refusal names the conflicting term and where it starts, so one round skips a whole
-/// term.
+/// R4, §5.3: a rejection carries a hint, with which the leader skips a whole term of conflicting
+/// entries per round trip.
 #[test]
 fn r4_one_refusal_skips_a_whole_term() {
     let run = |term: u64, count: usize| vec![term; count];
@@ -211,8 +212,8 @@ fn r4_one_refusal_skips_a_whole_term() {
     assert!(cluster.seen["append rejected"] <= 3, "{}", cluster.seen["append rejected"]);
 }
 
-/// R5, §5.3: the leader does not wait for slow followers: a minority of them does not slow the
-/// rest.
+/// R5, §5.3: the leader does not wait for a minority of slow followers, so they do not delay
+/// commits.
 #[test]
 fn r5_a_slow_minority_does_not_slow_the_rest() {
     let mut cluster = Cluster::new(5, 1);
@@ -241,8 +242,8 @@ fn r5_a_slow_minority_does_not_slow_the_rest() {
     cluster.await_equal();
 }
 
-/// R6, §5.4.2, figure 8: only an entry of the leader's own term commits by counting; earlier ones
-/// commit with it.
+/// R6, §5.4.2, figure 8: only an entry of the leader's own term is committed by counting replicas.
+/// Earlier entries are committed with it.
 #[test]
 fn r6_only_entries_of_the_own_term_commit_by_counting() {
     // S1 as in figure 8 (c): its entry 2@2 reaches a majority while it leads term 4.
@@ -263,7 +264,8 @@ fn r6_only_entries_of_the_own_term_commit_by_counting() {
     assert_eq!(leader.node.log().commit_index(), Index(3), "(e): its own 3@4 is, and 2@2 with it");
 }
 
-/// R6, figure 8 (d): because 2@2 was not counted, S5 may still replace it.
+/// R6, figure 8 (d): the entry 2@2 is on a majority but was never committed, so S5 may still
+/// replace it.
 #[test]
 fn r6_figure_8_an_old_entry_on_a_majority_is_replaced() {
     let mut cluster = cluster_with_logs(&[&[1, 3], &[1, 2], &[1, 2], &[1, 2], &[1]], 1);
@@ -275,8 +277,8 @@ fn r6_figure_8_an_old_entry_on_a_majority_is_replaced() {
     }
 }
 
-/// R7, figure 7: six ways in which a follower's log can differ from the leader's; all of them
-/// converge.
+/// R7, figure 7: six followers whose logs differ from the leader's in different ways all converge
+/// to the leader's log.
 #[test]
 fn r7_figure_7_all_six_followers_come_to_agree() {
     let leader: &[u64] = &[1, 1, 1, 4, 4, 5, 5, 6, 6, 6];
@@ -301,8 +303,9 @@ fn r7_figure_7_all_six_followers_come_to_agree() {
     }
 }
 
-/// R8, thesis §10.2.1: Raft refuses AppendEntries that arrive out of order. We keep them until the
-/// gap is filled: pipelining works, and nothing is sent twice.
+/// R8, thesis §10.2.1: basic Raft rejects AppendEntries that arrive out of order. This
+/// implementation buffers them until the gap is filled, so pipelining survives reordering with
+/// little retransmission.
 #[test]
 fn r8_out_of_order_appends_are_buffered() {
     let mut follower = Single::new(3, &[]);
@@ -317,13 +320,13 @@ fn r8_out_of_order_appends_are_buffered() {
     let filled = follower.receive(2, 1, append(id(1, 1), &[1, 1], 0));
     assert_eq!(to(&filled, 2), [&accepted(5)], "one answer for all that is there now");
 
-    // The commit index in the early append is also valid for the entries that fill the gap.
+    // The commit index in the out-of-order append also applies to the entries that fill the gap.
     let mut follower = Single::new(3, &[]);
     follower.receive(2, 1, append(id(1, 1), &[1, 1], 2));
     follower.receive(2, 1, append(id(0, 0), &[1], 0));
     assert_eq!((follower.node.log().last(), follower.applied.len()), (id(3, 1), 2));
 
-    // A stream over a network that reorders every second message continues, at a bounded cost.
+    // Pipelining continues over a network that often reorders messages, at a bounded cost.
     let mut cluster = Cluster::new(3, 1);
     let leader = cluster.await_leader();
     cluster.await_equal();
@@ -350,8 +353,8 @@ fn r8_out_of_order_appends_are_buffered() {
     assert!(entries < 4 * 2 * 200, "{entries} entries sent for 200 to each of two followers");
 }
 
-/// R9, §5.4.3: an entry committed in one term is in the log of every leader of later terms, so
-/// nothing committed is ever sent to a new leader.
+/// R9, §5.4.3: an entry committed in one term is in the log of every leader of a later term, so
+/// entries never need to be sent to a leader.
 #[test]
 fn r9_a_new_leader_has_all_that_is_committed() {
     for seed in 0..20 {
@@ -382,7 +385,9 @@ fn r9_a_new_leader_has_all_that_is_committed() {
     }
 }
 
-/// The outcome for an entry that reached only `holder` before the leader crashed.
+/// Runs a cluster whose leader crashes after a new entry has reached only one follower, the holder.
+/// `holder_takes_part` selects whether the holder becomes the next leader. Returns the recovered
+/// cluster, the entry and the client's operation.
 fn after_a_leader_died(holder_takes_part: bool) -> (Cluster, EntryId, usize) {
     let mut cluster = Cluster::new(5, 1);
     let leader = cluster.await_leader();
@@ -395,7 +400,7 @@ fn after_a_leader_died(holder_takes_part: bool) -> (Cluster, EntryId, usize) {
     cluster.crash(leader);
     let rest = cluster.others(&[leader, holder]);
     if holder_takes_part {
-        // Only the holder's log is up to date, so only it can win with these.
+        // Only the holder's log is up to date, so no other server of this group can win.
         let group = [holder, rest[0], rest[1]];
         cluster.partition(&[&group]);
         cluster.await_leader_among(&[holder]);
@@ -410,9 +415,9 @@ fn after_a_leader_died(holder_takes_part: bool) -> (Cluster, EntryId, usize) {
     (cluster, entry, put)
 }
 
-/// R10, §5.4: a leader crashes after its AppendEntries reached only some servers. The next leader
-/// determines whether the entry commits everywhere or disappears everywhere; its client got no
-/// response.
+/// R10, §5.4: a leader crashes after its AppendEntries reached only some servers. Depending on the
+/// next leader, the entry is committed everywhere or disappears everywhere. For its client the
+/// outcome is unknown.
 #[test]
 fn r10_a_half_sent_entry_commits_everywhere_or_vanishes_everywhere() {
     let (cluster, entry, put) = after_a_leader_died(true);
@@ -429,8 +434,8 @@ fn r10_a_half_sent_entry_commits_everywhere_or_vanishes_everywhere() {
     }
 }
 
-/// The configuration is part of the log's state: in force from the moment it is appended, and
-/// removed if its entry is truncated (§6).
+/// A configuration takes effect as soon as it is appended, and is rolled back if its entry is
+/// truncated (§6).
 #[test]
 fn r3_a_configuration_rolls_back_with_its_entry() {
     let mut follower = Single::new(3, &[1]);

@@ -1,4 +1,4 @@
-//! Terms: T1 to T3 (§5.1, §5.2).
+//! Tests of terms: behaviours T1 to T3 (§5.1, §5.2).
 
 use tenure_raft::{
     AppendReply, ClusterTime, Configuration, Event, Index, Message, ReadId, RoleKind, Round,
@@ -8,7 +8,7 @@ use tenure_raft::{
 use crate::cluster::single::{Single, append, id};
 use crate::cluster::{Cluster, n};
 
-/// Every kind of message.
+/// Returns a sample message of every kind.
 fn one_of_each() -> Vec<Message> {
     let snapshot = Snapshot {
         last_included: id(1, 1),
@@ -43,8 +43,8 @@ fn one_of_each() -> Vec<Message> {
     ]
 }
 
-/// T1, §5.1: terms number the leaders, at most one per term; the term is a logical clock that is
-/// persisted and never decreases, even after a crash.
+/// T1, §5.1: each term has at most one leader. The term is a logical clock that is persisted and
+/// never decreases, even after a crash.
 #[test]
 fn t1_terms_number_the_leaders_and_only_grow() {
     let mut cluster = Cluster::new(3, 1);
@@ -62,8 +62,8 @@ fn t1_terms_number_the_leaders_and_only_grow() {
     }
 }
 
-/// T2, §5.1: every message carries its sender's term. A message of a smaller term has no effect,
-/// and is answered with our term if it is a request.
+/// T2, §5.1: every message carries its sender's term. A message of a lower term has no effect. A
+/// request of a lower term, except TimeoutNow, gets a reply with the current term.
 #[test]
 fn t2_a_message_of_an_old_term_has_no_effect() {
     for message in one_of_each() {
@@ -82,7 +82,7 @@ fn t2_a_message_of_an_old_term_has_no_effect() {
     }
 }
 
-/// T2, §5.1: a larger term makes every server a follower of that term.
+/// T2, §5.1: a message of a higher term makes a leader step down and adopt that term.
 #[test]
 fn t2_a_higher_term_makes_a_server_step_down() {
     for message in one_of_each() {
@@ -108,8 +108,8 @@ fn t2_a_higher_term_makes_a_server_step_down() {
     }
 }
 
-/// T3, §5.2: only the leader of a term sends AppendEntries of that term, so receiving one proves
-/// that some server has won it: a candidate of the same term steps back.
+/// T3, §5.2: only the leader of a term sends AppendEntries in that term, so receiving one proves
+/// that the election is decided. A candidate of the same term becomes a follower.
 #[test]
 fn t3_append_entries_prove_that_the_term_is_won() {
     let mut candidate = Single::new(3, &[1]);

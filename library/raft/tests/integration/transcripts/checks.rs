@@ -1,5 +1,5 @@
-//! Properties of the whole cluster (paper figure 3), checked from outside: by the servers' messages
-//! and disks, not by their own state.
+//! Checks of the cluster's safety properties (paper figure 3), based on the servers' messages and
+//! disks instead of their internal state.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,8 @@ use tenure_raft::{
 
 use super::disk::{Disk, Machine};
 
-/// Everything that must hold later too, across crashes.
+/// The leaders, votes and committed entries so far, against which later events are checked, across
+/// crashes.
 #[derive(Default)]
 pub(crate) struct History {
     leaders: BTreeMap<Term, NodeId>,
@@ -20,8 +21,8 @@ pub(crate) struct History {
 }
 
 impl History {
-    /// Election Safety: at most one leader per term. Leader Completeness: it has every committed
-    /// entry.
+    /// Checks a newly elected leader for Election Safety (at most one leader per term) and Leader
+    /// Completeness (it has every committed entry).
     pub(crate) fn on_leader(&mut self, id: NodeId, term: Term, log: &Disk) {
         let first = *self.leaders.entry(term).or_insert(id);
         assert_eq!(first, id, "Election Safety: term {term} has two leaders");
@@ -33,8 +34,9 @@ impl History {
         }
     }
 
-    /// Committed entries stay, and are on the disks of a quorum of the configuration that the
-    /// leader `counted` with.
+    /// Records the entries up to `commit`, and checks that no committed entry has changed. For a
+    /// leader, `counted` is its configuration, a quorum of which must have the entry at `commit` on
+    /// disk.
     pub(crate) fn on_commit(
         &mut self,
         log: &Disk,
@@ -53,21 +55,22 @@ impl History {
         assert!(durable, "{entry} is committed without being on the disks of a quorum");
     }
 
-    /// State Machine Safety: the entry executed at an index is the one committed there.
+    /// Checks State Machine Safety: the entry applied at an index is the one committed there.
     pub(crate) fn on_apply(&self, id: NodeId, entry: &Entry) {
         let committed = self.committed.get(&entry.id.index);
         assert_eq!(committed, Some(entry), "State Machine Safety: {id} executes something else");
     }
 
-    /// The state after executing the log up to `through`.
+    /// Returns the state that results from applying the committed entries up to `through`.
     pub(crate) fn state_at(&self, through: Index) -> Machine {
         let mut machine = Machine::default();
         self.committed.range(..=through).for_each(|(_, entry)| machine.apply(entry));
         machine
     }
 
-    /// A message must not promise anything that is not on the sender's disk (paper figure 2), and
-    /// no second vote may be granted in a term, not even after a crash (paper §5.2).
+    /// Checks an outgoing message: the state on which it depends must be on the sender's disk
+    /// (paper figure 2), and it must not grant a second vote in a term, even after a crash (paper
+    /// §5.2).
     pub(crate) fn on_message(&mut self, envelope: &Envelope, disk: &Disk) {
         let Envelope { from, to, term, message } = envelope;
         let durable_term = disk.hard_state.current_term;
@@ -111,7 +114,8 @@ impl History {
     }
 }
 
-/// Log Matching: two logs with an entry of the same index and term are identical up to there.
+/// Checks Log Matching: two logs with an entry of the same index and term are identical up to that
+/// entry.
 pub(crate) fn check_log_matching(logs: &[Disk]) {
     for (position, one) in logs.iter().enumerate() {
         for other in &logs[position + 1..] {

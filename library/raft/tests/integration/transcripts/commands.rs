@@ -1,114 +1,124 @@
 //! The commands that a transcript can use.
 
-/// The commands. Servers are given by their numbers, times are in milliseconds.
+/// A command of a transcript. Servers are given by their numbers, and times are in milliseconds.
+/// The *wire* is the list of messages that were sent but not yet delivered.
 #[derive(goldenscript::Command)]
 pub(crate) enum Command {
-    /// `cluster nodes=3`, `cluster configuration="{n1 n2 & n3}" max_append_bytes=1`: a new cluster.
-    /// `also="4 5"` adds servers that are not members yet.
+    /// Creates a new cluster: `cluster nodes=3`, or
+    /// `cluster configuration="{n1 n2 & n3}" max_append_bytes=1`. `also="4 5"` adds servers that
+    /// are not members yet.
     Cluster(#[arg(key, many, optional)] Vec<(String, String)>),
-    /// `server 2 terms="1 1 4" term=7 voted=3`, `server 2 entries="1@1 2@1=x"`: what is on its
-    /// disk; starts.
+    /// Restarts a server with the given content on its disk:
+    /// `server 2 terms="1 1 4" term=7 voted=3`, or `server 2 entries="1@1 2@1=x"`.
     Server(u64, #[arg(key, many, optional)] Vec<(String, String)>),
 
-    /// `campaign 1`: its election timeout passes.
+    /// Fires a server's election timeout: `campaign 1`.
     Campaign(u64),
-    /// `elect 1`: it campaigns, all messages are delivered, and it must win.
+    /// Fires a server's election timeout and delivers all messages; the server must win: `elect 1`.
     Elect(u64),
-    /// `win 1`: as `elect`, but only vote messages are delivered: its first appends are still on
-    /// the wire.
+    /// Elects a server like `elect`, but delivers only the election's messages, so that its first
+    /// appends stay on the wire: `win 1`.
     Win(u64),
-    /// `heartbeat 1`: the leader's next deadline passes.
+    /// Advances the clock to a leader's next deadline, usually that of a heartbeat: `heartbeat 1`.
     Heartbeat(u64),
-    /// `time 250`: advances the clock, and every deadline on the way passes. Nothing is delivered.
+    /// Advances the clock and fires all deadlines on the way, without delivering messages:
+    /// `time 250`.
     Time(u64),
-    /// `run 250`: as `time`, but every message is delivered at once.
+    /// Advances the clock like `time`, but delivers every message immediately: `run 250`.
     Run(u64),
-    /// `pause 250`: advances the clock without any server noticing.
+    /// Advances the clock without firing any deadline, as if all servers were paused: `pause 250`.
     Pause(u64),
 
-    /// `propose 1 a b=2`: proposed together.
+    /// Proposes commands at a server as one batch: `propose 1 a b=2`.
     Propose(u64, #[arg(optional)] Vec<String>, #[arg(key, many, optional)] Vec<(String, String)>),
-    /// `read 2`: asks for a read index.
+    /// Requests a read index at a server: `read 2`.
     Read(u64),
-    /// `transfer 1 2`: the first transfers leadership to the second.
+    /// Transfers leadership from the first server to the second: `transfer 1 2`.
     Transfer(u64, u64),
-    /// `change 1 "{n1 n2 + n3!}"`, `change 1 "{n1}" force=true`: asks a leader to change the
-    /// members.
+    /// Starts a membership change at a leader: `change 1 "{n1 n2 + n3!}"`, or
+    /// `change 1 "{n1}" force=true`.
     Change(u64, String, #[arg(key, many, optional)] Vec<(String, String)>),
-    /// `unreachable 2 1`: the first's connection to the second broke.
+    /// Reports to the first server that its connection to the second broke: `unreachable 2 1`.
     Unreachable(u64, u64),
 
-    /// `wire`: shows the messages on it.
+    /// Prints the undelivered messages: `wire`.
     Wire,
-    /// `deliver`, `deliver 1 2`, `deliver to=2 kind=Heartbeat first=1`: what is on the wire now, in
-    /// order.
+    /// Delivers the selected messages that are on the wire now, in order: `deliver` (all),
+    /// `deliver 1 2` (from 1 to 2), or `deliver to=2 kind=Heartbeat first=1`.
     Deliver(#[arg(optional)] Vec<u64>, #[arg(key, many, optional)] Vec<(String, String)>),
-    /// As `deliver`, but the messages are lost.
+    /// Drops messages from the wire. They are selected as for `deliver`.
     Drop(#[arg(optional)] Vec<u64>, #[arg(key, many, optional)] Vec<(String, String)>),
-    /// As `deliver`, but the messages are duplicated: the copies go to the end of the wire.
+    /// Appends copies of messages to the end of the wire. They are selected as for `deliver`.
     Duplicate(#[arg(optional)] Vec<u64>, #[arg(key, many, optional)] Vec<(String, String)>),
-    /// As `deliver`, but the messages go to the end of the wire, in reverse order.
+    /// Moves messages to the end of the wire, in reverse order. They are selected as for `deliver`.
     Reorder(#[arg(optional)] Vec<u64>, #[arg(key, many, optional)] Vec<(String, String)>),
-    /// `receive "n1@1 → n2 AppendEntries 0@0 [1@1] commit 0"`: delivers an invented message.
+    /// Delivers a handwritten message: `receive "n1@1 → n2 AppendEntries 0@0 [1@1] commit 0"`.
     Receive(String),
-    /// `stabilize`: delivers until nothing is left.
+    /// Delivers messages until the wire is empty: `stabilize`.
     Stabilize,
-    /// `partition 1 2`: separates these from all others.
+    /// Cuts all links between the given servers and the others: `partition 1 2`.
     Partition(Vec<u64>),
-    /// `cut 1 2`: what the first sends to the second is lost from now on.
+    /// Drops all future messages from the first server to the second: `cut 1 2`.
     Cut(u64, u64),
-    /// `heal`: all links work again.
+    /// Restores all links: `heal`.
     Heal,
 
-    /// `crash 1`: power is lost.
+    /// Crashes a server as in a power failure: `crash 1`.
     Crash(u64),
-    /// `restart 1`.
+    /// Starts a crashed server from its disk: `restart 1`.
     Restart(u64),
-    /// `hold-disk 1`: its writes wait for `persist`, and reads of its log for `release-disk`.
+    /// Holds a server's writes until `persist`, and the reads of its log until `release-disk`:
+    /// `hold-disk 1`.
     #[command(name = "hold-disk")]
     HoldDisk(u64),
-    /// `slow-disk 1 300`: its writes take this long, during `time` and `run`.
+    /// Sets the latency of a server's writes, which then complete during `time` and `run`:
+    /// `slow-disk 1 300`.
     #[command(name = "slow-disk")]
     SlowDisk(u64, u64),
-    /// `flush 1`: a held write is done and its messages are sent, but it is reported to the server
-    /// only by `persist`.
+    /// Makes a server's oldest held write durable and sends its messages: `flush 1`. Only `persist`
+    /// reports the write to the node.
     Flush(u64),
-    /// `persist 1`, `persist 1 2`: this many held writes are done, reported by the last one's
-    /// token.
+    /// Completes a server's oldest held write, or a given number of them, and reports the last
+    /// one's token: `persist 1`, or `persist 1 2`.
     Persist(u64, Option<usize>),
-    /// `merge-writes 1`: the held writes become one.
+    /// Merges a server's held writes into one: `merge-writes 1`.
     #[command(name = "merge-writes")]
     MergeWrites(u64),
-    /// `release-disk 1`: all held writes are done, one by one; later ones are done immediately.
+    /// Completes a server's held writes one by one, and its held reads, and stops holding them:
+    /// `release-disk 1`.
     #[command(name = "release-disk")]
     ReleaseDisk(u64),
-    /// `snapshot 1`: takes a snapshot of the applied state.
+    /// Takes a snapshot of a server's applied state: `snapshot 1`.
     Snapshot(u64),
-    /// `compact 1`, `compact 1 5`: drops the log up to there.
+    /// Compacts a server's log up to its snapshot, or up to a given index: `compact 1`, or
+    /// `compact 1 5`.
     Compact(u64, Option<u64>),
-    /// `hold-chunks 1`: the chunks of a snapshot that it is to send wait for `load`.
+    /// Holds a leader's reads of snapshot chunks until `load`: `hold-chunks 1`.
     #[command(name = "hold-chunks")]
     HoldChunks(u64),
-    /// `load 1`: reads the next chunk, and it is sent.
+    /// Completes a leader's oldest held read of a snapshot chunk, so that the chunk is sent:
+    /// `load 1`.
     Load(u64),
-    /// `hold-snapshots 3`: the parts of a snapshot that arrive wait for `store`.
+    /// Holds the storing of received snapshot chunks, and the installation of the snapshot, until
+    /// `store`: `hold-snapshots 3`.
     #[command(name = "hold-snapshots")]
     HoldSnapshots(u64),
-    /// `store 3`: stores the next part, or installs the snapshot.
+    /// Stores a server's next held snapshot chunk, or installs its held snapshot: `store 3`.
     Store(u64),
-    /// `damage 3`: reports that the received part of the snapshot is damaged.
+    /// Reports that the complete snapshot which waits for installation is corrupt: `damage 3`.
     Damage(u64),
 
-    /// `status`, `status 1`.
+    /// Prints the role, term and indexes of all servers, or of one: `status`, or `status 1`.
     Status(Option<u64>),
-    /// `log`, `log 1`: the entries.
+    /// Prints the log entries of all servers, or of one: `log`, or `log 1`.
     Log(Option<u64>),
-    /// `times`, `times 1`: the cluster's clock, and the times of the entries, in seconds.
+    /// Prints the cluster time and the entries' timestamps, in seconds, of all servers or of one:
+    /// `times`, or `times 1`.
     Times(Option<u64>),
-    /// `terms`: the terms of the entries, as in the paper's figures.
+    /// Prints the terms of every server's entries, as in the paper's figures: `terms`.
     Terms,
-    /// `state 1`: the commands that its machine has executed.
+    /// Prints the commands that a server's state machine has applied: `state 1`.
     State(u64),
-    /// `configuration 1`: the configuration in force.
+    /// Prints a server's active configuration: `configuration 1`.
     Configuration(u64),
 }

@@ -1,15 +1,15 @@
-//! What a server of the rig keeps after a crash, and what it would lose.
+//! The disk and the state machine of a server in a transcript.
 //!
-//! A [`Disk`] holds what is durable. A [`HeldWrite`] is not durable yet: a crash discards it. The
-//! state machine is a list of commands. A snapshot is that list as text, and every command in it
-//! names the server that made the snapshot, so that a mixture of two snapshots is noticed.
+//! A [`Disk`] holds the durable state. A [`HeldWrite`] is still in flight, and a crash discards it.
+//! The state machine is a list of commands. A snapshot is that list as text, with each command
+//! tagged with the server that made the snapshot, so that a mixture of two snapshots is detected.
 
 use bytes::Bytes;
 use tenure_raft::{
     Entry, EntryId, HardState, Index, NodeId, Payload, Restored, Snapshot, Time, Write,
 };
 
-/// What survives a crash.
+/// The durable content of a disk, which survives a crash.
 #[derive(Clone, Default)]
 pub(crate) struct Disk {
     pub(crate) hard_state: HardState,
@@ -21,7 +21,7 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    /// What a node restores when it starts.
+    /// Returns the state from which a node starts on this disk.
     pub(crate) fn restored(&self) -> Restored {
         Restored {
             hard_state: self.hard_state,
@@ -32,7 +32,7 @@ impl Disk {
         }
     }
 
-    /// The last entry, or the one before the first.
+    /// The id of the last entry, or `log_start` if the log is empty.
     pub(crate) fn last(&self) -> EntryId {
         self.entries.last().map_or(self.log_start, |entry| entry.id)
     }
@@ -43,7 +43,8 @@ impl Disk {
         self.entries.get(position as usize)
     }
 
-    /// The entries from `first` to `last`, at most `max_bytes`, but at least one.
+    /// Returns the entries from `first` to `last`, up to `max_bytes` (the first entry may be
+    /// larger).
     pub(crate) fn slice(&self, first: Index, last: Index, max_bytes: usize) -> Vec<Entry> {
         let mut bytes = 0;
         let mut slice: Vec<Entry> = Vec::new();
@@ -57,13 +58,13 @@ impl Disk {
         slice
     }
 
-    /// Whether the entry is here, in the log or in the snapshot.
+    /// Whether the entry is in this disk's log, or covered by its snapshot.
     pub(crate) fn holds(&self, entry: &Entry) -> bool {
         entry.id.index <= self.snapshot.last_included.index
             || self.entry(entry.id.index) == Some(entry)
     }
 
-    /// Executes a write.
+    /// Applies a write's hard state and entries to the disk.
     pub(crate) fn write(&mut self, write: &Write) {
         if let Some(hard_state) = write.hard_state {
             self.hard_state = hard_state;
@@ -76,7 +77,7 @@ impl Disk {
         }
     }
 
-    /// Drops the log up to `through`.
+    /// Discards the log entries up to and including `through`.
     pub(crate) fn compact(&mut self, through: Index) {
         if let Some(entry) = self.entry(through) {
             self.log_start = entry.id;
@@ -84,7 +85,8 @@ impl Disk {
         }
     }
 
-    /// A snapshot replaces everything except the term and the vote.
+    /// Replaces the snapshot and the whole log with a received snapshot. The term and the vote are
+    /// kept.
     pub(crate) fn install(&mut self, snapshot: Snapshot, data: Bytes) {
         self.log_start = snapshot.last_included;
         self.entries.clear();
@@ -93,37 +95,39 @@ impl Disk {
     }
 }
 
-/// An unfinished write.
+/// A write that has not been reported to the node as complete.
 pub(crate) struct HeldWrite {
     pub(crate) write: Write,
-    /// When a slow disk will have finished it.
+    /// The time at which a slow disk completes the write.
     pub(crate) due: Time,
-    /// It is on the disk and its messages were sent, but it was not reported to the server.
+    /// Whether the write is already on disk and its messages are sent, so that only the report to
+    /// the node remains.
     pub(crate) done: bool,
 }
 
-/// A state machine that remembers its commands.
+/// A state machine whose state is the list of its applied commands.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(crate) struct Machine {
     pub(crate) commands: Vec<String>,
 }
 
 impl Machine {
-    /// Executes an entry.
+    /// Applies an entry, by recording its command if it has one.
     pub(crate) fn apply(&mut self, entry: &Entry) {
         if let Payload::Command(command) = &entry.payload {
             self.commands.push(command.escape_ascii().to_string());
         }
     }
 
-    /// The state as a snapshot made by `maker`.
+    /// Serializes the state as a snapshot, with each command tagged with `maker`.
     pub(crate) fn to_snapshot(&self, maker: NodeId) -> Bytes {
         let parts: Vec<String> =
             self.commands.iter().map(|command| format!("{command}/{maker}")).collect();
         parts.join(" ").into()
     }
 
-    /// The state in a snapshot.
+    /// Restores the state from a snapshot. Panics if its commands come from different servers'
+    /// snapshots.
     pub(crate) fn of_snapshot(data: &Bytes) -> Machine {
         let text = String::from_utf8(data.to_vec()).expect("a snapshot is text");
         let parts: Vec<(&str, &str)> = text

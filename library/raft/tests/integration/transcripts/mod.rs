@@ -1,9 +1,10 @@
-//! Runs the scripts in `tests/scripts`: scenarios of the paper, and of bugs in other systems.
+//! Runs the transcripts in `tests/scripts`: scenarios from the paper, and from bugs in other
+//! systems.
 //!
-//! A script contains commands (`commands.rs`) and the servers' output, in the notation of the
-//! types. The invariants of the node are checked after every input, and those of the cluster after
-//! every command, so a script checks more than its text. `UPDATE_GOLDENFILES=1` writes the output
-//! again; read the difference before you keep it.
+//! A script contains commands (`commands.rs`) and the servers' expected output, in the `Display`
+//! format of the crate's types. The node's invariants are checked after every input, and the
+//! cluster's after every command, so a script checks more than its text. `UPDATE_GOLDENFILES=1`
+//! regenerates the expected output; review the diff before you keep it.
 
 mod checks;
 mod commands;
@@ -14,7 +15,8 @@ mod runner;
 
 const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts");
 
-/// One test per script, so that each can be run by its name.
+/// Defines one test per script, so that each can be run by its name, and a test that no script is
+/// missing from the list.
 macro_rules! transcripts {
     ($($name:ident)*) => {
         $(

@@ -1,6 +1,7 @@
-//! Parses the notation: `7@2=x`, `{n1 n2 & n3 + n4}`, `n1@3 → n2 AppendEntries 0@0 [1@1] commit 0`.
+//! Parsers for the notation of transcripts: `7@2=x`, `{n1 n2 & n3 + n4}`,
+//! `n1@3 → n2 AppendEntries 0@0 [1@1] commit 0`.
 //!
-//! Only what scripts contain: entries, configurations, and invented messages.
+//! They cover only what scripts need: entries, configurations, and some kinds of messages.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -12,13 +13,14 @@ use tenure_raft::{
 
 type Parsed<T> = Result<T, Box<dyn Error>>;
 
-/// `1` or `n1`, in hexadecimal.
+/// Parses a hexadecimal node id, written `1` or `n1`.
 pub(crate) fn node_id(text: &str) -> Parsed<NodeId> {
     let number = u64::from_str_radix(text.trim_start_matches('n'), 16)?;
     Ok(NodeId::new(number).ok_or("no server has the id 0")?)
 }
 
-/// `1 2×3`: ids, each with the number of its votes if that is not one; then `elect 4 commit 2`.
+/// Parses voters such as `1 2×3`, where `×3` is a number of votes. Quorum sizes may follow, as in
+/// `elect 4 commit 2`.
 pub(crate) fn voters(text: &str) -> Parsed<Voters> {
     let (ids, quorums) =
         text.split_once("elect").map_or((text, None), |(ids, rest)| (ids, Some(rest)));
@@ -40,7 +42,8 @@ fn weighted(word: &str) -> Parsed<(NodeId, u32)> {
     Ok((node_id(id)?, votes.parse()?))
 }
 
-/// `4`, `5!`, `5!×2`: a learner, and whether it is to become a voter.
+/// Parses a learner: `4` stays a learner, `5!` will be promoted, and `5!×2` will be promoted with
+/// two votes.
 fn learner(word: &str) -> Parsed<(NodeId, Learner)> {
     if !word.contains('!') {
         return Ok((node_id(word)?, Learner::Waits));
@@ -49,7 +52,8 @@ fn learner(word: &str) -> Parsed<(NodeId, Learner)> {
     Ok((id, Learner::Joins { votes }))
 }
 
-/// `{n1 n2 & n3 + n4 n5!}`: the voters, the old voters, the learners.
+/// Parses a configuration such as `{n1 n2 & n3 + n4 n5!}`: the voters, the old voters after `&`,
+/// and the learners after `+`.
 pub(crate) fn configuration(text: &str) -> Parsed<Configuration> {
     let inside = text.trim().trim_start_matches('{').trim_end_matches('}');
     let (all_voters, learners) = inside.split_once('+').unwrap_or((inside, ""));
@@ -63,13 +67,13 @@ pub(crate) fn configuration(text: &str) -> Parsed<Configuration> {
     })
 }
 
-/// `7@2`: index and term.
+/// Parses an entry id such as `7@2`, which is index 7 of term 2.
 pub(crate) fn entry_id(text: &str) -> Parsed<EntryId> {
     let (index, term) = text.split_once('@').ok_or("an entry is named index@term")?;
     Ok(EntryId { index: Index(index.parse()?), term: Term(term.parse()?) })
 }
 
-/// `7@2`, `7@2=x`, `7@2={n1 n2}`.
+/// Parses an entry: a no-op `7@2`, a command `7@2=x`, or a configuration `7@2={n1 n2}`.
 pub(crate) fn entry(text: &str) -> Parsed<Entry> {
     let Some((id, payload)) = text.split_once('=') else {
         return Ok(Entry { id: entry_id(text)?, time: ClusterTime(0), payload: Payload::Empty });
@@ -82,7 +86,7 @@ pub(crate) fn entry(text: &str) -> Parsed<Entry> {
     Ok(Entry { id: entry_id(id)?, time: ClusterTime(0), payload })
 }
 
-/// Entries with spaces between them.
+/// Parses a list of entries that are separated by spaces.
 pub(crate) fn entries(text: &str) -> Parsed<Vec<Entry>> {
     let mut words: Vec<String> = Vec::new();
     for word in text.split_whitespace() {
@@ -98,7 +102,8 @@ pub(crate) fn entries(text: &str) -> Parsed<Vec<Entry>> {
     words.iter().map(|word| entry(word)).collect()
 }
 
-/// `1 1 4`: a log of no-op entries of these terms from index 1 on, as in the paper's figures.
+/// Parses a list of terms such as `1 1 4` into a log of no-op entries from index 1 on, as in the
+/// paper's figures.
 pub(crate) fn entries_of_terms(text: &str) -> Parsed<Vec<Entry>> {
     let mut entries = Vec::new();
     for (position, term) in text.split_whitespace().enumerate() {
@@ -108,7 +113,7 @@ pub(crate) fn entries_of_terms(text: &str) -> Parsed<Vec<Entry>> {
     Ok(entries)
 }
 
-/// An invented message.
+/// Parses a message with its sender, term and receiver, such as `n1@3 → n2 TimeoutNow`.
 pub(crate) fn envelope(text: &str) -> Parsed<Envelope> {
     let (from, rest) = text.split_once(" → ").ok_or("a message is written n1@3 → n2 …")?;
     let (to, rest) = rest.split_once(' ').ok_or("a message says something")?;

@@ -1,9 +1,9 @@
-//! A cluster in which nothing happens unless a script says so.
+//! The cluster of the transcripts, in which a script controls every event.
 //!
-//! Messages stay on the wire until a script delivers them, in any order. Disks finish their writes
-//! at once unless they are held. The clock advances only by certain commands, and even then only
-//! the servers that a command names notice it. All output of the servers is recorded in the common
-//! notation.
+//! Messages stay on the wire until the script delivers them, in any order. Disks complete their
+//! writes immediately unless they are held or slowed. The clock advances only by certain commands,
+//! and some of these fire the timer of only one server. All output of the servers is recorded in
+//! its `Display` format.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Display;
@@ -18,35 +18,35 @@ use tenure_raft::{
 use super::checks::{History, check_log_matching};
 use super::disk::{Disk, HeldWrite, Machine};
 
-/// One server with its environment.
+/// One server: its node, disk and state machine, and its held effects.
 #[derive(Default)]
 pub(crate) struct Server {
-    /// None while it is down.
+    /// The server's node, or `None` while the server is down.
     pub(crate) node: Option<Node>,
     pub(crate) disk: Disk,
     pub(crate) machine: Machine,
-    /// Whether writes wait for the script.
+    /// Whether writes and log reads are held until the script completes them.
     pub(crate) disk_held: bool,
     pub(crate) writes: VecDeque<HeldWrite>,
-    /// Requested reads of its log, while writes wait.
+    /// The `LoadEntries` effects that wait while the disk is held.
     pub(crate) reads: VecDeque<Effect>,
-    /// How long the disk takes for a write when it is not held.
+    /// The latency of a write while the disk is not held, in microseconds.
     pub(crate) disk_us: u64,
-    /// Whether received snapshot parts wait for the script.
+    /// Whether the storing of received snapshot chunks, and the installation, wait for the script.
     pub(crate) snapshots_held: bool,
     pub(crate) arriving: VecDeque<Effect>,
-    /// Whether snapshot chunks to be sent wait for the script.
+    /// Whether the reads of snapshot chunks for followers wait for the script.
     pub(crate) chunks_held: bool,
     leaving: VecDeque<Effect>,
     incoming: Vec<u8>,
     starts: u64,
     pending: Pending<String>,
-    /// The configuration in force, according to its events.
+    /// The active configuration, according to the node's events.
     in_force: Configuration,
 }
 
 impl Server {
-    /// The log after all writes are done.
+    /// Returns the content that the disk will have once all pending writes complete.
     pub(crate) fn log(&self) -> Disk {
         let mut log = self.disk.clone();
         self.writes.iter().filter(|held| !held.done).for_each(|held| log.write(&held.write));
@@ -54,28 +54,28 @@ impl Server {
     }
 }
 
-/// Whether a line is about an event, or about a message or write.
+/// The kind of an output line: an event, or traffic such as a message or a write.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LineKind {
     Event,
     Traffic,
 }
 
-/// What can become due.
+/// The kind of a deadline: the completion of a slow disk's write, or a node's timer.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Due {
     Write,
     Timer,
 }
 
-/// The cluster.
+/// A scripted cluster: its servers, clock, undelivered messages and recorded output.
 #[derive(Default)]
 pub(crate) struct Rig {
     pub(crate) now: Time,
     pub(crate) options: Options,
     pub(crate) servers: BTreeMap<NodeId, Server>,
     pub(crate) wire: Vec<Envelope>,
-    /// Links that lose everything, as pairs of sender and receiver.
+    /// The links that drop all messages, as pairs of sender and receiver.
     pub(crate) cut: BTreeSet<(NodeId, NodeId)>,
     pub(crate) lines: Vec<(LineKind, String)>,
     history: History,
@@ -85,8 +85,8 @@ pub(crate) struct Rig {
 impl Rig {
     // ---- Servers --------------------------------------------------------------------------------
 
-    /// Creates new servers with the same first configuration, and others that are not members and
-    /// know no members.
+    /// Resets the cluster: starts the members of `first`, bootstrapped with that configuration, and
+    /// the servers in `also` with empty disks.
     pub(crate) fn build(&mut self, options: Options, first: &Configuration, also: &[NodeId]) {
         *self = Rig { options, ..Rig::default() };
         for id in first.members().chain(also.iter().copied()) {
@@ -113,7 +113,7 @@ impl Rig {
         server.node = Some(node);
     }
 
-    /// Power is lost: whatever was not durable is gone.
+    /// Crashes a server as in a power failure: all state that is not durable is lost.
     pub(crate) fn crash(&mut self, id: NodeId) {
         let server = self.server(id);
         assert!(server.node.take().is_some(), "{id} does not run");
@@ -134,14 +134,14 @@ impl Rig {
         self.servers[&id].node.as_ref().unwrap_or_else(|| panic!("{id} does not run"))
     }
 
-    /// The running servers.
+    /// Returns the ids of the running servers.
     pub(crate) fn running(&self) -> Vec<NodeId> {
         self.servers.iter().filter(|(_, server)| server.node.is_some()).map(|(&id, _)| id).collect()
     }
 
     // ---- Inputs ---------------------------------------------------------------------------------
 
-    /// Gives a server an input, then executes its effects.
+    /// Passes an input to a server's node, then executes its effects.
     pub(crate) fn input<T>(&mut self, id: NodeId, input: impl FnOnce(&mut Node, Time) -> T) -> T {
         let response = self.call(id, input);
         self.drain(id);
@@ -158,13 +158,14 @@ impl Rig {
         response
     }
 
-    /// Advances the time to a server's own next deadline. The other servers do not notice it.
+    /// Advances the time to a server's next deadline, and fires only that server's timer.
     pub(crate) fn fire(&mut self, id: NodeId) {
         self.now = self.now.max(self.node(id).next_deadline());
         self.input(id, Node::on_time);
     }
 
-    /// The next thing that becomes due: a server's deadline, or a slow disk's write.
+    /// Returns the earliest node timer or completion of a slow disk's write, with its time and
+    /// server.
     pub(crate) fn next_deadline(&self) -> Option<(Time, NodeId, Due)> {
         let timers =
             self.running().into_iter().map(|id| (self.node(id).next_deadline(), id, Due::Timer));
@@ -174,7 +175,8 @@ impl Rig {
         timers.filter(|(at, ..)| *at != Time::NEVER).chain(writes).min()
     }
 
-    /// Handles what has become due.
+    /// Advances the time to `at`, and fires the timer or completes the write that is due on server
+    /// `id`.
     pub(crate) fn come(&mut self, at: Time, id: NodeId, due: Due) {
         self.now = self.now.max(at);
         match due {
@@ -186,7 +188,7 @@ impl Rig {
         }
     }
 
-    /// Proposes commands together, and tracks their outcome.
+    /// Proposes commands as one batch, and tracks their outcomes.
     pub(crate) fn propose(&mut self, id: NodeId, commands: &[String]) -> Result<(), String> {
         for command in commands {
             let response =
@@ -199,7 +201,7 @@ impl Rig {
         Ok(())
     }
 
-    /// Asks for a read index.
+    /// Requests a read index at a server.
     pub(crate) fn read(&mut self, id: NodeId) -> Result<(), String> {
         let response = self.call(id, Node::read_index);
         self.reads.push(response.map_err(|error| error.to_string())?);
@@ -207,7 +209,7 @@ impl Rig {
         Ok(())
     }
 
-    /// Takes a snapshot of what is applied.
+    /// Takes a snapshot of a server's applied state, and stores it on its disk.
     pub(crate) fn take_snapshot(&mut self, id: NodeId) {
         let data = self.server(id).machine.to_snapshot(id);
         self.input(id, |node, now| node.on_snapshot_taken(now, node.log().applied_snapshot()));
@@ -222,7 +224,7 @@ impl Rig {
         (server.disk.snapshot, server.disk.snapshot_data) = (snapshot, data);
     }
 
-    /// Drops the log up to `through`, at most up to the snapshot.
+    /// Compacts a server's log up to `through`, but not beyond its snapshot.
     pub(crate) fn compact(&mut self, id: NodeId, through: Index) {
         self.input(id, |node, _| node.compact_log(through));
         let start = self.node(id).log().start().index;
@@ -284,7 +286,7 @@ impl Rig {
         }
     }
 
-    /// The disk works again: all held writes are done, one by one, and waiting reads are done.
+    /// Stops holding a server's disk: completes the held writes one by one, then the held reads.
     pub(crate) fn release_disk(&mut self, id: NodeId) {
         while !self.server(id).writes.is_empty() {
             self.persist(id, 1);
@@ -296,7 +298,8 @@ impl Rig {
         }
     }
 
-    /// The disk does some writes, and their messages are sent. The server is not told yet.
+    /// Makes the oldest `count` pending writes durable and sends their messages, without reporting
+    /// them to the node.
     pub(crate) fn flush(&mut self, id: NodeId, count: usize) {
         let server = self.server(id);
         let mut done = Vec::new();
@@ -310,7 +313,8 @@ impl Rig {
         }
     }
 
-    /// Tells the server which writes are done: for several of them, by the last one's token.
+    /// Completes the oldest `count` pending writes, and reports them to the node with the last
+    /// one's token.
     fn finish_writes(&mut self, id: NodeId, count: usize) {
         self.flush(id, count);
         let server = self.server(id);
@@ -321,7 +325,7 @@ impl Rig {
         }
     }
 
-    /// Merges the held writes.
+    /// Merges a server's held writes into one, with `Write::merge`.
     pub(crate) fn merge_writes(&mut self, id: NodeId) {
         let held = std::mem::take(&mut self.server(id).writes);
         assert!(held.iter().all(|held| !held.done), "only writes that wait are merged");
@@ -333,7 +337,8 @@ impl Rig {
         }
     }
 
-    /// The held disk finishes some writes.
+    /// Completes the oldest `count` held writes, reports them to the node, and executes the
+    /// resulting effects.
     pub(crate) fn persist(&mut self, id: NodeId, count: usize) {
         if let Some(last) = self.server(id).writes.iter().take(count).next_back() {
             let token = last.write.token;
@@ -352,7 +357,8 @@ impl Rig {
     }
 
     fn apply(&mut self, id: NodeId, entries: &[Entry], events: &mut Vec<Event>) {
-        // Earlier output of the same drain must be processed before this is checked.
+        // The checker must see this drain's earlier commit events before it checks the applied
+        // entries.
         for event in std::mem::take(events) {
             self.verdict_of(id, &event);
         }
@@ -383,7 +389,7 @@ impl Rig {
         }
     }
 
-    /// Held chunks are read from the disk.
+    /// Completes up to `count` held reads of snapshot chunks, and executes the resulting effects.
     pub(crate) fn load(&mut self, id: NodeId, count: usize) {
         self.load_chunks(id, count);
         self.drain(id);
@@ -444,13 +450,13 @@ impl Rig {
         self.call(id, |node, now| node.on_snapshot_installed(now, last_included));
     }
 
-    /// Held snapshot parts are stored, or a held snapshot is installed.
+    /// Executes up to `count` held effects that store a snapshot chunk or install a snapshot.
     pub(crate) fn store(&mut self, id: NodeId, count: usize) {
         self.finish_arriving(id, count);
         self.drain(id);
     }
 
-    // ---- Judging and printing -------------------------------------------------------------------
+    // ---- Checking and printing ------------------------------------------------------------------
 
     fn verdict_of(&mut self, id: NodeId, event: &Event) {
         let log = self.servers[&id].log();
@@ -481,7 +487,7 @@ impl Rig {
         }
     }
 
-    /// Checks what must hold between the servers, after every command.
+    /// Checks Log Matching and Election Safety across all servers. Called after every command.
     pub(crate) fn check(&self) {
         let logs: Vec<Disk> = self.servers.values().map(Server::log).collect();
         check_log_matching(&logs);

@@ -13,10 +13,12 @@ use super::rig::{LineKind, Rig, Server};
 
 type Done = Result<(), Box<dyn Error>>;
 
-/// Stops endless scripts: no script needs this many messages.
+/// The maximum number of messages or deadlines that one command processes, which stops endless
+/// loops.
 const MAX_STEPS: usize = 10_000;
 
-/// Runs one script. With the tag `[events]` a command shows events instead of messages and writes.
+/// The goldenscript runner for one script. A command with the tag `[events]` prints only events,
+/// without messages and writes.
 #[derive(Default)]
 pub(crate) struct Runner {
     rig: Rig,
@@ -251,7 +253,7 @@ impl Runner {
         Ok(())
     }
 
-    /// Takes messages off the wire.
+    /// Removes and returns the selected messages from the wire.
     fn take(
         &mut self,
         link: &[u64],
@@ -283,7 +285,7 @@ impl Runner {
         self.deliver_all(|_| true)
     }
 
-    /// Delivers messages of some kinds, and their consequences, until none is left.
+    /// Delivers the messages that `wanted` selects, including newly sent ones, until none is left.
     fn deliver_all(&mut self, wanted: fn(&Envelope) -> bool) -> Done {
         for _ in 0..MAX_STEPS {
             let Some(position) = self.rig.wire.iter().position(wanted) else { return Ok(()) };
@@ -388,7 +390,8 @@ impl Runner {
     }
 }
 
-/// A selection of the messages on the wire.
+/// A filter for the messages on the wire: by sender, receiver and kind, and at most the `first`
+/// matches.
 struct Selection {
     from: Option<NodeId>,
     to: Option<NodeId>,
