@@ -1,6 +1,6 @@
 //! A barrier: two processes enter together, and leave together.
 //!
-//! Start `tenure dev`, then this in two shells, one a while after the other.
+//! Start `tenure dev`, then run this example in two shells, a few seconds apart.
 
 use std::time::Duration;
 

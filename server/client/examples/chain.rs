@@ -1,7 +1,7 @@
-//! The chain of another system's replicas: each process joins at the tail, and all agree on the
-//! order.
+//! Membership for chain replication: each process joins the chain at the tail, and all processes
+//! agree on the order.
 //!
-//! Start `tenure dev`, then this in three shells, and stop one after the other.
+//! Start `tenure dev`, run this example in three shells, and then stop the processes one by one.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
-//! An election: one process leads, another takes over when it stops.
+//! A leader election: one process leads, and another takes over when the leader stops.
 //!
-//! Start `tenure dev`, then this in two shells, and stop the leader.
+//! Start `tenure dev`, run this example in two shells, and then stop the leader.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
-//! A lock with a fencing token: one process at a time holds it, and the next one acquires it as
-//! soon as the holder releases it or dies.
+//! A lock with a fencing token: one process at a time holds the lock, and the next process acquires
+//! it when the holder releases it or the holder's session expires.
 //!
-//! Start `tenure dev`, then this in two shells. Stop the holder (Ctrl-C), or suspend it (Ctrl-Z)
-//! for longer than its session's TTL: when it resumes, its write is rejected.
+//! Start `tenure dev`, then run this example in two shells. Stop the holder (Ctrl-C), or suspend it
+//! (Ctrl-Z) for longer than its session's TTL: when it resumes, its write is rejected.
 
 use std::time::Duration;
 

@@ -1,6 +1,7 @@
-//! A queue: each value that one process pushes is popped by exactly one other.
+//! A queue: each value that the producer pushes is popped by exactly one consumer.
 //!
-//! Start `tenure dev`, then this in two shells, and with the argument `push` in a third.
+//! Start `tenure dev`, then run this example in two shells (the consumers), and with the argument
+//! `push` in a third (the producer).
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! Settings that change atomically: a reader sees all values of one publication, never a mix of
 //! two.
 //!
-//! Start `tenure dev`, then this with the argument `write` in one shell, and without one in
-//! another.
+//! Start `tenure dev`, then run this example with the argument `write` in one shell, and without
+//! arguments in another.
 
 use std::time::Duration;
 

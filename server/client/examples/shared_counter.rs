@@ -1,7 +1,7 @@
-//! A counter: several processes add to it, and no addition is lost or applied twice, whichever
-//! members die.
+//! A counter: several processes add to it, and no addition is lost or applied twice, even if
+//! members fail.
 //!
-//! Start `tenure dev`, then this in two shells at once; both together add 200.
+//! Start `tenure dev`, then run this example in two shells at once. Together they add 200.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
-//! Sync: a read on one member sees earlier writes on another.
+//! `Client::sync`: after it, a serializable read on one member sees earlier writes on another.
 //!
-//! Start `tenure dev`, then this in two shells. Each writes to one member, and reads from a
-//! different one.
+//! Start `tenure dev`, then run this example in two shells. Each process writes to one member, and
+//! reads from a different member.
 
 use std::time::Duration;
 

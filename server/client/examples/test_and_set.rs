@@ -1,6 +1,6 @@
 //! Test-and-set: of several processes that race to set a value, exactly one succeeds.
 //!
-//! Start `tenure dev`, then this in two shells at once.
+//! Start `tenure dev`, then run this example in two shells at once.
 
 use std::time::Duration;
 

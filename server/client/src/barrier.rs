@@ -1,8 +1,8 @@
 //! A double barrier: several processes enter together, and leave together.
 //!
-//! Each session has a key, whose value records whether it has entered or left. A session's key
-//! remains until all sessions have left. So a process that was disconnected for a while can
-//! determine from the keys alone that the barrier has opened, even if the events have been
+//! Each session has a key, whose value records whether the session has entered or left. The key
+//! remains until all sessions have left. A process that was disconnected for a while can therefore
+//! determine from the keys alone that the barrier has opened, even if the watch events have been
 //! compacted.
 
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ use crate::{Change, ClientError, KeyValue, Session};
 const ENTERED: Bytes = Bytes::from_static(b"entered");
 const LEFT: Bytes = Bytes::from_static(b"left");
 
-/// A barrier for a number of processes.
+/// A double barrier for a fixed number of sessions.
 #[derive(Clone, Debug)]
 pub struct Barrier {
     prefix: Bytes,
@@ -26,7 +26,7 @@ pub struct Barrier {
 }
 
 impl Barrier {
-    /// The barrier under this key, for `count` sessions.
+    /// Creates a handle to the barrier for `count` sessions that is stored under `key`.
     pub fn new(key: impl Into<Bytes>, count: usize) -> Barrier {
         Barrier { prefix: [&key.into()[..], b"/"].concat().into(), count }
     }
@@ -35,28 +35,32 @@ impl Barrier {
         [&self.prefix[..], format!("{:x}", session.lease()).as_bytes()].concat().into()
     }
 
-    /// Waits until `count` sessions have entered the barrier.
+    /// Enters the barrier, and waits until `count` sessions have entered it.
+    ///
+    /// Fails with [`ClientError::SessionEnded`] if the session ends while it waits.
     pub async fn enter(&self, session: &Session) -> Result<(), ClientError> {
         let look = self.look(session);
         let enter = self.put(session, ENTERED);
         let entered = self.step(session, look, enter).await?.ok_or(ClientError::SessionEnded)?;
         self.wait(session, |there| {
             let is_inside = |pair: &&KeyValue| pair.value == ENTERED;
-            // A session that has since left had seen that all had entered.
+            // A session leaves only after it has seen that all sessions have entered.
             let has_left = |pair: &KeyValue| pair.value == LEFT && pair.mod_revision > entered;
             there.values().filter(is_inside).count() >= self.count || there.values().any(has_left)
         })
         .await
     }
 
-    /// Waits until all sessions have left. A session that has expired or was revoked counts as
-    /// having left.
+    /// Leaves the barrier, and waits until all sessions have left it. A session that has expired or
+    /// was revoked counts as having left.
+    ///
+    /// Fails with [`ClientError::SessionEnded`] if this session ends while it waits.
     pub async fn leave(&self, session: &Session) -> Result<(), ClientError> {
         let leave = self.put(session, LEFT);
         let look = self.look(session);
         let Some(left) = self.step(session, leave, look).await? else { return Ok(()) };
         self.wait(session, |there| {
-            // Sessions that have entered since then wait for the next round.
+            // Sessions that entered after this session left belong to the next round.
             !there.values().any(|pair| pair.value == ENTERED && pair.mod_revision < left)
         })
         .await?;
@@ -73,8 +77,10 @@ impl Barrier {
         Operation::RequestRange(RangeRequest { key: self.key(session), ..RangeRequest::default() })
     }
 
-    /// Executes one of the operations on the session's key, depending on whether it has entered.
-    /// Returns the key's mod revision, or `None` if it does not exist. So a step is idempotent.
+    /// Executes `if_entered` if the session's key has the value `ENTERED`, and `if_not` otherwise.
+    /// Returns the key's mod revision, or `None` if the key does not exist.
+    ///
+    /// The comparison makes entering and leaving idempotent.
     async fn step(
         &self,
         session: &Session,
@@ -90,7 +96,7 @@ impl Barrier {
         })
     }
 
-    /// Waits until the keys of the barrier satisfy the condition.
+    /// Waits until `is_over` returns true for the keys of the barrier, or until the session ends.
     async fn wait(
         &self,
         session: &Session,

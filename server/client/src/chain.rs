@@ -1,9 +1,10 @@
-//! The order of another system's replicas, as chain replication needs it (van Renesse and
+//! Membership and order of another system's replicas, for chain replication (van Renesse and
 //! Schneider, 2004).
 //!
-//! The head accepts writes, each replica forwards them to its successor, and the tail responds. All
-//! replicas must agree on the membership and order of the chain. Here each replica holds its
-//! position for as long as its session lasts, so the keys at one revision determine the chain.
+//! In chain replication the head accepts writes, each replica forwards them to its successor, and
+//! the tail responds. All replicas must agree on the membership and order of the chain. In this
+//! recipe each replica has a key for as long as its session lasts, so the keys at one revision
+//! determine the chain.
 
 use bytes::Bytes;
 
@@ -18,29 +19,30 @@ pub struct Chain {
 /// A replica in a chain.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Replica {
-    /// The value that it registered, such as its address.
+    /// The value that the replica passed to [`Chain::join`], such as its address.
     pub address: Bytes,
-    /// The revision at which it joined.
+    /// The revision at which the replica joined the chain.
     pub joined: i64,
 }
 
-/// The chain at one revision.
+/// The replicas of a chain at one revision.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Replicas {
-    /// The revision of the read: larger for a later chain. A replica rejects messages that carry an
-    /// older epoch; their sender then reads the chain again.
+    /// The revision at which the chain was read; a later chain has a larger epoch. A replica should
+    /// reject messages that carry an older epoch, and their sender should then read the chain
+    /// again.
     pub epoch: i64,
-    /// From the head, which is the oldest replica, to the tail.
+    /// The replicas in order, from the head (the oldest replica) to the tail.
     pub replicas: Vec<Replica>,
 }
 
 impl Chain {
-    /// The chain under this key.
+    /// Creates a handle to the chain that is stored under `key`.
     pub fn new(key: impl Into<Bytes>) -> Chain {
         Chain { prefix: [&key.into()[..], b"/"].concat().into() }
     }
 
-    /// Adds a replica at the tail, until its session ends.
+    /// Adds a replica at the tail. The replica stays in the chain until `session` ends.
     pub async fn join(
         &self,
         session: &Session,
@@ -50,12 +52,12 @@ impl Chain {
         session.create(key, address).await.map(drop)
     }
 
-    /// The current chain.
+    /// Reads the current chain.
     pub async fn read(&self, client: &Client) -> Result<Replicas, ClientError> {
         self.replicas(client).await.map(|(replicas, _)| replicas)
     }
 
-    /// Waits until the chain differs from `known`, and returns it.
+    /// Waits until the list of replicas differs from `known`, and returns the new chain.
     pub async fn changed(
         &self,
         client: &Client,
@@ -75,8 +77,8 @@ impl Chain {
         }
     }
 
-    /// The revision of the read is the epoch: two reads of different chains never have the same
-    /// one.
+    /// Reads the current chain, and returns it with the revision of the read. That revision serves
+    /// as the epoch, because two different chains are never read at the same revision.
     async fn replicas(&self, client: &Client) -> Result<(Replicas, i64), ClientError> {
         let (pairs, epoch) = client.get_all(self.prefix.clone()).await?;
         let replica =

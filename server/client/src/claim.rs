@@ -1,12 +1,13 @@
-//! A position in a wait queue, on which locks and elections are both built.
+//! Claims: positions in a wait queue, on which both locks and elections are built.
 //!
-//! Each contending session puts its own key under a common prefix. The oldest key is the holder.
-//! Every other session watches the key just before its own, so that a release wakes one process,
-//! and not a thundering herd.
+//! Each contending session puts its own key under a common prefix. The session with the oldest key
+//! is the holder. Every other session watches the key just before its own, so that a release wakes
+//! only one process and causes no thundering herd.
 //!
-//! A session that retries keeps its position, but rewrites its key. Only the attempt that wrote the
-//! key last may withdraw it, and a successful attempt makes sure that it is the last writer. So no
-//! attempt can release what another has acquired.
+//! A session that retries an acquisition keeps its position, but rewrites its key. Only the attempt
+//! that wrote the key last may delete it on cancellation, and a successful attempt makes sure that
+//! it is the last writer. A cancelled attempt therefore cannot release a claim that another attempt
+//! has acquired.
 
 use bytes::Bytes;
 use tenure_api::pb::etcdserverpb::request_op::Request as Operation;
@@ -18,7 +19,7 @@ use tokio::sync::oneshot;
 use crate::session::{changed_at, created_at, revision};
 use crate::{Change, ClientError, Session};
 
-/// A lock that is held, or an election that is won.
+/// A held lock, or the leadership of an election.
 #[derive(Clone, Debug)]
 pub struct Claim {
     session: Session,
@@ -26,13 +27,14 @@ pub struct Claim {
     token: i64,
 }
 
-/// The common prefix of all claims to a name.
+/// Returns the key prefix of all claims to the lock or election `name`.
 pub(crate) fn prefix(name: &[u8]) -> Bytes {
     [name, b"/"].concat().into()
 }
 
 impl Claim {
-    /// Waits until this session holds `name`. If it already does, it keeps holding it.
+    /// Waits until `session` holds the lock or leadership `name`. A session that is already the
+    /// holder remains the holder.
     pub(crate) async fn acquire(
         session: &Session,
         name: &[u8],
@@ -54,23 +56,27 @@ impl Claim {
         }
     }
 
-    /// The fencing token: larger than that of every earlier holder. Pass it to every resource that
-    /// the lock protects, and have the resource reject smaller tokens.
+    /// The fencing token, which is larger than the token of every earlier holder. Pass it to every
+    /// resource that the lock protects, and have the resource reject smaller tokens.
     pub fn token(&self) -> i64 {
         self.token
     }
 
-    /// The session that holds it. When it ends, the claim is lost.
+    /// The session that holds the claim. When the session ends, the claim is lost.
     pub fn session(&self) -> &Session {
         &self.session
     }
 
-    /// A comparison that succeeds in a transaction for as long as the claim is held.
+    /// Returns a comparison for a transaction, which succeeds as long as the claim is held.
     pub fn is_held(&self) -> Compare {
         created_at(self.key.clone(), self.token)
     }
 
-    /// Puts a key-value, unless the claim is lost: then nothing is written.
+    /// Puts a key-value if the claim is still held, and returns the revision of the write.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Claim::write`].
     pub async fn put(
         &self,
         key: impl Into<Bytes>,
@@ -80,20 +86,26 @@ impl Claim {
         Ok(revision(&self.write(vec![Operation::RequestPut(put)]).await?))
     }
 
-    /// Executes operations in one transaction, unless the claim is lost: then nothing is written.
+    /// Executes `operations` in one transaction if the claim is still held.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Fenced`] if the claim is lost, in which case nothing is written, or any error
+    /// of [`Session::txn`].
     pub async fn write(&self, operations: Vec<Operation>) -> Result<TxnResponse, ClientError> {
         let response = self.session.txn(vec![self.is_held()], operations, Vec::new()).await?;
         if response.succeeded { Ok(response) } else { Err(ClientError::Fenced) }
     }
 
-    /// Releases it to the next waiter.
+    /// Releases the claim, so that the next waiting session acquires it.
     pub async fn release(self) -> Result<(), ClientError> {
-        // Not a later claim of the same session.
+        // The comparison protects a later claim of the same session, which has the same key.
         let is_held = self.is_held();
         self.delete_if(is_held).await
     }
 
-    /// Whether an older claim is left, so that no attempt can have succeeded with this one.
+    /// Whether an older claim still exists under `prefix`, which proves that this claim has never
+    /// been held. Returns `false` if the read fails.
     async fn waits(&self, prefix: Bytes) -> bool {
         let claims = self.session.client().get_all(prefix).await;
         claims
@@ -107,20 +119,22 @@ impl Claim {
     }
 }
 
-/// An attempt to acquire a claim. If it is cancelled, its claim is withdrawn, unless a later
-/// attempt has rewritten it.
+/// An attempt to acquire a claim. If the attempt is dropped before it succeeds, its claim is
+/// deleted, unless another attempt has rewritten the key or may hold the claim.
 struct Attempt {
     claim: Option<Claim>,
-    /// The common prefix of all claims to the name.
+    /// The key prefix of all claims to the same lock or election.
     prefix: Bytes,
     /// The revision at which this attempt wrote the key.
     written_at: i64,
-    /// No attempt can have succeeded with this claim: it did not exist before, or it had to wait.
+    /// Whether it is certain that no other attempt holds the claim: this attempt created the key,
+    /// or had to wait for an older claim.
     is_unheld: bool,
 }
 
 impl Attempt {
-    /// Writes the claim. If it exists, it keeps its position.
+    /// Starts an attempt by writing the claim's key. If the key already exists, the claim keeps its
+    /// position in the queue.
     async fn begin(
         session: Session,
         prefix: Bytes,
@@ -128,8 +142,8 @@ impl Attempt {
         value: Bytes,
     ) -> Result<Attempt, ClientError> {
         let (response, attempt) = oneshot::channel();
-        // In a task: if the caller cancels meanwhile, the key must still be withdrawn when the
-        // attempt is dropped.
+        // The write runs in its own task: if the caller cancels meanwhile, the attempt must still
+        // be created, so that dropping it deletes the key.
         tokio::spawn(async move {
             let _ = response.send(Attempt::write(session, prefix, key, value).await);
         });
@@ -144,7 +158,7 @@ impl Attempt {
     ) -> Result<Attempt, ClientError> {
         let put =
             PutRequest { key: key.clone(), value, lease: session.lease(), ..PutRequest::default() };
-        // Without the value, which may be too large for a cached response.
+        // The value is not read back, because it may be too large for a cached response.
         let look = RangeRequest { key: key.clone(), keys_only: true, ..RangeRequest::default() };
         let claim = vec![Operation::RequestPut(put), Operation::RequestRange(look)];
         let mut written = session.txn(Vec::new(), claim, Vec::new()).await?;
@@ -161,7 +175,8 @@ impl Attempt {
         Ok(Attempt { claim, prefix, written_at, is_unheld: token == written_at })
     }
 
-    /// Waits until no older claim is left. False if this one is gone.
+    /// Waits until no older claim is left. Returns `false` if this attempt's claim has been
+    /// deleted.
     async fn turn(&mut self) -> Result<bool, ClientError> {
         let Some(Claim { session, key, token }) = self.claim.clone() else { return Ok(false) };
         loop {
@@ -186,7 +201,8 @@ impl Attempt {
         }
     }
 
-    /// Writes the key again after another attempt of the session did. False if it is gone.
+    /// Rewrites the key after another attempt of the session has written it, so that this attempt
+    /// is the last writer again. Returns `false` if the claim has been deleted.
     async fn take_over(&mut self) -> Result<bool, ClientError> {
         // The other attempt may have succeeded.
         self.is_unheld = false;

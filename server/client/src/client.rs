@@ -1,4 +1,5 @@
-//! Endpoints, and reads that fail over to the next one when a member does not respond.
+//! The client: its endpoints, reads and at-most-once writes, and failover to the next endpoint when
+//! a member does not respond.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -21,9 +22,10 @@ use crate::{ClientError, Credentials};
 
 /// The delay before the next member is tried.
 const PAUSE: Duration = Duration::from_millis(20);
-/// Where `tenure dev` listens.
+/// The client endpoints of the cluster that `tenure dev` starts.
 const DEV_ENDPOINTS: &str = "127.0.0.1:22379,127.0.0.1:22381,127.0.0.1:22383";
-/// The keep-alive interval, which determines how soon a dead connection is detected.
+/// The HTTP/2 keep-alive interval, which determines how soon a dead connection is detected. Also
+/// used as the keep-alive timeout and the connect timeout.
 const KEEP_ALIVE: Duration = Duration::from_secs(2);
 
 /// A client of a cluster. Cheap to clone.
@@ -31,7 +33,8 @@ const KEEP_ALIVE: Duration = Duration::from_secs(2);
 pub struct Client {
     connections: Arc<[Connection]>,
     signed_in: SignedIn,
-    /// The number of failovers to the next member.
+    /// The number of failovers so far. Modulo the number of connections, this is the index of the
+    /// connection in use.
     current: Arc<AtomicUsize>,
     attempt_timeout: Duration,
     call_timeout: Duration,
@@ -44,10 +47,10 @@ pub struct KeyValue {
     pub key: Bytes,
     /// The value.
     pub value: Bytes,
-    /// The revision at which the key was created: a fencing token, if the key represents a lock or
-    /// a leadership.
+    /// The revision at which the key was created. If the key represents a lock or a leadership,
+    /// this revision is its fencing token.
     pub create_revision: i64,
-    /// The revision of its last change.
+    /// The revision at which the key was last modified.
     pub mod_revision: i64,
 }
 
@@ -59,8 +62,14 @@ impl From<mvccpb::KeyValue> for KeyValue {
 }
 
 impl Client {
-    /// A client of the members at these addresses: `host:port`, `http://host:port`,
-    /// `https://host:port` or, for Unix sockets, `unix://path`. It connects lazily.
+    /// Creates a client of the members at `endpoints`. The client connects lazily.
+    ///
+    /// An endpoint is `host:port`, `http://host:port`, `https://host:port` or, for a Unix socket,
+    /// `unix://path`.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Endpoint`] if an endpoint is invalid, or if the list is empty.
     pub fn new<T: AsRef<str>>(
         endpoints: impl IntoIterator<Item = T>,
     ) -> Result<Client, ClientError> {
@@ -107,27 +116,31 @@ impl Client {
         })
     }
 
-    /// Sets how long one member may take to respond, before the next one is tried; 5 s by default.
+    /// Sets how long one member may take to respond before the next member is tried. The default is
+    /// 5 seconds.
     #[must_use]
     pub fn with_attempt_timeout(self, attempt_timeout: Duration) -> Client {
         Client { attempt_timeout, ..self }
     }
 
-    /// Sets how long a call may take across all members, before it fails with
-    /// [`ClientError::NoResponse`]; a minute by default.
+    /// Sets how long a call may take across all members before it fails with
+    /// [`ClientError::NoResponse`]. The default is one minute.
     #[must_use]
     pub fn with_call_timeout(self, call_timeout: Duration) -> Client {
         Client { call_timeout, ..self }
     }
 
-    /// A client of the members in `TENURE_ENDPOINTS`, or else of those that `tenure dev` starts.
+    /// Creates a client of the comma-separated endpoints in the environment variable
+    /// `TENURE_ENDPOINTS`. If the variable is not set, uses the endpoints of `tenure dev`.
     pub fn from_environment() -> Result<Client, ClientError> {
         let endpoints = std::env::var("TENURE_ENDPOINTS");
         Client::new(endpoints.as_deref().unwrap_or(DEV_ENDPOINTS).split(','))
     }
 
-    /// Waits until this client's member has applied every write that completed before this call,
-    /// from any client. Returns its revision: from now on [`Client::get_local`] sees at least that
+    /// Waits until the member that this client uses has applied every write, from any client, that
+    /// completed before this call.
+    ///
+    /// Returns the member's revision. From then on [`Client::get_local`] sees at least that
     /// revision, until the client fails over to another member.
     pub async fn sync(&self) -> Result<i64, ClientError> {
         let request =
@@ -135,16 +148,16 @@ impl Client {
         Ok(self.range(request).await?.header.map_or(0, |header| header.revision))
     }
 
-    /// A serializable read of a key: it is served from one member's local state, which may be
-    /// stale.
+    /// Reads a key serializably: from one member's local state, which may be stale. Returns `None`
+    /// if the key does not exist.
     pub async fn get_local(&self, key: impl Into<Bytes>) -> Result<Option<KeyValue>, ClientError> {
         let request =
             RangeRequest { key: key.into(), serializable: true, ..RangeRequest::default() };
         Ok(self.range(request).await?.kvs.into_iter().next().map(KeyValue::from))
     }
 
-    /// A linearizable read of a key, if it exists: it sees every write that completed before this
-    /// call.
+    /// Reads a key linearizably: the read sees every write that completed before this call. Returns
+    /// `None` if the key does not exist.
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<KeyValue>, ClientError> {
         let request = RangeRequest { key: key.into(), ..RangeRequest::default() };
         Ok(self.range(request).await?.kvs.into_iter().next().map(KeyValue::from))
@@ -152,8 +165,9 @@ impl Client {
 
     /// Sets the value of a key, and returns the revision of the write.
     ///
-    /// The write is executed at most once: it goes to the next member only if it has certainly had
-    /// no effect. [`Session::put`](crate::Session::put) always retries, and executes exactly once.
+    /// The write is executed at most once: it is retried on the next member only if it has
+    /// certainly had no effect. [`Session::put`](crate::Session::put) always retries, and executes
+    /// exactly once.
     ///
     /// ```no_run
     /// # async fn example(client: tenure_client::Client) -> Result<(), tenure_client::ClientError> {
@@ -165,8 +179,9 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`ClientError::Refused`], or [`ClientError::NoResponse`]: then the write may have been
-    /// executed, or may still be. The next call goes to another member.
+    /// [`ClientError::Refused`] if the cluster rejects the write. [`ClientError::NoResponse`] if
+    /// the outcome is unknown: the write may have been executed, or may still be executed later. In
+    /// that case the next call is sent to another member.
     pub async fn put(
         &self,
         key: impl Into<Bytes>,
@@ -178,7 +193,8 @@ impl Client {
         Ok(response.header.map_or(0, |header| header.revision))
     }
 
-    /// All key-values whose keys begin with `prefix`, oldest first, and the revision of the read.
+    /// Returns all key-values whose keys begin with `prefix`, in order of creation, and the
+    /// revision of the read.
     pub async fn get_all(
         &self,
         prefix: impl Into<Bytes>,
@@ -186,8 +202,8 @@ impl Client {
         self.get_oldest(prefix, 0, 0).await
     }
 
-    /// Like [`Self::get_all`], with at most `limit` key-values and at a given revision; 0 means no
-    /// limit, and the current revision.
+    /// Like [`Self::get_all`], but returns at most `limit` key-values, as they were at `revision`.
+    /// A `limit` of 0 means no limit, and a `revision` of 0 means the current revision.
     pub(crate) async fn get_oldest(
         &self,
         prefix: impl Into<Bytes>,
@@ -219,7 +235,8 @@ impl Client {
         .await
     }
 
-    /// Makes an idempotent call, on one member after another, until one responds.
+    /// Makes an idempotent call, and retries it on one member after another until a member responds
+    /// or the call timeout expires.
     pub(crate) async fn call<T, F>(&self, call: impl Fn(Connection) -> F) -> Result<T, ClientError>
     where
         F: Future<Output = Result<Response<T>, Status>>,
@@ -227,7 +244,7 @@ impl Client {
         self.call_each(self.attempt_timeout, call).await
     }
 
-    /// Like [`Self::call`], with a different timeout per member.
+    /// Like [`Self::call`], but allows each member `timeout` instead of the attempt timeout.
     pub(crate) async fn call_each<T, F>(
         &self,
         timeout: Duration,
@@ -239,7 +256,8 @@ impl Client {
         self.call_while(|_| true, timeout, call).await
     }
 
-    /// Like [`Self::call_each`]. Once the call was made, only errors that `may_resend` are retried.
+    /// Like [`Self::call_each`], but once the request has been sent, fails over and retries only
+    /// after errors for which `may_resend` returns true.
     async fn call_while<T, F>(
         &self,
         may_resend: fn(&Status) -> bool,
@@ -285,20 +303,21 @@ impl Client {
         }
     }
 
-    /// The connection to use now, and its number.
+    /// Returns the failover count, which is the argument for [`Self::go_on`], and the current
+    /// connection.
     pub(crate) fn connection(&self) -> (usize, Connection) {
         let at = self.current.load(Ordering::Relaxed);
         (at, self.connections[at % self.connections.len()].clone())
     }
 
-    /// The member of this connection does not respond. Fails over to the next one, unless another
-    /// call already has.
+    /// Fails over to the next member, unless another call already has. `at` is the failover count
+    /// that [`Self::connection`] returned with the connection that failed.
     pub(crate) fn go_on(&self, at: usize) {
         let _ = self.current.compare_exchange(at, at + 1, Ordering::Relaxed, Ordering::Relaxed);
     }
 }
 
-/// The KV service, with no limit on the size of responses.
+/// Returns a client of the KV service that accepts responses of any size.
 pub(crate) fn kv(connection: Connection) -> KvClient<Connection> {
     KvClient::new(connection).max_decoding_message_size(usize::MAX)
 }
@@ -324,7 +343,7 @@ fn had_no_effect(status: &Status) -> bool {
         )
 }
 
-/// The end of the range of all keys that begin with `prefix`.
+/// Returns the `range_end` that selects all keys that begin with `prefix`.
 pub(crate) fn end_of_prefix(prefix: &[u8]) -> Bytes {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {
@@ -333,7 +352,7 @@ pub(crate) fn end_of_prefix(prefix: &[u8]) -> Bytes {
             return end.into();
         }
     }
-    // All keys from `prefix` on.
+    // The prefix is empty or all 0xff. This range end selects all keys from `prefix` on.
     Bytes::from_static(b"\0")
 }
 

@@ -14,17 +14,22 @@ pub struct Counter {
 }
 
 impl Counter {
-    /// The counter under this key.
+    /// Creates a handle to the counter that is stored under `key`.
     pub fn new(key: impl Into<Bytes>) -> Counter {
         Counter { key: key.into() }
     }
 
-    /// Its value.
+    /// Reads the current value of the counter.
+    ///
+    /// Fails with [`ClientError::Value`] if the key's value is not a decimal integer.
     pub async fn get(&self, client: &Client) -> Result<i64, ClientError> {
         client.get(self.key.clone()).await?.map_or(Ok(0), |pair| self.number(&pair))
     }
 
-    /// Adds `more`, and returns the sum. Retries if another process changes the counter first.
+    /// Adds `more` to the counter, and returns the new value. Retries if another process changes
+    /// the counter first.
+    ///
+    /// Fails with [`ClientError::Value`] if the key's value is not a decimal integer.
     pub async fn add(&self, session: &Session, more: i64) -> Result<i64, ClientError> {
         loop {
             let pair = session.client().get(self.key.clone()).await?;

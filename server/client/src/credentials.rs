@@ -1,4 +1,4 @@
-//! How a client identifies itself, and which members it trusts.
+//! TLS settings and user authentication of the client.
 
 use std::fmt;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -12,14 +12,15 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Identity};
 use tonic::{Request, Status};
 
-/// How a client identifies itself, and which members it trusts. All fields may be empty.
+/// The TLS certificates and the user name and password of a client. Any field may be left empty.
 #[derive(Clone, Default)]
 pub struct Credentials {
-    /// The CAs of the members' certificates (PEM). If set, connections use TLS.
+    /// The CA certificates that the members' certificates are verified against (PEM). If set, TCP
+    /// connections use TLS.
     pub authorities: Vec<u8>,
     /// The client's certificate (PEM).
     pub certificate: Vec<u8>,
-    /// Its key (PEM).
+    /// The private key of the client's certificate (PEM).
     pub key: Vec<u8>,
     /// The user to authenticate as.
     pub user: String,
@@ -27,7 +28,7 @@ pub struct Credentials {
     pub password: String,
 }
 
-/// Omits secrets.
+/// Prints only the user name, so that no secret is logged.
 impl fmt::Debug for Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Credentials").field("user", &self.user).finish_non_exhaustive()
@@ -35,7 +36,7 @@ impl fmt::Debug for Credentials {
 }
 
 impl Credentials {
-    /// The TLS configuration; `None` without CAs.
+    /// Returns the TLS configuration, or `None` if no CA certificate is set.
     pub(crate) fn tls(&self) -> Option<ClientTlsConfig> {
         if self.authorities.is_empty() {
             return None;
@@ -61,9 +62,10 @@ pub(crate) struct SignedIn {
     state: Arc<RwLock<State>>,
 }
 
+/// Whether the client has an auth token, or needs one.
 #[derive(Clone, Debug)]
 enum State {
-    /// Not authenticated yet.
+    /// The client must authenticate before its next request.
     Out,
     /// Authentication is disabled, or the client has no user.
     NotNeeded,
@@ -84,7 +86,7 @@ impl SignedIn {
         *self.state.write().unwrap_or_else(PoisonError::into_inner) = state;
     }
 
-    /// Authenticates, if that is required and has not been done.
+    /// Authenticates the user and stores the token, unless the client has a token or needs none.
     pub(crate) async fn sign_in(&self, connection: &Connection) -> Result<(), Status> {
         if !matches!(self.state(), State::Out) {
             return Ok(());
@@ -106,8 +108,9 @@ impl SignedIn {
         Ok(())
     }
 
-    /// Whether a call was rejected because its token has expired, or because authentication has
-    /// been enabled since: then it can be retried.
+    /// Whether `status` means that the client must authenticate again and retry: its token has
+    /// expired or is outdated, or authentication has been enabled meanwhile. If so, discards the
+    /// token.
     pub(crate) fn has_ended(&self, status: &Status) -> bool {
         let errors = [ApiError::InvalidAuthToken, ApiError::AuthOldRevision, ApiError::UserEmpty];
         let has_ended =

@@ -13,13 +13,16 @@ pub struct Election {
 }
 
 impl Election {
-    /// The election of this name.
+    /// Creates a handle to the election called `name`.
     pub fn new(name: impl Into<Bytes>) -> Election {
         Election { name: name.into() }
     }
 
-    /// Waits until the session is the leader, and publishes `value` (its address, for example) to
-    /// observers. The claim's token is the leader's term: see [`Claim::token`].
+    /// Waits until `session` is the leader, and publishes `value` (the leader's address, for
+    /// example) to observers. The token of the returned claim serves as the leader's term: see
+    /// [`Claim::token`].
+    ///
+    /// Fails with [`ClientError::SessionEnded`] if the session ends while it waits.
     pub async fn campaign(
         &self,
         session: &Session,
@@ -28,7 +31,8 @@ impl Election {
         Claim::acquire(session, &self.name, value).await
     }
 
-    /// The leader's value and, as the create revision, its term; `None` if there is no leader.
+    /// Returns the leader's key-value, or `None` if there is no leader. The value is the one that
+    /// the leader published, and the create revision is the leader's term.
     pub async fn leader(&self, client: &Client) -> Result<Option<KeyValue>, ClientError> {
         let (claims, _) = client.get_all(prefix(&self.name)).await?;
         Ok(claims.into_iter().next())

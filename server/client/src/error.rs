@@ -9,8 +9,8 @@ pub enum ClientError {
     /// An endpoint is not a valid address.
     #[error("{0:?} is not an endpoint: expected host:port, http://host:port or unix://path")]
     Endpoint(String),
-    /// No member responded before the timeout. A write may have been executed, or may still be;
-    /// if it belongs to a session, the session is over.
+    /// No member responded before the timeout. A write may have been executed, or may still be
+    /// executed later. If the write belongs to a session, the session ends.
     #[error("no member responded: {0}")]
     NoResponse(Status),
     /// The cluster rejected the request.
@@ -20,8 +20,8 @@ pub enum ClientError {
     /// was in flight may have been executed.
     #[error("the session has ended")]
     SessionEnded,
-    /// The lock or the leadership is no longer held, or another process has published settings
-    /// first: nothing was written.
+    /// Nothing was written, because the lock or the leadership is no longer held, or because
+    /// another process has published settings first.
     #[error("fenced: the claim was lost, or another process wrote first")]
     Fenced,
     /// The write was executed (for a transaction, one of its branches), but its response was lost
@@ -31,7 +31,7 @@ pub enum ClientError {
         /// The revision after the write.
         revision: i64,
     },
-    /// A value under this key was not written by the recipe that reads it.
+    /// The value of the named key does not have the format that the recipe expects.
     #[error("the value of {0:?} has an unexpected format")]
     Value(String),
 }

@@ -11,17 +11,19 @@ pub struct Lock {
 }
 
 impl Lock {
-    /// The lock of this name.
+    /// Creates a handle to the lock called `name`.
     pub fn new(name: impl Into<Bytes>) -> Lock {
         Lock { name: name.into() }
     }
 
-    /// Waits until the session holds the lock. Ownership is per session: two tasks that share a
-    /// session both get it, so use a session for each holder.
+    /// Waits until `session` holds the lock. Ownership is per session: two tasks that share a
+    /// session both acquire the lock, so use a separate session for each holder.
     ///
     /// A process that is paused for longer than its session's TTL does not know that it has lost
-    /// the lock, so what it guards must be protected by the claim: [`Claim::put`], or
+    /// the lock. Access to the guarded resource must therefore be fenced, with [`Claim::put`] or
     /// [`Claim::token`].
+    ///
+    /// Fails with [`ClientError::SessionEnded`] if the session ends while it waits.
     pub async fn acquire(&self, session: &Session) -> Result<Claim, ClientError> {
         Claim::acquire(session, &self.name, Bytes::new()).await
     }

@@ -7,7 +7,8 @@ use tenure_api::pb::etcdserverpb::request_op::Request as Operation;
 use crate::session::created_at;
 use crate::{Change, ClientError, Session};
 
-/// How many values are read at a time, in case other consumers pop the first ones.
+/// The number of values that a consumer reads at a time. Reading several saves a request when other
+/// consumers pop the first values.
 const AT_ONCE: i64 = 16;
 
 /// A distributed FIFO queue.
@@ -17,27 +18,26 @@ pub struct Queue {
 }
 
 impl Queue {
-    /// The queue under this key.
+    /// Creates a handle to the queue that is stored under `key`.
     pub fn new(key: impl Into<Bytes>) -> Queue {
         Queue { prefix: [&key.into()[..], b"/"].concat().into() }
     }
 
-    /// Adds a value at the end.
+    /// Appends a value to the queue.
     pub async fn push(
         &self,
         session: &Session,
         value: impl Into<Bytes>,
     ) -> Result<(), ClientError> {
-        // Revisions determine the order. The name only has to be unique: a session has no
-        // concurrent writes.
+        // The create revisions determine the order, so the key's name only has to be unique.
         let name = format!("{:x}-{:x}", session.lease(), session.next_name());
         session.put([&self.prefix[..], name.as_bytes()].concat(), value).await.map(drop)
     }
 
-    /// Removes and returns the oldest value, and waits for one if there is none. No other consumer
-    /// receives it.
+    /// Removes and returns the oldest value. Waits if the queue is empty. No other consumer
+    /// receives the same value.
     ///
-    /// If this is cancelled, or fails with [`ClientError::NoResponse`], a value may have been
+    /// If the call is cancelled, or fails with [`ClientError::NoResponse`], a value may have been
     /// removed and lost.
     pub async fn pop(&self, session: &Session) -> Result<Bytes, ClientError> {
         tokio::select! {

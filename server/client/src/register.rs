@@ -14,18 +14,18 @@ pub struct Register {
 }
 
 impl Register {
-    /// The register under this key.
+    /// Creates a handle to the register that is stored under `key`.
     pub fn new(key: impl Into<Bytes>) -> Register {
         Register { key: key.into() }
     }
 
-    /// Its value, if it has one.
+    /// Reads the value of the register. Returns `None` if the register has no value.
     pub async fn get(&self, client: &Client) -> Result<Option<Bytes>, ClientError> {
         Ok(client.get(self.key.clone()).await?.map(|pair| pair.value))
     }
 
-    /// Sets it to `new` if it is `expected`; `None` is a register without a value. Returns whether
-    /// it was set.
+    /// Sets the register to `new` if its value is `expected`, and returns whether it was set. An
+    /// `expected` of `None` matches a register without a value.
     pub async fn test_and_set(
         &self,
         session: &Session,

@@ -1,4 +1,5 @@
-//! A lease that is kept alive while it is needed, and the writes that belong to it.
+//! Sessions: a lease that is renewed in the background, and exactly-once writes that are tied to
+//! the lease.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,14 +26,15 @@ use crate::{Client, ClientError};
 
 /// The number of renewals per TTL.
 const RENEWALS: u32 = 3;
-/// How many members are tried for a renewal before the next renewal is due.
+/// The number of members that can be tried within one renewal interval: the timeout of each attempt
+/// is the interval divided by this number.
 const ATTEMPTS: u32 = 2;
 
 /// A session: a lease that this process keeps alive, and exactly-once writes.
 ///
-/// Its writes are sequential. When it expires or is revoked, for example because this process has
-/// died, the cluster deletes all keys attached to its lease. Dropping it only stops the renewal;
-/// [`Session::end`] revokes it immediately.
+/// A session executes one write at a time. When it expires (for example because this process has
+/// died) or is revoked, the cluster deletes all keys attached to its lease. Dropping the last clone
+/// of a session only stops the renewal; [`Session::end`] revokes the lease immediately.
 #[derive(Clone, Debug)]
 pub struct Session {
     client: Client,
@@ -58,8 +60,10 @@ impl Drop for Inner {
 }
 
 impl Session {
-    /// Begins a session. If this process dies, the session expires about `ttl` later (in whole
-    /// seconds; the server has a minimum).
+    /// Begins a session. If this process dies, the session expires about `ttl` later.
+    ///
+    /// `ttl` is rounded down to whole seconds, with a minimum of one second. The server may enforce
+    /// a higher minimum.
     pub async fn begin(client: &Client, ttl: Duration) -> Result<Session, ClientError> {
         let asked = Instant::now();
         let ttl_s = ttl.as_secs().max(1);
@@ -78,30 +82,31 @@ impl Session {
         Ok(Session { client: client.clone(), lease: id, inner })
     }
 
-    /// The client that it belongs to.
+    /// The client through which the session sends its requests.
     pub fn client(&self) -> &Client {
         &self.client
     }
 
-    /// Its lease. Keys attached to it are deleted when the session ends.
+    /// The id of the session's lease. Keys attached to the lease are deleted when the session ends.
     pub fn lease(&self) -> i64 {
         self.lease
     }
 
-    /// A number that this session has not used in a key before.
+    /// Returns a number that is unique within this session, for use in the name of a key.
     pub(crate) fn next_name(&self) -> u64 {
         self.inner.names.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Waits until the session has ended, or may have: from then on other sessions can acquire its
-    /// locks.
+    /// Waits until the session has ended, or may have expired. From then on other sessions may
+    /// acquire its locks.
     pub async fn ended(&self) {
         let mut is_over = self.inner.is_over.clone();
         // If the renewal task has exited, the session is over.
         let _ = is_over.wait_for(|is_over| *is_over).await;
     }
 
-    /// Revokes its lease immediately, which deletes all attached keys.
+    /// Ends the session by revoking its lease, which deletes all attached keys. Succeeds if the
+    /// lease has already expired.
     pub async fn end(self) -> Result<(), ClientError> {
         self.inner.renewal.abort();
         let request = LeaseRevokeRequest { id: self.lease };
@@ -116,7 +121,8 @@ impl Session {
 
     // ---- Writes that are executed once ----------------------------------------------------------
 
-    /// Puts a key-value that outlives the session. Returns the revision.
+    /// Puts a key-value that is not attached to the lease, and so outlives the session. Returns the
+    /// revision of the write.
     pub async fn put(
         &self,
         key: impl Into<Bytes>,
@@ -126,8 +132,8 @@ impl Session {
         Ok(revision(&self.txn(Vec::new(), vec![Operation::RequestPut(put)], Vec::new()).await?))
     }
 
-    /// Puts a key-value if the key does not exist, attached to the session's lease. Returns the
-    /// revision, or `None` if the key exists.
+    /// Creates a key that is attached to the session's lease. Returns the revision of the write, or
+    /// `None` if the key already exists, in which case nothing is written.
     pub async fn create(
         &self,
         key: impl Into<Bytes>,
@@ -143,7 +149,7 @@ impl Session {
         Ok(created.succeeded.then(|| revision(&created)))
     }
 
-    /// Deletes a key. Returns the revision after it.
+    /// Deletes a key. Returns the store's revision after the deletion.
     pub async fn delete(&self, key: impl Into<Bytes>) -> Result<i64, ClientError> {
         let delete = DeleteRangeRequest { key: key.into(), ..DeleteRangeRequest::default() };
         Ok(revision(
@@ -151,7 +157,15 @@ impl Session {
         ))
     }
 
-    /// Executes `success` if all comparisons hold, and `failure` if not.
+    /// Executes a transaction exactly once: `success` if all comparisons hold, and `failure` if
+    /// not.
+    ///
+    /// # Errors
+    ///
+    /// - [`ClientError::Refused`] if the cluster rejects the transaction.
+    /// - [`ClientError::SessionEnded`] if the session has ended, or ends during the call.
+    /// - [`ClientError::NoResponse`] if the outcome is unknown. This ends the session.
+    /// - [`ClientError::ResponseLost`] if the transaction was executed, but its response was lost.
     pub async fn txn(
         &self,
         compare: Vec<Compare>,
@@ -164,8 +178,8 @@ impl Session {
         let txn =
             TxnRequest { compare, success: operations(success), failure: operations(failure) };
         let session = self.clone();
-        // In a task: a cancelled write must complete before the next one begins, or it could be
-        // executed after it.
+        // The write runs in its own task: if the caller cancels, it must still complete before the
+        // next write begins, or the two could be executed out of order.
         let response = tokio::spawn(async move { session.execute(txn).await }).await;
         response.unwrap_or_else(|_| {
             Err(ClientError::NoResponse(Status::cancelled("the runtime has ended")))
@@ -206,14 +220,16 @@ impl Session {
             Err(error) => as_session_error(error),
         };
         if let ClientError::NoResponse(_) = error {
-            // The write may still be in flight, and must not be executed after a later one.
+            // The write may still be in flight, and must not be executed after a later write, so
+            // the session ends here.
             self.inner.renewal.abort();
         }
         Err(error)
     }
 }
 
-/// Maps the rejection of a session's write to its error.
+/// Converts a rejection that concerns the session into `SessionEnded` or `ResponseLost`. Returns
+/// other errors unchanged.
 fn as_session_error(error: ClientError) -> ClientError {
     let ClientError::Refused(status) = &error else { return error };
     match SessionError::of(status) {
@@ -231,9 +247,9 @@ fn is(status: &Status, error: ApiError) -> bool {
     ApiError::from_message(status.message()) == Some(error)
 }
 
-/// Whether a rejection also applies to the earlier attempts of a write: it is the session's cached
-/// result, or it reports the state of the session. Any other one, such as a lack of space or of
-/// permissions, concerns only this attempt.
+/// Whether a rejection also applies to the earlier attempts of a write, because it is the result
+/// that the session has cached, or reports the state of the session. Any other rejection, such as
+/// for lack of space or of permissions, concerns only the latest attempt.
 fn covers_all_attempts(status: &Status) -> bool {
     const KEPT: [ApiError; 11] = [
         ApiError::EmptyKey,
@@ -255,22 +271,24 @@ fn covers_all_attempts(status: &Status) -> bool {
         )
 }
 
-/// The revision of a response.
+/// Returns the revision in the header of a response.
 pub(crate) fn revision(response: &TxnResponse) -> i64 {
     response.header.map_or(0, |header| header.revision)
 }
 
-/// Holds if the key was created at this revision; with 0, if it does not exist.
+/// Returns a comparison that holds if `key` was created at `revision`. With 0, it holds if the key
+/// does not exist.
 pub(crate) fn created_at(key: Bytes, revision: i64) -> Compare {
     compare(key, CompareTarget::Create, TargetUnion::CreateRevision(revision))
 }
 
-/// Holds if the key was last modified at this revision; with 0, if it does not exist.
+/// Returns a comparison that holds if `key` was last modified at `revision`. With 0, it holds if
+/// the key does not exist.
 pub(crate) fn changed_at(key: Bytes, revision: i64) -> Compare {
     compare(key, CompareTarget::Mod, TargetUnion::ModRevision(revision))
 }
 
-/// Holds if the key has this value.
+/// Returns a comparison that holds if `key` has the value `value`.
 pub(crate) fn has_value(key: Bytes, value: Bytes) -> Compare {
     compare(key, CompareTarget::Value, TargetUnion::Value(value))
 }
@@ -285,8 +303,10 @@ fn compare(key: Bytes, target: CompareTarget, given: TargetUnion) -> Compare {
     }
 }
 
-/// Renews a lease until it has expired, or may have: the TTL counts from when the last acknowledged
-/// renewal was sent.
+/// Renews a lease periodically until it has expired or may have expired, and then sets `over`.
+///
+/// To be safe, the TTL is counted from when the last acknowledged renewal was sent, not from when
+/// its response arrived.
 async fn renew(
     client: Client,
     lease: i64,

@@ -1,8 +1,8 @@
-//! A set of values that change atomically: a reader sees all of the new ones, or all of the old
-//! ones.
+//! A set of values that change atomically: a reader sees either all new values or all old values.
 //!
-//! A transaction has a limited size, so the new values are first written beside the old ones. Then
-//! one write sets the flag that names the current version, and deletes the others.
+//! A transaction has a limited size, so the new values are first written beside the old values,
+//! under a prefix of their own. Then one transaction sets the key `ready` to the name of the new
+//! version, and deletes all other versions.
 
 use std::collections::BTreeMap;
 
@@ -14,9 +14,10 @@ use crate::client::end_of_prefix;
 use crate::session::{changed_at, revision};
 use crate::{Client, ClientError, Session};
 
-/// How many values are written at a time.
+/// The maximum number of values that one transaction writes.
 const CHUNK: usize = 64;
-/// The prefix of the names of publications.
+/// The key prefix, relative to the settings' own prefix, under which the values of all versions are
+/// stored.
 const VALUES: &[u8] = b"values/";
 
 /// A group of configuration values that are published atomically.
@@ -26,7 +27,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The settings under this key.
+    /// Creates a handle to the settings that are stored under `key`.
     pub fn new(key: impl Into<Bytes>) -> Settings {
         Settings { prefix: [&key.into()[..], b"/"].concat().into() }
     }
@@ -35,8 +36,10 @@ impl Settings {
         [&self.prefix[..], &parts.concat()].concat().into()
     }
 
-    /// Replaces all values. Fails with [`ClientError::Fenced`] if another process has published
-    /// meanwhile.
+    /// Replaces all values atomically, and returns the revision at which the new values took
+    /// effect.
+    ///
+    /// Fails with [`ClientError::Fenced`] if another process publishes during the call.
     pub async fn publish(
         &self,
         session: &Session,
@@ -44,8 +47,8 @@ impl Settings {
     ) -> Result<i64, ClientError> {
         let ready = self.key(&[b"ready"]);
         let before = session.client().get(ready.clone()).await?.map_or(0, |flag| flag.mod_revision);
-        // Each publication has a unique name, so the leftovers of an interrupted one are never
-        // read.
+        // Each publication has a unique version name, so the keys that an interrupted publication
+        // leaves behind are never read.
         let version = format!("{:x}-{:x}", session.lease(), session.next_name());
         let values: Vec<_> = values.iter().collect();
         for chunk in values.chunks(CHUNK) {
@@ -81,12 +84,12 @@ impl Settings {
         if flipped.succeeded { Ok(revision(&flipped)) } else { Err(ClientError::Fenced) }
     }
 
-    /// All values of the latest publication; none if there was none.
+    /// Reads all values of the latest publication. Returns `None` if nothing has been published.
     pub async fn read(
         &self,
         client: &Client,
     ) -> Result<Option<BTreeMap<Bytes, Bytes>>, ClientError> {
-        // One read, and so one revision, for the flag and the values.
+        // A single read returns the key `ready` and the values at the same revision.
         let (pairs, _) = client.get_all(self.prefix.clone()).await?;
         let ready = self.key(&[b"ready"]);
         let Some(flag) = pairs.iter().find(|pair| pair.key == ready) else { return Ok(None) };

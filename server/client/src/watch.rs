@@ -36,14 +36,14 @@ pub struct Changes {
     client: Client,
     key: Bytes,
     range_end: Bytes,
-    /// The first revision that has not been delivered.
+    /// The first revision that has not been received, at which the watch resumes after a failover.
     next: i64,
     stream: Option<Open>,
     told: VecDeque<Change>,
 }
 
-/// A watch stream to one member. etcd closes it when the request stream ends, so the sender is
-/// kept.
+/// An open watch stream to one member. The sender of requests is kept because etcd closes the watch
+/// when the request stream ends.
 #[derive(Debug)]
 struct Open {
     at: usize,
@@ -70,7 +70,13 @@ impl Client {
 }
 
 impl Changes {
-    /// The next change. Fails if it has been compacted.
+    /// Waits for the next change, and returns it. This method is cancel safe.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Refused`] if the change has been compacted (with the code `OutOfRange`), or
+    /// if the member rejects the watch. [`ClientError::NoResponse`] if the watch cannot be opened
+    /// on any member within the call timeout.
     pub async fn next(&mut self) -> Result<Change, ClientError> {
         loop {
             if let Some(change) = self.told.pop_front() {
@@ -108,7 +114,8 @@ impl Changes {
             key: self.key.clone(),
             range_end: self.range_end.clone(),
             start_revision: self.next,
-            // So that an idle watch does not resume at a revision that was compacted long ago.
+            // Progress notifications keep an idle watch from resuming at a revision that was
+            // compacted long ago.
             progress_notify: true,
             ..WatchCreateRequest::default()
         };
@@ -132,7 +139,8 @@ impl Changes {
     }
 
     fn take(&mut self, response: WatchResponse) {
-        // An empty response is a progress notification. The first one reports the current revision.
+        // A response without events is a progress notification, unless it confirms the creation of
+        // the watch. The revision of that confirmation counts only for a watch that starts now.
         let is_start = response.created && self.next == 0;
         if let Some(header) =
             response.header.filter(|_| is_start || !response.created && response.events.is_empty())
@@ -152,7 +160,7 @@ impl Changes {
     }
 }
 
-/// The reason why a member cancelled a watch.
+/// Converts the reason why a member cancelled a watch into a status.
 fn reason(response: WatchResponse) -> Status {
     if response.compact_revision > 0 {
         return ApiError::Compacted.into();

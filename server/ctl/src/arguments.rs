@@ -9,7 +9,8 @@ use clap::{Arg, ArgAction, Args, Command};
 
 use super::options::Options;
 
-/// The arguments, with the program's name first, in an order that clap accepts.
+/// Rewrites a command line into the order and form that clap accepts. The first of `arguments` is
+/// the program's name.
 pub fn rewrite(
     definition: &Command,
     arguments: impl IntoIterator<Item = OsString>,
@@ -23,7 +24,7 @@ pub fn rewrite(
     rewritten
 }
 
-/// The words after a command's name, in clap's form.
+/// Rewrites the words that follow a command's name into the form that clap accepts.
 pub(crate) fn plain_options(
     command: &Command,
     words: impl IntoIterator<Item = OsString>,
@@ -49,7 +50,8 @@ pub(crate) fn plain_options(
     plain
 }
 
-/// Moves the command's words to `rewritten` and the client options before them to `early`.
+/// Consumes `words` up to the innermost subcommand, and returns that subcommand. Moves the names of
+/// the commands to `rewritten`, and the options that precede them to `early`.
 fn walk_to_command<'a>(
     definition: &'a Command,
     words: &mut vec::IntoIter<OsString>,
@@ -69,7 +71,8 @@ fn walk_to_command<'a>(
                 |next: &OsString| !is_option(next) && command.find_subcommand(next).is_none();
             let awaits_value = match option(&known, &word) {
                 Some(known) => takes_next_word(known, &word),
-                // An option of the command, which is not known yet.
+                // The option may belong to a subcommand that is not known yet, so guess from the
+                // next word whether it takes a value.
                 None => {
                     !word.as_encoded_bytes().contains(&b'=')
                         && words.as_slice().first().is_some_and(is_value)
@@ -91,7 +94,7 @@ fn is_option(word: &OsStr) -> bool {
     word.len() > 1 && word.as_encoded_bytes().starts_with(b"-") && word != "--"
 }
 
-/// The argument of `command` that the word names, if the word is an option.
+/// Returns the option of `command` that `word` names, if any.
 fn option<'a>(command: &'a Command, word: &OsStr) -> Option<&'a Arg> {
     let word = word.to_str().filter(|_| is_option(word))?;
     let found = |argument: &&Arg| match word.strip_prefix("--") {
@@ -101,16 +104,16 @@ fn option<'a>(command: &'a Command, word: &OsStr) -> Option<&'a Arg> {
     command.get_arguments().find(found)
 }
 
-/// Whether the option's value is the next word: it is not attached by `=` or to a short name
-/// (`-wjson`).
+/// Whether the option's value is the next word: the option takes a value, and `word` has none
+/// attached (as in `--limit=1` or `-wjson`).
 fn takes_next_word(argument: &Arg, word: &OsStr) -> bool {
     let word = word.as_encoded_bytes();
     let attached = if word.starts_with(b"--") { word.contains(&b'=') } else { word.len() > 2 };
     argument.get_action().takes_values() && !argument.is_require_equals_set() && !attached
 }
 
-/// The option and its value as one word: pflag uses the next word as the value, whatever it looks
-/// like.
+/// Joins an option and its value with `=`. pflag takes the next word as the value even if it looks
+/// like an option, whereas clap does not.
 fn with_value(mut option: OsString, value: Option<OsString>) -> OsString {
     if let Some(value) = value {
         option.push("=");
@@ -119,8 +122,8 @@ fn with_value(mut option: OsString, value: Option<OsString>) -> OsString {
     option
 }
 
-/// `--flag=true` becomes `--flag`; `--flag=false` cancels an earlier one; anything else is
-/// unchanged.
+/// Appends a boolean flag to `plain`. `--flag=true` becomes `--flag`, `--flag=false` removes
+/// earlier occurrences of the flag, and any other word is appended unchanged.
 fn push_flag(plain: &mut Vec<OsString>, command: &Command, flag: &Arg, word: OsString) {
     match word.to_str().and_then(|word| word.split_once('=')) {
         Some((name, "true" | "True" | "TRUE" | "t" | "T" | "1")) => plain.push(name.into()),

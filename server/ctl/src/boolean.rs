@@ -4,10 +4,10 @@
 use clap::builder::BoolishValueParser;
 use clap::{Arg, ArgAction};
 
-/// Allows `#[arg(long, go_bool = DEFAULT)]`. A flag needs it if leaving it out can mean true: by
-/// default, or by an environment variable.
+/// An extension of clap's `Arg` that enables `#[arg(long, go_bool = DEFAULT)]`. A flag needs it if
+/// the flag can be true without being given: by default, or through an environment variable.
 pub trait GoBool {
-    /// Makes the argument such a flag.
+    /// Makes the argument a boolean flag with Go's syntax and the given default.
     #[must_use]
     fn go_bool(self, default: bool) -> Self;
 }

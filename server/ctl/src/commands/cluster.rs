@@ -1,4 +1,5 @@
-//! `status`, `members`, `hash`: requests to each endpoint, or to the cluster as a whole.
+//! The commands `status`, `hash` and `endpoint health`, which query each endpoint, and `members`,
+//! which queries the cluster.
 
 use std::time::Instant;
 
@@ -54,8 +55,8 @@ pub struct HealthArguments {
     cluster: bool,
 }
 
-/// `tenure endpoint health`: checks all endpoints at once, since a dead one only fails after a
-/// timeout.
+/// Runs `tenure endpoint health`. All endpoints are checked concurrently, since the check of a dead
+/// endpoint fails only after a timeout.
 pub(crate) async fn health(options: &Options, arguments: &HealthArguments) -> Result<(), Failure> {
     let printer = EndpointPrinter::new(options)?;
     let endpoints = endpoints(options, arguments.cluster).await?;
@@ -78,14 +79,14 @@ pub(crate) async fn health(options: &Options, arguments: &HealthArguments) -> Re
     if is_well { Ok(()) } else { Err(Failure::new(exit::ERROR, "unhealthy cluster")) }
 }
 
-/// An endpoint is healthy if it can do a linearizable read, and there is no alarm.
+/// Checks one endpoint. It is healthy if it serves a linearizable read and reports no alarm.
 async fn health_of(options: &Options, endpoint: String) -> Health {
     let began = Instant::now();
     let range = RangeRequest { key: "health".into(), ..RangeRequest::default() };
     let read = async |channel| KvClient::new(channel).range(range.clone()).await;
     let mut error = connection::request_of(options, &endpoint, read).await.err();
     let took = began.elapsed();
-    // "Permission denied" is also a linearizable response.
+    // As in etcdctl, "permission denied" counts as a successful read.
     error = error.filter(|error| *error != ApiError::PermissionDenied.to_string());
     if error.is_none() {
         let list =
@@ -108,7 +109,7 @@ fn of_alarms(alarms: &[AlarmMember]) -> Option<String> {
         .then(|| format!("Active Alarm(s): {}", alarms.iter().map(name).collect::<String>()))
 }
 
-/// `tenure status`.
+/// Runs `tenure status`.
 pub(crate) async fn status(options: &Options, arguments: &StatusArguments) -> Result<(), Failure> {
     let printer = EndpointPrinter::new(options)?;
     let mut responses: Vec<EndpointResponse<StatusResponse>> = Vec::new();
@@ -130,7 +131,7 @@ pub(crate) async fn status(options: &Options, arguments: &StatusArguments) -> Re
     last_error.map_or(Ok(()), |_| Err(Failure::silent(exit::ERROR)))
 }
 
-/// `tenure hash`.
+/// Runs `tenure hash`.
 pub(crate) async fn hash(options: &Options, arguments: &HashArguments) -> Result<(), Failure> {
     let printer = EndpointPrinter::new(options)?;
     let mut responses: Vec<EndpointResponse<HashKvResponse>> = Vec::new();
@@ -152,7 +153,7 @@ pub(crate) async fn hash(options: &Options, arguments: &HashArguments) -> Result
     last_error.map_or(Ok(()), |error| Err(Failure::new(exit::ERROR, error)))
 }
 
-/// `tenure members`.
+/// Runs `tenure members`.
 pub(crate) async fn members(
     options: &Options,
     arguments: &MembersArguments,
@@ -168,7 +169,8 @@ async fn member_list(options: &Options, linearizable: bool) -> Result<MemberList
     Ok(connection::request(options, Kind::Read, call).await?.into_inner())
 }
 
-/// The endpoints to query: the given ones, or with `--cluster` the client addresses of all members.
+/// Returns the endpoints to query: those in the options, or with `of_cluster` (`--cluster`) the
+/// client URLs of all members.
 pub(crate) async fn endpoints(options: &Options, of_cluster: bool) -> Result<Vec<String>, Failure> {
     if !of_cluster {
         return Ok(options.endpoints()?.to_vec());

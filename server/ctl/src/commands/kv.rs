@@ -14,7 +14,8 @@ use crate::options::Options;
 use crate::output::KvPrinter;
 use crate::{Failure, exit, print, quote};
 
-/// How long `del a b` waits so that the user can cancel it, as in etcdctl.
+/// The delay before `del a b` deletes a range, which lets the user cancel the command, as in
+/// etcdctl.
 const SECOND_THOUGHT: Duration = Duration::from_secs(2);
 
 /// Arguments of `compact`.
@@ -30,15 +31,15 @@ pub struct CompactArguments {
     physical: bool,
 }
 
-/// A client of the KV service with the size limits in the options.
+/// Returns a client of the KV service with the message size limits from `options`.
 pub(crate) fn client(options: &Options, connection: Connection) -> KvClient<Connection> {
     KvClient::new(connection)
         .max_encoding_message_size(options.send_limit_bytes())
         .max_decoding_message_size(options.receive_limit_bytes())
 }
 
-/// A request above the size limit is never sent. (The library would break the connection instead,
-/// and the outcome of the request would be unclear.)
+/// Fails if `request` exceeds the client's size limit. Without this check tonic would break the
+/// connection, and the outcome of the request would be unclear.
 pub(crate) fn check_size(options: &Options, request: &impl Message) -> Result<(), Failure> {
     let found = request.encoded_len();
     let limit = options.send_limit_bytes();
@@ -52,7 +53,7 @@ pub(crate) fn check_size(options: &Options, request: &impl Message) -> Result<()
     Err(Failure::new(exit::ERROR, message))
 }
 
-/// `tenure put`.
+/// Runs `tenure put`.
 pub(crate) async fn put(options: &Options, arguments: PutArguments) -> Result<(), Failure> {
     let printer = KvPrinter::new(options)?;
     let request = arguments.into_request(value_from_stdin)?;
@@ -62,7 +63,7 @@ pub(crate) async fn put(options: &Options, arguments: PutArguments) -> Result<()
     print(&printer.put(response.get_ref()))
 }
 
-/// `tenure get`.
+/// Runs `tenure get`.
 pub(crate) async fn get(options: &Options, arguments: GetArguments) -> Result<(), Failure> {
     let count_only = arguments.count_only;
     let values_only = arguments.print_value_only;
@@ -82,8 +83,8 @@ pub(crate) async fn get(options: &Options, arguments: GetArguments) -> Result<()
     print(&printer.get(&response))
 }
 
-/// Joins the chunks of a streamed range into one response: the last chunk has everything except the
-/// key-values.
+/// Joins the chunks of a streamed range into one response. The key-values are concatenated, and the
+/// other fields come from the last chunk.
 async fn put_together(mut chunks: Streaming<RangeStreamResponse>) -> Result<RangeResponse, Status> {
     let mut whole = RangeResponse::default();
     while let Some(chunk) = chunks.message().await? {
@@ -94,7 +95,7 @@ async fn put_together(mut chunks: Streaming<RangeStreamResponse>) -> Result<Rang
     Ok(whole)
 }
 
-/// `tenure del`.
+/// Runs `tenure del`.
 pub(crate) async fn del(options: &Options, arguments: DelArguments) -> Result<(), Failure> {
     let printer = KvPrinter::new(options)?;
     let is_surprising = arguments.keys.len() > 1 && !arguments.range;
@@ -114,7 +115,7 @@ pub(crate) async fn del(options: &Options, arguments: DelArguments) -> Result<()
     print(&printer.del(response.get_ref()))
 }
 
-/// `tenure compact`.
+/// Runs `tenure compact`.
 pub(crate) async fn compact(
     options: &Options,
     arguments: &CompactArguments,

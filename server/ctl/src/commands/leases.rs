@@ -74,7 +74,7 @@ impl LeaseArguments {
     }
 }
 
-/// `tenure lease grant`.
+/// Runs `tenure lease grant`.
 pub(crate) async fn grant(options: &Options, arguments: &GrantArguments) -> Result<(), Failure> {
     let [ttl] = &arguments.ttl[..] else {
         return Err(Failure::new(exit::BAD_ARGUMENTS, "lease grant command needs TTL argument"));
@@ -93,7 +93,7 @@ pub(crate) async fn grant(options: &Options, arguments: &GrantArguments) -> Resu
     print(&printer.granted(response.get_ref()))
 }
 
-/// `tenure lease revoke`.
+/// Runs `tenure lease revoke`.
 pub(crate) async fn revoke(options: &Options, arguments: &LeaseArguments) -> Result<(), Failure> {
     let id = arguments.id("revoke")?;
     let printer = LeasePrinter::new(options)?;
@@ -104,13 +104,13 @@ pub(crate) async fn revoke(options: &Options, arguments: &LeaseArguments) -> Res
     print(&printer.revoked(id, response.get_ref()))
 }
 
-/// A client for responses that list keys or leases, which can exceed tonic's default limit of 4
-/// MiB.
+/// Returns a client of the Lease service with the receive limit from `options`. A response that
+/// lists keys or leases can exceed tonic's default limit of 4 MiB.
 fn client(options: &Options, connection: Connection) -> LeaseClient<Connection> {
     LeaseClient::new(connection).max_decoding_message_size(options.receive_limit_bytes())
 }
 
-/// `tenure lease timetolive`.
+/// Runs `tenure lease timetolive`.
 pub(crate) async fn time_to_live(
     options: &Options,
     arguments: &TimeToLiveArguments,
@@ -124,7 +124,7 @@ pub(crate) async fn time_to_live(
     print(&printer.time_to_live(response.get_ref(), keys))
 }
 
-/// `tenure lease list`.
+/// Runs `tenure lease list`.
 pub(crate) async fn list(options: &Options) -> Result<(), Failure> {
     let printer = LeasePrinter::new(options)?;
     let call = async |channel| client(options, channel).lease_leases(LeaseLeasesRequest {}).await;
@@ -132,7 +132,7 @@ pub(crate) async fn list(options: &Options) -> Result<(), Failure> {
     print(&printer.leases(response.get_ref()))
 }
 
-/// `tenure lease keep-alive`.
+/// Runs `tenure lease keep-alive`.
 pub(crate) async fn keep_alive(
     options: &Options,
     arguments: &KeepAliveArguments,
@@ -140,7 +140,7 @@ pub(crate) async fn keep_alive(
     let id = arguments.lease.id("keep-alive")?;
     let printer = LeasePrinter::new(options)?;
     loop {
-        // A renewal is idempotent.
+        // A renewal is idempotent, so it may be retried like a read.
         let renew = async |connection| renew(connection, id).await;
         let response = connection::request(options, Kind::Read, renew).await?;
         if response.ttl <= 0 {
@@ -161,12 +161,12 @@ pub(crate) async fn keep_alive(
     Ok(())
 }
 
-/// A lease is renewed after a third of its TTL.
+/// Returns the interval between two renewals of a lease: a third of its TTL.
 pub(crate) fn renewal_interval(ttl_s: i64) -> Duration {
     Duration::from_millis(u64::try_from(ttl_s).unwrap_or(0).saturating_mul(1000) / 3)
 }
 
-/// Renews a lease. Returns its TTL, which is 0 if the lease is gone.
+/// Renews a lease once. The TTL in the response is 0 if the lease has expired or was revoked.
 pub(crate) async fn renew(
     connection: Connection,
     id: i64,

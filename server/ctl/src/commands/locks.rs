@@ -20,9 +20,11 @@ use crate::output::KvPrinter;
 use crate::session::{End, Session};
 use crate::{Failure, exit, print};
 
-/// How long a lock lasts after its holder has died, as in etcdctl.
+/// The default TTL of a lock's lease, in seconds, as in etcdctl. A lock lasts up to this long after
+/// its holder has died.
 const LOCK_TTL_S: i64 = 10;
-/// How long a leader's key lasts after the leader has died, as in etcdctl.
+/// The TTL of a candidate's lease, in seconds, as in etcdctl. A leader's key lasts up to this long
+/// after the leader has died.
 const ELECTION_TTL_S: i64 = 60;
 
 /// Arguments of `lock`.
@@ -60,7 +62,7 @@ fn bad_arguments(message: &str) -> Failure {
     Failure::new(exit::BAD_ARGUMENTS, message)
 }
 
-/// `tenure lock`.
+/// Runs `tenure lock`.
 pub(crate) async fn lock(options: &Options, arguments: LockArguments) -> Result<(), Failure> {
     let printer = KvPrinter::new(options)?;
     let mut words = arguments.name_and_command.into_iter();
@@ -85,7 +87,7 @@ pub(crate) async fn lock(options: &Options, arguments: LockArguments) -> Result<
     let (ended, released) = session.during(hold).await;
     match ended? {
         End::Done(status) if !status.success() => {
-            // `None` if a signal has killed the command.
+            // There is no exit code if a signal has killed the command.
             let code =
                 status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(exit::ERROR);
             Err(Failure::new(code, format!("exit status {code}")))
@@ -94,7 +96,7 @@ pub(crate) async fn lock(options: &Options, arguments: LockArguments) -> Result<
     }
 }
 
-/// Runs the command while the lock is held.
+/// Runs the user's command, with the key and the fencing token of the held lock in its environment.
 async fn run(command: Vec<OsString>, held: &RangeResponse) -> Result<ExitStatus, Failure> {
     let pair = held.kvs.first().ok_or_else(|| Failure::new(exit::ERROR, "lock lost on init"))?;
     let mut child = tokio::process::Command::new(&command[0]);
@@ -112,7 +114,7 @@ async fn get(options: &Options, key: Bytes) -> Result<RangeResponse, Failure> {
     Ok(connection::request(options, Kind::Read, get).await?.into_inner())
 }
 
-/// `tenure elect`.
+/// Runs `tenure elect`.
 pub(crate) async fn elect(options: &Options, arguments: ElectArguments) -> Result<(), Failure> {
     let printer = KvPrinter::new(options)?;
     let mut words = arguments.election_and_proposal.into_iter().map(bytes);

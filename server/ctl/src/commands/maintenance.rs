@@ -1,4 +1,4 @@
-//! `alarm`, `defrag` and `downgrade`.
+//! The commands `alarm`, `defrag` and `downgrade`.
 
 use std::time::Instant;
 
@@ -30,7 +30,7 @@ pub struct DowngradeArguments {
     pub(crate) target_version: String,
 }
 
-/// `tenure downgrade`.
+/// Runs `tenure downgrade`.
 pub(crate) async fn downgrade(
     options: &Options,
     action: DowngradeAction,
@@ -44,12 +44,12 @@ pub(crate) async fn downgrade(
     print(&printer.downgrade(&action.as_str_name().to_ascii_lowercase(), &response))
 }
 
-/// `tenure alarm list`.
+/// Runs `tenure alarm list`.
 pub(crate) async fn list_alarms(options: &Options) -> Result<(), Failure> {
     show(&ask(options, AlarmRequest::default()).await?)
 }
 
-/// `tenure alarm disarm`: disarms all alarms, and shows which there were.
+/// Runs `tenure alarm disarm`: disarms all active alarms, and prints them.
 pub(crate) async fn disarm(options: &Options) -> Result<(), Failure> {
     let action = AlarmAction::Deactivate.into();
     let mut disarmed = AlarmResponse::default();
@@ -73,7 +73,8 @@ fn show(response: &AlarmResponse) -> Result<(), Failure> {
     if lines.is_empty() { Ok(()) } else { print(format!("{}\n", lines.join("\n")).as_bytes()) }
 }
 
-/// `tenure defrag`. Tenure has nothing to defragment, but etcd has.
+/// Runs `tenure defrag`. The command matters only for etcd servers, since Tenure has nothing to
+/// defragment.
 pub(crate) async fn defragment(
     options: &Options,
     arguments: &DefragArguments,

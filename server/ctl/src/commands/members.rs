@@ -1,7 +1,7 @@
-//! `member add|remove|retain|update|promote|replace`, `move-leader`: changes of the members and the
-//! leader.
+//! The commands `member add|remove|retain|update|promote|replace`, which change the membership, and
+//! `move-leader`, which transfers the leadership.
 //!
-//! Options that etcd's requests have no field for are sent as metadata, which other servers ignore.
+//! Options for which etcd's requests have no field are sent as gRPC metadata, which etcd ignores.
 
 use std::num::IntErrorKind;
 
@@ -98,9 +98,9 @@ pub struct MoveLeaderArguments {
     id: String,
 }
 
-/// Parses a member's id, with etcdctl's format and errors.
+/// Parses a hexadecimal member id, with the same error messages as etcdctl.
 fn parse_id(text: &str) -> Result<u64, Failure> {
-    // Rust would accept a sign.
+    // Unlike Go's `ParseUint`, `from_str_radix` accepts a plus sign.
     let digits = if text.starts_with('+') { "" } else { text };
     u64::from_str_radix(digits, 16).map_err(|error| {
         let why = match error.kind() {
@@ -112,7 +112,7 @@ fn parse_id(text: &str) -> Result<u64, Failure> {
     })
 }
 
-/// A request with additional options in its metadata.
+/// Wraps `message` in a request, with a metadata entry for each of `extras` that has a value.
 fn with_metadata<T>(message: T, extras: &[(&'static str, Option<String>)]) -> Request<T> {
     let mut request = Request::new(message);
     for (name, value) in extras {
@@ -132,7 +132,7 @@ fn votes(votes: Option<u32>) -> (&'static str, Option<String>) {
     ("tenure-votes", votes.map(|votes| votes.to_string()))
 }
 
-/// `tenure member add`.
+/// Runs `tenure member add`.
 pub(crate) async fn add(options: &Options, arguments: &AddArguments) -> Result<(), Failure> {
     let printer = ChangePrinter::new(options)?;
     let AddArguments { name, peer_urls, learner, .. } = arguments;
@@ -153,7 +153,7 @@ pub(crate) async fn add(options: &Options, arguments: &AddArguments) -> Result<(
     print(&output)
 }
 
-/// The settings with which the new member has to be started.
+/// Formats the environment variables with which the new member must be started.
 fn environment(name: &str, added: &Member, members: &[Member], peer_urls: &str) -> Vec<u8> {
     let addresses = members.iter().flat_map(|member| {
         let name = if member.id == added.id { name } else { &member.name };
@@ -168,7 +168,7 @@ fn environment(name: &str, added: &Member, members: &[Member], peer_urls: &str) 
     .into_bytes()
 }
 
-/// `tenure member remove`.
+/// Runs `tenure member remove`.
 pub(crate) async fn remove(options: &Options, arguments: &RemoveArguments) -> Result<(), Failure> {
     let printer = ChangePrinter::new(options)?;
     let id = parse_id(&arguments.id)?;
@@ -181,7 +181,7 @@ pub(crate) async fn remove(options: &Options, arguments: &RemoveArguments) -> Re
     done(printer, "removed from", id, response.header, &response.members)
 }
 
-/// `tenure member retain`.
+/// Runs `tenure member retain`: removes every member that has none of the given peer URLs.
 pub(crate) async fn retain(options: &Options, arguments: &RetainArguments) -> Result<(), Failure> {
     let stays =
         |member: &Member| member.peer_urls.iter().any(|url| arguments.peer_urls.contains(url));
@@ -200,7 +200,7 @@ pub(crate) async fn retain(options: &Options, arguments: &RetainArguments) -> Re
     Ok(())
 }
 
-/// `tenure member update`.
+/// Runs `tenure member update`.
 pub(crate) async fn update(options: &Options, arguments: &UpdateArguments) -> Result<(), Failure> {
     let printer = ChangePrinter::new(options)?;
     let id = parse_id(&arguments.id)?;
@@ -213,7 +213,7 @@ pub(crate) async fn update(options: &Options, arguments: &UpdateArguments) -> Re
     done(printer, "updated in", id, response.header, &response.members)
 }
 
-/// `tenure member promote`.
+/// Runs `tenure member promote`.
 pub(crate) async fn promote(
     options: &Options,
     arguments: &PromoteArguments,
@@ -223,7 +223,7 @@ pub(crate) async fn promote(
     promote_with(options, id, "promoted in", &[forced(force), votes(arguments.votes)]).await
 }
 
-/// `tenure member replace`.
+/// Runs `tenure member replace`.
 pub(crate) async fn replace(
     options: &Options,
     arguments: &ReplaceArguments,
@@ -260,7 +260,7 @@ fn done(
     print(&printer.change(what, id, header, None, members))
 }
 
-/// `tenure move-leader`.
+/// Runs `tenure move-leader`. The leader must be among the endpoints.
 pub(crate) async fn move_leader(
     options: &Options,
     arguments: &MoveLeaderArguments,

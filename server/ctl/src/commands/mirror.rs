@@ -1,4 +1,5 @@
-//! The command `make-mirror`: copies keys to another cluster, and then each change.
+//! The command `make-mirror`, which copies keys to another cluster, and then replicates each change
+//! to them.
 
 use std::cell::Cell;
 use std::ffi::OsString;
@@ -22,9 +23,9 @@ use crate::options::Options;
 use crate::reading::{read_pages, transactions};
 use crate::{Failure, exit, print};
 
-/// How many keys are read at once.
+/// The maximum number of keys in one page of the initial copy.
 const PAGE_KEYS: i64 = 1000;
-/// How often the number of copied changes is printed.
+/// The interval at which the number of copied changes is printed.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Arguments of `make-mirror`.
@@ -77,7 +78,7 @@ struct Mirror<'a> {
     copied: &'a Cell<u64>,
 }
 
-/// `tenure make-mirror`. Returns only on error.
+/// Runs `tenure make-mirror`. Returns only on error.
 pub(crate) async fn make_mirror(
     options: &Options,
     arguments: MirrorArguments,
@@ -121,7 +122,7 @@ pub(crate) async fn make_mirror(
     }
 }
 
-/// Prints the number of copied changes, as etcdctl does.
+/// Prints the number of copied changes periodically, as etcdctl does.
 async fn report(copied: &Cell<u64>) -> Result<(), Failure> {
     loop {
         tokio::time::sleep(REPORT_INTERVAL).await;
@@ -130,7 +131,7 @@ async fn report(copied: &Cell<u64>) -> Result<(), Failure> {
 }
 
 impl Mirror<'_> {
-    /// Copies all keys as of one revision, which it returns.
+    /// Copies all keys in `range` as of one revision, and returns that revision.
     async fn copy_all(&mut self, source: &Options, range: &RangeRequest) -> Result<i64, Failure> {
         let request = RangeRequest { limit: PAGE_KEYS, ..range.clone() };
         let copy = async |pairs| {
@@ -184,7 +185,8 @@ impl Mirror<'_> {
         Request::RequestPut(PutRequest { key, value: pair.value, ..PutRequest::default() })
     }
 
-    /// Writes in one transaction. If its response is lost, it is retried, which is idempotent.
+    /// Executes `operations` at the destination in one transaction. The transaction is idempotent,
+    /// so it is retried if its response is lost.
     async fn write(&mut self, operations: Vec<Request>) -> Result<(), Failure> {
         let count = operations.len() as u64;
         let success = operations

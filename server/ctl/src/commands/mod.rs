@@ -1,4 +1,4 @@
-//! The commands, one file for each family.
+//! The client commands, with one module for each group of related commands.
 
 pub(crate) mod check;
 pub(crate) mod cluster;

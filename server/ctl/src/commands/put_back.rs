@@ -1,11 +1,12 @@
-//! Puts keys from a backup back into a running cluster, for `backup restore --prefix`.
+//! Restores keys from a backup into a running cluster, for `backup restore --prefix`.
 //!
-//! These are ordinary writes, with new revisions, which watchers see. Each is conditional on the
-//! key being as it was when it was compared, so a concurrent write is never overwritten, and the
-//! command can be repeated.
+//! The keys are restored with ordinary writes, which get new revisions and are visible to watchers.
+//! Each write is conditional on the key not having changed since it was compared with the backup. A
+//! concurrent write is therefore never overwritten, and the command can be repeated.
 //!
-//! The exception is a value at the size limit, which leaves no room for a condition. Its key is
-//! compared just before a plain put, and a write between the two is reported afterwards.
+//! The exception is a value so close to the request size limit that no condition fits into the
+//! request. Its key is compared just before an unconditional put, and a concurrent write between
+//! the comparison and the put is reported afterwards.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -30,8 +31,9 @@ use crate::options::Options;
 use crate::reading::read_pages;
 use crate::{Failure, exit, print};
 
-/// The limits of one transaction, well within the servers' defaults.
+/// The maximum number of keys in one transaction, well within the servers' default limit.
 const MAX_KEYS: usize = 64;
+/// The size in bytes at which a batch of writes is sent, well within the servers' default limit.
 const MAX_BYTES: usize = 512 << 10;
 
 /// How keys are put back.
@@ -48,12 +50,12 @@ pub struct PutBack {
     prune: bool,
 }
 
-/// What happens to a key.
+/// The action that the restore takes for a key. The variants up to `Delete` write to the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Action {
     Create,
     Overwrite,
-    /// Either of these, for a key that will expire.
+    /// Creates or overwrites a key that is attached to a lease, and so will expire.
     PutWithLease,
     Delete,
     KeepNewer,
@@ -77,25 +79,30 @@ impl Action {
     }
 }
 
-/// What to do with a key; the key as it is, and as it was in the backup.
+/// A planned write: the action, the key's current state in the cluster, and its state in the backup
+/// (`None` if the backup lacks the key).
 type Change = (Action, KeyValue, Option<KeyValue>);
 
 struct Writer<'a> {
     how: PutBack,
     options: &'a Options,
     connection: Lasting<'a>,
-    /// Whether each lease still exists.
+    /// A cache of whether each lease still exists, by lease id.
     leases: BTreeMap<i64, bool>,
-    /// The writes that are not sent yet.
+    /// The writes that have not been sent yet.
     batch: Vec<Change>,
-    /// So many writes fit into a transaction of this cluster.
+    /// The maximum number of writes per transaction. Halved whenever the cluster rejects a
+    /// transaction for having too many operations.
     max_keys: usize,
     batch_bytes: usize,
     counts: BTreeMap<Action, u64>,
 }
 
 impl PutBack {
-    /// `old` are the keys of the backup that have the prefix, in order. An error is a message for
+    /// Compares the cluster's keys under `prefix` with the backup, and prints the differences. With
+    /// `--apply`, also restores the keys.
+    ///
+    /// `old` yields the backup's keys that have the prefix, in key order. An error is a message for
     /// the user.
     pub async fn run(
         self,
@@ -166,7 +173,7 @@ impl Writer<'_> {
             (Some(_), None) if self.how.prune => Action::Delete,
             (_, None) => Action::KeepNewer,
             (Some(_), Some(_)) if self.how.only_missing => Action::KeepNewer,
-            // A lock must not come back without its holder.
+            // A key whose lease has ended is not restored: it may be a lock whose holder is gone.
             (_, Some(old)) if !self.is_alive(old.lease).await? => Action::SkipExpired,
             (_, Some(old)) if old.lease != 0 => Action::PutWithLease,
             (Some(_), Some(_)) => Action::Overwrite,
@@ -215,7 +222,7 @@ impl Writer<'_> {
                 {
                     self.max_keys /= 2;
                 }
-                // One key must not hold up the others.
+                // Retry the keys one by one, so that one rejected key does not fail the others.
                 Err(_) => {
                     for change in some {
                         self.write_alone(change).await?;
@@ -227,7 +234,8 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Makes one change, or names the key with the server's refusal.
+    /// Applies one change in a request of its own. If the server rejects it, reports the key and
+    /// the reason.
     async fn write_alone(&mut self, change: &Change) -> Result<(), Failure> {
         let (action, present, old) = change;
         let result = match (self.write(std::slice::from_ref(change)).await?, old) {
@@ -242,7 +250,8 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Puts a value that fits into no transaction. The inner error is the server's refusal.
+    /// Puts a value that is too large for a conditional transaction. The inner error is a rejection
+    /// that concerns only this key.
     async fn put_large(
         &mut self,
         action: Action,
@@ -254,7 +263,7 @@ impl Writer<'_> {
         if let Err(status) = check_send_limit(options, &put) {
             return Ok(Err(status));
         }
-        // A retry compares again, and so finds its own write.
+        // A retry repeats the comparison, and so recognizes the write of an earlier attempt.
         let attempt = async |connection| {
             let mut client = client(options, connection);
             let get = |revision| RangeRequest {
@@ -286,7 +295,8 @@ impl Writer<'_> {
         }
     }
 
-    /// Makes changes in one transaction. The inner error is the server's refusal.
+    /// Applies `batch` in one transaction, in which each change is conditional on its key's mod
+    /// revision. The inner error is the rejection of the transaction.
     async fn write(&mut self, batch: &[Change]) -> Result<Result<(), Status>, Failure> {
         let op = |request| RequestOp { request: Some(request) };
         let conditional = |(_, present, old): &Change| {
@@ -328,7 +338,8 @@ impl Writer<'_> {
         for ((action, present, old), response) in batch.iter().zip(responses.into_inner().responses)
         {
             let Some(Response::ResponseTxn(response)) = response.response else { continue };
-            // If a response was lost, the retry finds its own write.
+            // If a response was lost, the retry fails the comparison, but reads the result of the
+            // earlier attempt.
             let is_done = response.succeeded
                 || matches!(response.responses.first().and_then(|it| it.response.as_ref()), Some(Response::ResponseRange(range))
                     if range.kvs.first().map_or(old.is_none(), |found| old.as_ref().is_some_and(|old| is_same(found, old))));
@@ -378,13 +389,15 @@ fn put_request(old: &KeyValue) -> PutRequest {
     }
 }
 
-/// A request above the client's own limit would break the connection, and be retried forever.
+/// Rejects a request that exceeds the client's own size limit. Sending it would break the
+/// connection, and the request would be retried forever.
 fn check_send_limit(options: &Options, request: &impl prost::Message) -> Result<(), Status> {
     check_size(options, request)
         .map_err(|failure| Status::resource_exhausted(failure.message.unwrap_or_default()))
 }
 
-/// Whether a request exceeds the limit of the server, or that of gRPC at either end.
+/// Whether `status` reports that a request exceeds the server's size limit, or the gRPC message
+/// limit of the client or the server.
 fn is_too_large(status: &Status) -> bool {
     match ApiError::from_message(status.message()) {
         Some(error) => error == ApiError::RequestTooLarge,

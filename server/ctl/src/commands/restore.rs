@@ -1,5 +1,5 @@
-//! The arguments of `snapshot restore`. The command itself writes a data directory, so the server
-//! executes it.
+//! The arguments of `snapshot restore`. The command is implemented outside this crate, because it
+//! writes a data directory.
 
 use std::ffi::OsString;
 use std::path::PathBuf;

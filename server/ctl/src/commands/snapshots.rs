@@ -1,5 +1,5 @@
-//! `snapshot save`: the state as an etcd database file; and `snapshot status`: a summary of such a
-//! file.
+//! The commands `snapshot save`, which saves the cluster's state as an etcd database file, and
+//! `snapshot status`, which prints a summary of such a file.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
@@ -38,7 +38,7 @@ pub struct StatusArguments {
     file: Vec<PathBuf>,
 }
 
-/// `tenure snapshot save`.
+/// Runs `tenure snapshot save`.
 pub(crate) async fn save(options: &Options, arguments: &SaveArguments) -> Result<(), Failure> {
     let path = &arguments.file;
     let call =
@@ -48,15 +48,17 @@ pub(crate) async fn save(options: &Options, arguments: &SaveArguments) -> Result
     let saved = receive(chunks, &part).await;
     let version = saved.and_then(|version| fs::rename(&part, path).map(|()| version));
     let version = version.map_err(|error| {
-        // It may not even exist.
+        // The partial file may not exist.
         let _ = fs::remove_file(&part);
         Failure::new(exit::ERROR, format!("cannot save {}: {error}", path.display()))
     })?;
     print(format!("Snapshot saved at {}\nServer version {version}\n", path.display()).as_bytes())
 }
 
-/// Writes the chunks to a file, and syncs it. The last bytes are the checksum of those before them,
-/// and are part of the file. Returns the version of the server.
+/// Writes the chunks to a file, verifies the checksum, and fsyncs the file. Returns the server's
+/// version.
+///
+/// The stream ends with the SHA-256 of all preceding bytes, which is also written to the file.
 async fn receive(mut chunks: Streaming<SnapshotResponse>, path: &Path) -> io::Result<String> {
     let mut file: File =
         OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
@@ -79,7 +81,7 @@ async fn receive(mut chunks: Streaming<SnapshotResponse>, path: &Path) -> io::Re
     Ok(version)
 }
 
-/// `tenure snapshot status`.
+/// Runs `tenure snapshot status`.
 pub(crate) fn status(options: &Options, arguments: &StatusArguments) -> Result<(), Failure> {
     let [path] = &arguments.file[..] else {
         return Err(Failure::new(
@@ -93,7 +95,7 @@ pub(crate) fn status(options: &Options, arguments: &StatusArguments) -> Result<(
     print(&printer.status(&status_of(&file).map_err(cannot)?))
 }
 
-/// Examines a database file. An error is a message for the user.
+/// Computes the summary of a database file. An error is a message for the user.
 fn status_of(file: &dyn tenure_bolt::Source) -> Result<SnapshotStatus, String> {
     let size_bytes = tenure_bolt::len_bytes(file).map_err(|error| error.to_string())?;
     let mut status = SnapshotStatus { size_bytes, ..SnapshotStatus::default() };
@@ -117,14 +119,16 @@ fn status_of(file: &dyn tenure_bolt::Source) -> Result<SnapshotStatus, String> {
     if is_valid { Ok(status) } else { Err("a record in the bucket key is invalid".to_owned()) }
 }
 
-/// Three numbers.
+/// Returns `text` as a string if it is a version of the form `major.minor.patch`.
 fn version(text: &[u8]) -> Option<String> {
     let text = str::from_utf8(text).ok()?;
     let numbers: Vec<u64> = text.split('.').map(|part| part.parse().ok()).collect::<Option<_>>()?;
     (numbers.len() == 3).then(|| text.to_owned())
 }
 
-/// Adds the key of a record to those that exist, or removes it; returns the revision.
+/// Applies a record of the bucket `key` to the set of live keys: inserts the record's key, or
+/// removes it if the record is a tombstone. Returns the main revision, or `None` if the record is
+/// malformed.
 fn count(revision: &[u8], record: Bytes, keys: &mut BTreeSet<Bytes>) -> Option<i64> {
     let (main, rest) = revision.split_first_chunk()?;
     let is_deletion = match rest.strip_prefix(b"_")? {
@@ -149,7 +153,7 @@ mod tests {
 
     use super::*;
 
-    /// A record of the bucket `key`: the revision, and a mark if it is a deletion.
+    /// Builds a record of the bucket `key`. `mark` is `t` for a tombstone, and empty otherwise.
     fn record(revision: u64, mark: &[u8], key: &'static str) -> (Bytes, Bytes) {
         let pair = KeyValue { key: key.into(), ..KeyValue::default() };
         let revision = [&revision.to_be_bytes()[..], b"_", &[0; 8], mark].concat();
@@ -185,7 +189,7 @@ mod tests {
             size_bytes: database.len() as u64,
             version: "3.7.0".to_owned(),
         };
-        // A checksum follows.
+        // In a snapshot, a checksum follows the database.
         assert_eq!(status_of(&Bytes::from([&database[..], &[0; 32]].concat())), Ok(expected));
     }
 

@@ -1,5 +1,6 @@
-//! `txn`: a transaction typed by hand, in etcdctl's syntax: comparisons, then the requests if they
-//! hold, then the requests if not; an empty line ends each part.
+//! The command `txn`, which reads a transaction in etcdctl's syntax from standard input. The input
+//! has three parts, each ended by an empty line: the comparisons, the requests to execute if all
+//! comparisons hold, and the requests to execute otherwise.
 //!
 //! ```text
 //! mod("key1") > "0"
@@ -47,7 +48,7 @@ pub struct TxnArguments {
     superfluous: Vec<String>,
 }
 
-/// `tenure txn`.
+/// Runs `tenure txn`.
 pub(crate) async fn txn(options: &Options, arguments: &TxnArguments) -> Result<(), Failure> {
     if !arguments.superfluous.is_empty() {
         return Err(Failure::new(exit::BAD_ARGUMENTS, "txn command does not accept argument"));
@@ -75,7 +76,7 @@ fn read_txn(input: &mut impl BufRead, prompt: impl Fn(&str)) -> Result<TxnReques
     Ok(TxnRequest { compare, success, failure })
 }
 
-/// Reads lines up to an empty one.
+/// Reads one part of a transaction: parses each line with `parse`, up to an empty line.
 fn read_part<T>(
     input: &mut impl BufRead,
     parse: impl Fn(&str) -> Result<T, Failure>,

@@ -22,17 +22,18 @@ const SHOW_INTERVAL: Duration = Duration::from_secs(1);
 /// The parameters of a load.
 pub(super) struct Load {
     pub(super) prefix: Bytes,
-    /// Without the prefix.
+    /// The length of each key in bytes, excluding the prefix.
     pub(super) key_bytes: usize,
     pub(super) value_bytes: usize,
-    /// Each has a connection, to one of the endpoints (round robin), and one request at a time.
+    /// The number of clients. Each has its own connection to one of the endpoints (round robin),
+    /// and one request in flight at a time.
     pub(super) clients: usize,
     /// The rate limit for all clients together; `None` for no limit.
     pub(super) puts_per_s: Option<u32>,
     pub(super) stop: Stop,
 }
 
-/// The stop condition, unless a signal arrives first.
+/// The condition that ends a run, unless a signal ends it first.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Stop {
     After(Duration),
@@ -43,7 +44,7 @@ pub(super) enum Stop {
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(super) struct Outcome {
     pub(super) latencies_s: Vec<f64>,
-    /// How often each error was received.
+    /// The number of occurrences of each error message.
     pub(super) errors: BTreeMap<String, usize>,
     pub(super) took: Duration,
 }
@@ -53,7 +54,7 @@ impl Outcome {
         self.latencies_s.iter().copied().fold(0.0, f64::max)
     }
 
-    /// The standard deviation.
+    /// The standard deviation of the latencies, in seconds.
     pub(super) fn deviation_s(&self) -> f64 {
         let count = self.latencies_s.len().max(1) as f64;
         let mean = self.latencies_s.iter().sum::<f64>() / count;
@@ -68,7 +69,7 @@ struct Turns {
     began: Instant,
     /// The interval between two puts.
     interval: Duration,
-    /// How far the clients may lag behind and then catch up.
+    /// The maximum time by which the clients may fall behind the schedule and still catch up.
     slack: Duration,
     next: Cell<Instant>,
     given: Cell<u64>,
@@ -90,7 +91,8 @@ impl Turns {
         }
     }
 
-    /// The number and the time of the next put; `None` at the end.
+    /// Reserves the next put, and returns its sequence number and the time at which it is due.
+    /// Returns `None` if the run is over.
     fn take(&self) -> Option<(u64, Instant)> {
         let at = self.next.get().max(Instant::now().checked_sub(self.slack).unwrap_or(self.began));
         let number = self.given.get();
@@ -106,7 +108,8 @@ impl Turns {
         Some((number, at))
     }
 
-    /// The progress: seconds or puts so far, and the total.
+    /// Returns the progress so far and the total, in seconds or in puts, depending on the stop
+    /// condition.
     fn progress(&self) -> (u64, u64) {
         match self.stop {
             Stop::After(duration) => {
@@ -176,7 +179,8 @@ impl Running {
         }
     }
 
-    /// Stops the load on a signal, so that its keys are deleted.
+    /// Spawns a task that stops the load on SIGINT or SIGTERM, so that the command can still delete
+    /// its keys before it exits.
     fn await_signal(self: Rc<Self>) -> JoinHandle<()> {
         spawn_local(async move {
             if signaled().await.is_ok() {
@@ -185,7 +189,7 @@ impl Running {
         })
     }
 
-    /// Shows the progress to the user.
+    /// Spawns a task that prints the progress every second, if standard error is a terminal.
     fn show_progress(self: Rc<Self>) -> JoinHandle<()> {
         spawn_local(async move {
             while stderr().is_terminal() {
@@ -198,7 +202,8 @@ impl Running {
 }
 
 impl Load {
-    /// The keys of all puts are distinct and unordered.
+    /// Returns the key of the put with the sequence number `number`. The keys are distinct, and
+    /// scattered over the key space.
     fn key(&self, number: u64) -> Bytes {
         let scattered = number.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes();
         let mut key = self.prefix.to_vec();
@@ -221,7 +226,8 @@ mod tests {
 
     #[test]
     fn puts_are_paced_and_stop_after_the_duration() {
-        // So many that no delay of this test matters.
+        // With this many clients the slack is so large that a slow test run cannot shift the
+        // schedule.
         let load = load(1_000_000, Stop::After(Duration::from_secs(2)));
         let turns = Turns::new(&load);
         let taken: Vec<_> = std::iter::from_fn(|| turns.take()).collect();

@@ -1,4 +1,4 @@
-//! A server's memory usage, from its metrics.
+//! Reads a server's memory usage from its metrics.
 
 use std::io;
 
@@ -9,10 +9,11 @@ use crate::options::Options;
 use crate::{Failure, exit, print};
 
 const NAME: &str = "process_resident_memory_bytes";
-/// Metrics are some hundred lines.
+/// The maximum size of a `/metrics` response, far above the usual few hundred lines.
 const MAX_RESPONSE_BYTES: u64 = 16 << 20;
 
-/// The resident memory of the first endpoint; `when` is relative to the puts.
+/// Returns the resident memory of the server at the first endpoint, in bytes. `when` ("before" or
+/// "after" the puts) is used only in the error message.
 pub(super) async fn resident_bytes(options: &Options, when: &str) -> Result<f64, Failure> {
     let endpoint = options.endpoints()?.first().map_or("", String::as_str);
     let fetched = tokio::time::timeout(options.command_timeout, fetch(options, endpoint)).await;
@@ -39,7 +40,7 @@ async fn fetch(options: &Options, endpoint: &str) -> io::Result<String> {
     get(dialer.dial().await?, &host).await
 }
 
-/// HTTP/1.0, whose responses have no chunks.
+/// Requests `/metrics`, and returns the raw response. Uses HTTP/1.0, which has no chunked encoding.
 async fn get(mut stream: impl AsyncRead + AsyncWrite + Unpin, host: &str) -> io::Result<String> {
     stream.write_all(format!("GET /metrics HTTP/1.0\r\nHost: {host}\r\n\r\n").as_bytes()).await?;
     let mut response = Vec::new();

@@ -1,6 +1,6 @@
-//! The command `check`: whether a cluster sustains a given load (`perf`), and how much memory a
-//! member uses for a given number of keys (`datascale`). The loads, the limits and the output are
-//! etcdctl's.
+//! The command `check`, which tests whether a cluster sustains a given load (`perf`), or measures
+//! how much memory a member uses for a given number of keys (`datascale`). The loads, the
+//! thresholds and the output are the same as etcdctl's.
 
 mod load;
 mod memory;
@@ -24,7 +24,7 @@ use crate::{Failure, exit, print};
 
 /// The timeout for deleting the keys, for a compaction, and for a defragmentation.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long the load of `check perf` lasts.
+/// The duration of the load of `check perf`.
 const PERF_DURATION: Duration = Duration::from_mins(1);
 
 /// Arguments of `check perf`.
@@ -63,7 +63,7 @@ struct CleanupArguments {
     auto_defrag: bool,
 }
 
-/// `--load`.
+/// The size of the load: the value of `--load`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Size {
     Small,
@@ -117,7 +117,7 @@ impl Size {
     }
 }
 
-/// `tenure check perf`.
+/// Runs `tenure check perf`.
 pub(crate) async fn perf(options: &Options, arguments: PerfArguments) -> Result<(), Failure> {
     let PerfArguments { load: size, prefix, cleanup } = arguments;
     refuse_keys(options, &prefix).await?;
@@ -130,7 +130,7 @@ pub(crate) async fn perf(options: &Options, arguments: PerfArguments) -> Result<
         stop: Stop::After(PERF_DURATION),
     };
     let outcome = load.run(options).await?;
-    // The result is valid anyway.
+    // A failed cleanup does not invalidate the measurement.
     if let Err(failure) = clean_up(options, &prefix, cleanup).await {
         print(format!("FAIL: Cleanup failed: {failure}\n").as_bytes())?;
     }
@@ -139,7 +139,7 @@ pub(crate) async fn perf(options: &Options, arguments: PerfArguments) -> Result<
     if passes { Ok(()) } else { Err(Failure::silent(exit::ERROR)) }
 }
 
-/// `tenure check datascale`.
+/// Runs `tenure check datascale`.
 pub(crate) async fn datascale(
     options: &Options,
     arguments: DatascaleArguments,
@@ -173,7 +173,7 @@ pub(crate) async fn datascale(
     print(format!("PASS: Approximate system memory used : {used_mb:.2} MB.\n").as_bytes())
 }
 
-/// Existing keys under the prefix would be deleted at the end.
+/// Fails if any key has the prefix, because the cleanup would delete it.
 async fn refuse_keys(options: &Options, prefix: &str) -> Result<(), Failure> {
     let key = prefix.to_owned().into();
     let range_end = prefix_end(prefix.as_bytes());
@@ -187,7 +187,7 @@ async fn refuse_keys(options: &Options, prefix: &str) -> Result<(), Failure> {
     Err(Failure::new(exit::INVALID_INPUT, message))
 }
 
-/// Deletes the keys, and compacts and defragments if requested.
+/// Deletes the keys with the prefix. Then compacts and defragments, if the options request it.
 async fn clean_up(
     options: &Options,
     prefix: &str,
@@ -224,7 +224,7 @@ fn errors(errors: &BTreeMap<String, usize>) -> String {
     ["FAIL: too many errors\n".to_owned()].into_iter().chain(lines).collect()
 }
 
-/// The result of `check perf` as text, and whether it passed.
+/// Returns the report of `check perf`, and whether the check has passed.
 fn verdict(outcome: &Outcome, puts_per_s: u32) -> (String, bool) {
     let slowest = outcome.slowest_s();
     let deviation = outcome.deviation_s();
