@@ -26,20 +26,20 @@ pub(crate) struct Observers {
     coverage: Coverage,
     hash: TraceHash,
     violation: Option<Violation>,
-    ear: Ear,
+    listener: ListenerSlot,
 }
 
 /// The slot for a listener. Cloning it gives an empty slot, so a copy of a run has no listener.
 #[derive(Default)]
-struct Ear(Option<Listener>);
+struct ListenerSlot(Option<Listener>);
 
-impl Clone for Ear {
-    fn clone(&self) -> Ear {
-        Ear(None)
+impl Clone for ListenerSlot {
+    fn clone(&self) -> ListenerSlot {
+        ListenerSlot(None)
     }
 }
 
-impl fmt::Debug for Ear {
+impl fmt::Debug for ListenerSlot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", if self.0.is_some() { "a listener" } else { "nobody" })
     }
@@ -55,19 +55,19 @@ impl Observers {
             coverage: Coverage::default(),
             hash: TraceHash::default(),
             violation: None,
-            ear: Ear::default(),
+            listener: ListenerSlot::default(),
         }
     }
 
     /// Sets the listener, which receives all observations from now on.
     pub(crate) fn listen(&mut self, listener: Listener) {
-        self.ear = Ear(Some(listener));
+        self.listener = ListenerSlot(Some(listener));
     }
 
     /// Whether a listener is set. Observations that only a listener needs are not created without
     /// one.
     pub(crate) fn has_listener(&self) -> bool {
-        self.ear.0.is_some()
+        self.listener.0.is_some()
     }
 
     /// Passes an observation to all observers. After the first violation, observations are ignored.
@@ -75,7 +75,7 @@ impl Observers {
         if self.violation.is_some() {
             return;
         }
-        if let Some(listener) = &mut self.ear.0 {
+        if let Some(listener) = &mut self.listener.0 {
             listener(at_us, observation);
         }
         if observation.detail() <= Detail::Full {

@@ -114,7 +114,8 @@ impl Plan {
             kinds.push(format!("{} ppm of targeted faults", faults.targeted_ppm));
         }
         format!(
-            "{members} members and {spares} spares, {} clients, {} s, {} ppm lost, {} ppm doubled; {}",
+            "{members} members and {spares} spares, {} clients, {} s, {} ppm lost, \
+             {} ppm doubled; {}",
             clients.count,
             self.faults_us / 1_000_000,
             network.loss_ppm,

@@ -23,10 +23,10 @@ use crate::world::World;
 /// The number of checkpoint-sized disk jobs that a follower may have to wait for: a checkpoint
 /// being taken on the leader and one on the follower, the read of the snapshot, and its
 /// installation.
-const LONGEST_TRANSFER: u64 = 4;
+const MAX_CHECKPOINT_WAITS: u64 = 4;
 /// The number of maximum-size messages that a follower may have to wait for: one that a former
 /// leader has sent, and the one that the follower needs.
-const LONG_MESSAGES: u64 = 2;
+const MAX_LONG_MESSAGE_WAITS: u64 = 2;
 /// The maximum number of events without progress. More events indicate a message storm, in which
 /// members reply to each other without end.
 const MAX_IDLE_EVENTS: u64 = 1 << 19;
@@ -331,7 +331,7 @@ impl Run {
             Phase::Changing => self.moved.is_none_or(|(id, before)| {
                 // The member responds when it has applied the change, which may reach it only in a
                 // snapshot.
-                let may_be_late = LONGEST_TRANSFER * world.checkpoint_us()
+                let may_be_late = MAX_CHECKPOINT_WAITS * world.checkpoint_us()
                     > world.plan().replica.request_timeout_us;
                 world.changes_made() != before
                     || may_be_late && world.has_moved(id)
@@ -381,8 +381,8 @@ impl Run {
     /// for slow disks and links.
     fn await_that(&mut self, phase: Phase, limit_us: u64, machines: Vec<usize>) {
         let for_us = limit_us
-            + LONGEST_TRANSFER * self.world.checkpoint_us()
-            + LONG_MESSAGES * self.world.long_message_us();
+            + MAX_CHECKPOINT_WAITS * self.world.checkpoint_us()
+            + MAX_LONG_MESSAGE_WAITS * self.world.long_message_us();
         let now_us = self.now_us();
         let reached = self.world.reached(&machines);
         let last_deadline_us = now_us + MAX_BACKLOG * for_us;

@@ -32,7 +32,11 @@ macro_rules! checkers {
         impl Checkers {
             /// Passes an observation to each checker in turn, and returns the first violation of a
             /// rule that is not switched off.
-            pub(crate) fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+            pub(crate) fn observe(
+                &mut self,
+                moment: &Moment<'_>,
+                observation: &Observation<'_>,
+            ) -> Verdict {
                 $(if let Err(violation) = self.$name.observe(moment, observation) {
                     heed(moment, violation)?;
                 })*

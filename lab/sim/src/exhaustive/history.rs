@@ -59,7 +59,8 @@ impl History {
             let needed = self.reads.remove(&(id, read)).unwrap_or_default();
             require("read-sees-committed", index as usize >= needed, || {
                 format!(
-                    "{id} may read at {index}, and {needed} entries were committed when the read began"
+                    "{id} may read at {index}, and {needed} entries were committed when the read \
+                     began"
                 )
             })?;
         }
@@ -96,7 +97,8 @@ impl History {
             if let Some((entry, since)) = lacked {
                 let cause = || {
                     format!(
-                        "{leader} leads term {term} without {entry}, which was committed in term {since}"
+                        "{leader} leads term {term} without {entry}, \
+                         which was committed in term {since}"
                     )
                 };
                 return require("leader-completeness", false, cause);

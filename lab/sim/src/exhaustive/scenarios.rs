@@ -182,7 +182,10 @@ impl Scenario {
     /// Whether the step that led to `server` and `output` is within the scenario's bounds. Without
     /// the bounds, duplicated messages could start heartbeat rounds and queue replies without end.
     pub(super) fn is_within_bounds(&self, server: &Server, output: &Output) -> bool {
-        let is_late = |sent: &Envelope| matches!(sent.message, Message::Heartbeat { round, .. } if round.0 > LAST_ROUND);
+        let is_late = |sent: &Envelope| match sent.message {
+            Message::Heartbeat { round, .. } => round.0 > LAST_ROUND,
+            _ => false,
+        };
         server.node.current_term() <= self.last_term
             && server.arrivals_during_write <= MAX_ARRIVALS_DURING_WRITE
             && !output.sent.iter().any(is_late)

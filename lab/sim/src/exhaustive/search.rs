@@ -155,9 +155,10 @@ pub fn search(scenario: &Scenario) -> Result<Explored, Counterexample> {
         for (shift, (allowance, &input)) in
             (0..).step_by(4).zip(scenario.allowances.iter().zip(&allowed))
         {
-            let servers =
-                allowance.servers.iter().filter(|_| state.used >> shift & 0xf < allowance.times);
-            choices.extend(servers.map(|&number| (number - 1, input, 1 << shift)));
+            if state.used >> shift & 0xf < allowance.times {
+                let servers = allowance.servers.iter();
+                choices.extend(servers.map(|&number| (number - 1, input, 1 << shift)));
+            }
         }
         for &(server, input, cost) in &choices {
             let origin = (at as u32, server as u8, input);

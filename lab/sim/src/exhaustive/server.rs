@@ -126,10 +126,9 @@ impl Server {
         // that period early, since a refusal is no different from a lost request.
         let asks_for_vote =
             matches!(envelope.message, Message::PreVote { .. } | Message::RequestVote { .. });
-        if let Some(leader) = self
-            .node
-            .leader_id()
-            .filter(|_| asks_for_vote && envelope.term >= self.node.current_term())
+        if let Some(leader) = self.node.leader_id()
+            && asks_for_vote
+            && envelope.term >= self.node.current_term()
             && self.node.role() == RoleKind::Follower
         {
             self.node.on_unreachable(self.now, leader);

@@ -24,14 +24,14 @@ pub(crate) fn root() -> Caller {
 #[derive(Clone, Debug)]
 pub(crate) struct Badge {
     name: String,
-    shows: Shows,
+    shows: ProofKind,
     /// The proof that the client last obtained; `None` if it has to obtain a new one.
     proof: Option<Proof>,
 }
 
 /// The kind of proof with which a client authenticates.
 #[derive(Clone, Copy, Debug)]
-enum Shows {
+enum ProofKind {
     /// A token that a member has issued for the user's password.
     Credential,
     /// A token that was signed externally, at an auth revision.
@@ -45,14 +45,14 @@ impl Badge {
         if client.is_multiple_of(ROOT_EVERY) {
             return Badge::root();
         }
-        let shows =
-            [Shows::Credential, Shows::AuthRevision, Shows::Certificate][client / ROOT_EVERY % 3];
+        let shows = [ProofKind::Credential, ProofKind::AuthRevision, ProofKind::Certificate]
+            [client / ROOT_EVERY % 3];
         Badge { name: user_name(client % users), shows, proof: None }
     }
 
     /// Returns the credentials of `root`.
     pub(crate) fn root() -> Badge {
-        Badge { name: ROOT.to_owned(), shows: Shows::Certificate, proof: None }
+        Badge { name: ROOT.to_owned(), shows: ProofKind::Certificate, proof: None }
     }
 
     /// Returns the caller for a request to a member that knows `users`, and obtains a proof if the
@@ -65,9 +65,9 @@ impl Badge {
         if self.proof.is_none() {
             let user = users.user(&self.name)?;
             self.proof = Some(match self.shows {
-                Shows::Credential => Proof::Credential(user.credential),
-                Shows::AuthRevision => Proof::AuthRevision(users.revision()),
-                Shows::Certificate => Proof::Certificate,
+                ProofKind::Credential => Proof::Credential(user.credential),
+                ProofKind::AuthRevision => Proof::AuthRevision(users.revision()),
+                ProofKind::Certificate => Proof::Certificate,
             });
         }
         self.proof.map(|proof| Caller::User { name: self.name.clone(), proof })

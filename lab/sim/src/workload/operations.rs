@@ -58,9 +58,11 @@ impl Operations {
         serial: Option<(i64, u64)>,
     ) -> (OperationId, Option<Command>) {
         let id = OperationId(self.actions.len() as u32);
-        self.serials.push(serial.filter(|_| action.is_unique()));
+        self.serials.push(if action.is_unique() { serial } else { None });
         let command = self.command_of(id, action);
-        if let Some(command) = command.as_ref().filter(|_| action.is_unique()) {
+        if action.is_unique()
+            && let Some(command) = &command
+        {
             let mut bytes = Vec::with_capacity(64);
             command.encode(&mut bytes);
             self.by_command.insert(bytes.into(), id);

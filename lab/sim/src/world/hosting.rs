@@ -19,7 +19,10 @@ impl World {
 
     pub(super) fn on_input(&mut self, member: usize, start: u64, input: Input) {
         let it = &mut self.members[member];
-        let Some(process) = it.process.as_mut().filter(|_| it.start == start) else { return };
+        if it.start != start {
+            return;
+        }
+        let Some(process) = &mut it.process else { return };
         let now = it.clock.shows(self.now_us);
         match input {
             // A timer that was set for another time has been replaced.
@@ -31,7 +34,9 @@ impl World {
                 }
                 let suspicions = process.replica.suspicions();
                 process.replica.on_time(now);
-                process.heard_leader.take_if(|_| process.replica.suspicions() > suspicions);
+                if process.replica.suspicions() > suspicions {
+                    process.heard_leader = None;
+                }
             }
             Input::Batch => {
                 process.is_batching = false;
@@ -124,8 +129,7 @@ impl World {
             }
             // As in the server, a lack of space for the record does not block peer connections.
             Job::SaveRecord(record) => match record.update(&self.members[member].disks.identity) {
-                Err(error) if !matches!(&error, IdentityError::Io { source, .. } if lacks_space(source)) =>
-                {
+                Err(error) if !is_out_of_space(&error) => {
                     self.on_disk_failed(member, &error.into());
                 }
                 _ => self.process(member).replica.on_record_saved(),
@@ -175,10 +179,8 @@ impl World {
             let term = process.replica.node().log().term_at(index).unwrap_or_default();
             let entry = EntryId { index, term };
             let history = &self.observers.history;
-            let (Some(time), Some(payload)) = (history.time_of(entry), history.payload_of(entry))
-            else {
-                return;
-            };
+            let Some(time) = history.time_of(entry) else { return };
+            let Some(payload) = history.payload_of(entry) else { return };
             let (caller, mut content) = self.clients.operations.content_of(payload);
             if self.sized.as_mut().is_some_and(|store| finds_no_space(store, time, payload)) {
                 content = Content::Command(Box::new(Command::Cluster(ClusterCommand::NoSpace)));
@@ -191,7 +193,8 @@ impl World {
 
     fn show_settled(&mut self, member: usize) {
         let it = &self.members[member];
-        let (Some(view), Some(process)) = (it.view(self.now_us), &it.process) else { return };
+        let Some(view) = it.view(self.now_us) else { return };
+        let Some(process) = &it.process else { return };
         let settled = Observation::Settled {
             member: view,
             log_jobs: &process.workers.log_jobs,
@@ -220,6 +223,11 @@ impl World {
         }
         self.set_timer(member);
     }
+}
+
+/// Whether saving the member's record has failed for lack of disk space.
+fn is_out_of_space(error: &IdentityError) -> bool {
+    matches!(error, IdentityError::Io { source, .. } if lacks_space(source))
 }
 
 /// Applies the next entry to `store`, and returns whether the quota rejects it. The checker `quota`

@@ -111,7 +111,10 @@ impl World {
 
     fn take_checkpoint(&mut self, machine: usize) {
         let it = &mut self.members[machine];
-        let Some(process) = it.process.as_mut().filter(|_| it.held.is_none()) else { return };
+        if it.held.is_some() {
+            return;
+        }
+        let Some(process) = &mut it.process else { return };
         process.replica.ask_for_checkpoint();
         self.wake(machine);
     }
@@ -120,7 +123,10 @@ impl World {
     /// such deadline.
     fn end_timer(&mut self, machine: usize) {
         let it = &self.members[machine];
-        let Some(process) = it.process.as_ref().filter(|_| it.held.is_none()) else { return };
+        if it.held.is_some() {
+            return;
+        }
+        let Some(process) = &it.process else { return };
         let node = process.replica.node();
         let deadline = node.next_deadline();
         if node.role() != RoleKind::Leader && deadline != Time::NEVER {

@@ -132,7 +132,8 @@ impl World {
 
     fn show_started(&mut self, member: usize, is_torn: bool) {
         let it = &mut self.members[member];
-        let (Some(view), Some(process)) = (it.view(self.now_us), &it.process) else { return };
+        let Some(view) = it.view(self.now_us) else { return };
+        let Some(process) = &it.process else { return };
         let recovered = process.workers.recovered();
         let unsynced_names: Vec<String> =
             it.disks.all().into_iter().flat_map(tenure_disk::MemoryDisk::unsynced_names).collect();

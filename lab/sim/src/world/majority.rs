@@ -55,7 +55,7 @@ impl World {
             // running. So must the member with the only intact copy of a value.
             return machines;
         }
-        for without in self.who_goes_first(&machines) {
+        for without in self.exclusion_order(&machines) {
             let smaller: Vec<usize> =
                 machines.iter().copied().filter(|&member| member != without).collect();
             if decides(&in_question, &smaller, self) && self.can_elect(&smaller) {
@@ -76,7 +76,10 @@ impl World {
         let subsets = leader.map_or(1, |_| 1 << machines.len());
         (0..subsets).all(|hears: u32| {
             let follows = |(at, &member): (usize, &usize)| {
-                let whose = leader.filter(|_| hears >> at & 1 == 1).unwrap_or(member);
+                let whose = match leader {
+                    Some(leader) if hears >> at & 1 == 1 => leader,
+                    Some(_) | None => member,
+                };
                 (self.members[member].id, whose)
             };
             self.can_elect_with(&machines.iter().enumerate().map(follows).collect::<Vec<_>>())
@@ -103,7 +106,7 @@ impl World {
 
     /// Returns `machines` in the order in which they are considered for staying unhealed. The order
     /// is random, but usually has the leader first, so that the others have to continue without it.
-    fn who_goes_first(&mut self, machines: &[usize]) -> Vec<usize> {
+    fn exclusion_order(&mut self, machines: &[usize]) -> Vec<usize> {
         let leader = self.leader();
         let random = &mut self.nemesis.random;
         let mut order = Vec::new();

@@ -101,7 +101,7 @@ impl Member {
         let is_first = number < plan.members;
         let mut first =
             if is_first { first_configuration(plan.members) } else { Configuration::default() };
-        if let Some(commit_votes) = plan.first_commit_votes.filter(|_| is_first) {
+        if is_first && let Some(commit_votes) = plan.first_commit_votes {
             let members = plan.members as u64;
             let commit_votes = commit_votes.clamp(1, members);
             let election_votes = (members / 2 + 1).max(members - commit_votes + 1);

@@ -19,7 +19,10 @@ impl World {
     pub(super) fn on_arrival(&mut self, from: NodeId, to: NodeId, message: PeerMessage) {
         let member = number_of(to);
         let it = &mut self.members[member];
-        let Some(process) = it.process.as_mut().filter(|_| it.id == to) else { return };
+        if it.id != to {
+            return;
+        }
+        let Some(process) = &mut it.process else { return };
         let now = it.clock.shows(self.now_us);
         // A sender whose messages are ignored may have been removed, or may not be known as a
         // member yet.

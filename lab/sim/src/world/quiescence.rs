@@ -93,6 +93,8 @@ impl World {
             && self.committed_members().iter().all(|&member| {
                 self.members[member].process.as_ref().is_some_and(|process| {
                     let status = process.replica.status();
+                    let is_within_quota =
+                        quota_bytes.is_some_and(|quota| status.state_bytes <= quota);
                     process.replica.store().applied_index() == last
                         && status.raft.last.index.0 == last
                         && process.is_known()
@@ -104,7 +106,7 @@ impl World {
                         // The member may not have noticed yet that its disk has free space again.
                         && !process.replica.is_low_on_space()
                         // Nor may it have noticed that its state is within the quota again.
-                        && !(status.refuses_puts && quota_bytes.is_some_and(|quota| status.state_bytes <= quota))
+                        && !(status.refuses_puts && is_within_quota)
                 })
             })
     }
@@ -181,8 +183,9 @@ fn describe_member(member: &Member) -> String {
     let ReplicaStatus { raft, pending_writes, pending_reads, .. } = process.replica.status();
     let Status { role, hard_state, last, commit_index, last_applied, .. } = raft;
     format!(
-        "{id} is {role} in {hard_state}, last {last}, commit {commit_index}, applied {last_applied}, \
-         {pending_writes} writes and {pending_reads} reads wait, {} values are damaged",
+        "{id} is {role} in {hard_state}, last {last}, commit {commit_index}, \
+         applied {last_applied}, {pending_writes} writes and {pending_reads} reads wait, \
+         {} values are damaged",
         process.replica.value_status().damaged
     )
 }

@@ -15,9 +15,9 @@ use crate::observation::{MemberError, Observation};
 use crate::plan::DiskPlan;
 
 /// The maximum duration of an fsync, as a multiple of the mean.
-const LONGEST_SYNC: u64 = 3;
+const MAX_SYNC_FACTOR: u64 = 3;
 /// The maximum duration of a long-running apply job, as a multiple of the mean.
-const LONGEST_APPLY: u64 = 3;
+const MAX_APPLY_FACTOR: u64 = 3;
 /// The maximum duration of a job that does not wait for an fsync, in microseconds.
 const MAX_CPU_US: u64 = 50;
 /// The number of bytes of the log's next segment that are prepared at a time.
@@ -165,7 +165,7 @@ impl World {
         // Most jobs are short: if all were long, the cluster would merely be slow.
         let is_long = self.random.chance(CERTAIN_PPM / 16);
         let takes_us = if is_long {
-            self.random.exponential(mean_us).min(LONGEST_APPLY * mean_us)
+            self.random.exponential(mean_us).min(MAX_APPLY_FACTOR * mean_us)
         } else {
             MAX_CPU_US
         };
@@ -244,10 +244,10 @@ impl World {
         };
         if is_target {
             // The fault hits the sender or the receiver of the snapshot.
-            let hit = self
-                .leader()
-                .filter(|_| self.nemesis.random.chance(CERTAIN_PPM / 2))
-                .unwrap_or(member);
+            let hit = match self.leader() {
+                Some(leader) if self.nemesis.random.chance(CERTAIN_PPM / 2) => leader,
+                Some(_) | None => member,
+            };
             self.schedule_targeted_fault(hit);
         }
         match job {
@@ -269,7 +269,7 @@ impl World {
 fn sync_us(disks: &DiskPlan, random: &mut Random) -> u64 {
     let mean_us =
         if random.chance(disks.stall_ppm) { disks.mean_stall_us } else { disks.mean_sync_us };
-    random.exponential(mean_us).min(LONGEST_SYNC * mean_us)
+    random.exponential(mean_us).min(MAX_SYNC_FACTOR * mean_us)
 }
 
 /// The number of checkpoint bytes that a job has encoded and written, read, or decoded.

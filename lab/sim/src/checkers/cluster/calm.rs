@@ -29,7 +29,7 @@ pub(crate) struct Calm {
     /// Whether a member has installed a snapshot, as one that starts late may. That member cannot
     /// know whether the snapshot contains its clients' writes, so unknown outcomes are allowed.
     has_snapshot: bool,
-    said: Said,
+    said: TrafficCounts,
     reads: u64,
     first_leader: Option<Term>,
     /// The candidates of each term, up to the term of the first leader.
@@ -38,7 +38,7 @@ pub(crate) struct Calm {
 
 /// Counts of the traffic between the members of a run.
 #[derive(Clone, Copy, Default, Debug)]
-struct Said {
+struct TrafficCounts {
     messages: u64,
     /// The number of entries sent in AppendEntries. An entry counts each time it is sent.
     entries: u64,
@@ -46,7 +46,7 @@ struct Said {
 
 /// The amount of work in a run, from which its message budget is computed.
 #[derive(Clone, Copy, Debug)]
-struct ToSay {
+struct WorkCounts {
     members: u64,
     heartbeats: u64,
     entries: u64,
@@ -132,14 +132,14 @@ impl Calm {
             format!("nothing went wrong, and {unknown} operations were not answered")
         })?;
         let longest_log = members.iter().map(|member| member.node().log().last_index().0).max();
-        let to_say = ToSay {
+        let work = WorkCounts {
             members: plan.members as u64,
             heartbeats: now_us / plan.replica.raft.heartbeat_interval_us,
             entries: longest_log.unwrap_or(0),
             reads: self.reads,
             elections,
         };
-        check_budget(self.said, to_say)
+        check_budget(self.said, work)
     }
 }
 
@@ -152,8 +152,8 @@ fn has_leader(members: &[MemberView<'_>]) -> bool {
 }
 
 /// Checks that the traffic of a run without faults is within its message budget.
-fn check_budget(said: Said, to_say: ToSay) -> Verdict {
-    let ToSay { members, heartbeats, entries, reads, elections } = to_say;
+fn check_budget(said: TrafficCounts, work: WorkCounts) -> Verdict {
+    let WorkCounts { members, heartbeats, entries, reads, elections } = work;
     let followers = members - 1;
     // Each entry is sent once to each follower. Entries in flight during a transfer of leadership
     // are sent by both leaders, and once more if the second leader's arrived first.
@@ -171,7 +171,7 @@ fn check_budget(said: Said, to_say: ToSay) -> Verdict {
     let budget = followers * to_each + 2 * (entries + reads);
     require(CALM, said.messages <= budget, || {
         format!(
-            "nothing was lost, and {} messages were sent, where {budget} are enough: {to_say:?}",
+            "nothing was lost, and {} messages were sent, where {budget} are enough: {work:?}",
             said.messages
         )
     })
@@ -185,15 +185,18 @@ mod tests {
 
     #[test]
     fn traffic_over_the_message_budget_is_detected() {
-        let to_say = ToSay { members: 3, heartbeats: 10, entries: 5, reads: 2, elections: 1 };
-        check_budget(Said { messages: 100, entries: 10 }, to_say).unwrap();
+        let work = WorkCounts { members: 3, heartbeats: 10, entries: 5, reads: 2, elections: 1 };
+        check_budget(TrafficCounts { messages: 100, entries: 10 }, work).unwrap();
         assert_eq!(
-            check_budget(Said { messages: 100, entries: 11 }, to_say).unwrap_err().checker,
+            check_budget(TrafficCounts { messages: 100, entries: 11 }, work).unwrap_err().checker,
             CALM
         );
-        check_budget(Said { messages: 100, entries: 11 }, ToSay { elections: 2, ..to_say })
-            .unwrap();
-        assert!(check_budget(Said { messages: 200, entries: 10 }, to_say).is_err());
+        check_budget(
+            TrafficCounts { messages: 100, entries: 11 },
+            WorkCounts { elections: 2, ..work },
+        )
+        .unwrap();
+        assert!(check_budget(TrafficCounts { messages: 200, entries: 10 }, work).is_err());
     }
 
     #[test]

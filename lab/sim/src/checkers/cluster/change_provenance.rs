@@ -194,7 +194,8 @@ impl ChangeProvenance {
         let is_reachable = can_decide(&target, |id| id == leader || responds(id));
         require(REACHABLE, is_forced || is_reachable, || {
             format!(
-                "{leader} goes from {before} to {next} unforced, and no quorum of that has answered it"
+                "{leader} goes from {before} to {next} unforced, \
+                 and no quorum of that has answered it"
             )
         })
     }

@@ -74,8 +74,8 @@ impl Checker for ChangeResponses {
                 ..
             } => {
                 let asked = self.asked.get_mut(&(member.id(), changed.number));
-                if let Some(asked) =
-                    asked.filter(|_| changed.boot == member.replica.identity().boot)
+                if let Some(asked) = asked
+                    && changed.boot == member.replica.identity().boot
                 {
                     asked.is_answered = true;
                 }
@@ -144,7 +144,10 @@ impl Asked {
         require(IN_VAIN, !(outcome.is_ok() && self.is_stale_noop), || {
             format!("{id} says that it has done what was done long ago")
         })?;
-        let is_certain = matches!(outcome, Err(ChangeFailure::Failed(failure)) if failure.is_certainly_not_done());
+        let is_certain = match outcome {
+            Err(ChangeFailure::Failed(failure)) => failure.is_certainly_not_done(),
+            Ok(_) | Err(ChangeFailure::Refused(_)) => false,
+        };
         require(NOT_DONE, !(is_certain && self.is_sent), || {
             let change = &self.change;
             format!(

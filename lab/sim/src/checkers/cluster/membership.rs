@@ -89,12 +89,14 @@ impl Membership {
 /// Completing a change whose joint configuration is committed does not count as beginning a change.
 fn check_in_time(envelope: &Envelope, first_of_term: Option<Index>, committed: Index) -> Verdict {
     let Message::AppendEntries { slice, .. } = &envelope.message else { return Ok(()) };
+    if first_of_term.is_some_and(|first| first <= committed) {
+        return Ok(());
+    }
     let begins = |entry: &&Entry| {
-        let is_joint = matches!(&entry.payload, Payload::Configuration(configuration) if configuration.is_joint());
-        is_joint && entry.id.term == envelope.term
+        let Payload::Configuration(configuration) = &entry.payload else { return false };
+        configuration.is_joint() && entry.id.term == envelope.term
     };
-    let is_in_time = first_of_term.is_some_and(|first| first <= committed);
-    let early = slice.entries().iter().find(begins).filter(|_| !is_in_time);
+    let early = slice.entries().iter().find(begins);
     require(CHECKER, early.is_none(), || {
         let id = early.map(|entry| entry.id).unwrap_or_default();
         format!("{} begins a change at {id}, and no entry of its term is committed", envelope.from)

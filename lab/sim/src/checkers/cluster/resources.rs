@@ -106,12 +106,13 @@ fn check(replica: &Replica, queued: Queued, options: &Options, machines: usize) 
     // A read and a repair for each other member, and one of each kind of job that exists only once.
     let log_jobs = machines + 4;
     let checkpoint_jobs = 2 * machines + 4;
+    // Queued chunks are limited by the leader's window, which the last chunk may exceed.
+    let chunk_bytes = options.raft.max_inflight_bytes + options.raft.snapshot_chunk_bytes;
     let within = queued.log_jobs <= log_jobs
         && queued.compactions <= MAX_COMPACTIONS
         && queued.checkpoint_jobs <= checkpoint_jobs
-        // At most the leader's window, which the last chunk may exceed.
         && queued.chunks <= options.raft.max_inflight_messages
-        && queued.chunk_bytes <= options.raft.max_inflight_bytes + options.raft.snapshot_chunk_bytes;
+        && queued.chunk_bytes <= chunk_bytes;
     require(CHECKER, within, || format!("the workers of {id} have a queue: {queued:?}"))
 }
 

@@ -177,7 +177,7 @@ impl Model {
             }
             Action::PutIf { key, other, expected } => {
                 let succeeded = expected.fits(self.latest(other));
-                let current = self.latest(key).filter(|_| !succeeded);
+                let current = if succeeded { None } else { self.latest(key) };
                 if succeeded {
                     self.put(key, Some(id));
                 }

@@ -155,7 +155,9 @@ impl Operations {
     /// be ordered after this one.
     fn on_completed(&mut self, id: OperationId) {
         let operation = self.at(id);
-        if let Some(index) = operation.responded_at.filter(|_| operation.action.is_linearizable()) {
+        if operation.action.is_linearizable()
+            && let Some(index) = operation.responded_at
+        {
             self.shown = self.shown.max(index);
         }
     }
@@ -239,8 +241,8 @@ impl Operations {
             Err(Rejection::ResponseNotKept { revision }) if operation.is_repeatable => {
                 (*revision == expected.revision()).then_some(expected)
             }
-            _ => outcome_of(operation.action, result, revision)
-                .filter(|_| revision == expected.revision()),
+            _ if revision == expected.revision() => outcome_of(operation.action, result, revision),
+            _ => None,
         };
         require(LINEARIZABLE, told == Some(expected), || {
             format!(
@@ -273,8 +275,8 @@ impl Operations {
                 && *self.compacted.entry(wanted).or_insert(id) == id);
         require(ACKNOWLEDGED, fits && compacted >= wanted && is_first && revision >= wanted, || {
             format!(
-                "{id}, a compaction up to {wanted}, is answered {result:?} at revision {revision}; compacted is \
-                 {compacted}"
+                "{id}, a compaction up to {wanted}, is answered {result:?} at revision \
+                 {revision}; compacted is {compacted}"
             )
         })
     }
@@ -356,7 +358,8 @@ impl Operations {
             let told = told.get(same);
             let expected = expected.get(same);
             format!(
-                "in the history of {member} since {since}, change {same} is {told:?}, not {expected:?}"
+                "in the history of {member} since {since}, change {same} is {told:?}, \
+                 not {expected:?}"
             )
         })
     }

@@ -114,12 +114,13 @@ impl Quota {
                 "at {index} the state of {id} has {bytes} bytes, and that of another member {known}"
             )
         })?;
-        if let Some(&before) =
-            self.sizes.get(&index.wrapping_sub(1)).filter(|_| self.puts.contains(&index))
+        if self.puts.contains(&index)
+            && let Some(&before) = self.sizes.get(&index.wrapping_sub(1))
         {
             require(BOUNDED, before <= quota_bytes || bytes == before, || {
                 format!(
-                    "at {index} a put takes the state of {id} from {before} to {bytes} bytes of {quota_bytes}"
+                    "at {index} a put takes the state of {id} from {before} to {bytes} bytes of \
+                     {quota_bytes}"
                 )
             })?;
         }

@@ -61,8 +61,10 @@ fn check_kept(plan: &Plan, member: NodeId, store: &Store) -> Verdict {
     // An injected disk error may have hit when the file was opened.
     let is_planned =
         |error: &ValueError| error.errno.is_some() || error.kind == std::io::ErrorKind::Other;
-    let error = errors.find(|error| !is_planned(error)).filter(|_| !is_damaged(plan, member));
-    require(KEPT, error.is_none(), || format!("{member} cannot read a value: {error:?}"))
+    let error = errors.find(|error| !is_planned(error));
+    require(KEPT, error.is_none() || is_damaged(plan, member), || {
+        format!("{member} cannot read a value: {error:?}")
+    })
 }
 
 fn check_bounded(plan: &Plan, member: NodeId, store: &Store) -> Verdict {

@@ -104,7 +104,8 @@ impl Watcher {
             WatchBody::Compacted { compact_revision } if self.is_created => {
                 require(RELIABLE, !self.must_last, || {
                     format!(
-                        "{who} has read everything, and the compaction at {compact_revision} ends its watch"
+                        "{who} has read everything, \
+                         and the compaction at {compact_revision} ends its watch"
                     )
                 })?;
                 check_forgotten(who, self.next, *compact_revision, model.compact_revision())
@@ -142,7 +143,8 @@ fn check_told(who: &str, told: &[Change], next: i64, until: i64, happened: &[Cha
 fn check_nothing(who: &str, until: i64, happened: &[Change]) -> Verdict {
     require(BOOKMARKABLE, happened.is_empty(), || {
         format!(
-            "{who} is told that there is nothing else up to {until}, and has not heard of {happened:?}"
+            "{who} is told that there is nothing else up to {until}, \
+             and has not heard of {happened:?}"
         )
     })
 }
@@ -153,7 +155,8 @@ fn check_nothing(who: &str, until: i64, happened: &[Change]) -> Verdict {
 fn check_forgotten(who: &str, next: i64, said: i64, compacted: i64) -> Verdict {
     require(RELIABLE, next < said && said <= compacted, || {
         format!(
-            "{who} goes on at {next} and is told that all before {said} is forgotten; that is {compacted}"
+            "{who} goes on at {next} and is told that all before {said} is forgotten; \
+             that is {compacted}"
         )
     })
 }

@@ -158,7 +158,10 @@ impl Before {
 fn check_known(node: &Node, disks: &Disks) -> Verdict {
     let log = node.log();
     for (follower, index) in node.match_indexes() {
-        let Some(term) = log.term_at(index).filter(|_| index.0 > 0) else { continue };
+        if index.0 == 0 {
+            continue;
+        }
+        let Some(term) = log.term_at(index) else { continue };
         let entry = EntryId { index, term };
         // The leader of a later term may have made the follower truncate its log.
         let disk = disks.of(follower);

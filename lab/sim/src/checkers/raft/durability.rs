@@ -48,7 +48,8 @@ fn check_recovered(
     let [without, with] = disks.after_crash(member, checkpoint);
     require(CHECKER, without.is_in(recovered) || with.is_in(recovered), || {
         format!(
-            "{member} had made durable {} and a log to {}, perhaps {} and {}, and comes back with {} and {}",
+            "{member} had made durable {} and a log to {}, perhaps {} and {}, \
+             and comes back with {} and {}",
             without.hard_state(),
             without.last(),
             with.hard_state(),

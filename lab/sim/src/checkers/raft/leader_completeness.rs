@@ -60,7 +60,8 @@ fn check_committed(leaders: &Leaders, entries: &Entries, commit: EntryId) -> Ver
         let there = entries.term_behind(inherited, commit.index);
         require(CHECKER, there == Some(commit.term), || {
             format!(
-                "{commit} is committed, and the leader of term {term} was elected with a log to {inherited}"
+                "{commit} is committed, and the leader of term {term} was elected with a log to \
+                 {inherited}"
             )
         })?;
     }

@@ -50,7 +50,8 @@ fn check(
             .map(|id| id.to_string())
             .collect();
         format!(
-            "{reporter} says that {commit} is committed; of {configuration} it is durable on {holders:?}"
+            "{reporter} says that {commit} is committed; \
+             of {configuration} it is durable on {holders:?}"
         )
     })
 }

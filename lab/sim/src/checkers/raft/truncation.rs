@@ -31,11 +31,13 @@ impl Checker for Truncation {
             Observation::LogJobDone { member } => {
                 let disk = history.disks.of(*member);
                 let term = disk.hard_state().current_term;
-                match history.disks.in_flight(*member).filter(|_| history.leaders.knows(term)) {
-                    Some(change) => check_change(*member, disk, change, |index| {
-                        history.in_leaders_log(term, index)
-                    }),
-                    None => Ok(()),
+                match history.disks.in_flight(*member) {
+                    Some(change) if history.leaders.knows(term) => {
+                        check_change(*member, disk, change, |index| {
+                            history.in_leaders_log(term, index)
+                        })
+                    }
+                    Some(_) | None => Ok(()),
                 }
             }
             Observation::Started { member, recovered, .. } => {

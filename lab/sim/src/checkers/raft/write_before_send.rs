@@ -72,7 +72,8 @@ fn check(
         let here = here.unwrap_or_default();
         let there = there.unwrap_or_default();
         format!(
-            "on disk is {acknowledged}@{here}, the leader has {acknowledged}@{there}, and it sends {envelope}"
+            "on disk is {acknowledged}@{here}, the leader has {acknowledged}@{there}, \
+             and it sends {envelope}"
         )
     })
 }

@@ -28,10 +28,13 @@ impl World {
         let member = self.auth_admins.choose(&self.clients.reachable);
         let it = &mut self.members[member];
         let now = it.clock.shows(self.now_us);
-        let Some(process) = it.process.as_mut().filter(|_| it.held.is_none()) else { return };
+        if it.held.is_some() {
+            return;
+        }
+        let Some(process) = &mut it.process else { return };
         let state = process.replica.store().snapshot();
         let (caller, change) = self.auth_admins.draw(state.users());
-        let caller = Some(caller).filter(|_| state.users().is_enabled());
+        let caller = state.users().is_enabled().then_some(caller);
         process.replica.propose(now, &in_name_of(caller, Command::Users(change)));
         self.wake(member);
     }

@@ -57,8 +57,11 @@ impl World {
     ) {
         let it = &mut self.members[member];
         let now = it.clock.shows(self.now_us);
-        // If no process runs there, the client tries again next time.
-        let Some(process) = it.process.as_mut().filter(|_| it.held.is_none()) else { return };
+        // If the member is paused or down, the client tries again at its next action.
+        if it.held.is_some() {
+            return;
+        }
+        let Some(process) = &mut it.process else { return };
         let request = match action.to_command() {
             Some(command) => process.write_as_root(now, command),
             None if matches!(action, LeaseAction::Lock { .. }) => process.replica.read(now),
@@ -131,7 +134,10 @@ impl World {
         let Some(session) = session.filter(|session| !session.is_granted) else { return };
         let it = &mut self.members[*member];
         let now = it.clock.shows(self.now_us);
-        let Some(process) = it.process.as_mut().filter(|_| it.held.is_none()) else { return };
+        if it.held.is_some() {
+            return;
+        }
+        let Some(process) = &mut it.process else { return };
         let action = LeaseAction::Grant { id: session.lease, ttl_s: SESSION_TTL_S };
         let grant = LeaseCommand::Grant { id: session.lease, ttl_s: SESSION_TTL_S };
         // A session belongs to the user who was granted its lease.
@@ -152,7 +158,10 @@ impl World {
         let World { members, watchers, observers, now_us, .. } = self;
         let Watchers { each, random, is_over } = watchers;
         let it = &mut members[member];
-        let Some(process) = it.process.as_mut().filter(|_| !each.is_empty()) else { return };
+        if each.is_empty() {
+            return;
+        }
+        let Some(process) = &mut it.process else { return };
         let store = process.replica.store();
         let changes = store.changes();
         let revision = store.revision();

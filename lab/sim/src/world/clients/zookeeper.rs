@@ -73,16 +73,18 @@ impl World {
     /// Runs a ZooKeeper client's periodic action, such as connecting or sending requests, and
     /// schedules the next one.
     pub(crate) fn on_zookeeper_client(&mut self, client: usize) {
-        let Some(it) = self.zookeeper.clients.get_mut(&client).filter(|_| !self.zookeeper.is_over)
-        else {
+        if self.zookeeper.is_over {
             return;
-        };
+        }
+        let Some(it) = self.zookeeper.clients.get_mut(&client) else { return };
         let in_us = it.next_in_us();
         match it.link.as_ref().map(|link| link.id) {
             _ if self.now_us < it.silent_until_us => {}
             Some(connection) => {
                 let (frames, gives_up) = it.act(self.now_us);
-                it.link.take_if(|_| gives_up);
+                if gives_up {
+                    it.link = None;
+                }
                 for frame in frames {
                     self.send_frame(connection, frame);
                 }
@@ -221,10 +223,9 @@ impl World {
             return true;
         }
         let connection = port.proposals.remove(&request);
-        connection
-            .filter(|_| has_failed)
-            .into_iter()
-            .for_each(|connection| port.processor.on_failure(connection));
+        if has_failed && let Some(connection) = connection {
+            port.processor.on_failure(connection);
+        }
         connection.is_some()
     }
 

@@ -208,8 +208,12 @@ impl Nemesis {
         for (&from, &to) in one.iter().flat_map(|from| other.iter().map(move |to| (from, to))) {
             let forth = self.random.chance(CERTAIN_PPM / 2);
             let back = if both_ways { forth } else { self.random.chance(CERTAIN_PPM / 2) };
-            links.extend([(from, to)].into_iter().filter(|_| forth));
-            links.extend([(to, from)].into_iter().filter(|_| back));
+            if forth {
+                links.push((from, to));
+            }
+            if back {
+                links.push((to, from));
+            }
         }
         Cut { name: format!("{} links", links.len()), links }
     }

@@ -35,7 +35,10 @@ impl World {
     pub(crate) fn speak_as_unknown_peer(&mut self, leader: Option<usize>) {
         let member = self.nemesis.victim(leader);
         let it = &mut self.members[member];
-        let Some(process) = it.process.as_mut().filter(|_| it.held.is_none()) else { return };
+        if it.held.is_some() {
+            return;
+        }
+        let Some(process) = &mut it.process else { return };
         let from = NodeId::new(UNKNOWN_PEER).expect("it is not zero");
         let now = it.clock.shows(self.now_us);
         let lie = lie(&process.replica, from, &mut self.nemesis.random);

@@ -112,7 +112,10 @@ impl World {
     /// member of its choice.
     pub(crate) fn hand_over(&mut self, member: usize, target: Option<NodeId>) {
         let it = &mut self.members[member];
-        let Some(process) = it.process.as_mut().filter(|_| it.held.is_none()) else { return };
+        if it.held.is_some() {
+            return;
+        }
+        let Some(process) = &mut it.process else { return };
         if self.plan.is_calm() && process.hands_over {
             // In a calm run operators make no other request during a transfer of leadership.
             return;

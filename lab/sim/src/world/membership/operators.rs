@@ -51,7 +51,7 @@ impl Draft {
                     *votes = random.between(1, MAX_VOTES) as u32;
                 }
             }
-            _ => self.draw_anew(random, available),
+            _ => self.redraw(random, available),
         }
         if self.voters.is_empty() {
             self.voters = available.iter().map(|&id| (id, 1)).collect();
@@ -65,7 +65,7 @@ impl Draft {
     }
 
     /// Replaces the draft with a random choice of voters and learners from `available`.
-    fn draw_anew(&mut self, random: &mut Random, available: &[NodeId]) {
+    fn redraw(&mut self, random: &mut Random, available: &[NodeId]) {
         self.voters.clear();
         self.learners.clear();
         for &id in available {
