@@ -205,8 +205,8 @@ pub enum InvalidConfiguration {
     /// The configured quorums do not intersect, or a quorum size is zero or exceeds the total of
     /// votes.
     #[error(
-        "{} votes to elect and {} to commit of {total_votes} in all: any two election quorums must intersect, and so must an \
-         election quorum and a commit quorum",
+        "{} votes to elect and {} to commit of {total_votes} in all: any two election quorums \
+         must intersect, and so must an election quorum and a commit quorum",
         quorums.election_votes, quorums.commit_votes
     )]
     QuorumsDoNotMeet {
@@ -284,16 +284,16 @@ impl Configuration {
         let old_voters = (self.voters != target.voters).then(|| self.voters.clone());
         let mut context = self.context.clone();
         context.extend(target.context.clone());
-        Configuration { old_voters, context, ..target.clone() }.without_unknown_peers()
+        Configuration { old_voters, context, ..target.clone() }.without_context_of_non_members()
     }
 
     /// Returns C-new: the configuration that follows this joint one.
     pub(crate) fn without_old_voters(&self) -> Configuration {
-        Configuration { old_voters: None, ..self.clone() }.without_unknown_peers()
+        Configuration { old_voters: None, ..self.clone() }.without_context_of_non_members()
     }
 
     /// Removes the context of servers that are not members.
-    fn without_unknown_peers(self) -> Configuration {
+    fn without_context_of_non_members(self) -> Configuration {
         let mut context = self.context.clone();
         context.retain(|&id, _| self.is_member(id));
         Configuration { context, ..self }

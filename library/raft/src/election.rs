@@ -68,10 +68,10 @@ impl Node {
     /// `first_election_timeout_us` is set.
     pub(crate) fn set_first_election_deadline(&mut self) {
         self.reset_election_deadline();
-        if let (Some(least_us), Role::Follower(follower)) =
+        if let (Some(min_us), Role::Follower(follower)) =
             (self.options.first_election_timeout_us, &mut self.role)
         {
-            let soon = self.now.after(least_us + self.random.below(least_us));
+            let soon = self.now.after(min_us + self.random.below(min_us));
             follower.election_deadline = follower.election_deadline.min(soon);
         }
     }
@@ -84,9 +84,9 @@ impl Node {
     /// messages or disks would make each election start before the previous one has ended, forever.
     /// See the transcript `candidates_with_slow_disks_back_off`.
     fn timeout_us(&mut self, failed: u32) -> u64 {
-        const MOST_DOUBLINGS: u32 = 2;
-        let least_us = (self.options.election_timeout_us / 4) << failed.min(MOST_DOUBLINGS);
-        least_us + self.random.below(least_us)
+        const MAX_DOUBLINGS: u32 = 2;
+        let min_us = (self.options.election_timeout_us / 4) << failed.min(MAX_DOUBLINGS);
+        min_us + self.random.below(min_us)
     }
 
     /// Whether this server may campaign: it must be a voter, and must not be installing a snapshot.

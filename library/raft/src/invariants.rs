@@ -159,13 +159,13 @@ pub fn check_step(before: &Summary, node: &Node) {
     }
     if still_leads {
         assert!(node.cluster_time() >= before.cluster_time, "a leader's clock never goes back");
-        check_taken(before, node);
+        check_uncommitted_bytes(before, node);
     }
 }
 
 /// Panics if a leader has accepted too many uncommitted bytes. It may exceed the limit only by one
 /// large command, and by the entries that it creates itself.
-fn check_taken(before: &Summary, node: &Node) {
+fn check_uncommitted_bytes(before: &Summary, node: &Node) {
     const OWN_BYTES: usize = 4 << 10;
     let limit = node.options.max_uncommitted_bytes.max(before.uncommitted_bytes);
     let now = uncommitted_bytes(node);

@@ -306,7 +306,8 @@ impl Node {
     /// covers (see [`Node::send_snapshot`]).
     pub fn pause_apply(&mut self, now: Time) {
         self.observe(now);
-        (self.is_apply_paused, self.log.applying_index) = (true, self.log.last_applied);
+        self.is_apply_paused = true;
+        self.log.applying_index = self.log.last_applied;
     }
 
     /// Whether the application of entries is [paused](Node::pause_apply).

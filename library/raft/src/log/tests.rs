@@ -188,8 +188,9 @@ fn snapshot_at(log: &RaftLog, index: Index) -> Snapshot {
 fn action() -> impl Strategy<Value = Action> {
     let steps = || proptest::collection::vec(0_u64..2, 0..5);
     prop_oneof![
-        8 => (0_u64..4, steps(), proptest::bool::weighted(0.1))
-            .prop_map(|(back, steps, wrong_prev_term)| Action::Splice { back, steps, wrong_prev_term }),
+        8 => (0_u64..4, steps(), proptest::bool::weighted(0.1)).prop_map(
+            |(back, steps, wrong_prev_term)| Action::Splice { back, steps, wrong_prev_term }
+        ),
         2 => (0_u64..8, 0_u64..4).prop_map(|(first, count)| Action::Repeat { first, count }),
         2 => Just(Action::HandToDisk),
         4 => Just(Action::Persist),
@@ -236,9 +237,9 @@ impl Pair {
         let last_before = self.log.last_index();
         let fits = self.list.splice(&slice);
         match self.log.splice(slice) {
-            Splice::Missing => assert!(!fits, "it hangs on {prev}"),
+            Splice::Missing => assert!(!fits, "the log contains {prev}"),
             Splice::Done { truncated, .. } => {
-                assert!(fits, "nothing to hang on at {prev}");
+                assert!(fits, "the log lacks {prev}");
                 if let Some(first) = truncated {
                     assert!(first <= last_before && first > self.log.commit_index);
                     assert!(self.log.persisted_index < first, "what is gone is not durable");
@@ -329,7 +330,11 @@ impl Pair {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 2_000, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 2_000,
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     /// The log matches the model after any sequence of splices, truncations, compactions and
     /// restarts.

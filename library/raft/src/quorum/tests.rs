@@ -178,7 +178,9 @@ proptest! {
         old in proptest::option::of(proptest::collection::btree_map(1_u64..10, 0_u32..5, 0..8)),
         values in proptest::collection::vec(0_u64..6, 9),
     ) {
-        let weighted = |votes: BTreeMap<u64, u32>| Voters::weighted(votes.into_iter().map(|(id, v)| (n(id), v)));
+        let weighted = |votes: BTreeMap<u64, u32>| {
+            Voters::weighted(votes.into_iter().map(|(id, v)| (n(id), v)))
+        };
         let configuration = Configuration {
             voters: weighted(new),
             old_voters: old.map(weighted),
@@ -187,7 +189,8 @@ proptest! {
         let values: BTreeMap<NodeId, u64> = (1..).map(n).zip(values).collect();
         let reached = quorum_value(&configuration, Quorum::Commit, |id| values[&id]);
         prop_assert_eq!(reached, slow_quorum_value(&configuration, &values));
-        let granted: BTreeSet<NodeId> = values.iter().filter(|&(_, &v)| v > 2).map(|(&id, _)| id).collect();
+        let granted: BTreeSet<NodeId> =
+            values.iter().filter(|&(_, &v)| v > 2).map(|(&id, _)| id).collect();
         prop_assert_eq!(wins(&configuration, &granted), is_quorum(&configuration, &granted));
     }
 }

@@ -61,7 +61,10 @@ impl LeaderReads {
     /// flight.
     pub(crate) fn overlap_deadline(&self) -> Time {
         let may_overlap = !self.waiting.is_empty() && self.confirming.len() < MAX_ROUNDS_IN_FLIGHT;
-        self.confirming.back().filter(|_| may_overlap).map_or(Time::NEVER, |batch| batch.overlap_at)
+        match self.confirming.back() {
+            Some(batch) if may_overlap => batch.overlap_at,
+            _ => Time::NEVER,
+        }
     }
 
     /// Begins a round for the waiting reads if one is due, and returns whether it did. `index` is

@@ -285,7 +285,8 @@ impl Replication<'_> {
 
     fn note_gap(&mut self, filled: Index, end: Index) {
         if let ProgressState::Replicate { gap: Some(gap), .. } = &mut self.progress.state {
-            (gap.filled, gap.end) = (filled, end);
+            gap.filled = filled;
+            gap.end = end;
         }
     }
 

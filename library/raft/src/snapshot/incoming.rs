@@ -58,7 +58,7 @@ pub(crate) struct IncomingSnapshot {
     storing: VecDeque<u64>,
     /// The number of chunks of an abandoned transfer that the caller is still storing. Their
     /// completions arrive before those of `storing`, and are ignored.
-    void: usize,
+    abandoned_chunks: usize,
     /// Whether the last chunk has arrived.
     is_whole: bool,
     step: Step,
@@ -74,7 +74,7 @@ impl IncomingSnapshot {
             received_offset: 0,
             stored_offset: 0,
             storing: VecDeque::new(),
-            void: 0,
+            abandoned_chunks: 0,
             is_whole: false,
             step: Step::Receiving,
         }
@@ -82,7 +82,7 @@ impl IncomingSnapshot {
 
     /// Whether the caller is still storing chunks.
     pub(crate) fn is_storing(&self) -> bool {
-        self.void > 0 || !self.storing.is_empty()
+        self.abandoned_chunks > 0 || !self.storing.is_empty()
     }
 
     /// Whether the whole snapshot is stored, and is being installed or about to be.
@@ -125,7 +125,7 @@ impl IncomingSnapshot {
 
     /// Records that the caller has stored the oldest outstanding chunk.
     pub(crate) fn on_stored(&mut self) -> Stored {
-        if self.skip_void() {
+        if self.skip_abandoned_chunk() {
             return Stored::Nothing;
         }
         let Some(end) = self.storing.pop_front() else { return Stored::Nothing };
@@ -139,10 +139,10 @@ impl IncomingSnapshot {
 
     /// Consumes one completion of a chunk from an abandoned transfer. Returns whether one was
     /// outstanding.
-    fn skip_void(&mut self) -> bool {
-        let is_void = self.void > 0;
-        self.void = self.void.saturating_sub(1);
-        is_void
+    fn skip_abandoned_chunk(&mut self) -> bool {
+        let is_abandoned = self.abandoned_chunks > 0;
+        self.abandoned_chunks = self.abandoned_chunks.saturating_sub(1);
+        is_abandoned
     }
 
     /// Marks the snapshot as completely stored and ready to install.
@@ -169,16 +169,18 @@ impl IncomingSnapshot {
     /// Restarts the transfer, because the received data is corrupt or a chunk could not be stored.
     /// Does nothing and returns `false` if the report concerns an abandoned transfer.
     pub(crate) fn on_damaged(&mut self) -> bool {
-        if self.skip_void() {
+        if self.skip_abandoned_chunk() {
             return false;
         }
         self.storing.pop_front();
         let snapshot = self.snapshot.clone();
-        let void = self.storing.len();
+        let abandoned_chunks = self.storing.len();
         // Request a full snapshot this time: the corruption may be in our own snapshot, on which an
         // incremental transfer builds.
-        *self =
-            IncomingSnapshot { void, ..IncomingSnapshot::new(snapshot, self.leader_id, Index(0)) };
+        *self = IncomingSnapshot {
+            abandoned_chunks,
+            ..IncomingSnapshot::new(snapshot, self.leader_id, Index(0))
+        };
         true
     }
 }

@@ -2,8 +2,8 @@
 //! like appends.
 //!
 //! ```text
-//!            answered                 lost connection
-//!   Asking ────────────▶ Streaming ───────────────────▶ Asking
+//!                probe sent             reply                lost connection
+//!   NeedsProbe ────────────▶ Probing ───────▶ Streaming ───────────────────▶ NeedsProbe
 //! ```
 //!
 //! A probe is a chunk without data. The leader sends one first, so that the follower reports which
@@ -30,10 +30,10 @@ struct Chunk {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Phase {
     /// The leader must send a probe to learn the follower's offset.
-    Asks,
+    NeedsProbe,
     /// A probe is in flight. No data is sent before the follower replies.
-    Waits,
-    Streams,
+    Probing,
+    Streaming,
 }
 
 /// The leader's state of a snapshot transfer to one follower.
@@ -58,7 +58,7 @@ pub(crate) struct SnapshotStream {
     asked_at: Time,
     /// The offset that the follower last reported as missing, and the time of that report.
     /// Duplicates of the report are ignored for a while.
-    complaint: Option<(u64, Time)>,
+    last_missing: Option<(u64, Time)>,
 }
 
 impl SnapshotStream {
@@ -72,9 +72,9 @@ impl SnapshotStream {
             bytes: 0,
             max_chunks: usize::MAX,
             is_complete: false,
-            phase: Phase::Asks,
+            phase: Phase::NeedsProbe,
             asked_at: Time(0),
-            complaint: None,
+            last_missing: None,
         }
     }
 
@@ -90,18 +90,18 @@ impl SnapshotStream {
 
     /// Whether the follower has reported its offset and there are chunks left to send.
     pub(crate) fn has_more(&self) -> bool {
-        self.phase == Phase::Streams && !self.is_complete
+        self.phase == Phase::Streaming && !self.is_complete
     }
 
     /// Whether a probe for the follower's offset must be sent.
     pub(crate) fn has_question(&self) -> bool {
-        self.phase == Phase::Asks
+        self.phase == Phase::NeedsProbe
     }
 
     pub(crate) fn asked(&mut self, now: Time) {
         self.asked_at = now;
-        if self.phase == Phase::Asks {
-            self.phase = Phase::Waits;
+        if self.phase == Phase::NeedsProbe {
+            self.phase = Phase::Probing;
         }
     }
 
@@ -135,7 +135,7 @@ impl SnapshotStream {
     /// Records that the follower has stored the data up to `offset`. Returns the total size of the
     /// newly acknowledged chunks and the sample of the newest one, or `None` if there are none.
     pub(crate) fn received(&mut self, offset: u64, above: Index) -> Option<(usize, Sample)> {
-        if self.phase != Phase::Streams || above != self.above {
+        if self.phase != Phase::Streaming || above != self.above {
             self.begin_at(offset, above);
             return None;
         }
@@ -162,13 +162,13 @@ impl SnapshotStream {
         timeout_us: u64,
     ) -> bool {
         let is_old = self
-            .complaint
+            .last_missing
             .is_some_and(|(known, at)| known == offset && now.since_us(at) < timeout_us);
-        let goes_on = self.phase == Phase::Streams && above == self.above;
+        let goes_on = self.phase == Phase::Streaming && above == self.above;
         if goes_on && (is_old || offset >= self.next_offset) {
             return false;
         }
-        self.complaint = Some((offset, now));
+        self.last_missing = Some((offset, now));
         if goes_on && offset >= self.acked_offset {
             self.max_chunks = (self.chunks.len() / 2).max(1);
             self.rewind_to(offset);
@@ -181,7 +181,7 @@ impl SnapshotStream {
     /// Restarts streaming at the offset and base that the follower reported. The offset may be
     /// lower than one it acknowledged: the follower may have restarted and lost its chunks.
     fn begin_at(&mut self, offset: u64, above: Index) {
-        self.phase = Phase::Streams;
+        self.phase = Phase::Streaming;
         self.above = above;
         self.acked_offset = offset;
         self.next_offset = offset;
@@ -211,7 +211,7 @@ impl SnapshotStream {
     /// Rewinds to the acknowledged offset and schedules a probe, after a broken connection has
     /// probably lost the chunks in flight.
     pub(crate) fn ask_anew(&mut self) {
-        self.phase = Phase::Asks;
+        self.phase = Phase::NeedsProbe;
         self.rewind_to(self.acked_offset);
     }
 
@@ -219,7 +219,7 @@ impl SnapshotStream {
     /// installation of the complete snapshot. `None` if no reply is due.
     pub(crate) fn waits_since(&self) -> Option<Time> {
         let oldest = self.chunks.front().map(|chunk| chunk.sample.sent_at());
-        let is_due = self.phase == Phase::Waits || oldest.is_some() || self.is_complete;
+        let is_due = self.phase == Phase::Probing || oldest.is_some() || self.is_complete;
         is_due.then(|| oldest.map_or(self.asked_at, |sent_at| sent_at.max(self.asked_at)))
     }
 }

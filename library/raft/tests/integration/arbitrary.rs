@@ -17,7 +17,13 @@ fn number() -> impl Strategy<Value = u64> {
     prop_oneof![
         16 => 0_u64..8,
         2 => 8_u64..300,
-        1 => prop_oneof![Just(u64::MAX), Just(u64::MAX - 1), Just(1 << 62), Just((1 << 62) + 1), any::<u64>()],
+        1 => prop_oneof![
+            Just(u64::MAX),
+            Just(u64::MAX - 1),
+            Just(1 << 62),
+            Just((1 << 62) + 1),
+            any::<u64>(),
+        ],
     ]
 }
 
@@ -101,20 +107,23 @@ pub(crate) fn message() -> impl Strategy<Value = Message> {
 
 fn request() -> BoxedStrategy<Message> {
     prop_oneof![
-        1 => (term(), entry_id()).prop_map(|(proposed_term, last)| Message::PreVote { proposed_term, last }),
-        1 => (entry_id(), any::<bool>())
-            .prop_map(|(last, leadership_transfer)| Message::RequestVote { last, leadership_transfer }),
-        6 => (slice(), index()).prop_map(|(slice, leader_commit)| Message::AppendEntries { slice, leader_commit }),
-        2 => (index(), number(), cluster_time()).prop_map(|(commit_index, round, time)| Message::Heartbeat {
-            commit_index,
-            round: Round(round),
-            time,
+        1 => (term(), entry_id())
+            .prop_map(|(proposed_term, last)| Message::PreVote { proposed_term, last }),
+        1 => (entry_id(), any::<bool>()).prop_map(|(last, leadership_transfer)| {
+            Message::RequestVote { last, leadership_transfer }
         }),
-        2 => (snapshot(), prop_oneof![Just(0), number()], any::<bool>()).prop_map(|(snapshot, offset, done)| {
-            let data = Bytes::from_static(b"abc");
-            let chunk = SnapshotChunk { above: Index(0), offset, data, done };
-            Message::InstallSnapshot { snapshot: Box::new(snapshot), chunk }
+        6 => (slice(), index())
+            .prop_map(|(slice, leader_commit)| Message::AppendEntries { slice, leader_commit }),
+        2 => (index(), number(), cluster_time()).prop_map(|(commit_index, round, time)| {
+            Message::Heartbeat { commit_index, round: Round(round), time }
         }),
+        2 => (snapshot(), prop_oneof![Just(0), number()], any::<bool>()).prop_map(
+            |(snapshot, offset, done)| {
+                let data = Bytes::from_static(b"abc");
+                let chunk = SnapshotChunk { above: Index(0), offset, data, done };
+                Message::InstallSnapshot { snapshot: Box::new(snapshot), chunk }
+            }
+        ),
         1 => (snapshot(), number(), index()).prop_map(|(snapshot, offset, above)| {
             let chunk = SnapshotChunk { above, offset, ..SnapshotChunk::default() };
             Message::InstallSnapshot { snapshot: Box::new(snapshot), chunk }
@@ -123,7 +132,8 @@ fn request() -> BoxedStrategy<Message> {
         1 => Just(Message::NewerTerm),
         1 => Just(Message::TimeoutNow),
         1 => number().prop_map(|read| Message::ReadIndex { read: ReadId(read) }),
-    ].boxed()
+    ]
+    .boxed()
 }
 
 fn reply() -> BoxedStrategy<Message> {
@@ -131,19 +141,23 @@ fn reply() -> BoxedStrategy<Message> {
         2 => (term(), any::<bool>())
             .prop_map(|(proposed_term, granted)| Message::PreVoteReply { proposed_term, granted }),
         2 => any::<bool>().prop_map(|granted| Message::RequestVoteReply { granted }),
-        4 => index()
-            .prop_map(|match_index| Message::AppendEntriesReply(AppendReply::Accepted { match_index })),
-        4 => (entry_id(), entry_id())
-            .prop_map(|(prev, hint)| Message::AppendEntriesReply(AppendReply::Rejected { prev, hint })),
-        2 => number().prop_map(|round| Message::HeartbeatReply { round: Round(round) }),
-        2 => (entry_id(), number(), index(), any::<bool>()).prop_map(|(last_included, next_offset, above, lacks)| {
-            let reply = if lacks {
-                SnapshotReply::Missing { next_offset, above }
-            } else {
-                SnapshotReply::Received { next_offset, above }
-            };
-            Message::InstallSnapshotReply { last_included, reply }
+        4 => index().prop_map(|match_index| {
+            Message::AppendEntriesReply(AppendReply::Accepted { match_index })
         }),
+        4 => (entry_id(), entry_id()).prop_map(|(prev, hint)| {
+            Message::AppendEntriesReply(AppendReply::Rejected { prev, hint })
+        }),
+        2 => number().prop_map(|round| Message::HeartbeatReply { round: Round(round) }),
+        2 => (entry_id(), number(), index(), any::<bool>()).prop_map(
+            |(last_included, next_offset, above, lacks)| {
+                let reply = if lacks {
+                    SnapshotReply::Missing { next_offset, above }
+                } else {
+                    SnapshotReply::Received { next_offset, above }
+                };
+                Message::InstallSnapshotReply { last_included, reply }
+            }
+        ),
         1 => (entry_id(), index()).prop_map(|(last_included, match_index)| {
             let reply = SnapshotReply::Installed { match_index };
             Message::InstallSnapshotReply { last_included, reply }

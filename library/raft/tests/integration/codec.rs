@@ -36,7 +36,11 @@ fn is_valid(configuration: &Configuration) -> bool {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 5_000, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 5_000,
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     /// A message round-trips through the codec, unless it contains an invalid configuration, which
     /// the decoder rejects.
@@ -56,14 +60,20 @@ proptest! {
     }
 
     #[test]
-    fn decoder_never_panics_on_arbitrary_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn decoder_never_panics_on_arbitrary_bytes(
+        bytes in proptest::collection::vec(any::<u8>(), 0..200),
+    ) {
         let _ = postcard::from_bytes::<Envelope>(&bytes);
     }
 
     /// A valid message with one changed byte, or a truncated one, never makes the decoder panic.
     /// Such input reaches deeper than random bytes, most of which are rejected immediately.
     #[test]
-    fn decoder_never_panics_on_corrupt_messages(envelope in envelope(), at in any::<prop::sample::Index>(), byte: u8) {
+    fn decoder_never_panics_on_corrupt_messages(
+        envelope in envelope(),
+        at in any::<prop::sample::Index>(),
+        byte: u8
+    ) {
         let mut bytes = postcard::to_stdvec(&envelope).expect("every message can be encoded");
         let at = at.index(bytes.len());
         bytes[at] = byte;

@@ -35,7 +35,7 @@ struct Link {
     /// The total bytes of entries and snapshot data sent over the link.
     sent_bytes: u64,
     waiting_bytes: u64,
-    most_waiting_bytes: u64,
+    max_waiting_bytes: u64,
 }
 
 impl Link {
@@ -47,7 +47,7 @@ impl Link {
             free_at_us: 0,
             sent_bytes: 0,
             waiting_bytes: 0,
-            most_waiting_bytes: 0,
+            max_waiting_bytes: 0,
         }
     }
 }
@@ -177,12 +177,14 @@ impl Rig {
             Message::InstallSnapshot { chunk, .. } => Some(chunk.data.len() as u64),
             _ => None,
         };
-        if let Some(bytes) = bytes.filter(|_| from == 0) {
+        if from == 0
+            && let Some(bytes) = bytes
+        {
             let wire_us = (bytes + HEADER_BYTES) * 1_000_000 / link.bytes_per_s;
             link.free_at_us = link.free_at_us.max(self.now_us) + wire_us;
             link.sent_bytes += bytes;
             link.waiting_bytes += bytes;
-            link.most_waiting_bytes = link.most_waiting_bytes.max(link.waiting_bytes);
+            link.max_waiting_bytes = link.max_waiting_bytes.max(link.waiting_bytes);
             at_us = link.free_at_us + link.delay_us;
             let leaves_us = link.free_at_us;
             self.add(leaves_us, Event::Leaves { to, bytes });
@@ -342,7 +344,7 @@ impl Rig {
         }
     }
 
-    /// Proposes `bytes_per_s` of commands, for at least `least_us`, until `server` has caught up.
+    /// Proposes `bytes_per_s` of commands, for at least `min_us`, until `server` has caught up.
     /// Returns the elapsed time in microseconds.
     ///
     /// The server has caught up when it lacks at most the entries of one round trip plus 100 ms.
@@ -350,7 +352,7 @@ impl Rig {
         &mut self,
         bytes_per_s: u64,
         server: usize,
-        least_us: u64,
+        min_us: u64,
         limit_us: u64,
     ) -> u64 {
         let from_us = self.now_us;
@@ -363,7 +365,7 @@ impl Rig {
             let took_us = self.now_us - from_us;
             let behind =
                 self.leader().log().last_index().0 - self.nodes[server].log().persisted_index().0;
-            if took_us >= least_us && behind <= if bytes_per_s == 0 { 0 } else { fresh } {
+            if took_us >= min_us && behind <= if bytes_per_s == 0 { 0 } else { fresh } {
                 return took_us;
             }
             assert!(took_us <= limit_us, "it takes more than {limit_us} us");
@@ -406,7 +408,7 @@ fn check(row: Row) {
     let link = rig.links[1];
     println!(
         "{row:?}: {took_us} us of {ideal_us}, at most {} KiB waited",
-        link.most_waiting_bytes >> 10
+        link.max_waiting_bytes >> 10
     );
     assert!(took_us <= ideal_us * 12 / 10 + 10_000, "{row:?}: {took_us} us instead of {ideal_us}");
     let twice = (link.sent_bytes - before_bytes).saturating_sub(needed as u64);
@@ -415,9 +417,9 @@ fn check(row: Row) {
     let window_bytes =
         (mib_per_s * MIB * (2 * round_trip_ms).max(100) / 1_000 * 5 / 4).max(64 * MIB) + MIB;
     assert!(
-        link.most_waiting_bytes <= window_bytes,
+        link.max_waiting_bytes <= window_bytes,
         "{row:?}: {} bytes waited",
-        link.most_waiting_bytes
+        link.max_waiting_bytes
     );
 }
 
@@ -541,7 +543,7 @@ fn check_snapshot(mib_per_s: u64, round_trip_ms: u64, load_percent: u64) {
     assert!(twice <= 64 << 10, "{row}: {twice} bytes were sent twice");
     let window_bytes =
         (mib_per_s * MIB * (2 * round_trip_ms).max(100) / 1_000 * 5 / 4).max(64 * MIB) + MIB;
-    let waited_bytes = rig.links[1].most_waiting_bytes;
+    let waited_bytes = rig.links[1].max_waiting_bytes;
     assert!(waited_bytes <= window_bytes, "{row}: {waited_bytes} bytes waited");
 }
 
@@ -587,7 +589,11 @@ fn only_dropped_appends_are_retransmitted() {
         .events
         .iter()
         .filter(|(_, event)| {
-            matches!(event, Event::Arrives(Envelope { to, message: Message::AppendEntries { .. }, .. }) if *to == n(2))
+            matches!(
+                event,
+                Event::Arrives(Envelope { to, message: Message::AppendEntries { .. }, .. })
+                    if *to == n(2)
+            )
         })
         .map(|(&at, _)| at)
         .collect();

@@ -31,7 +31,8 @@ proptest! {
         ids in proptest::collection::vec((0_u64..8, 0_u64..6), 0..5),
     ) {
         let all: Vec<(u64, u64)> = std::iter::once(prev).chain(ids.iter().copied()).collect();
-        let is_piece = all.windows(2).all(|pair| pair[1].0 == pair[0].0 + 1 && pair[1].1 >= pair[0].1);
+        let is_piece =
+            all.windows(2).all(|pair| pair[1].0 == pair[0].0 + 1 && pair[1].1 >= pair[0].1);
         let parsed = LogSlice::parse(id(prev.0, prev.1), entries(&ids));
         prop_assert_eq!(parsed.is_ok(), is_piece);
         if let Ok(slice) = parsed {
@@ -102,7 +103,8 @@ proptest! {
             prop_assert_eq!(pending.len(), proposed.keys().filter(|key| key.0 > applied).count());
         }
         for &(index, term) in proposed.keys() {
-            let covered = snapshot_at.is_some_and(|at| (at as u64 + 1..=at as u64 + 3).contains(&index));
+            let covered =
+                snapshot_at.is_some_and(|at| (at as u64 + 1..=at as u64 + 3).contains(&index));
             let expected = match (covered, history[index as usize - 1] == term) {
                 (true, _) => ProposalOutcome::Unknown,
                 (false, true) => ProposalOutcome::Committed,

@@ -38,7 +38,9 @@ enum Action {
 fn action() -> impl Strategy<Value = Action> {
     let receive = (1_u64..7, term(), message());
     prop_oneof![
-        24 => receive.prop_map(|(from, term, message)| Action::Receive { from, term, message: Box::new(message) }),
+        24 => receive.prop_map(|(from, term, message)| {
+            Action::Receive { from, term, message: Box::new(message) }
+        }),
         2 => (0_u64..400_000).prop_map(|us| Action::Wait { us }),
         4 => Just(Action::WaitToDeadline),
         8 => Just(Action::DiskDone),
@@ -271,7 +273,11 @@ fn run(actions: Vec<Action>, elections: &[usize]) -> bool {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 3_000, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 3_000,
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     /// No message makes a server panic or violate its invariants.
     #[test]

@@ -56,7 +56,8 @@ fn writes() -> impl Strategy<Value = Vec<Write>> {
         let mut writes = Vec::new();
         for (position, (raises_term, back, count)) in steps.into_iter().enumerate() {
             if raises_term {
-                (term, next) = (term + 1, (next - 1_u64).saturating_sub(back) + 1);
+                term += 1;
+                next = (next - 1_u64).saturating_sub(back) + 1;
             }
             writes.push(write(position as u64 + 1, raises_term, term, next, count));
             next += count;
@@ -79,7 +80,10 @@ proptest! {
         prop_assert_eq!(&disk, &expected);
         prop_assert_eq!(merged.token, last.token);
         prop_assert!(merged.then_send.iter().all(|reply| disk.holds(reply)), "{}", merged);
-        prop_assert!(merged.then_send.ends_with(&last.then_send), "the last write's own messages are never lost");
+        prop_assert!(
+            merged.then_send.ends_with(&last.then_send),
+            "the last write's own messages are never lost"
+        );
     }
 }
 

@@ -40,7 +40,9 @@ proptest! {
     /// Each buffered slice is returned once, lowest index first, and the buffer never exceeds its
     /// size limit.
     #[test]
-    fn buffered_appends_are_returned_in_order(actions in proptest::collection::vec(action(), 1..60)) {
+    fn buffered_appends_are_returned_in_order(
+        actions in proptest::collection::vec(action(), 1..60),
+    ) {
         let mut kept = OutOfOrderAppends::default();
         let mut list: Vec<LogSlice> = Vec::new();
         for action in actions {

@@ -44,7 +44,9 @@ fn inflight(progress: &Progress) -> (usize, usize) {
 
 proptest! {
     #[test]
-    fn match_index_is_monotonic_and_inflight_is_bounded(actions in proptest::collection::vec(action(), 1..60)) {
+    fn match_index_is_monotonic_and_inflight_is_bounded(
+        actions in proptest::collection::vec(action(), 1..60),
+    ) {
         let mut progress = Progress::new(Time(0), Index(5));
         let mut now = Time(0);
         for action in actions {
@@ -57,7 +59,10 @@ proptest! {
                     let last = Index(progress.next_index.0 - 1 + entries);
                     progress.sent(now, last, bytes);
                     let is_probe = matches!(progress.state, ProgressState::Probe { .. });
-                    prop_assert!(!is_probe || !progress.may_send(MAX_MESSAGES, MAX_BYTES), "one probe at a time");
+                    prop_assert!(
+                        !is_probe || !progress.may_send(MAX_MESSAGES, MAX_BYTES),
+                        "one probe at a time"
+                    );
                     prop_assert!(is_probe || progress.next_index == last.next());
                 }
                 Action::Send { .. } => {}
@@ -69,7 +74,11 @@ proptest! {
                 }
                 Action::Probe => {
                     progress.become_probe();
-                    prop_assert_eq!(progress.next_index, next_index, "what was sent may have arrived");
+                    prop_assert_eq!(
+                        progress.next_index,
+                        next_index,
+                        "what was sent may have arrived"
+                    );
                 }
                 Action::Snapshot { index } => {
                     progress.become_snapshot(now, snapshot(index, 1));
@@ -98,7 +107,7 @@ fn the_window_closes_and_opens() {
     progress.sent(Time(2), Index(6), 10);
     assert!(!progress.may_send(2, 100), "two messages are in flight");
     progress.accept(Time(9), Index(2));
-    assert!(!progress.may_send(2, 100), "the first is not answered as a wgap");
+    assert!(!progress.may_send(2, 100), "the first is not fully acknowledged");
     progress.accept(Time(9), Index(3));
     assert!(progress.may_send(2, 100));
     progress.sent(Time(3), Index(9), 95);

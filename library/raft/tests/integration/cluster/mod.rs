@@ -126,11 +126,11 @@ impl Cluster {
 
     /// Advances the time to the next scheduled event or node deadline, and processes it.
     pub(crate) fn step(&mut self) {
-        const MOST_STEPS_AT_ONCE: usize = 100_000;
+        const MAX_STEPS_AT_ONCE: usize = 100_000;
         let next = self.now.max(self.next_time());
         self.steps_now = if next == self.now { self.steps_now + 1 } else { 0 };
         assert!(
-            self.steps_now < MOST_STEPS_AT_ONCE,
+            self.steps_now < MAX_STEPS_AT_ONCE,
             "time goes on: a server does not wake itself without end"
         );
         self.now = next;

@@ -32,7 +32,10 @@ macro_rules! transcripts {
             let listed: std::collections::BTreeSet<&str> = [$(stringify!($name)),*].into();
             for file in std::fs::read_dir(SCRIPTS).expect("the scripts") {
                 let name = file.expect("a script").file_name();
-                assert!(listed.contains(name.to_str().expect("a plain name")), "{name:?} is not listed");
+                assert!(
+                    listed.contains(name.to_str().expect("a plain name")),
+                    "{name:?} is not listed"
+                );
             }
         }
     };

@@ -119,7 +119,9 @@ impl Rig {
         assert!(server.node.take().is_some(), "{id} does not run");
         server.writes.clear();
         server.reads.clear();
-        (server.disk_held, server.snapshots_held, server.chunks_held) = (false, false, false);
+        server.disk_held = false;
+        server.snapshots_held = false;
+        server.chunks_held = false;
         server.arriving.clear();
         server.leaving.clear();
         server.incoming.clear();
@@ -221,7 +223,8 @@ impl Rig {
             format_args!("takes snapshot {last_included} {configuration}"),
         );
         let server = self.server(id);
-        (server.disk.snapshot, server.disk.snapshot_data) = (snapshot, data);
+        server.disk.snapshot = snapshot;
+        server.disk.snapshot_data = data;
     }
 
     /// Compacts a server's log up to `through`, but not beyond its snapshot.
@@ -409,7 +412,8 @@ impl Rig {
         }
         let begin = (offset as usize).min(data.len());
         let end = (begin + max_bytes).min(data.len());
-        let (data, done) = (data.slice(begin..end), end == data.len());
+        let done = end == data.len();
+        let data = data.slice(begin..end);
         let chunk = SnapshotChunk { above, offset, data, done };
         self.call(id, |node, now| node.on_snapshot_chunk_loaded(now, to, snapshot, chunk));
     }
