@@ -1,22 +1,24 @@
-//! What the store costs: `cargo bench -p tenure-store`. Every figure is for one command or one
-//! read, at two sizes of the state.
+//! Benchmarks of the store: `cargo bench -p tenure-store`. Each figure is for one operation (a
+//! command, a read or a checkpoint). The benchmarks that need a store run at two sizes of the
+//! state.
 
 use bytes::Bytes;
 use divan::{Bencher, black_box};
 use tenure_store::checkpoint::{Reader, Writer};
 use tenure_store::{Command, PutRequest, RangeRequest, Store};
 
-/// How many keys there are.
+/// The sizes of the state, in keys.
 const KEYS: [u64; 2] = [10_000, 1_000_000];
 const VALUE_BYTES: usize = 256;
-/// How many puts come between two snapshots, as between the responses to readers.
+/// The number of puts between two snapshots, which a server takes to respond to reads.
 const PUTS_A_SNAPSHOT: u64 = 100;
 
 fn main() {
     divan::main();
 }
 
-/// Positions in a row give keys that are far from each other, and each of them once.
+/// Returns the key for `position`. Consecutive positions give keys that are far apart, and `keys`
+/// consecutive positions give each key once.
 fn key(position: u64, keys: u64) -> Bytes {
     format!("bench/{:08}", position % keys * 2_654_435_761 % keys).into()
 }
@@ -26,7 +28,7 @@ fn put(position: u64, keys: u64) -> Command {
     Command::put(PutRequest { key: key(position, keys), value, ..PutRequest::default() })
 }
 
-/// The entries of puts, without end. The index of an entry is its position.
+/// A store that applies an endless sequence of puts. The index of each entry selects its key.
 struct Applied {
     store: Store,
     index: u64,
@@ -34,7 +36,7 @@ struct Applied {
 }
 
 impl Applied {
-    /// A store in which each key was put once.
+    /// Returns a store in which each of `keys` keys was put once.
     fn once(keys: u64) -> Applied {
         let mut applied = Applied { store: Store::new(), index: 0, keys };
         while applied.index < keys {
@@ -45,8 +47,6 @@ impl Applied {
 
     fn put(&mut self) {
         self.index += 1;
-        // As an entry arrives: its bytes were decoded, and the key and the value share their
-        // memory.
         let command = put(self.index, self.keys);
         let _ = black_box(self.store.apply_without_response(self.index, &command));
     }

@@ -6,12 +6,14 @@ use crate::{Rejection, Response};
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use]
 pub struct Applied {
-    /// The response, the same on all members.
+    /// The response or the rejection, which is the same on all members.
     pub result: Result<Response, Rejection>,
-    /// The store's revision after the command; after the first time, if a session has repeated it.
+    /// The store's revision after the command. For a session's retry, the revision after the first
+    /// execution.
     pub revision: i64,
-    /// How many keys the command changed, all in `revision` (except that a command that ends
-    /// several leases has a revision for each); [`crate::Snapshot::changes`] reads them.
+    /// The number of keys that the command changed; [`crate::Snapshot::changes`] returns the
+    /// changes. All have the revision `revision`, except that a command that ends several leases
+    /// uses one revision per lease.
     pub changes: u32,
 }
 
@@ -19,24 +21,25 @@ pub struct Applied {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use]
 pub struct AppliedSummary {
-    /// Whether it succeeded, the same on all members.
+    /// Success or the rejection, which is the same on all members.
     pub result: Result<(), Rejection>,
     /// The store's revision after the command.
     pub revision: i64,
-    /// How many keys the command changed.
+    /// The number of keys that the command changed.
     pub changes: u32,
 }
 
-/// How many operations on keys were executed, counted as by etcd's `etcd_mvcc_*_total`.
+/// The numbers of executed operations on keys, counted as in etcd's metrics `etcd_mvcc_*_total`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct OperationCounts {
-    /// Reads within transactions that went through the log.
+    /// The number of reads within transactions that went through the log.
     pub ranges: u64,
-    /// Puts.
+    /// The number of puts.
     pub puts: u64,
-    /// Deletes of a range, whatever it contained; and keys that were deleted with their lease.
+    /// The number of range deletes, however many keys each deleted, plus the number of keys that
+    /// were deleted with their lease.
     pub deletes: u64,
-    /// Commands with more than one of these.
+    /// The number of commands with more than one read, put or delete.
     pub transactions: u64,
 }
 

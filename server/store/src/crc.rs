@@ -7,7 +7,7 @@
 /// The Castagnoli polynomial. In this form the highest bit is the coefficient of x^0.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 
-/// At position k, x^(8 · 2^k).
+/// The powers of x by which appending 2^k bytes multiplies a CRC: element k is x^(8 · 2^k).
 const POWERS: [u32; 32] = {
     let mut powers = [1 << (31 - 8); 32];
     let mut k = 1;
@@ -18,6 +18,7 @@ const POWERS: [u32; 32] = {
     powers
 };
 
+/// Multiplies two polynomials modulo [`POLYNOMIAL`].
 const fn multiply(mut one: u32, mut other: u32) -> u32 {
     let mut product = 0;
     while one != 0 {
@@ -28,7 +29,8 @@ const fn multiply(mut one: u32, mut other: u32) -> u32 {
     product
 }
 
-/// The checksum of two byte strings with these checksums, one after the other.
+/// Returns the CRC-32C of the concatenation of two byte strings, from their checksums and the
+/// length of the second string.
 pub(crate) fn concatenate(first: u32, second: u32, second_len: u32) -> u32 {
     let factors = (0..).zip(POWERS).filter(|(k, _)| second_len >> k & 1 == 1);
     factors.fold(first, |crc, (_, power)| multiply(crc, power)) ^ second

@@ -3,8 +3,8 @@
 use std::any::Any;
 use std::fmt;
 
-/// Memory that is freed when this is dropped, which may happen on any thread. Freeing a hundred
-/// thousand records takes some tens of milliseconds.
+/// Unused memory that is freed when this value is dropped, which may happen on any thread. Freeing
+/// a hundred thousand records takes some tens of milliseconds, too long for the apply loop.
 pub struct Garbage {
     unused: Vec<Box<dyn Any + Send>>,
 }
@@ -14,14 +14,14 @@ impl Garbage {
         Self { unused }
     }
 
-    /// Combines both.
+    /// Returns garbage that holds the memory of both `self` and `other`.
     pub(crate) fn with(mut self, other: Garbage) -> Self {
         self.unused.push(Box::new(other));
         self
     }
 }
 
-/// A clone has no garbage, so that the memory is freed once.
+/// A clone is empty, so that the memory has one owner.
 impl Clone for Garbage {
     fn clone(&self) -> Self {
         Self { unused: Vec::new() }

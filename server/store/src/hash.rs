@@ -1,14 +1,14 @@
 //! Hashes of parts of the state, which are very cheap to update.
 //!
-//! The hash of a set of records is the sum of the records' hashes, so that adding or removing one
-//! is an addition or a subtraction. It protects against bugs and bad memory, but not against
-//! deliberate collisions, because it has no secret key. It must never depend on the version of a
-//! library or of the compiler, because members of different builds compare it; hence our own few
-//! lines.
+//! The hash of a set of records is the sum of the records' hashes, so that adding or removing a
+//! record is an addition or a subtraction. The hash detects bugs and memory corruption, but not
+//! deliberate collisions, because it has no secret key. Members of different builds compare it, so
+//! it must never depend on the version of a library or of the compiler. That is why the hash
+//! function is implemented here.
 
 use std::fmt;
 
-/// Equal on all members that have applied the same entries.
+/// A hash of the whole state, which is equal on all members that have applied the same entries.
 ///
 /// It covers every table. Members of different versions compare it, so another way to compute it
 /// needs a new feature level.
@@ -21,22 +21,23 @@ impl fmt::Display for StateHash {
     }
 }
 
-/// Folds words and byte strings into 64 bits.
+/// A non-cryptographic hasher that folds words and byte strings into 64 bits.
 #[derive(Clone, Copy)]
 pub(crate) struct Hasher(u64);
 
-/// 2^64 divided by the golden ratio, made odd: its multiples spread evenly.
+/// The hash function's multiplier: 2^64 divided by the golden ratio, made odd, so that its
+/// multiples spread evenly.
 const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 
 impl Hasher {
-    /// `domain` separates the hashes of different kinds of data in one table; tables are
-    /// distinguished by their numbers.
+    /// Creates a hasher. `domain` separates the hashes of different kinds of data in one table;
+    /// tables are distinguished by their numbers.
     pub(crate) fn new(domain: u64) -> Self {
         Self(MULTIPLIER).word(domain)
     }
 
-    /// Multiplies to 128 bits and folds the halves, so that every input bit reaches every output
-    /// bit.
+    /// Mixes in one word. It multiplies to 128 bits and folds the halves, so that every input bit
+    /// affects every output bit.
     #[must_use]
     pub(crate) fn word(self, word: u64) -> Self {
         let product = u128::from(self.0 ^ word) * u128::from(MULTIPLIER);

@@ -10,18 +10,18 @@
 //! every batch. A compaction is done at once, in one pass over the history; [`Store::take_garbage`]
 //! returns the memory to be freed, which can be dropped on another thread.
 //!
-//! What it does *not* know: Raft, disks, clocks, threads, protobuf, the network. It is in memory,
-//! except for large [`Value`]s; the log and [`checkpoint`]s make it durable. It writes and reads
-//! the bytes of checkpoints; their files are up to the caller.
+//! This crate does *not* know Raft, disks, clocks, threads, protobuf or the network. The state is
+//! in memory, except for large [`Value`]s; the log and [`checkpoint`]s make it durable. The crate
+//! writes and reads the bytes of checkpoints, and the caller manages their files.
 //!
 //! The state is a list of tables, each in its own directory: see `tables`, which also explains how
 //! to add one.
 //!
 //! Reading order: `table` (the interface of every table), `tables` (the list), `tables/keys`,
 //! `tables/leases`, `tables/sessions`, `tables/users`, `tables/cluster` and [`znodes`] (the
-//! tables), `tables/access` (who may do what), `state`, `store` and `snapshot` (access to the
-//! state), [`checkpoint`] (the state as bytes), [`watch`] (notifications of changes); `wire`,
-//! `hash`, `revision` and `garbage` are used by the others.
+//! tables), `tables/access` (authorization), `state`, `store` and `snapshot` (access to the state),
+//! [`checkpoint`] (the state as bytes), [`watch`] (notifications of changes); `wire`, `hash`,
+//! `revision` and `garbage` are utilities for the other modules.
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 

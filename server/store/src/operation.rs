@@ -1,4 +1,4 @@
-//! The type of the response to each request.
+//! The mapping from each request type to its response type.
 
 use crate::tables::keys::command::KeyResponse;
 use crate::{
@@ -11,7 +11,7 @@ pub trait Operation: Into<Command> {
     /// The type of the response.
     type Output;
 
-    /// Extracts the typed response; none if `response` belongs to a request of another kind.
+    /// Extracts the typed response; `None` if `response` belongs to a request of another kind.
     fn output(response: Response) -> Option<Self::Output>;
 }
 
@@ -48,7 +48,7 @@ impl From<ClusterCommand> for Command {
     }
 }
 
-/// There is nothing to answer but that it was done.
+/// The response to a cluster command carries no data.
 impl Operation for ClusterCommand {
     type Output = ();
 
@@ -63,7 +63,7 @@ impl From<UserCommand> for Command {
     }
 }
 
-/// There is nothing to answer but that it was done.
+/// The response to a user command carries no data.
 impl Operation for UserCommand {
     type Output = ();
 

@@ -1,4 +1,4 @@
-//! Rejections, which are answers too.
+//! The reasons for which the store rejects a request.
 //!
 //! A [`Rejection`] of an applied command is a replicated result: every member that applies the
 //! entry rejects it in the same way and changes nothing.
@@ -7,7 +7,7 @@ use thiserror::Error;
 
 use crate::{UserRejection, ValueError};
 
-/// Why a request is rejected. Nothing has changed.
+/// The reason why a request was rejected. A rejected request changes no data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum Rejection {
     /// A key is empty.
@@ -29,54 +29,57 @@ pub enum Rejection {
     /// A lease with this id exists already.
     #[error("the lease already exists")]
     LeaseExists,
-    /// The lease would exceed the maximum duration.
+    /// The lease's TTL exceeds [`MAX_TTL_S`](crate::MAX_TTL_S).
     #[error("the lease TTL is too large")]
     TtlTooLarge,
-    /// A transaction has more operations, is nested deeper, or compares more keys than allowed.
+    /// A transaction has more operations, is nested deeper, or compares more keys than allowed; or
+    /// a command names too many leases.
     #[error("the transaction has too many operations")]
     TooManyOps,
-    /// A transaction may change one key twice.
+    /// A branch of a transaction could change one key twice.
     #[error("the transaction may change a key twice")]
     DuplicateKey,
-    /// The revision is below the compaction, or, for a compaction, not above it.
+    /// The revision is below the compact revision or, for a compaction, not above it.
     #[error("the revision has been compacted")]
     Compacted,
-    /// The revision has not been reached yet.
+    /// The revision is above the store's latest revision.
     #[error("the revision is in the future")]
     FutureRevision,
     /// A sort order or a sort target is unknown.
     #[error("the sort option is unknown")]
     InvalidSortOption,
-    /// The session does not exist, or has ended. Nothing was executed now; whether an earlier
-    /// attempt was is unknown.
+    /// The session does not exist, or has ended. This attempt was not executed; whether an earlier
+    /// attempt was executed is unknown.
     #[error("the session does not exist")]
     SessionNotFound,
     /// The serial number is 0, or the request is of a kind that sessions do not support.
     #[error("the serial number is 0, or the request cannot be repeated")]
     InvalidSerial,
-    /// The session has made so many writes since that nothing is known of this one any more.
+    /// The outcome of the write with this serial number is no longer known: the session has made
+    /// too many later writes, or it predates a restore.
     #[error("the serial number is too old")]
     SerialTooOld,
     /// The write was executed before, and its response was too long to be kept.
     #[error("the write was applied at revision {revision}, but its response was not stored")]
     ResponseNotKept {
-        /// The store's revision after it.
+        /// The store's revision after the write.
         revision: i64,
     },
     /// An authentication, authorization or user management error.
     #[error("{0}")]
     User(UserRejection),
-    /// An alarm says that a member has no space for more data.
+    /// The write needs space, but a no-space alarm is active, or the quota or the memory budget is
+    /// exceeded.
     #[error("not enough space")]
     NoSpace,
-    /// An alarm says that the data cannot be trusted.
+    /// The write is rejected because a corruption alarm is active.
     #[error("the data is corrupt")]
     Corrupt,
-    /// So many responses are kept for all sessions that there is no space for another.
+    /// The quota is exceeded, and the sessions together have reached the limit on kept responses.
     #[error("too many stored session responses")]
     TooManyResponses,
-    /// This member cannot read a value that it needs. Unlike the others this is never the result of
-    /// a command: see [`Store::try_apply`](crate::Store::try_apply).
+    /// This member cannot read a value that the request needs. Unlike the other variants, this is
+    /// never the replicated result of a command: see [`Store::try_apply`](crate::Store::try_apply).
     #[error("cannot read the value of revision {}: {}", .0.value.revision.main, .0)]
     Unreadable(ValueError),
 }

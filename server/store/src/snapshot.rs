@@ -22,8 +22,10 @@ use crate::{
     StateHash, StoredValue, TxnRequest, TxnResponse, Users, Value, Values, check,
 };
 
-/// The state at one moment. Cheap to take and to clone, and may be sent to another thread; later
-/// changes of the store do not affect it. It keeps the memory of its state alive.
+/// An immutable view of the store's state at one applied index.
+///
+/// A snapshot is cheap to take and to clone, and may be sent to another thread. Later changes of
+/// the store do not affect it, so it keeps the memory of its state alive.
 #[derive(Debug, Clone)]
 pub struct Snapshot {
     state: Arc<State>,
@@ -35,8 +37,8 @@ impl Snapshot {
         Self { state: Arc::new(state), time_us }
     }
 
-    /// The time of the last entry, by the cluster's clock, in microseconds; 0 if none was applied
-    /// since the state was loaded.
+    /// The cluster time of the last applied entry, in microseconds; 0 if no entry was applied since
+    /// the state was loaded.
     pub fn time_us(&self) -> u64 {
         self.time_us
     }
@@ -45,7 +47,8 @@ impl Snapshot {
         &self.state
     }
 
-    /// No more than a part of a checkpoint after `since` needs: it may be of no use for reads.
+    /// Drops the data that a checkpoint part after the revision `since` does not need. The result
+    /// may be unusable for reads.
     pub(crate) fn for_part(self, since: i64) -> Self {
         let mut state = Arc::unwrap_or_clone(self.state);
         state.tables.keys.keep_for_part(since);
@@ -56,8 +59,13 @@ impl Snapshot {
         self.state.keys()
     }
 
-    /// Reads a range. The request must have passed [`crate::check_range`]. Values stay in their
-    /// files, and no read waits for a disk unless it sorts by value.
+    /// Reads a range. The request must have passed [`crate::check_range`]. Values in files are
+    /// returned by reference, so the read does not wait for a disk unless it sorts by value.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the requested revision is compacted or in the future, or if a value to sort by
+    /// cannot be read.
     pub fn range(&self, request: &RangeRequest) -> Result<RangeResponse, Rejection> {
         range::range(self.keys(), self.keys().revision(), request, Extent::Whole)
     }
@@ -68,7 +76,7 @@ impl Snapshot {
         Ok(selection.expect("without a limit nothing is given up"))
     }
 
-    /// Like [`Self::select`]; none if it takes more than `budget`.
+    /// Like [`Self::select`], but returns `None` if the read would exceed `budget`.
     pub fn select_within(
         &self,
         request: &RangeRequest,
@@ -77,15 +85,21 @@ impl Snapshot {
         range::select(self.keys(), self.keys().revision(), request, Extent::Whole, budget)
     }
 
-    /// The pairs of a range up to the request's limit, and whether there are more. If sorted by
-    /// key, it takes time in proportion to the limit, whereas [`Snapshot::range`] counts to the end
-    /// of the range.
+    /// Returns the pairs of a range up to the request's limit, and whether there are more.
+    ///
+    /// If the pairs are sorted by key, this takes time in proportion to the limit, whereas
+    /// [`Snapshot::range`] counts to the end of the range. It fails in the same cases.
     pub fn page(&self, request: &RangeRequest) -> Result<(Vec<KeyValue>, bool), Rejection> {
         let response = range::range(self.keys(), self.keys().revision(), request, Extent::Limit)?;
         Ok((response.kvs, response.more))
     }
 
-    /// Runs a transaction that only reads. It must have passed [`crate::check_txn`].
+    /// Executes a read-only transaction, which must have passed [`crate::check_txn`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if a read's revision is compacted or in the future, or if a value that is compared or
+    /// sorted by cannot be read.
     pub fn read_txn(&self, request: &TxnRequest) -> Result<TxnResponse, Rejection> {
         assert!(request.is_read_only(), "a transaction that writes goes through the log");
         let mut unlimited = usize::MAX;
@@ -95,7 +109,7 @@ impl Snapshot {
     }
 
     /// Like [`Self::read_txn`], with large reads deferred as in [`crate::Store::apply_lazily`].
-    /// None if the comparisons of the transaction look at more than `max_compared_keys` keys.
+    /// Returns `None` if the transaction's comparisons examine more than `max_compared_keys` keys.
     pub fn read_txn_lazily(
         &self,
         request: &TxnRequest,
@@ -112,27 +126,30 @@ impl Snapshot {
         Ok(Some(plan.execute(&mut Writer::new(&mut scratch, Responses::Small))?))
     }
 
-    /// Whether [`Snapshot::read_txn_lazily`] may wait for a disk, because it compares or sorts by
-    /// values. Takes time in proportion to `keys` at most.
+    /// Whether [`Snapshot::read_txn_lazily`] may wait for a disk, because the transaction compares
+    /// or sorts by values. The check examines about `keys` keys at most, and assumes the worst for
+    /// a larger transaction.
     pub fn reads_from_disk(&self, request: &TxnRequest, keys: usize) -> bool {
         command::reads_from_disk(self.keys(), request, keys)
     }
 
-    /// Whether applying the command to this state may read from a disk: see
-    /// [`Store::is_heavy`](crate::Store::is_heavy).
+    /// Whether applying the command to this state may read from a disk, or take more work than
+    /// changing `keys` small keys: see [`Store::is_heavy`](crate::Store::is_heavy).
     pub fn is_heavy(&self, command: &Command, keys: usize) -> bool {
         self.state.tables.is_heavy(command, keys, false)
     }
 
-    /// The values in files that applying the command may read, in this state or after a few more
-    /// commands. It does no I/O, but may take as long as the comparisons of a transaction.
+    /// Returns the values in files that applying the command may read, in this state or after a few
+    /// more commands. Does no I/O, but may take as long as the comparisons of a transaction.
     pub fn needed_values(&self, command: &Command) -> Vec<StoredValue> {
         self.state.tables.needed_values(command)
     }
 
-    /// Applies the command to a copy of this state, and returns the value that it cannot read, if
-    /// any. That finds what [`Self::needed_values`] misses: a value that a transaction's own writes
-    /// bring into a range, or that is beyond its bound.
+    /// Applies the command to a copy of this state, and returns the first value that it cannot
+    /// read, if any.
+    ///
+    /// This finds the values that [`Self::needed_values`] misses: a value that a transaction's own
+    /// writes bring into a range, or one beyond that method's limit on examined keys.
     pub fn unreadable_value(&self, command: &Command) -> Option<StoredValue> {
         let mut state = State::clone(&self.state);
         let result = check(command, &Limits::NONE).and_then(|()| {
@@ -142,14 +159,15 @@ impl Snapshot {
         if let Value::Stored(stored) = self.values().get(error.value) { Some(stored) } else { None }
     }
 
-    /// The puts at these revisions that this state has, oldest first. Takes time proportional to
-    /// the state.
+    /// Describes the puts at `revisions`, whose values are lost, oldest first. Revisions that this
+    /// state no longer has are skipped. Takes time proportional to the state.
     pub fn lost_values(&self, revisions: &BTreeSet<Revision>) -> Vec<LostValue> {
         self.keys().lost_values(revisions)
     }
 
-    /// This state without its [lost values](Self::lost_values), for a backup: the keys that have
-    /// them are deleted in a new revision, and the history is compacted as far as needed.
+    /// Returns a copy of this state without its [lost values](Self::lost_values), for a backup.
+    /// Keys whose current value is lost are deleted in a new revision, and the history is compacted
+    /// as far as needed.
     #[must_use]
     pub fn without_values(&self, lost: &[LostValue]) -> Snapshot {
         let mut state = State::clone(&self.state);
@@ -162,15 +180,23 @@ impl Snapshot {
         &self.keys().values
     }
 
-    /// The hash that etcd would return for the same history; see [`HashKv`]. Takes time
-    /// proportional to the state. A `revision` of 0 is the latest.
+    /// Returns the hash that etcd would return for the same history; see [`HashKv`]. A `revision`
+    /// of 0 is the latest. Takes time proportional to the state.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `revision` is compacted or in the future.
     pub fn hash_kv(&self, revision: i64) -> Result<HashKv, Rejection> {
         hash_kv::hash_kv(self.keys(), revision)
     }
 
-    /// The hash that etcd computes when it compacts this state at `revision`. etcd remembers it for
-    /// some time, and returns it for exactly that revision. The compaction must be possible. Takes
-    /// time proportional to the state.
+    /// Returns the hash that etcd computes when it compacts this state at `revision`. etcd caches
+    /// that hash for some time, and returns it for requests at exactly that revision. Takes time
+    /// proportional to the state.
+    ///
+    /// # Panics
+    ///
+    /// Panics if this state cannot be compacted at `revision`.
     pub fn hash_kv_at_compaction(&self, revision: i64) -> HashKv {
         assert!(
             (self.keys().compact_revision() + 1..=self.keys().revision()).contains(&revision),
@@ -179,8 +205,12 @@ impl Snapshot {
         hash_kv::at_compaction(self.keys(), revision)
     }
 
-    /// Every change from `revision` on, oldest first, several in one revision in the order of their
-    /// operations. Fails if some of them have been compacted.
+    /// Returns every change from `revision` on, oldest first. The changes of one revision are in
+    /// the order of their operations.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Rejection::Compacted`] if `revision` is below the compact revision.
     pub fn changes(&self, revision: i64) -> Result<impl Iterator<Item = Event>, Rejection> {
         if revision < self.keys().compact_revision() {
             return Err(Rejection::Compacted);
@@ -193,15 +223,16 @@ impl Snapshot {
         self.keys().changes()
     }
 
-    /// Everything that clients can read, oldest first: the changes since the compact revision, and
-    /// before them the puts that it has left. With each change its revision.
+    /// Returns all records that clients can read, with their revisions, oldest first: the puts that
+    /// compaction has retained from before the compact revision, then all changes from that
+    /// revision on.
     pub fn records(&self) -> impl Iterator<Item = (Revision, Event)> + use<> {
         let values = self.values().clone();
         records(self.keys().clone()).map(move |record| (record.revision(), event(&record, &values)))
     }
 
-    /// The revision of a record whose bytes are not those that were written, if memory has damaged
-    /// one. Takes time proportional to the state.
+    /// Returns the revision of the first record that no longer matches its hash, which indicates
+    /// memory corruption. Takes time proportional to the state.
     pub fn damaged_record(&self) -> Option<i64> {
         let damaged = records(self.keys().clone()).find(|record| !record.is_intact());
         damaged.map(|record| record.revision().main)
@@ -227,7 +258,7 @@ impl Snapshot {
         self.state.hash()
     }
 
-    /// A lease.
+    /// The lease with this id, if it exists.
     pub fn lease(&self, id: i64) -> Option<&Lease> {
         self.state.leases().get(id)
     }
@@ -242,7 +273,7 @@ impl Snapshot {
         self.state.keys().leased_keys(id)
     }
 
-    /// The alarms in force.
+    /// The active alarms.
     pub fn alarms(&self) -> impl ExactSizeIterator<Item = Alarm> + '_ {
         self.state.cluster().alarms().iter()
     }
@@ -252,7 +283,7 @@ impl Snapshot {
         self.state.cluster().downgrade()
     }
 
-    /// The znodes.
+    /// The tree of znodes.
     pub fn tree(&self) -> &Tree {
         &self.state.tables.tree
     }
@@ -262,37 +293,43 @@ impl Snapshot {
         self.state.users()
     }
 
-    /// Whether a caller may do something; without a caller the request has named no user. Commands
-    /// are checked when they are applied.
+    /// Checks that `caller` is authorized for `access`. `caller` is `None` if the request names no
+    /// user. Commands need no such call: they are authorized when they are applied.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Rejection::User`] if authentication is enabled and the caller is missing, invalid
+    /// or lacks a permission.
     pub fn permit(&self, caller: Option<&Caller>, access: Access<'_>) -> Result<(), Rejection> {
         self.state.tables.permit(caller, access)
     }
 
-    /// How many keys there are.
+    /// The number of keys at the latest revision.
     pub fn key_count(&self) -> usize {
         self.keys().key_count()
     }
 
-    /// The approximate size of the present pairs and the history.
+    /// The approximate size of the state, including the history, in bytes.
     pub fn size_bytes(&self) -> u64 {
         self.state.size_bytes()
     }
 
-    /// The approximate size of the present pairs alone.
+    /// The approximate size of the current key-value pairs without their history, in bytes.
     pub fn live_bytes(&self) -> u64 {
         self.keys().live_bytes()
     }
 
     /// Whether [`checkpoint::Writer::part`](crate::checkpoint::Writer::part) can write the changes
-    /// after `since`: it can if all later deletes that the part must contain are still known.
+    /// after `since`. This requires that the store still remembers all deletes after `since`,
+    /// including the compacted deletes.
     pub fn can_build_on(&self, since: impl Into<Cursor>) -> bool {
         let since = since.into().revision;
         (1..=self.revision()).contains(&since)
             && self.keys().compacted_tombstones().reaches_back_to(since, self.compact_revision())
     }
 
-    /// The approximate size of a part after `since`, in bytes. Takes time in proportion to the
-    /// size, if nothing was compacted since.
+    /// The approximate size of a checkpoint part with the changes after `since`, in bytes. Takes
+    /// time in proportion to that size, unless a compaction has passed `since`.
     pub fn part_bytes(&self, since: impl Into<Cursor>) -> u64 {
         self.state.part_bytes(since.into())
     }

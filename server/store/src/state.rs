@@ -10,7 +10,7 @@ use crate::tables::users::Users;
 
 const STATE_DOMAIN: u64 = 4;
 
-/// The data that entries change. A clone only costs a few counters.
+/// The replicated state, which log entries change. A clone only increments a few reference counts.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct State {
     pub(crate) tables: Tables,
@@ -38,7 +38,8 @@ impl State {
         self.applied_index
     }
 
-    /// Entries are applied one after another, each once (behaviour M1).
+    /// Advances the applied index to `index`. Panics unless it is the next index: entries are
+    /// applied in order, each once (behaviour M1).
     pub(crate) fn advance_applied_index(&mut self, index: u64) {
         let expected = self.applied_index + 1;
         assert!(
@@ -48,7 +49,8 @@ impl State {
         self.applied_index = index;
     }
 
-    /// Sets the applied index of a checkpoint's part, whose items follow.
+    /// Sets the applied index from the header of a checkpoint part, before the part's items are
+    /// restored.
     pub(crate) fn restore_applied_index(&mut self, index: u64) {
         self.applied_index = index;
     }

@@ -1,4 +1,4 @@
-//! The state machine: it applies entries and returns answers.
+//! The state machine: it applies entries and returns responses.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::{
     Rejection, Revision, StateHash, Users, ValueError, ValueView, Values, check,
 };
 
-/// The replicated state, changed by one entry after another.
+/// The key-value state machine: the replicated state, and the methods that apply log entries to it.
 ///
 /// ```
 /// use bytes::Bytes;
@@ -22,25 +22,26 @@ use crate::{
 ///
 /// let key = Bytes::from_static(b"colour");
 /// let mut store = Store::new();
-/// let put = PutRequest { key: key.clone(), value: Bytes::from_static(b"red"), ..PutRequest::default() };
+/// let value = Bytes::from_static(b"red");
+/// let put = PutRequest { key: key.clone(), value, ..PutRequest::default() };
 /// let applied = store.apply(1, &Command::put(put));
 /// assert_eq!(applied.revision, 2);
 ///
 /// let snapshot = store.snapshot();
-/// let answer = snapshot.range(&RangeRequest { key, ..RangeRequest::default() }).unwrap();
-/// assert_eq!(answer.kvs[0].value.read().unwrap(), "red");
+/// let response = snapshot.range(&RangeRequest { key, ..RangeRequest::default() }).unwrap();
+/// assert_eq!(response.kvs[0].value.read().unwrap(), "red");
 /// ```
 #[derive(Clone, Debug)]
 pub struct Store {
     state: State,
-    /// The time of the following entries, by the cluster's clock, in microseconds. Each entry has
-    /// its own, so this is not part of the state.
+    /// The cluster time at which the next entry is applied, in microseconds. Each entry carries its
+    /// own time, so this is not part of the state.
     time_us: u64,
-    /// Memory to be freed after the last entry.
+    /// The memory that the last entry released, until the caller takes it.
     garbage: Option<Garbage>,
-    /// What the last command has done to the znodes.
+    /// The outcome of the last command, if it was a command on znodes.
     outcome: Option<Outcome>,
-    /// What was executed since the caller last asked.
+    /// The operations executed since the last call of [`Self::take_operations`].
     operations: OperationCounts,
 }
 
@@ -51,7 +52,7 @@ impl Default for Store {
 }
 
 impl Store {
-    /// The empty store, at revision 1, with no entry applied.
+    /// Creates an empty store, at revision 1, with no entry applied.
     pub fn new() -> Self {
         Self::from_state(State::default())
     }
@@ -66,13 +67,13 @@ impl Store {
         }
     }
 
-    /// Sets the time of the next entry, by the cluster's clock, in microseconds.
+    /// Sets the cluster time of the next entry, in microseconds.
     pub fn set_time(&mut self, time_us: u64) {
         self.time_us = time_us;
     }
 
-    /// Sets the term of the next entry, after its time. It must be called for the first entry of
-    /// each term.
+    /// Sets the term of the next entry. Must be called for the first entry of each term, after
+    /// [`Self::set_time`].
     pub fn set_term(&mut self, term: u64) {
         if self.state.tables.cluster.awaits_timeline {
             self.begin_timeline(term);
@@ -80,24 +81,24 @@ impl Store {
         self.state.tables.tree.on_term(term, self.time_us);
     }
 
-    /// Continues after writes may have been lost, by a restore or a forced new cluster, so that
-    /// clients notice it.
+    /// Begins a new timeline after a restore or a forced new cluster, so that clients notice that
+    /// writes may have been lost.
     ///
     /// `term` was taken from the wall clock, and is above every revision that the lost cluster, or
-    /// an earlier restore, can have reached. It becomes the revision, and zxids rise in proportion.
-    /// The history is compacted, so that watches end instead of missing events. All leases get
-    /// their full TTL, since a renewal may be among the lost writes. ZooKeeper sessions cannot be
-    /// resumed, and keep their ephemeral znodes for one more timeout.
+    /// an earlier restore, can have reached. The revision jumps to `term`, and the zxid to a
+    /// multiple of it. The history is compacted, so that watches end instead of missing events. All
+    /// leases get their full TTL, since a renewal may be among the lost writes. ZooKeeper sessions
+    /// cannot be resumed, and keep their ephemeral znodes for one more timeout.
     pub fn begin_timeline(&mut self, term: u64) {
-        /// The least jump, if the clock has not been set. It is the one that etcd's documentation
-        /// recommends.
+        /// The minimum jump of the revision, for a wall clock that has not been set. etcd's
+        /// documentation recommends this bump for a restore.
         const MIN_JUMP: u64 = 1_000_000_000;
-        /// An import from ZooKeeper has its epoch in the high half of a zxid, which has to stay
-        /// below too.
+        /// The factor by which the zxid jumps further than the revision. A zxid imported from
+        /// ZooKeeper has its epoch in the upper half, and must stay below the new zxid too.
         const ZXIDS_PER_REVISION: i64 = 1 << 12;
         const MAX_NUMBER: i64 = 1 << 61;
-        // A number that is ahead of the clock, after a manual bump, still gets another one from
-        // each restore.
+        // A number that is ahead of the clock, after a manual bump, must still jump to a different
+        // value in each restore.
         let jump = |number: i64, clock: i64| {
             if number < clock { clock } else { (number + clock).min(MAX_NUMBER).max(number + 1) }
         };
@@ -110,19 +111,21 @@ impl Store {
         tables.tree.fence_sessions();
     }
 
-    /// Lets no existing lease be renewed again: see [`Lease::fenced`](crate::Lease::fenced).
+    /// Fences all existing leases, so that they can no longer be renewed: see
+    /// [`Lease::fenced`](crate::Lease::fenced).
     pub fn fence_leases(&mut self) {
         self.state.tables.leases.fence();
     }
 
-    /// Applies the command of the entry at `index`, which must be the one after the last.
+    /// Applies the command of the entry at `index`, which must be the applied index plus one.
     ///
-    /// A function of the state and the command alone, so that members that apply the same entries
-    /// stay equal (behaviour M1). A rejected command changes only the applied index; so does a
-    /// command that should not be in the log at all (see [`check()`](crate::check())).
+    /// The result depends only on the state and the entry, so that members that apply the same
+    /// entries stay equal (behaviour M1). A rejected command changes only the applied index (and
+    /// its session, if it has one); so does a command that should not be in the log at all (see
+    /// [`check()`](crate::check())).
     ///
-    /// It never reads from a disk. If values are in files, [heavy](Self::is_heavy) commands need
-    /// [`Self::try_apply`].
+    /// This method never reads from a disk, and panics if it would have to. If values are in files,
+    /// [heavy](Self::is_heavy) commands need [`Self::try_apply`].
     pub fn apply(&mut self, index: u64, command: &Command) -> Applied {
         self.run(index, command, Responses::All)
     }
@@ -141,9 +144,13 @@ impl Store {
         AppliedSummary { result: result.map(drop), revision, changes }
     }
 
-    /// Like [`Self::apply_lazily`] if the response `is_awaited`; otherwise it is incomplete. It may
-    /// wait for a disk. If a value cannot be read, nothing has changed: another member would have
-    /// had another result.
+    /// Applies a command that may have to read values from files, and so may wait for a disk. If
+    /// `is_awaited`, the response is that of [`Self::apply_lazily`]; otherwise it is incomplete.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a value cannot be read. The entry is then not applied and nothing changes, because
+    /// a member that can read the value would get a different result.
     pub fn try_apply(
         &mut self,
         index: u64,
@@ -186,8 +193,8 @@ impl Store {
         self.state.advance_applied_index(index);
     }
 
-    /// Applies the configuration in the entry at `index`, which removes the members `removed`:
-    /// their alarms end.
+    /// Applies the configuration entry at `index`, which removes the members `removed`: clears
+    /// their alarms and memory budgets.
     pub fn apply_removal(&mut self, index: u64, removed: &[u64]) {
         self.state.advance_applied_index(index);
         for &id in removed {
@@ -199,8 +206,8 @@ impl Store {
         self.state
     }
 
-    /// A fork: another store with the same state, which changes independently. It only costs a few
-    /// counters.
+    /// Returns a fork: another store with the same state, which changes independently. Forking only
+    /// increments a few reference counts.
     #[must_use]
     pub fn fork(&self) -> Store {
         Self {
@@ -217,25 +224,25 @@ impl Store {
         Garbage::new(vec![Box::new(self.state)])
     }
 
-    /// Whether applying the command may take more work than `keys` small keys do, besides that for
-    /// its own bytes, or may read from a disk.
+    /// Whether the command is heavy: applying it may read from a disk, or take more work than
+    /// changing `keys` small keys. Work in proportion to the command's own size does not count.
     pub fn is_heavy(&self, command: &Command, keys: usize) -> bool {
         self.state.tables.is_heavy(command, keys, false)
     }
 
-    /// Memory to be freed after the last entry, if it is much: a compaction leaves some hundred
-    /// megabytes. The caller can drop it in the background; otherwise it is freed with the next
-    /// entry.
+    /// Takes the memory that the last entry released, if it is large: a compaction can release
+    /// hundreds of megabytes. The caller can drop it in the background; otherwise it is freed with
+    /// the next command.
     pub fn take_garbage(&mut self) -> Option<Garbage> {
         self.garbage.take()
     }
 
-    /// What the last command has done, if it was one on znodes.
+    /// Takes the outcome of the last command, if it was a command on znodes.
     pub fn take_outcome(&mut self) -> Option<Outcome> {
         self.outcome.take()
     }
 
-    /// The operations that were executed since the last call.
+    /// Returns the counts of the operations executed since the last call, and resets them.
     pub fn take_operations(&mut self) -> OperationCounts {
         std::mem::take(&mut self.operations)
     }
@@ -246,52 +253,55 @@ impl Store {
         self.state.check_invariants();
     }
 
-    /// The current state, for readers. It only costs a few counters, and later changes do not
-    /// affect it.
+    /// Returns an immutable view of the current state, for reads. Taking it only increments a few
+    /// reference counts.
     pub fn snapshot(&self) -> Snapshot {
         Snapshot::new(self.state.clone(), self.time_us)
     }
 
-    /// When the next lease expires if it is not renewed, by the cluster's clock, in microseconds.
+    /// The cluster time at which the next lease expires unless it is renewed, in microseconds.
     pub fn next_lease_end_us(&self) -> Option<u64> {
         self.state.leases().by_end().next().map(|lease| lease.end_us)
     }
 
-    /// The expired leases, the earliest first, at most as many as one entry can end.
+    /// Returns the ids of the leases that have expired at the cluster time `now_us`, earliest
+    /// first, and at most [`MAX_LEASES_IN_ENTRY`].
     pub fn leases_over(&self, now_us: u64) -> Vec<i64> {
         let over = self.state.leases().by_end().take_while(|lease| lease.end_us <= now_us);
         over.take(MAX_LEASES_IN_ENTRY).map(|lease| lease.id).collect()
     }
 
-    /// How many leases there are.
+    /// The number of leases.
     pub fn lease_count(&self) -> usize {
         self.state.leases().len()
     }
 
-    /// The history of changes, for watches. It only costs a few counters. Unlike a snapshot it does
-    /// not make later writes more expensive.
+    /// Returns a view of the history of changes, for watches. Taking it only increments a few
+    /// reference counts. Unlike a snapshot, it does not make later writes copy nodes of the key
+    /// index.
     pub fn changes(&self) -> Changes {
         self.state.keys().changes()
     }
 
-    /// Discards the compacted tombstones up to `revision`: no further part of a checkpoint will
-    /// begin before it. Does not change the state that members compare.
+    /// Discards the compacted tombstones up to `revision`, once no future checkpoint part will
+    /// begin before that revision. This does not affect the state hash.
     pub fn forget_compacted_tombstones(&mut self, revision: i64) {
         self.state.tables.keys.compacted_tombstones_mut().forget_through(revision);
     }
 
-    /// Discards the tombstones of keys and znodes that no further part of a checkpoint needs.
+    /// Discards the tombstones of keys and znodes up to `through`, once no future checkpoint part
+    /// will begin before that cursor.
     pub fn forget_deletions(&mut self, through: Cursor) {
         self.forget_compacted_tombstones(through.revision);
         self.state.tables.tree.forget_deletions(through.zxid);
     }
 
-    /// The position in the history of the whole state.
+    /// The current position in the history of the whole state: the latest revision and zxid.
     pub fn cursor(&self) -> Cursor {
         Cursor { revision: self.revision(), zxid: self.tree().zxid() }
     }
 
-    /// The znodes.
+    /// The tree of znodes.
     pub fn tree(&self) -> &Tree {
         &self.state.tables.tree
     }
@@ -311,23 +321,24 @@ impl Store {
         self.state.keys().compact_revision()
     }
 
-    /// A hash that is equal on all members with the same applied index. It costs a few
-    /// instructions.
+    /// A hash of the state, which is equal on all members with the same applied index. It is
+    /// maintained incrementally, so the call takes constant time.
     pub fn state_hash(&self) -> StateHash {
         self.state.hash()
     }
 
-    /// The part of that hash that covers the keys, their history and the revisions.
+    /// The part of the state hash that covers the keys, their history and the revisions.
     pub fn keys_hash(&self) -> u64 {
         self.state.keys().hash()
     }
 
-    /// The size beyond which puts are refused, in bytes; none without a limit.
+    /// The quota: the size of the state beyond which puts are rejected, in bytes; `None` if
+    /// unlimited.
     pub fn quota_bytes(&self) -> Option<u64> {
         self.state.cluster().quota_bytes()
     }
 
-    /// The alarms in force.
+    /// The active alarms.
     pub fn alarms(&self) -> impl ExactSizeIterator<Item = Alarm> + '_ {
         self.state.cluster().alarms().iter()
     }
@@ -342,7 +353,7 @@ impl Store {
         self.state.users()
     }
 
-    /// How many keys there are.
+    /// The number of keys at the latest revision.
     pub fn key_count(&self) -> usize {
         self.state.keys().key_count()
     }
@@ -352,13 +363,14 @@ impl Store {
         &self.state.keys().values
     }
 
-    /// The locations of values, to move them. Each must stay in memory or in a file as long as
-    /// [`Self::puts`] has it.
+    /// Mutable access to the storage of values, to move values between memory and files. Each value
+    /// must stay in memory or in a file as long as [`Self::puts`] returns it.
     pub fn values_mut(&mut self) -> &mut Values {
         &mut self.state.tables.keys.values
     }
 
-    /// The revision and the value of every put that can still be read, in no order.
+    /// Returns the revision and the value of every put that can still be read, in no particular
+    /// order.
     pub fn puts(&self) -> impl Iterator<Item = (Revision, ValueView<'_>)> {
         let keys = self.state.keys();
         let records = keys.records_below_compaction(0).chain(keys.changes_from(0));
@@ -367,13 +379,15 @@ impl Store {
             .map(|record| (record.revision(), record.value()))
     }
 
-    /// The size without the values that [may be in files](crate::is_movable): about what has to be
-    /// in memory, with room for a tombstone of each key. The same on all members.
+    /// The size of the index in bytes: the size of the state without the values that [may be in
+    /// files](crate::is_movable), plus room for a tombstone of each key. This approximates the data
+    /// that must be in memory, and is the same on all members.
     pub fn index_bytes(&self) -> u64 {
         self.state.tables.index_bytes()
     }
 
-    /// The size of the index beyond which puts are refused; none if no member has a memory budget.
+    /// The limit on [`Self::index_bytes`] beyond which puts are rejected; `None` if no member has a
+    /// memory budget.
     pub fn index_limit_bytes(&self) -> Option<u64> {
         self.state.cluster().index_limit_bytes()
     }
@@ -383,12 +397,12 @@ impl Store {
         self.state.cluster().budgets()
     }
 
-    /// The approximate size of what this member has in memory.
+    /// The approximate size of the data that this member has in memory, in bytes.
     pub fn resident_bytes(&self) -> u64 {
         self.size_bytes() - self.state.keys().stored_value_bytes() + self.values().unsaved_bytes()
     }
 
-    /// The approximate size of the present pairs and the history; the same on all members.
+    /// The approximate size of the state, including the history, in bytes; the same on all members.
     pub fn size_bytes(&self) -> u64 {
         self.state.size_bytes()
     }
@@ -399,8 +413,8 @@ impl Store {
         self.state.checkpoint_bytes()
     }
 
-    /// The approximate size of the present pairs alone: what would be left if all history were
-    /// compacted.
+    /// The approximate size of the current key-value pairs, in bytes: the size of the keys if all
+    /// history were compacted.
     pub fn live_bytes(&self) -> u64 {
         self.state.keys().live_bytes()
     }

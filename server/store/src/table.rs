@@ -10,14 +10,15 @@ use crate::tables::znodes::Outcome;
 use crate::wire::Reader;
 use crate::{Cursor, Rejection};
 
-/// A table of the state. A clone only costs a few counters, and later changes do not affect it.
+/// A table of the state. A clone must only increment a few reference counts, and later changes of
+/// the original do not affect it.
 pub(crate) trait Table {
-    /// Covers everything that members compare. Costs a few instructions, whatever the size of the
-    /// table.
+    /// The table's hash, which covers all data that members compare. Must be cheap, whatever the
+    /// size of the table.
     fn hash(&self) -> u64;
 
-    /// The approximate size of the table in memory. The same on all members, and shown to clients
-    /// as the size of the database.
+    /// The approximate size of the table in memory, in bytes. It is the same on all members, and
+    /// the sum over all tables is reported to clients as the size of the database.
     fn size_bytes(&self) -> u64;
 
     /// The approximate size of the table's items in a checkpoint part with the changes after
@@ -25,17 +26,19 @@ pub(crate) trait Table {
     fn part_bytes(&self, since: Cursor) -> u64;
 
     /// The approximate size of the table's items in a checkpoint of one part, in bytes; an
-    /// overestimate rather than an underestimate. Costs a few instructions if the table can be
+    /// overestimate rather than an underestimate. Must take constant time if the table can be
     /// large.
     fn checkpoint_bytes(&self) -> u64;
 
-    /// The table's items in a checkpoint part with the changes after `since`.
+    /// Returns an encoder of the table's items for a checkpoint part with the changes after
+    /// `since`.
     fn items(&self, since: Cursor) -> Box<dyn Items>;
 
-    /// The number of these items, if it is known without iterating over them.
+    /// The number of the table's items in a checkpoint part, if it is known without iterating over
+    /// them.
     fn item_count(&self) -> Option<u64>;
 
-    /// A part of a checkpoint is about to be applied to the table: drops what the part does not
+    /// Prepares the table for restoring a checkpoint part: drops the data that the part does not
     /// build on.
     fn begin_part(&mut self, header: &Header);
 
@@ -48,7 +51,7 @@ pub(crate) trait Table {
         progress: &mut Progress,
     ) -> Result<(), CheckpointError>;
 
-    /// All items of a part were restored.
+    /// Finishes restoring a checkpoint part, after its last item.
     fn end_part(&mut self, _progress: &mut Progress) -> Result<(), CheckpointError> {
         Ok(())
     }
@@ -63,43 +66,45 @@ pub(crate) trait Table {
     fn check_invariants(&self);
 }
 
-/// The items of a table in a part of a checkpoint, one after another.
+/// An encoder that produces the items of a table for a checkpoint part, one at a time.
 pub(crate) trait Items: Send + Sync {
     /// Appends the next item to `out`, if there is one; returns whether there was.
     fn put_next(&mut self, out: &mut Vec<u8>) -> bool;
 }
 
-/// Which answers to reads are created. The changes are the same.
+/// The responses to reads that are built while a command is applied. The choice does not affect the
+/// command's changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Responses {
-    /// All of them, immediately.
+    /// All responses are built immediately.
     All,
-    /// Small ones; the others are deferred.
+    /// Small responses are built immediately; large reads are deferred.
     Small,
-    /// None: no client waits.
+    /// No responses are built, because no client waits for them.
     None,
 }
 
-/// A command that is being applied: which responses are needed, and its results besides the
-/// response.
+/// The context of applying one command: its parameters, and its results other than the response.
 #[derive(Debug)]
 pub(crate) struct Applying {
     pub(crate) responses: Responses,
-    /// The time of the entry, by the cluster's clock, in microseconds.
+    /// The cluster time of the entry, in microseconds.
     pub(crate) time_us: u64,
-    /// How many bytes the state may grow until it reaches its quota; none if it is beyond it.
+    /// The number of bytes by which the state may grow within the quota and the memory budget;
+    /// `None` if it already exceeds either.
     pub(crate) space_bytes: Option<u64>,
-    /// How many keys the comparisons of a transaction may look at.
+    /// The maximum number of keys that the comparisons of a transaction may examine.
     pub(crate) max_compared_keys: usize,
-    /// How many keys were changed. (Each lease that an entry ends has a revision of its own.)
+    /// The number of keys changed, in all revisions of the command: each lease that it ends has a
+    /// revision of its own.
     pub(crate) changes: u32,
     pub(crate) operations: crate::OperationCounts,
-    /// The store's revision after the command, if that was executed before and is not executed
-    /// again.
+    /// For a session's retry, which is not executed again: the store's revision after the first
+    /// execution.
     pub(crate) done_at: Option<i64>,
-    /// Memory that takes a while to be freed.
+    /// The memory that the command released, if freeing it takes long.
     pub(crate) garbage: Option<Garbage>,
-    /// What a command on znodes has done.
+    /// The outcome of a command on znodes.
     pub(crate) outcome: Option<Outcome>,
 }
 
@@ -118,9 +123,12 @@ impl Applying {
         }
     }
 
-    /// Whether the quota allows puts that copy this many bytes from the state. The last write may
-    /// cross the quota by what its entry contains, which raises the alarm; but never by more, since
-    /// a copy takes ten bytes in the log.
+    /// Checks that the quota allows puts that copy `copied_bytes` from the state (with
+    /// `ignore_value`).
+    ///
+    /// The last accepted write may exceed the quota by the size of its log entry, but never by
+    /// more. So copied bytes must fit within the quota: a copy of any size takes only ten bytes in
+    /// the log.
     pub(crate) fn admit_puts(&self, copied_bytes: u64) -> Result<(), Rejection> {
         if self.space_bytes.is_some_and(|space| copied_bytes <= space) {
             Ok(())
@@ -129,7 +137,7 @@ impl Applying {
         }
     }
 
-    /// Adds memory that takes a while to be freed.
+    /// Adds `garbage` to the memory that the command released.
     pub(crate) fn discard(&mut self, garbage: Option<Garbage>) {
         if let Some(more) = garbage {
             self.garbage = Some(match self.garbage.take() {

@@ -1,8 +1,8 @@
 //! A value, in memory or in a file.
 //!
-//! A record has a large value only by reference. Its address is its revision, which is the same on
-//! all members and does not change when the value moves to another file. The store does no I/O: the
-//! caller implements [`ValueFiles`].
+//! A record holds a large value only by reference. The value is addressed by its revision, which is
+//! the same on all members and does not change when the value moves to another file. The store does
+//! no I/O: the caller implements [`ValueFiles`].
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Debug};
@@ -13,47 +13,48 @@ use bytes::Bytes;
 
 use crate::Revision;
 
-/// Values of at least this size are large: they go to files.
+/// The size in bytes from which a value is large. Large values are moved to files, even if the
+/// state is small or their key has a lease.
 pub const LARGE_VALUE_BYTES: usize = 512;
-/// Values of at least this size go to files too once the state is large, unless they have a lease.
-/// A shorter one would hardly free memory.
+/// The size in bytes from which a value is moved to a file once the state is large, unless its key
+/// has a lease. Moving a shorter value would hardly free memory.
 pub const MOVABLE_VALUE_BYTES: usize = 128;
 
-/// Whether a value may go to a file. Then it does not count toward the
-/// [index](crate::Store::index_bytes), which is the same on all members, whichever values each of
-/// them keeps in memory.
+/// Whether a value of `len` bytes may be moved to a file. Such a value does not count toward the
+/// [index](crate::Store::index_bytes), so that the index has the same size on all members,
+/// whichever values each member keeps in memory.
 pub fn is_movable(len: usize, has_lease: bool) -> bool {
     len >= if has_lease { LARGE_VALUE_BYTES } else { MOVABLE_VALUE_BYTES }
 }
 
-/// Identifies a value, and verifies it.
+/// A reference that identifies a value, with the length and the checksum to verify it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ValueRef {
-    /// The revision of its put.
+    /// The revision of the put that wrote the value.
     pub revision: Revision,
-    /// Its length in bytes.
+    /// The value's length in bytes.
     pub len: u32,
-    /// Its CRC32C.
+    /// The value's CRC32C.
     pub crc: u32,
 }
 
 impl ValueRef {
-    /// The reference to a value that was put at `revision`.
+    /// Computes the reference to a value that was put at `revision`.
     pub fn of(revision: Revision, value: &[u8]) -> ValueRef {
         let len =
             u32::try_from(value.len()).expect("no message is long enough for a value of 4 GiB");
         ValueRef { revision, len, crc: crc32c::crc32c(value) }
     }
 
-    /// Whether these bytes are the value.
+    /// Whether `bytes` have the value's length and checksum.
     pub fn matches(&self, bytes: &[u8]) -> bool {
         bytes.len() == self.len as usize && crc32c::crc32c(bytes) == self.crc
     }
 }
 
-/// The files with a store's values.
+/// The set of files that hold a store's values.
 pub trait ValueFiles: Debug + Send + Sync {
-    /// The file that has, or should have, the value of a revision. It does no I/O.
+    /// Returns the file that has, or should have, the value of a revision. Does no I/O.
     fn locate(&self, revision: Revision) -> Option<Arc<dyn ValueFile>>;
     /// The length of each open file in bytes, by its [id](ValueFile::id).
     fn sizes(&self) -> BTreeMap<u64, u64>;
@@ -61,24 +62,24 @@ pub trait ValueFiles: Debug + Send + Sync {
 
 /// An immutable file with values. It stays readable as long as it is referenced.
 pub trait ValueFile: Debug + Send + Sync {
-    /// Its number, for errors.
+    /// The file's number, for error reports.
     fn id(&self) -> u64;
     /// Reads a value; the caller verifies it.
     fn read(&self, value: ValueRef) -> io::Result<Bytes>;
-    /// Reads a value if that does not wait for the disk.
+    /// Reads a value if that is possible without waiting for the disk; the caller verifies it.
     fn try_read(&self, value: ValueRef) -> Option<Bytes>;
 }
 
-/// Why this member cannot read a value.
+/// An error that prevents this member from reading a value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ValueError {
-    /// The value.
+    /// The reference to the unreadable value.
     pub value: ValueRef,
-    /// The [id](ValueFile::id) of its file, if there is one.
+    /// The [id](ValueFile::id) of the value's file; `None` if no file has the value.
     pub file: Option<u64>,
-    /// `InvalidData` for a wrong checksum.
+    /// The kind of error: `InvalidData` for a wrong checksum, `NotFound` for a missing value.
     pub kind: io::ErrorKind,
-    /// The system's error number, if the disk has failed.
+    /// The operating system's error number, if a system call failed.
     pub errno: Option<i32>,
 }
 
@@ -93,17 +94,21 @@ impl fmt::Display for ValueError {
     }
 }
 
-/// A value that is not in memory.
+/// A handle to a value that is in a file, not in memory.
 #[derive(Clone, Debug)]
 pub struct StoredValue {
-    /// Which one.
+    /// The reference that identifies the value.
     pub reference: ValueRef,
-    /// None if this member has lost it.
+    /// The file with the value; `None` if this member has lost the value.
     pub file: Option<Arc<dyn ValueFile>>,
 }
 
 impl StoredValue {
-    /// Reads and verifies it. This may wait for the disk.
+    /// Reads the value and verifies its checksum. This may wait for the disk.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the value is missing or corrupt, or on an I/O error.
     pub fn read(&self) -> Result<Bytes, ValueError> {
         let file = self.file.as_ref().ok_or(io::ErrorKind::NotFound.into());
         let verify = |bytes: Bytes| {
@@ -123,7 +128,8 @@ impl StoredValue {
         })
     }
 
-    /// Reads and verifies it, if that succeeds without waiting.
+    /// Reads and verifies the value without waiting for the disk. Returns `None` if it would have
+    /// to wait, or on any error.
     pub fn try_read(&self) -> Option<Bytes> {
         self.file.as_ref()?.try_read(self.reference).filter(|bytes| self.reference.matches(bytes))
     }
@@ -137,28 +143,32 @@ impl PartialEq for StoredValue {
 
 impl Eq for StoredValue {}
 
-/// The value in a response. A front end loads it before it sends it: see
-/// [`HasValues`](crate::HasValues).
+/// The value of a key in a response, in memory or in a file. A front end must load it before
+/// sending it: see [`HasValues`](crate::HasValues).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Value {
-    /// In memory.
+    /// A value in memory.
     Loaded(Bytes),
-    /// In a file.
+    /// A value in a file.
     Stored(StoredValue),
 }
 
 impl Value {
-    /// Its length in bytes.
+    /// The value's length in bytes.
     pub fn len(&self) -> usize {
         self.view().len()
     }
 
-    /// Whether that is 0.
+    /// Whether the value has no bytes.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Its bytes. This may wait for the disk.
+    /// Returns the value's bytes. This may wait for the disk.
+    ///
+    /// # Errors
+    ///
+    /// Fails as [`StoredValue::read`] does, if the value is in a file.
     pub fn read(&self) -> Result<Bytes, ValueError> {
         match self {
             Value::Loaded(bytes) => Ok(bytes.clone()),
@@ -166,13 +176,13 @@ impl Value {
         }
     }
 
-    /// The bytes of a value that was loaded. Panics if it was not.
+    /// Returns the bytes of a loaded value. Panics if the value is still in a file.
     pub fn into_bytes(self) -> Bytes {
         let Value::Loaded(bytes) = self else { panic!("a value is loaded before it is used") };
         bytes
     }
 
-    /// The same value, borrowed.
+    /// Returns a borrowed view of the value.
     pub fn view(&self) -> ValueView<'_> {
         match self {
             Value::Loaded(bytes) => ValueView::Loaded(bytes),
@@ -196,19 +206,19 @@ impl<T: Into<Bytes>> From<T> for Value {
 /// A borrowed view of a record's value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ValueView<'a> {
-    /// Its bytes.
+    /// The bytes of a value that the record holds itself.
     Loaded(&'a [u8]),
-    /// It is elsewhere.
+    /// A value that the record holds only by reference.
     Stored {
-        /// Its length in bytes.
+        /// The value's length in bytes.
         len: u32,
-        /// Its CRC32C.
+        /// The value's CRC32C.
         crc: u32,
     },
 }
 
 impl<'a> ValueView<'a> {
-    /// Its length in bytes.
+    /// The value's length in bytes.
     pub fn len(self) -> usize {
         match self {
             ValueView::Loaded(bytes) => bytes.len(),
@@ -216,17 +226,17 @@ impl<'a> ValueView<'a> {
         }
     }
 
-    /// Whether that is 0.
+    /// Whether the value has no bytes.
     pub fn is_empty(self) -> bool {
         self.len() == 0
     }
 
-    /// Its bytes, if they are in memory.
+    /// The value's bytes; `None` if the value is held by reference.
     pub fn bytes(self) -> Option<&'a [u8]> {
         if let ValueView::Loaded(bytes) = self { Some(bytes) } else { None }
     }
 
-    /// Its reference, if it was put at `revision`.
+    /// Returns the reference to this value, given the `revision` of its put.
     pub fn reference(self, revision: Revision) -> ValueRef {
         match self {
             ValueView::Loaded(bytes) => ValueRef::of(revision, bytes),
@@ -247,7 +257,8 @@ pub trait HasValues {
     /// Deferred reads are left out.
     fn for_each_value(&mut self, visit: &mut dyn FnMut(&mut Value));
 
-    /// Replaces each stored value by what `read` returns for it, until the first error.
+    /// Replaces each stored value by the bytes that `read` returns for it. Stops at the first error
+    /// of `read`, and returns that error.
     fn load_with<E>(
         &mut self,
         mut read: impl FnMut(&StoredValue) -> Result<Bytes, E>,

@@ -1,11 +1,13 @@
-//! Blocks: a bounded payload, its length, and a checksum that covers both and the block's position.
+//! The blocks of a checkpoint. A block has a kind, a payload of bounded length, and a checksum that
+//! also covers the block's position in its part.
 
 use super::error::CheckpointError;
 
-/// The maximum payload of a block, without its header.
+/// The maximum size of a checkpoint block's payload, in bytes. With its header, a block is at most
+/// 64 KiB.
 pub const MAX_PAYLOAD_BYTES: usize = 64 * 1024 - HEAD_BYTES;
 
-/// Kind, length and checksum.
+/// The size of a block's header: its kind, the payload's length and the checksum.
 pub(super) const HEAD_BYTES: usize = 1 + 4 + 4;
 
 /// The kind of a block. A part is one header, any number of body blocks, one footer.
@@ -56,7 +58,7 @@ impl Head {
         Ok(Self { kind, length, crc: u32::from_le_bytes([c0, c1, c2, c3]) })
     }
 
-    /// Checks that the payload is the one that was written at this position.
+    /// Checks the checksum, which proves that `payload` was written as block `number` of its part.
     pub(super) fn check(&self, number: u64, payload: &[u8]) -> Result<(), CheckpointError> {
         if self.crc == checksum(self.kind, number, payload) {
             Ok(())
@@ -66,7 +68,7 @@ impl Head {
     }
 }
 
-/// The bytes of a block.
+/// Encodes block `number` of a part: its header, then `payload`.
 pub(super) fn encode(kind: Kind, number: u64, payload: &[u8]) -> Vec<u8> {
     assert!(payload.len() <= MAX_PAYLOAD_BYTES, "a block's payload is bounded");
     let mut bytes = Vec::with_capacity(HEAD_BYTES + payload.len());
@@ -77,7 +79,8 @@ pub(super) fn encode(kind: Kind, number: u64, payload: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Covers the number too, so that no block can replace another.
+/// Returns the CRC-32C of a block. It covers the block's number too, so that a block in the wrong
+/// position is detected.
 fn checksum(kind: Kind, number: u64, payload: &[u8]) -> u32 {
     let crc = crc32c::crc32c(&number.to_le_bytes());
     let crc = crc32c::crc32c_append(crc, &[kind.to_byte()]);

@@ -1,30 +1,30 @@
-//! Why bytes are not a valid checkpoint.
+//! The errors of reading or verifying a checkpoint.
 
 use thiserror::Error;
 
 use crate::wire::DecodeError;
 
-/// Why bytes are not a valid checkpoint.
+/// An error from reading, verifying or importing a checkpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum CheckpointError {
-    /// A block is damaged.
+    /// A block is corrupt: its kind, length or checksum is wrong.
     #[error("checkpoint block {block} is damaged: {why}")]
     Damaged {
-        /// The block's place in its part, from 0.
+        /// The block's number in its part, from 0.
         block: u64,
-        /// What is wrong with it.
+        /// A description of the corruption.
         why: &'static str,
     },
     /// The blocks are intact, but their content is contradictory.
     #[error("the checkpoint is inconsistent: {why}")]
     Invalid {
-        /// What is wrong.
+        /// A description of the inconsistency.
         why: &'static str,
     },
-    /// An item of the body cannot be decoded.
+    /// An item of the body, or a field of the header or the footer, cannot be decoded.
     #[error("an item of the checkpoint cannot be read: {0}")]
     Item(DecodeError),
-    /// The format has a later version than this program knows.
+    /// The format has a version that this program cannot read.
     #[error("checkpoint format version {0} is not known to this version of Tenure")]
     UnknownVersion(u8),
     /// The bytes end in the middle of a part.
@@ -38,6 +38,7 @@ impl From<DecodeError> for CheckpointError {
     }
 }
 
+/// Returns [`CheckpointError::Invalid`] with the reason `otherwise` unless the condition holds.
 pub(crate) fn require(is_so: bool, otherwise: &'static str) -> Result<(), CheckpointError> {
     if is_so { Ok(()) } else { Err(CheckpointError::Invalid { why: otherwise }) }
 }

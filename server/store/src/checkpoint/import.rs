@@ -1,4 +1,4 @@
-//! A store from the records of another system.
+//! Builds a store from data that is not a checkpoint, such as an etcd backup.
 
 use std::collections::BTreeMap;
 
@@ -13,34 +13,42 @@ use crate::tables::znodes::Tree;
 use crate::wire::Reader;
 use crate::{Alarm, ClusterCommand, Event, Lease, Permission, Revision, Store, Users};
 
-/// The content of a backup besides its keys. It is loaded as it is: the checks of requests change
-/// from version to version, and limit what a running cluster may well have reached.
+/// The content of a backup other than its keys.
+///
+/// The content is loaded without the validation that requests get: those checks change from version
+/// to version, and a running cluster may well have exceeded their limits.
 #[derive(Clone, Debug, Default)]
 pub struct Imported {
-    /// See [`Lease::restored`]. One with the id 0 is left out.
+    /// The leases; see [`Lease::restored`]. A lease with the id 0 is ignored.
     pub leases: Vec<Lease>,
     /// The permissions of each role, in any order.
     pub roles: BTreeMap<String, Vec<Permission>>,
     /// For each user, the [`password`](crate::User::password) and the names of the roles.
     pub users: BTreeMap<String, (Option<Bytes>, Vec<String>)>,
-    /// Whether every request needs a user.
+    /// Whether authentication is enabled.
     pub is_auth_enabled: bool,
-    /// The auth revision. Signed tokens of earlier ones stay invalid.
+    /// The auth revision. Signed tokens of earlier auth revisions stay invalid.
     pub auth_revision: u64,
-    /// The alarms in force.
+    /// The active alarms.
     pub alarms: Vec<Alarm>,
-    /// The znodes.
+    /// The tree of znodes.
     pub tree: Tree,
-    /// The index of the last entry that the state contains; 0 stands for 1.
+    /// The index of the last log entry that the state includes; 0 is treated as 1.
     pub applied_index: u64,
-    /// Whether the next entry, which is the first leader's, [begins a
-    /// timeline](Store::begin_timeline).
+    /// Whether the store [begins a timeline](Store::begin_timeline) at the next entry, which is the
+    /// first entry of the new cluster's first leader.
     pub begins_timeline: bool,
 }
 
-/// A store with these changes, ascending by revision, as if one entry had made all of them. Up to
-/// the compact revision (-1: never compacted) there is one pair for each key at the most. Records
-/// that could not have come about so are refused, like those of a damaged checkpoint.
+/// Builds a store at `revision` from the changes in `records`, as if one log entry had made all of
+/// them.
+///
+/// The records must ascend by revision. Below `compact_revision` (-1 if never compacted) there must
+/// be at most one record per key.
+///
+/// # Errors
+///
+/// Fails, as for a corrupt checkpoint, if no sequence of writes could have produced the records.
 pub fn import(
     revision: i64,
     compact_revision: i64,

@@ -1,8 +1,8 @@
-//! Checkpoints: the state as a stream of bytes, and back.
+//! Checkpoints: serialization of the state to a stream of bytes, and its restoration.
 //!
-//! A [`Writer`] turns a snapshot into blocks, a [`Reader`] checks every byte of them and makes a
-//! store. The caller decides where the bytes are stored, under which name, and when they are
-//! synced. The format is described byte by byte in `docs/internals/checkpoint-format.md`.
+//! A [`Writer`] turns a snapshot into blocks; a [`Reader`] validates every byte of the blocks and
+//! builds a store. The caller decides where the bytes are stored, under which name, and when they
+//! are synced. The format is described byte by byte in `docs/internals/checkpoint-format.md`.
 //!
 //! A checkpoint is a sequence of **parts**. The first holds the complete state at some revision;
 //! each further part holds the changes since the part before it, so that a large state that changes

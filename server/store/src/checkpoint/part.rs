@@ -8,20 +8,20 @@ use crate::tables::keys::record::Record;
 use crate::wire::{Reader, put_varint};
 use crate::{Revision, StateHash};
 
-/// The first bytes of a part.
+/// The magic number at the start of a part's header.
 pub(super) const MAGIC: &[u8; 8] = b"TENURECP";
 
-/// The version of the format.
+/// The version of the checkpoint format that this program writes.
 pub(super) const FORMAT_VERSION: u8 = 8;
 
-/// The maximum of all revisions, versions and indexes in a checkpoint, so that one may be added to
-/// any of them.
+/// The largest revision, version or index that a checkpoint may contain. It is low enough that
+/// incrementing such a number cannot overflow.
 pub(crate) const MAX_COUNT: i64 = i64::MAX >> 1;
 
-/// The content of a header.
+/// The content of a part's header block.
 #[derive(Clone, Copy)]
 pub(crate) struct Header {
-    /// The revision at the end of the previous part; 0 in the first.
+    /// The revision at the end of the previous part; 0 in the first part.
     pub(crate) since: i64,
     pub(crate) revision: i64,
     pub(crate) compact_revision: i64,
@@ -35,7 +35,7 @@ impl Header {
         };
         let mut reader = Reader::copying(rest);
         match reader.byte("format version")? {
-            // Version 8 only adds an item.
+            // Version 8 only adds a kind of item, so version 7 is read in the same way.
             7 | FORMAT_VERSION => {}
             other => return Err(CheckpointError::UnknownVersion(other)),
         }
@@ -52,7 +52,7 @@ impl Header {
     }
 }
 
-/// The content of a footer.
+/// The content of a part's footer block.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Footer {
     pub(super) counts: ItemCounts,
@@ -90,7 +90,7 @@ impl Footer {
     }
 }
 
-/// How many items each table has had, by the table's number. Tables without items are not included.
+/// The number of items of each table in a part, by table number. Tables without items are omitted.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct ItemCounts(BTreeMap<u8, u64>);
 
@@ -110,29 +110,30 @@ impl ItemCounts {
 
 /// The progress of reading a part.
 ///
-/// Parts are divided by revisions, so the position among the revisions is recorded here, for the
-/// table of the keys. The tree has a position of its own. The other tables are small, and each part
-/// contains them completely.
+/// Parts are delimited by revisions and zxids, so several fields serve only the table of keys, and
+/// one serves the tree of znodes. The other tables are small, and each part contains them
+/// completely.
 pub(crate) struct Progress {
-    /// Records up to this revision are skipped, because they are known: parts that another member
-    /// wrote may begin earlier.
+    /// The revision up to which the state already has all records, which are therefore skipped. A
+    /// part that another member wrote may begin before this revision.
     pub(crate) since: i64,
-    /// The state contains the whole part already.
+    /// Whether the state already includes the whole part, whose items are then only parsed.
     pub(crate) is_known: bool,
     /// The revision of the previous record.
     pub(crate) last_revision: Revision,
-    /// Records that are put into the table together, at the end of the part.
+    /// The records that are bulk-loaded into the table of keys at the end of the part.
     pub(crate) gathered: Vec<Record>,
-    /// The next records of the history, for a verifier to compare.
+    /// The next records of the table's history, with which a verifier compares the part's records.
     pub(crate) expected: Option<Run>,
-    /// The zxid of the tree before this part.
+    /// The zxid of the tree of znodes before this part.
     pub(crate) known_zxid: i64,
     pub(super) counts: ItemCounts,
     position: u64,
 }
 
 impl Progress {
-    /// At the beginning of a part after `header_since`, whose records up to `since` are known.
+    /// Returns the progress at the start of a part that begins after the revision `header_since`,
+    /// for a state that already has the records up to `since`.
     pub(super) fn new(header_since: i64, since: i64) -> Self {
         // The first revision that is ever written is 2: 1 is the empty store.
         let last_revision = Revision { main: header_since.max(1), sub: u32::MAX };
@@ -149,17 +150,17 @@ impl Progress {
         }
     }
 
-    /// Whether it is the first part, which begins with nothing.
+    /// Whether this is the first part, which is applied to an empty state.
     pub(crate) fn is_first(&self) -> bool {
         self.since == 0
     }
 
-    /// How many items of the same table came before the next one.
+    /// The position of the next item among the items of its table, from 0.
     pub(crate) fn position(&self) -> usize {
         self.position as usize
     }
 
-    /// An item of this table follows.
+    /// Notes that the next item belongs to `table`. Fails if the tables are out of order.
     pub(super) fn enter(&mut self, table: u8) -> Result<(), CheckpointError> {
         let is_in_order = self.counts.last_table().is_none_or(|last| last <= table);
         require(is_in_order, "tables are out of order")?;

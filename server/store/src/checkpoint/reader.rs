@@ -1,4 +1,4 @@
-//! From blocks back to a store, trusting nothing.
+//! Restores a store from the blocks of a checkpoint, which are treated as untrusted input.
 
 use bytes::{Buf, Bytes, BytesMut};
 
@@ -10,47 +10,55 @@ use crate::Store;
 use crate::state::State;
 use crate::wire::{DecodeError, Reader as WireReader};
 
-/// Takes the bytes of a checkpoint, one part after another, in chunks of any size. Allocates no
-/// more memory than the received bytes fill. Each part turns the state of the parts before it into
-/// the next one, whose hash must match the one in the part; dead records are dropped as a
-/// compaction would do it. A part may begin with records that earlier parts contain already,
-/// because another member may have written it: those are skipped.
+/// A streaming reader that restores a store from the bytes of a checkpoint.
+///
+/// It accepts the parts one after another, in chunks of any size, and allocates memory only for
+/// bytes that it has received. Each part is applied to the state of the parts before it, and the
+/// resulting state hash must match the hash in the part's footer. Superseded records are dropped as
+/// in a compaction. A part that another member wrote may begin with records that earlier parts
+/// already contain; these records are skipped.
 #[derive(Default)]
 pub struct Reader {
-    /// Bytes of an incomplete block.
+    /// The received bytes of a block that is still incomplete.
     incoming: BytesMut,
-    /// Bytes of an incomplete item.
+    /// The received bytes of an item that continues in the next block.
     items: BytesMut,
     /// The number of the next block in its part.
     next_block: u64,
     /// The checksum of the part's blocks so far.
     part_crc: u32,
-    /// Present once the first header was read.
+    /// The state being restored; `None` until the first header has been read.
     restoring: Option<Restoring>,
-    /// The state that the parts build on, if the first part is not complete by itself.
+    /// The state given to [`Reader::onto`], until the first header has been read.
     base: Option<State>,
-    /// The error of an earlier call.
+    /// The first error, which all later calls return.
     failure: Option<CheckpointError>,
 }
 
 impl Reader {
-    /// A new reader.
+    /// Creates a reader for a checkpoint whose first part has the complete state.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A reader of parts that build on a state, and may repeat some of it. If the first part is
-    /// complete by itself, the state is not used.
+    /// Creates a reader that applies incremental parts to `store`. The parts may repeat changes
+    /// that `store` already has. If the first part has a complete state, `store` is not used.
     pub fn onto(store: Store) -> Self {
         Self { base: Some(store.into_state()), ..Self::default() }
     }
 
-    /// Whether the parts read so far are complete by themselves, without the given state.
+    /// Whether the first part had a complete state, so that the result does not depend on a store
+    /// given to [`Reader::onto`].
     pub fn is_whole(&self) -> bool {
         self.restoring.as_ref().is_some_and(|restoring| restoring.is_whole)
     }
 
-    /// Reads the next bytes. After an error, every call returns the same error.
+    /// Reads the next bytes of the checkpoint.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the bytes are corrupt, inconsistent or of an unknown version. After an error, every
+    /// call returns the same error.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), CheckpointError> {
         if let Some(failure) = &self.failure {
             return Err(failure.clone());
@@ -60,8 +68,13 @@ impl Reader {
         outcome
     }
 
-    /// The store, if only complete parts were read. The caller knows from the applied index whether
-    /// any are missing.
+    /// Returns the restored store. The caller must check its applied index to detect that whole
+    /// parts are missing at the end.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`CheckpointError::Truncated`] unless the bytes end with a complete part, or the
+    /// error of an earlier [`Reader::push`].
     pub fn finish(self) -> Result<Store, CheckpointError> {
         if let Some(failure) = self.failure {
             return Err(failure);

@@ -11,30 +11,32 @@ use crate::wire::{DecodeError, Reader};
 /// The state being restored, and the data to check the current part against.
 pub(super) struct Restoring {
     pub(super) state: State,
-    /// Whether the first part was complete by itself.
+    /// Whether the first part had a complete state, rather than changes to an existing state.
     pub(super) is_whole: bool,
     pub(super) progress: Progress,
 }
 
 impl Restoring {
-    /// Begins with a complete part.
+    /// Starts to restore from a part that has a complete state.
     pub(super) fn first_part(header: Header) -> Self {
         let mut restoring = Self { is_whole: true, ..Self::onto(State::default()) };
         restoring.begin_part(&header);
         restoring
     }
 
-    /// Builds on an existing state.
+    /// Starts to restore incremental parts onto an existing state.
     pub(super) fn onto(state: State) -> Self {
         Self { state, is_whole: false, progress: Progress::new(0, 0) }
     }
 
-    /// Another part begins, at the revision of the state or before it.
+    /// Begins another part, which must start at or before the state's revision. A part that the
+    /// state already includes is marked as known, and changes nothing.
     pub(super) fn next_part(&mut self, header: Header) -> Result<(), CheckpointError> {
         let Header { since, revision, compact_revision, applied_index } = header;
         let state = &self.state;
         let keys = self.state.keys();
-        // A first part does not contain earlier deletes, so a state can only begin with it.
+        // A part with `since` 0 lacks the compacted deletes, so it cannot be applied to an existing
+        // state. It is accepted only if the state already includes it.
         let is_next =
             since <= keys.revision() && (since > 0 || applied_index <= state.applied_index());
         require(is_next, "a part does not start where the previous one ends")?;
@@ -55,7 +57,8 @@ impl Restoring {
         self.state.tables.all_mut().into_iter().for_each(|(_, table)| table.begin_part(header));
     }
 
-    /// Restores the next item, if it is complete.
+    /// Restores the next item. An incomplete item gives [`DecodeError::Truncated`], and can be
+    /// retried with more bytes.
     pub(super) fn take_item(&mut self, reader: &mut Reader<'_>) -> Result<(), CheckpointError> {
         let number = reader.byte("table")?;
         let table =
@@ -66,13 +69,13 @@ impl Restoring {
         Ok(())
     }
 
-    /// Ends a part whose items have all come.
+    /// Ends the current part, after its last item.
     pub(super) fn end_part(&mut self) -> Result<(), CheckpointError> {
         let mut tables = self.state.tables.all_mut().into_iter();
         tables.try_for_each(|(_, table)| table.end_part(&mut self.progress))
     }
 
-    /// The restored state, after the end of its last part.
+    /// Returns the restored state. The last part must have ended.
     pub(super) fn into_state(self) -> State {
         assert!(self.progress.gathered.is_empty(), "every part has an end");
         self.state

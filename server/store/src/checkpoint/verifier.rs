@@ -1,4 +1,5 @@
-//! Reads a part back while it is written: a checkpoint that no reader would accept must not count.
+//! Verifies a part of a checkpoint while it is written, so that a member never relies on a
+//! checkpoint that a reader would reject.
 //!
 //! A reader would build a second state, which would take twice the memory. The verifier uses the
 //! existing state. It compares each item with the one at the same position in its table, and makes
@@ -13,22 +14,22 @@ use super::part::{Footer, Header, Progress};
 use crate::Snapshot;
 use crate::wire::{DecodeError, Reader as WireReader};
 
-/// Takes the complete blocks of one part, and compares them with the state that they should
-/// contain.
+/// A checker that compares the blocks of one checkpoint part with the snapshot that they were
+/// written from.
 pub struct Verifier {
     snapshot: Snapshot,
     since: i64,
     next_block: u64,
     part_crc: u32,
-    /// Bytes of an item that continues in the next block.
+    /// The bytes of an item that continues in the next block.
     rest: BytesMut,
     progress: Progress,
     is_done: bool,
 }
 
 impl Verifier {
-    /// For a part that turns the state at the revision `since` (0 for none) into that of
-    /// `snapshot`.
+    /// Creates a verifier for the part that turns the state at the revision `since` into the state
+    /// of `snapshot`. For a part with the complete state, `since` is 0.
     pub fn new(snapshot: Snapshot, since: i64) -> Self {
         Self {
             snapshot: snapshot.for_part(since),
@@ -41,7 +42,11 @@ impl Verifier {
         }
     }
 
-    /// Checks the next block. The error is the one that a reader would report.
+    /// Checks the next block, which must be passed whole.
+    ///
+    /// # Errors
+    ///
+    /// Fails with the error that a reader would report, or if the block differs from the snapshot.
     pub fn push(&mut self, block: &[u8]) -> Result<(), CheckpointError> {
         require(!self.is_done, "data after the footer")?;
         let head = *block.first_chunk::<HEAD_BYTES>().ok_or(CheckpointError::Truncated)?;
@@ -66,6 +71,10 @@ impl Verifier {
     }
 
     /// Checks that the part is complete.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`CheckpointError::Truncated`] if no valid footer was pushed.
     pub fn finish(self) -> Result<(), CheckpointError> {
         if self.is_done { Ok(()) } else { Err(CheckpointError::Truncated) }
     }

@@ -1,4 +1,4 @@
-//! From a snapshot to blocks, one at a time.
+//! Serializes a snapshot as the blocks of a checkpoint, one block at a time.
 
 use bytes::Bytes;
 
@@ -8,25 +8,28 @@ use crate::table::Items;
 use crate::wire::{put_signed, put_varint};
 use crate::{Cursor, Snapshot};
 
-/// The blocks of a part of a checkpoint, created on demand. Holds the snapshot, at most one
-/// additional block and one pair, and the tables' iterators.
+/// An iterator over the blocks of one part of a checkpoint, which encodes them on demand.
+///
+/// Besides the snapshot and an iterator over the current table, it buffers at most one block and
+/// one item.
 pub struct Writer {
     snapshot: Snapshot,
-    /// The part contains the changes after this position.
+    /// The cursor after which the part's changes begin.
     since: Cursor,
     stage: Stage,
     /// Encoded items, some of which were already returned in blocks.
     pending: Vec<u8>,
-    /// How many of these bytes were returned.
+    /// The number of bytes at the start of `pending` that were already returned.
     sent_bytes: usize,
     next_block: u64,
     counts: ItemCounts,
     stream_crc: u32,
 }
 
+/// The section of the part that the writer produces next.
 enum Stage {
     Header,
-    /// The items of the table at this position in the list of tables.
+    /// The remaining items of one table; `place` is the table's index in the list of tables.
     Table {
         place: usize,
         number: u8,
@@ -37,13 +40,17 @@ enum Stage {
 }
 
 impl Writer {
-    /// Writes the complete state of `snapshot`: a checkpoint of one part.
+    /// Creates a writer for the complete state of `snapshot`: a checkpoint of one part.
     pub fn new(snapshot: Snapshot) -> Self {
         Self::of(snapshot, Cursor::default())
     }
 
-    /// Writes the part that turns the state at `since` into that of `snapshot`. It must follow
-    /// parts that end there, with an earlier applied index.
+    /// Creates a writer for the incremental part that turns the state at `since` into the state of
+    /// `snapshot`. The part must follow parts that end at `since`, with an earlier applied index.
+    ///
+    /// # Panics
+    ///
+    /// Panics unless [`Snapshot::can_build_on`] holds for `since`.
     pub fn part(snapshot: Snapshot, since: impl Into<Cursor>) -> Self {
         let since = since.into();
         assert!(
@@ -89,12 +96,14 @@ impl Writer {
         if self.pending_bytes() >= MAX_PAYLOAD_BYTES {
             return;
         }
-        // Only now, when less than one block is left: an item can be hundreds of blocks long.
+        // Shift the buffer only when less than one block is left: an item can be hundreds of blocks
+        // long, and would otherwise be moved once per block.
         self.pending.drain(..std::mem::take(&mut self.sent_bytes));
         while self.pending.len() < MAX_PAYLOAD_BYTES && self.put_next() {}
     }
 
-    /// Appends the next item of any table to the pending bytes.
+    /// Appends the next item of the current or a later table to `pending`. Returns false if no item
+    /// is left.
     fn put_next(&mut self) -> bool {
         while let Stage::Table { place, number, items } = &mut self.stage {
             let start = self.pending.len();
@@ -133,7 +142,7 @@ impl Writer {
         self.pending.len() - self.sent_bytes
     }
 
-    /// The address of the encoded items, and their size.
+    /// The address and the length of the buffer of encoded items, for tests.
     #[cfg(test)]
     pub(super) fn pending_place(&self) -> (*const u8, usize) {
         (self.pending.as_ptr(), self.pending.len())

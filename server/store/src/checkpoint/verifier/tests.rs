@@ -1,4 +1,4 @@
-//! Invalid checkpoints are noticed while they are written.
+//! Tests that the verifier detects an invalid checkpoint while it is written.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +24,7 @@ fn verify(
     verifier.finish()
 }
 
-/// A state with a single record, as a bug could create it.
+/// Returns a snapshot with a single put, which bypasses the checks of requests as a bug could.
 fn state_of(
     revision: Revision,
     key: &'static [u8],
